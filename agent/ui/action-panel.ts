@@ -2,17 +2,22 @@
 // and a second click on Run executes it.
 
 import { formatShellWords } from '../base/shell.ts'
-import { assessAction } from './actions.ts'
+import { mayRun, undoOf } from './actions.ts'
 import { copyableCommand } from './copy.ts'
+import type { Preview } from './details.ts'
 import { mark } from './marks.ts'
+import { changeList, status } from './parts.ts'
 import { type Action, wordsOf } from './protocol.ts'
 import { staleReason } from './stream-state.ts'
 import { type Content, h, type Tree } from './tree.ts'
-import type { Panel, View } from './view.ts'
+import { fetchedValue, type Panel, type View } from './view.ts'
+import { asSentence } from './words.ts'
 
-export function actionButton(view: View, name: string, action: Action): Tree {
+/** Renders nothing if the user's role does not allow the action. */
+export function actionButton(view: View, name: string, action: Action): Content {
+  if (!mayRun(view, action.type)) return undefined
   const { panel } = view.local
-  const isOpen = panel?.action.type === action.type
+  const isOpen = panel !== undefined && lineOf(panel.action) === lineOf(action)
   const onclick = (): void =>
     view.set({ panel: isOpen && panel.output === undefined ? undefined : { action } })
   return h('button', { key: name, onclick, 'aria-expanded': String(isOpen) }, name)
@@ -22,7 +27,8 @@ export function actionButton(view: View, name: string, action: Action): Tree {
  * Renders the minus and plus buttons. Each click adjusts the replica count of the command that is
  * being previewed.
  */
-export function scaleButtons(view: View, service: string, replicas: number): Tree {
+export function scaleButtons(view: View, service: string, replicas: number): Content {
+  if (!mayRun(view, 'scale')) return undefined
   const { action, output } = view.local.panel ?? {}
   const shown = action?.type === 'scale' && output === undefined ? action.replicas : replicas
   const step = (by: number) => (): void => {
@@ -70,12 +76,11 @@ export function actionPanel(view: View): Content {
 export function announcement(view: View): string {
   const { panel } = view.local
   if (panel === undefined) return ''
-  if (panel.output === undefined)
-    return [
-      `${lineOf(panel.action)}.`,
-      assessAction(panel.action, view.statuses).effect,
-      whyNoRun(view) ?? '',
-    ].join(' ')
+  if (panel.output === undefined) {
+    const { refusals = [], risks = [], effects = [], warnings = [] } = previewOf(view) ?? {}
+    const sentences = [...refusals.map(asSentence), ...risks, ...effects, ...warnings]
+    return [`${lineOf(panel.action)}.`, ...sentences, whyNoRun(view) ?? ''].join(' ')
+  }
   if (panel.result === undefined) return 'The command is running.'
   return `${panel.result === 'done' ? 'Done' : 'Failed'}: ${panel.output.trim().split('\n').at(-1)}`
 }
@@ -84,16 +89,30 @@ function lineOf(action: Action): string {
   return formatShellWords(['agent', ...wordsOf(action)])
 }
 
+/** Returns the cluster's prediction, or undefined while it is being requested. */
+function previewOf({ local: { preview } }: View): Partial<Preview> | undefined {
+  return preview && 'failure' in preview ? { refusals: [preview.failure] } : fetchedValue(preview)
+}
+
 function offer(view: View, { action }: Panel): Content {
-  const { effect, isRefused, undo } = assessAction(action, view.statuses)
-  const hindrance = isRefused ? undefined : whyNoRun(view)
-  const canRun = !isRefused && hindrance === undefined
+  const preview = previewOf(view)
+  const { refusals = [], risks = [], effects = [], changes = [], warnings = [] } = preview ?? {}
+  const isRefused = refusals.length + risks.length > 0
+  const hindrance = whyNoRun(view)
+  const canRun = preview !== undefined && !isRefused && hindrance === undefined
+  const undo = undoOf(action, view)
   return [
-    h('p', {}, effect),
+    preview === undefined && h('p', { class: 'dim' }, 'Checking the effect...'),
+    refusals.map((text) => h('p', {}, status('bad', asSentence(text)))),
+    risks.map((text) => h('p', {}, status('warn', text))),
+    !isRefused && effects.length > 0 && h('p', {}, effects.join(' ')),
+    changes.length > 0 && changeList(changes),
+    warnings.map((text) => h('p', {}, status('warn', text))),
+    risks.length > 0 && h('p', {}, 'To do it anyway, run this command in a terminal.'),
     hindrance && h('p', { class: 'dim' }, hindrance),
     h(
       'div',
-      { class: 'keys' },
+      { key: 'keys', class: 'keys' },
       canRun &&
         h(
           'button',
@@ -105,7 +124,7 @@ function offer(view: View, { action }: Panel): Content {
   ]
 }
 
-function outcome(view: View, { output, result, undo }: Panel): Content {
+function outcome(view: View, { action, output, result, undo }: Panel): Content {
   const takeBack = single(() => view.set({ panel: undo && { action: undo } }))
   return [
     h('pre', {}, output?.trimEnd()),
@@ -114,12 +133,14 @@ function outcome(view: View, { output, result, undo }: Panel): Content {
         'p',
         { class: 'move' },
         mark('move'),
-        ' The command is running. The change continues if you close this panel.',
+        'volume' in action
+          ? ' The command is running. Keep this panel open until it has finished.'
+          : ' The command is running. The change continues if you close this panel.',
       ),
     result === 'failed' && h('p', { class: 'bad' }, mark('bad'), ' The command failed.'),
     h(
       'div',
-      { class: 'keys' },
+      { key: 'keys', class: 'keys' },
       // Undo is offered even while the command is still running, because the command never finishes
       // if the new tasks cannot start.
       undo &&

@@ -19,6 +19,8 @@ export interface Chart {
   readonly now: number | undefined
   readonly unit: Unit
   readonly limit?: number | undefined
+  /** The size of a machine's resource. The axis ends there, so that the chart shows how full it is. */
+  readonly capacity?: number | undefined
   readonly bends: readonly Marker[]
 }
 
@@ -53,7 +55,7 @@ const bendsMax = 12
 const labelsApart = 30
 
 export function chart(view: View, plan: Chart): Tree {
-  const { name, points, stepMs, endMs, now, unit, limit } = plan
+  const { name, points, stepMs, endMs, now, unit, limit, capacity } = plan
   const { format } = unit
   const last = points.length - 1
   const timeOf = (index: number): string =>
@@ -62,9 +64,9 @@ export function chart(view: View, plan: Chart): Tree {
   const most = Math.max(highest, now ?? 0)
   // If the resource limit is far above the data, the vertical axis does not extend to the limit.
   // Extending the axis that far would make the line look flat.
-  const top = roundUp(
-    Math.max(most, unit.axisMin, limit !== undefined && limit < most * 3 ? limit : 0),
-  )
+  const top = capacity
+    ? Math.max(capacity, most)
+    : roundUp(Math.max(most, unit.axisMin, limit !== undefined && limit < most * 3 ? limit : 0))
   const limitAt = limit !== undefined && limit <= top ? 100 - (limit / top) * 100 : undefined
   const { pointed } = view.local
   const index = pointed?.chart === name ? Math.round(pointed.at * last) : undefined

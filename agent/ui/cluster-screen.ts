@@ -3,7 +3,8 @@
 
 import { formatAge, formatCount, formatHeadline } from '../../core/status/wording.ts'
 import { isFolded, nodeRows, smallMap } from './node-map.ts'
-import { conditionList, eventList, heading, note } from './parts.ts'
+import { eventList, heading, note } from './parts.ts'
+import { problemList } from './problem-list.ts'
 import { domainTable, portTable, serviceTable } from './service-table.ts'
 import { type Content, h } from './tree.ts'
 import type { View } from './view.ts'
@@ -24,7 +25,7 @@ export function clusterScreen(view: View): Content {
       h('h1', { class: 'head' }, headline(view)),
       !isFolded(view) && smallMap(view),
       Conditions.length === 0 && isWhole && h('p', { class: 'dim' }, summary(view, running)),
-      conditionList(view, Conditions),
+      problemList(view),
       MoreConditions > 0 && note(`And ${MoreConditions} more.`),
       upgrades.map(({ Message }) => note(Message)),
       (Cluster.Notes ?? []).map((text) => note(text)),

@@ -2,10 +2,8 @@
 // additional data that some screens need. Each loop runs until its signal is aborted.
 
 import { minuteMs } from '../../core/base/time.ts'
-import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
 import { fetchJson, fetchLines, ResponseError, whyFailed } from './client.ts'
-import type { Details } from './details.ts'
 import { isPlainName, type Place } from './place.ts'
 import { type PortReading, portRatesOf } from './port-rates.ts'
 import {
@@ -15,14 +13,12 @@ import {
   type StreamLine,
   type StreamQuery,
 } from './protocol.ts'
+import type { DetailRequest } from './screen-data.ts'
 import type { Fetched, Local } from './view.ts'
 
 const retryMs = { min: 1_000, max: 15_000 }
 /** The polling interval for sparklines, which gain one point every half hour. */
 const trendsEveryMs = 10 * minuteMs
-
-/** The polling interval for the data in details.ts. */
-const detailsEveryMs = 15_000
 
 export function streamQueryOf(place: Place): StreamQuery {
   if (!('name' in place) || !isPlainName(place.name)) return {}
@@ -87,7 +83,7 @@ export interface Poller {
 /** Starts polling for the data that a screen needs in addition to the main stream. */
 export function pollFor(place: Place, poller: Poller): void {
   const { set } = poller
-  if (place.type === 'cluster' || place.type === 'services') {
+  if (place.type === 'cluster' || place.type === 'services' || place.type === 'stack') {
     void poll<ServiceTrends>(
       { path: paths.history, query: {}, everyMs: trendsEveryMs },
       (trends) => set({ trends }),
@@ -104,39 +100,8 @@ export function pollFor(place: Place, poller: Poller): void {
   if (place.type === 'service') void pollPorts(place.name, poller)
 }
 
-/**
- * Returns the names of the additional API responses (see details.ts) that a screen needs. A worker
- * node cannot provide any of these responses.
- */
-export function detailsFor(
-  place: Place,
-  { Cluster, Services }: Overview,
-): readonly (keyof Details)[] {
-  if (Cluster.Scope !== 'cluster') return []
-  const { type } = place
-  if (type === 'stacks' || type === 'volumes' || type === 'domains') return [type]
-  if (type === 'access') return ['accessKeys', 'audit']
-  if (type !== 'cluster' && type !== 'services' && type !== 'service') return []
-  const hasJob = Services.some(
-    ({ Name, Mode }) => Mode.endsWith('-job') && (!('name' in place) || Name === place.name),
-  )
-  return [
-    ...(type === 'service' ? (['config'] as const) : []),
-    ...(hasJob ? (['schedules'] as const) : []),
-  ]
-}
-
-/**
- * Starts polling for one kind of detail data. `name` is one of the names that `detailsFor` has
- * returned.
- */
-export function pollDetail(name: keyof Details, place: Place, poller: Poller): void {
-  const query = 'name' in place && name === 'config' ? { service: place.name } : {}
-  void poll(
-    { path: paths[name], query, everyMs: detailsEveryMs },
-    (asked) => poller.set({ [name]: asked }),
-    poller,
-  )
+export function pollDetail({ name, query, everyMs }: DetailRequest, poller: Poller): void {
+  void poll({ path: paths[name], query, everyMs }, (asked) => poller.set({ [name]: asked }), poller)
 }
 
 async function poll<T>(

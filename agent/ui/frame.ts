@@ -3,10 +3,12 @@
 
 import { formatAge, formatCount } from '../../core/status/wording.ts'
 import { announcement } from './action-panel.ts'
+import { roleOf } from './actions.ts'
 import { clusterScreen } from './cluster-screen.ts'
 import { copyableCommand } from './copy.ts'
+import { domainList, domainScreen } from './domain-screen.ts'
 import { helpScreen } from './help-screen.ts'
-import { accessScreen, domainList, stackList, volumeList } from './list-screens.ts'
+import { accessScreen, stackList } from './list-screens.ts'
 import { logoutButton } from './login.ts'
 import { logsScreen } from './logs-screen.ts'
 import { mark } from './marks.ts'
@@ -15,10 +17,12 @@ import { eventList, note, unbroken } from './parts.ts'
 import { formatPlace, type Place } from './place.ts'
 import { serviceScreen } from './service-screen.ts'
 import { serviceTable } from './service-table.ts'
+import { stackScreen } from './stack-screen.ts'
 import { findNode, findService } from './status.ts'
 import { type StreamState, staleReason } from './stream-state.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
+import { volumeScreen, volumesScreen } from './volume-screen.ts'
 import { asSentence, formatTimeOfDay } from './words.ts'
 
 const navigation: readonly {
@@ -28,9 +32,9 @@ const navigation: readonly {
 }[] = [
   { name: 'Cluster', href: '#/', has: ['cluster', 'node'] },
   { name: 'Services', href: '#/services', has: ['services', 'service'] },
-  { name: 'Stacks', href: '#/stacks', has: ['stacks'] },
-  { name: 'Volumes', href: '#/volumes', has: ['volumes'] },
-  { name: 'Domains', href: '#/domains', has: ['domains'] },
+  { name: 'Stacks', href: '#/stacks', has: ['stacks', 'stack'] },
+  { name: 'Volumes', href: '#/volumes', has: ['volumes', 'volume'] },
+  { name: 'Domains', href: '#/domains', has: ['domains', 'domain'] },
   { name: 'Logs', href: '#/logs', has: ['logs'] },
   { name: 'Events', href: '#/events', has: ['events'] },
   { name: 'Access', href: '#/access', has: ['access'] },
@@ -66,9 +70,11 @@ export function frame(view: View, place: Place, silentMs: number): Content {
         h(
           'nav',
           { key: 'navigation', 'aria-label': 'Pages' },
-          navigation.map(({ name, href, has }) =>
-            h('a', { href, 'aria-current': has.includes(place.type) && 'page' }, name),
-          ),
+          navigation
+            .filter(({ href }) => href !== '#/access' || roleOf(view.known) === 'admin')
+            .map(({ name, href, has }) =>
+              h('a', { href, 'aria-current': has.includes(place.type) && 'page' }, name),
+            ),
         ),
         h('time', { class: 'live' }, formatTimeOfDay(clock.nowMs, clock, 'seconds')),
         helpLink(place),
@@ -157,7 +163,13 @@ function screen(view: View, place: Place): Content {
     case 'stacks':
       return titled('Stacks', stackList(view))
     case 'volumes':
-      return titled('Volumes', volumeList(view))
+      return volumesScreen(view)
+    case 'stack':
+      return stackScreen(view, place.name)
+    case 'volume':
+      return volumeScreen(view, place.name)
+    case 'domain':
+      return domainScreen(view, place.name)
     case 'domains':
       return titled('Domains and certificates', domainList(view))
     case 'access':
@@ -169,7 +181,8 @@ function screen(view: View, place: Place): Content {
         'Events',
         eventList(view, view.known.events),
         note(copyableCommand(view, 'agent events --tasks --since 24h')),
-        note(h('a', { href: '#/access' }, 'Access keys and the audit trail')),
+        roleOf(view.known) === 'admin' &&
+          note(h('a', { href: '#/access' }, 'Access keys and the audit trail')),
       )
     case 'node': {
       const node = findNode(view.statuses, place.name)

@@ -15,7 +15,13 @@ const tones: readonly (readonly [tone: Tone, name: string, meaning: string])[] =
 const actions: readonly (readonly [name: string, meaning: string])[] = [
   ['\u2212 and +', 'Change the number of replicas of a service.'],
   ['Restart', 'Replace all tasks of a service in a rolling update.'],
-  ['Roll back', 'Return a service to its previous configuration.'],
+  ['Run job', 'Run all tasks of a job now.'],
+  [
+    'Roll back',
+    'Return a service to its previous configuration, or a stack to an earlier revision.',
+  ],
+  ['Back up', 'Store a backup of a volume now.'],
+  ['Verify backup', 'Test the latest backup of a volume without changing the volume.'],
   ['Drain', 'Move all tasks off a node, for example before maintenance.'],
   ['Activate', 'Allow tasks on a drained or paused node again.'],
 ]
@@ -82,7 +88,7 @@ export function helpScreen(): Content {
       h(
         'p',
         {},
-        'Each action first shows its command and its effect. Nothing changes until you click Run. If the command would stop the last task of a service or leave a volume behind, there is no Run button; copy the command into a terminal instead.',
+        'Each action first shows its command and the effect that the cluster predicts. Nothing changes until you click Run. If the command would endanger data or stop the last task of a service, there is no Run button; copy the command into a terminal instead. You see only the actions that your role allows.',
       ),
       h('p', {}, 'With ', code('--listen-addr'), ', the web UI is read-only.'),
     ),

@@ -9,7 +9,7 @@ import { heading, note } from './parts.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 
-export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'unit' | 'limit'> {
+export interface ChartPlan extends Pick<Chart, 'name' | 'now' | 'unit' | 'limit' | 'capacity'> {
   /** Selects the chart's time series. The chart is omitted if this returns undefined. */
   readonly pointsOf: (curves: UsageSeries) => Points | undefined
 }
@@ -20,12 +20,14 @@ export interface HistoryPlan {
   readonly aside?: string
 }
 
+const titles = { Hour: 'Last hour', Day: 'Last 24 hours' } as const
+
 export function historySection(view: View, plan: HistoryPlan): Tree {
   const { history } = view.local
   const content =
     history !== undefined && 'value' in history
       ? seriesOf(view, history.value, plan)
-      : [heading('Last 24 hours'), history && note(`Cannot load the charts: ${history.failure}`)]
+      : [heading(titles.Day), history && note(`Cannot load the charts: ${history.failure}`)]
   return h('section', { key: 'history' }, content)
 }
 
@@ -34,8 +36,14 @@ function seriesOf(view: View, history: History, { charts, bends, aside }: Histor
   // The start of the history is converted to an age, because the clock of the responding node may
   // differ from the leader's clock.
   const keptMs = history.SinceMs === undefined ? Infinity : history.AtMs - history.SinceMs
-  const isYoung = keptMs < hourMs
-  const curves = isYoung ? history.Hour : history.Day
+  const { span = keptMs < hourMs ? 'Hour' : 'Day' } = view.local
+  const curves = history[span]
+  const other = span === 'Hour' ? 'Day' : 'Hour'
+  const toggle = h(
+    'button',
+    { key: 'span', class: 'small', onclick: () => view.set({ span: other }) },
+    `Show ${titles[other].toLowerCase()}`,
+  )
   const drawn = charts.flatMap(({ pointsOf, ...rest }) => {
     const points = pointsOf(curves)
     return points === undefined
@@ -45,10 +53,11 @@ function seriesOf(view: View, history: History, { charts, bends, aside }: Histor
   const since =
     Number.isFinite(keptMs) && `recorded since ${formatClock(nowMs - keptMs, view.clock)}`
   return [
-    heading(
-      isYoung ? 'Last hour' : 'Last 24 hours',
+    heading(titles[span], [
       drawn.length > 0 && [aside, since].filter(Boolean).join(', '),
-    ),
+      ' ',
+      toggle,
+    ]),
     drawn.length > 0
       ? h('div', { class: 'charts' }, drawn)
       : note('No data yet. Charts appear one minute after a container starts.'),

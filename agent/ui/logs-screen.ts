@@ -1,17 +1,19 @@
 // Renders the logs of all tasks of a service in time order, interleaved with the service's events.
 // The log follows new lines while it is scrolled to the bottom, and pauses when the user scrolls
-// up.
+// up. If the user selects a time range, the screen shows the end of that range instead.
 
+import { dayMs, formatDay, formatTime, hourMs, minuteMs } from '../../core/base/time.ts'
 import { copyableCommand } from './copy.ts'
 import type { DisplayEvent } from './events.ts'
 import { parseColours, type Span } from './foreign-text.ts'
+import { downloadLog } from './log-period.ts'
 import { boxOf } from './marks.ts'
 import { note } from './parts.ts'
 import { formatPlace } from './place.ts'
 import { logLinesMax } from './protocol.ts'
 import type { NumberedLine, StreamState } from './stream-state.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
-import type { View } from './view.ts'
+import { fetchedValue, type Period, type View } from './view.ts'
 import { formatTimeOfDay } from './words.ts'
 
 /**
@@ -26,10 +28,25 @@ const endPixels = 3
  */
 const eventsBeforeMs = 10_000
 
+const [live, custom] = ['Live', 'Custom range']
+const rangesMs: Readonly<Record<string, number>> = {
+  'Last 15 minutes': 15 * minuteMs,
+  'Last hour': hourMs,
+  'Last 24 hours': dayMs,
+  'Last 7 days': 7 * dayMs,
+}
+
 export function logsScreen(view: View, name: string): Content {
   const { known, local, clock, overview } = view
-  const { filter = '', held } = local
-  const entries = logEntries(held ?? known, { service: name, filter })
+  const { filter = '', held, period, periodLines, download } = local
+  const { log, events } = period === undefined ? (held ?? known) : linesOfPeriod(view, period)
+  const entries = logEntries({ log, events }, { service: name, filter })
+  const problem = period === undefined ? known.broken.logs : periodLines?.problem
+  const isLoading = period !== undefined && periodLines === undefined
+  const days = [log[0], log.at(-1)].map((line) =>
+    formatDay((line?.atMs ?? clock.nowMs) + clock.utcOffsetMs),
+  )
+  const isToday = days.every((day) => day === formatDay(clock.nowMs + clock.utcOffsetMs))
   const onscroll = ({ currentTarget: box }: Event & { readonly currentTarget: Element }): void => {
     const isAtEnd = box.scrollHeight - box.scrollTop - box.clientHeight < endPixels
     if (isAtEnd !== (held === undefined)) view.set({ held: isAtEnd ? undefined : known })
@@ -83,10 +100,12 @@ export function logsScreen(view: View, name: string): Content {
       }),
       h(
         'button',
-        { key: 'follow', class: 'on', onclick: () => view.set({ held: undefined }) },
-        held ? 'Jump to latest' : 'Following',
+        { key: 'follow', class: 'on', onclick: () => showPeriod(view, undefined) },
+        held || period ? 'Jump to latest' : 'Following',
       ),
     ),
+    periodTools(view, name, log),
+    download?.problem && note(`The download is incomplete: ${download.problem}`),
     h(
       'ul',
       {
@@ -100,16 +119,117 @@ export function logsScreen(view: View, name: string): Content {
       },
       entries.map(item),
     ),
-    known.broken.logs
-      ? note(`Cannot load new log lines: ${known.broken.logs}`)
+    !isToday && note(`These lines are from ${[...new Set(days)].join(' to ')}.`),
+    problem
+      ? note(`Cannot load all log lines: ${problem}`)
       : !hasLines &&
           note(
-            filter === ''
-              ? 'There are no log lines yet.'
-              : `None of the last ${logLinesMax} lines matches the filter.`,
+            isLoading
+              ? 'Loading...'
+              : filter === ''
+                ? `There are no log lines ${period ? 'in this time range' : 'yet'}.`
+                : `None of these ${log.length} lines matches the filter.`,
           ),
     note(copyableCommand(view, `agent service logs --follow --tail ${logLinesMax} ${name}`)),
   )
+}
+
+function linesOfPeriod(
+  { known, local }: View,
+  { sinceMs = 0, untilMs = Infinity }: Period,
+): Pick<StreamState, 'log' | 'events'> {
+  return {
+    log: (local.periodLines?.lines ?? []).map((line, at) => ({ ...line, number: -1 - at })),
+    events: known.events.filter(({ atMs }) => atMs >= sinceMs && atMs <= untilMs),
+  }
+}
+
+function showPeriod(view: View, period: Period | undefined): void {
+  view.set({ period, held: undefined })
+}
+
+/** Renders the controls for the time range, the older lines and the download. */
+function periodTools(view: View, service: string, log: readonly NumberedLine[]): Tree {
+  const { local, clock } = view
+  const { period, download } = local
+  const { choice = live, sinceMs, untilMs } = period ?? {}
+  const onchange = ({ target: { value } }: { readonly target: HTMLSelectElement }): void =>
+    showPeriod(
+      view,
+      value === live
+        ? undefined
+        : { choice: value, sinceMs: clock.nowMs - (rangesMs[value] ?? hourMs) },
+    )
+  // The fields use the cluster's time zone, like all other times.
+  const field = (label: string, name: 'sinceMs' | 'untilMs'): Tree => {
+    const atMs = period?.[name]
+    const value = atMs === undefined ? '' : formatTime(atMs + clock.utcOffsetMs).slice(0, 16)
+    const edit = ({ target }: { readonly target: HTMLInputElement }): void => {
+      const ms = Date.parse(`${target.value}Z`) - clock.utcOffsetMs
+      showPeriod(view, { choice, sinceMs, untilMs, [name]: Number.isNaN(ms) ? undefined : ms })
+    }
+    return h(
+      'label',
+      { key: name },
+      label,
+      h('input', { type: 'datetime-local', value, onchange: edit }),
+    )
+  }
+  // Other lines can have the same millisecond as the first line, so that millisecond is read again.
+  const firstMs = log[0]?.atMs ?? 0
+  const olderMs = untilMs !== undefined && untilMs <= firstMs + 1 ? untilMs - 1 : firstMs + 1
+  const older = (): void => showPeriod(view, { choice: custom, sinceMs, untilMs: olderMs })
+  const save = async (): Promise<void> => {
+    if (download?.isRunning) return
+    view.set({ download: { isRunning: true } })
+    const problem = await downloadLog(service, { sinceMs, untilMs })
+    view.set({ download: { isRunning: false, problem } })
+  }
+  return h(
+    'div',
+    { key: 'period', class: 'tools' },
+    h(
+      'select',
+      { 'aria-label': 'Time range', onchange },
+      [live, ...Object.keys(rangesMs), custom].map((name) =>
+        h('option', { key: `${name} ${name === choice}`, selected: name === choice }, name),
+      ),
+    ),
+    choice === custom && [field('From', 'sinceMs'), field('Until', 'untilMs')],
+    log.length >= logLinesMax &&
+      h('button', { key: 'older', class: 'on', onclick: older }, 'Older lines'),
+    h(
+      'button',
+      { key: 'save', class: 'on', onclick: save },
+      download?.isRunning ? 'Downloading...' : 'Download',
+    ),
+  )
+}
+
+/** Renders the last lines of a service, or of its failed task. Returns nothing if there are none. */
+export function lastLines({ local, clock }: View, service: string): Content {
+  const lines = fetchedValue(local.lastLines)?.find((each) => each.service === service)?.lines ?? []
+  return (
+    lines.length > 0 &&
+    h(
+      'ul',
+      { key: 'lines', class: 'lines', 'aria-label': `Last log lines of ${service}` },
+      lines.map(({ atMs, text }) =>
+        h(
+          'li',
+          {},
+          h('time', {}, formatTimeOfDay(atMs, clock, 'seconds')),
+          ' ',
+          marked(parseColours(shorten(text)), ''),
+        ),
+      ),
+    )
+  )
+}
+
+/** A long line would push the rest of a problem off a phone's screen. */
+function shorten(text: string): string {
+  return text.length > 300 ? `${text.slice(0, 300).toWellFormed()}\u2026` : text
 }
 
 function sourceOf({ task, node }: NumberedLine): string {

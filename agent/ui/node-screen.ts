@@ -1,26 +1,26 @@
-// Renders the screen of one node: its details, actions, problems, tasks and charts.
+// Renders the screen of one node: its details, actions, problems, tasks, volumes, charts, labels and
+// the end of its agent's log.
 
 import type { NodeRow } from '../../core/status/overview.ts'
 import { formatBytes, formatClock, formatCount } from '../../core/status/wording.ts'
 import { actionButton, actionPanel } from './action-panel.ts'
+import { mayRun, roleOf } from './actions.ts'
 import { units } from './chart.ts'
 import { historySection, markersOf } from './history-section.ts'
 import { colourOf } from './marks.ts'
 import { taskList } from './node-map.ts'
-import { byId, conditionList, heading, note } from './parts.ts'
-import { type NodeStatus, partsOf } from './status.ts'
+import { byId, heading, note } from './parts.ts'
+import { problemSection } from './problem-list.ts'
+import type { NodeStatus } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
-import type { View } from './view.ts'
+import { fetchedValue, type View } from './view.ts'
+import { volumeTable } from './volume-screen.ts'
 
 export function nodeScreen(view: View, node: NodeStatus): Content {
   const { row, reference, tasks } = node
-  const wrong = conditionList(
-    view,
-    view.overview.Conditions.filter((each) =>
-      partsOf(each).some(({ NodeID }) => NodeID === row.ID),
-    ),
-  )
-  const canChange = view.overview.Cluster.Scope === 'cluster' && !row.HasLeft
+  const wrong = problemSection(view)
+  const canChange = mayRun(view, 'drain') && !row.HasLeft
+  const volumes = fetchedValue(view.local.volumes)?.volumes ?? []
   return [
     h(
       'section',
@@ -39,7 +39,7 @@ export function nodeScreen(view: View, node: NodeStatus): Content {
         ),
       actionPanel(view),
     ),
-    wrong && h('section', { key: 'wrong' }, wrong),
+    wrong,
     tasks.length > 0 &&
       h(
         'section',
@@ -47,8 +47,51 @@ export function nodeScreen(view: View, node: NodeStatus): Content {
         heading('Tasks'),
         taskList(view, tasks, `Tasks on ${row.Name}`),
       ),
-    charts(view, row),
+    volumes.length > 0 &&
+      h(
+        'section',
+        { key: 'volumes' },
+        heading('Volumes'),
+        volumeTable(view, { volumes, missed: [] }),
+      ),
+    roleOf(view.known) !== 'deploy' && charts(view, row),
+    labels(view),
+    agentLog(view),
   ]
+}
+
+function labels({ local }: View): Content {
+  const all = fetchedValue(local.nodeLabels) ?? []
+  if (all.length === 0) return undefined
+  return h(
+    'section',
+    { key: 'labels' },
+    heading('Labels'),
+    h(
+      'ul',
+      { class: 'mono' },
+      all.map((label) => h('li', {}, label)),
+    ),
+    all.some((label) => !label.includes('=')) &&
+      note("A value is shown only if a service's placement uses the label."),
+  )
+}
+
+function agentLog({ local }: View): Content {
+  const { lines, problem } = fetchedValue(local.agentLog) ?? {}
+  if (lines === undefined) return undefined
+  return h(
+    'section',
+    { key: 'log' },
+    heading("End of the agent's log"),
+    lines.length > 0 &&
+      h(
+        'ul',
+        { class: 'lines' },
+        lines.map((line) => h('li', {}, line)),
+      ),
+    problem && note(`Cannot load the log: ${problem}`),
+  )
 }
 
 function facts({ clock }: View, { row, tone, isUnreachable }: NodeStatus): Tree {
@@ -86,20 +129,21 @@ function charts(view: View, row: NodeRow): Tree {
         pointsOf: ({ Cpu }) => Cpu?.map((cpu) => cpu && share(cpu)),
         now: now?.Cpu && share(now.Cpu),
         unit: units.percent,
+        capacity: 1,
       },
       {
         name: 'Memory',
         pointsOf: ({ Memory }) => Memory,
         now: now?.Memory,
         unit: units.bytes,
-        limit: now?.MemoryTotal,
+        capacity: now?.MemoryTotal ?? (row.MemoryBytes || undefined),
       },
       {
         name: 'Disk',
         pointsOf: ({ Disk }) => Disk,
         now: now?.Disk,
         unit: units.bytes,
-        limit: now?.DiskTotal,
+        capacity: now?.DiskTotal,
       },
       {
         name: 'Network (in and out)',

@@ -2,20 +2,24 @@
 // screen and the user's input. Any change causes one redraw before the browser's next frame. A
 // hidden tab neither sends requests nor draws.
 
+import { roleOf } from './actions.ts'
 import { login, redeemLink, whyFailed } from './client.ts'
+import type { Details } from './details.ts'
 import { draw } from './draw.ts'
-import { detailsFor, followStream, pollDetail, pollFor, streamQueryOf } from './follow.ts'
+import { followStream, pollDetail, pollFor, streamQueryOf } from './follow.ts'
 import { visibleText } from './foreign-text.ts'
 import { emptyFrame, frame, titleOf } from './frame.ts'
+import { readPeriod } from './log-period.ts'
 import { loginScreen } from './login.ts'
 import { formatPlace, type Place, parsePlace } from './place.ts'
 import { beatEveryMs, keyHeader, type StreamLine, secretPattern } from './protocol.ts'
 import { runAction } from './run-action.ts'
+import { detailsFor } from './screen-data.ts'
 import { findNode, findService, type Statuses, statusesOf } from './status.ts'
 import { applyLine, initialStreamState, type StreamState, staleReason } from './stream-state.ts'
 import type { Local, Panel, View } from './view.ts'
 
-type Loop = 'stream' | 'polls' | 'details'
+type Loop = 'stream' | 'polls' | 'period' | keyof Details
 
 let known: StreamState = initialStreamState
 let statuses: Statuses | undefined
@@ -27,6 +31,8 @@ let local: Local = {}
  * stopped when other data is needed.
  */
 const asking = new Map<Loop, { readonly what: string; readonly stop: AbortController }>()
+/** The number of commands that have finished. Each one may have changed the details. */
+let finishedCount = 0
 let running: AbortController | undefined
 /** The reason why the login link could not be exchanged for an authentication key. */
 let linkFailure: string | undefined
@@ -56,6 +62,12 @@ function set(change: Local): void {
   if ('panel' in change) {
     running?.abort()
     if (document.activeElement?.closest('#panel') === null) opener = document.activeElement
+    stopLoop('preview')
+    local = { ...local, preview: undefined }
+  }
+  if ('period' in change) {
+    stopLoop('period')
+    local = { ...local, periodLines: undefined }
   }
   local = { ...local, ...change }
   drawSoon()
@@ -66,6 +78,7 @@ function run(panel: Panel): void {
   if (local.panel?.output !== undefined) return
   running = new AbortController()
   const show = (now: Panel): void => {
+    if (now.result !== undefined) finishedCount++
     local = { ...local, panel: now }
     drawSoon()
   }
@@ -96,7 +109,7 @@ function drawNow(): void {
   // increasing.
   const nowMs = (isGrey ? known.heardAtMs : Date.now()) + known.leaderAheadMs
   const clock = { nowMs, utcOffsetMs: overview.Cluster.UtcOffsetMs }
-  const view: View = { known, overview, statuses, clock, local, set, run }
+  const view: View = { place, known, overview, statuses, clock, local, set, run }
   const focused = document.activeElement
   draw(app, frame(view, place, Date.now() - known.heardAtMs))
   app.classList.toggle('is-grey', isGrey)
@@ -141,19 +154,39 @@ function ask(): void {
     (signal) => void followStream(query, take, signal),
   )
   const isLive = isLooking && staleReason(known) === undefined && isThere(place)
-  ensureLoop('polls', isLive && formatPlace(place), (signal) =>
+  // The role `deploy` cannot read the history of a node.
+  const isPolling = isLive && !(place.type === 'node' && roleOf(known) === 'deploy')
+  ensureLoop('polls', isPolling && formatPlace(place), (signal) =>
     pollFor(place, { set, portsEveryMs, signal }),
   )
-  const details = isLive && known.overview ? detailsFor(place, known.overview) : []
-  ensureLoop('details', isLive && JSON.stringify([place, details, serviceRevision()]), (signal) => {
-    for (const name of details) pollDetail(name, place, { set, portsEveryMs, signal })
+  const { period, periodLines } = local
+  ensureLoop('period', isLive && !!period && !periodLines && 'lines', async (signal) => {
+    const lines = await readPeriod('name' in place ? place.name : '', period ?? {}, signal)
+    if (!signal.aborted) set({ periodLines: lines })
   })
+  askForDetails(isLive)
 }
 
-/** Returns a value that changes when the displayed service is updated, so that its details are reloaded. */
-function serviceRevision(): unknown {
-  const row = statuses && 'name' in place ? findService(statuses, place.name)?.row : undefined
-  return [row?.Image, row?.Desired, row?.Update?.State, row?.Update?.StartedMs]
+function askForDetails(isLive: boolean): void {
+  const { overview } = known
+  const details =
+    isLive && overview && statuses ? detailsFor({ place, known, overview, statuses, local }) : []
+  const wanted = new Set(['stream', 'polls', 'period', ...details.map(({ name }) => name)])
+  for (const loop of asking.keys()) if (!wanted.has(loop)) stopLoop(loop)
+  const revision = [finishedCount, overview?.Cluster.IsStale, serviceRevisions()]
+  for (const detail of details) {
+    ensureLoop(detail.name, JSON.stringify([detail, revision]), (signal) =>
+      pollDetail(detail, { set, portsEveryMs, signal }),
+    )
+  }
+}
+
+/** Returns a value that changes when a displayed service is updated, so that the details are reloaded. */
+function serviceRevisions(): unknown {
+  const name = place.type === 'service' || place.type === 'stack' ? place.name : undefined
+  return known.overview?.Services.filter(({ Name }) =>
+    place.type === 'stack' ? Name.startsWith(`${name}_`) : Name === name,
+  ).map(({ Image, Desired, Update }) => [Image, Desired, Update?.State, Update?.StartedMs])
 }
 
 function ensureLoop(kind: Loop, what: string | false, start: (signal: AbortSignal) => void): void {
@@ -173,8 +206,9 @@ function stopLoop(kind: Loop): void {
 function isThere(place: Place): boolean {
   if (known.overview === undefined) return false
   statuses ??= statusesOf(known.overview, known.usage)
-  const find = place.type === 'node' ? findNode : findService
-  return !('name' in place) || find(statuses, place.name) !== undefined
+  if (place.type === 'node') return findNode(statuses, place.name) !== undefined
+  if (place.type !== 'service' && place.type !== 'logs') return true
+  return findService(statuses, place.name) !== undefined
 }
 
 function portsEveryMs(): number | undefined {
@@ -204,8 +238,7 @@ async function arrive(): Promise<void> {
   known = { ...known, log: [] }
   // Polling restarts even if the new URL names the same screen, because the polled data was just
   // discarded.
-  stopLoop('polls')
-  stopLoop('details')
+  for (const loop of asking.keys()) if (loop !== 'stream') stopLoop(loop)
   if (next.type === 'logs') stopLoop('stream')
   drawNow()
   ask()

@@ -1,15 +1,15 @@
 // Renders the components that several screens share: headings, tables, bars, and the lists of
-// problems and events.
+// changes and events.
 
 import { formatDay } from '../../core/base/time.ts'
-import { type ConditionRow, type ConsequenceRow, shortId } from '../../core/status/overview.ts'
-import { formatAge } from '../../core/status/wording.ts'
-import { copyableCommand } from './copy.ts'
+import { shortId } from '../../core/status/overview.ts'
+import type { Change } from './details.ts'
 import type { DisplayEvent } from './events.ts'
-import { boxOf, mark } from './marks.ts'
+import { colourOf, mark, type Tone } from './marks.ts'
+import { formatPlace, type Place } from './place.ts'
 import { type Content, h, type Tree } from './tree.ts'
-import type { View } from './view.ts'
-import { formatTimeOfDay } from './words.ts'
+import type { Fetched, View } from './view.ts'
+import { asSentence, formatTimeOfDay } from './words.ts'
 
 export function heading(title: string, aside?: Content): Tree {
   return h(
@@ -79,7 +79,7 @@ export function usageValue(value: number | undefined, format: (value: number) =>
 }
 
 /** Renders a sentence with its subject in bold. */
-function sentence(subject: string, message: string, href?: string): Content {
+export function sentence(subject: string, message: string, href?: string): Content {
   if (!message.startsWith(subject)) return message
   const bold = h('b', {}, subject)
   return [
@@ -95,41 +95,61 @@ export function unbroken(text: string): Content {
     .map((part, index) => (index % 2 === 1 ? h('span', { class: 'one' }, part) : part))
 }
 
-/**
- * Renders a list of problems. Each entry shows the cause, its consequences indented below, and the
- * suggested fix.
- */
-export function conditionList(view: View, conditions: readonly ConditionRow[]): Content {
-  const { nodes, services } = view.statuses
-  const said = ({ Subject, Message, NodeID = '', ServiceID = '' }: ConsequenceRow): Content => {
-    const node = nodes.get(NodeID)
-    const about = node?.row.Name === Subject ? node : (services.get(ServiceID) ?? node)
-    return sentence(Subject, Message, about?.href)
-  }
-  const item = (condition: ConditionRow): Tree => {
-    const { ID, Urgent, SinceMs, Follows, Help, Command } = condition
-    const tone = Urgent ? 'bad' : 'warn'
-    return h(
-      'li',
-      { key: ID, class: boxOf(tone) },
-      h(
-        'div',
-        { class: 'say' },
-        mark(tone),
-        h('span', {}, said(condition)),
-        h('time', {}, formatAge(view.clock.nowMs - SinceMs)),
-      ),
-      Follows.length > 0 &&
-        h(
-          'ul',
-          { class: 'then' },
-          Follows.map((each) => h('li', {}, said(each))),
-        ),
-      (Help ?? Command) &&
-        h('div', { class: 'help' }, Help, Command && copyableCommand(view, Command)),
+/** Renders polled data, or explains why the data is unavailable or may be out of date. */
+export function whenLoaded<T>(
+  { overview: { Cluster } }: View,
+  { asked, what }: { readonly asked: Fetched<T> | undefined; readonly what: string },
+  render: (value: T) => Content,
+): Content {
+  if (Cluster.Scope === 'node') {
+    return note(
+      `${Cluster.AnsweredBy} is not an active manager, so it cannot show ${what}. Run agent ui on a manager.`,
     )
   }
-  return conditions.length > 0 && h('ul', { class: 'wrong' }, conditions.map(item))
+  const stale =
+    Cluster.IsStale &&
+    note(`The cluster has no leader, so ${what} may be unavailable or out of date.`)
+  if (asked === undefined) return [note('Loading...'), stale]
+  return [
+    'failure' in asked
+      ? note(asSentence(`Cannot load ${what}: ${asked.failure}`))
+      : render(asked.value),
+    stale,
+  ]
+}
+
+/** Renders a table whose rows are identified by their position. */
+export function list<Item extends object>(
+  items: readonly Item[],
+  columns: readonly Column<Item>[],
+): Tree {
+  return table(
+    columns,
+    items.map((item, index) => ({ ...item, row: { ID: String(index) } })),
+  )
+}
+
+export function status(tone: Tone, text: string): Tree {
+  return h('span', { class: colourOf(tone) }, tone !== 'well' && [mark(tone), '\u00a0'], text)
+}
+
+/** Renders a link to the screen of an object. */
+export function link(place: Extract<Place, { name: string }>, content: Content = place.name): Tree {
+  return h('a', { class: 'to', href: formatPlace(place) }, content)
+}
+
+/** Renders the differences between two versions of a stack or service. */
+export function changeList(changes: readonly Change[]): Tree {
+  // The common beginning of most fields would fill a line on a phone.
+  const detail = (text: string): Tree =>
+    h('li', { class: 'mono' }, text.replace(/^TaskTemplate\.(ContainerSpec\.)?/, ''))
+  return h(
+    'ul',
+    { class: 'changes' },
+    changes.map(({ title, details }) =>
+      h('li', {}, title, details.length > 0 && h('ul', {}, details.map(detail))),
+    ),
+  )
 }
 
 export function eventList({ clock, known }: View, events: readonly DisplayEvent[]): Content {

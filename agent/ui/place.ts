@@ -1,5 +1,9 @@
 // Parses and formats the URL fragment, which selects the screen to show.
 
+import { fragmentOf } from '../../core/status/condition-link.ts'
+
+const namedScreens = ['service', 'node', 'stack', 'volume', 'domain', 'logs'] as const
+
 const unnamedScreens = [
   'services',
   'stacks',
@@ -13,14 +17,16 @@ const unnamedScreens = [
 export type Place =
   | { readonly type: 'cluster' | (typeof unnamedScreens)[number] }
   /** For `logs`, an empty name selects the service with the most severe status. */
-  | { readonly type: 'service' | 'node' | 'logs'; readonly name: string }
+  | { readonly type: (typeof namedScreens)[number]; readonly name: string }
 
 /** Parses a URL fragment. An unknown fragment selects the cluster screen. */
 export function parsePlace(hash: string): Place {
-  const [, type, name = ''] = hash.split('/')
-  const unnamed = unnamedScreens.find((each) => each === type)
+  const [, word, ...rest] = hash.split('/')
+  const name = rest.join('/')
+  const unnamed = unnamedScreens.find((each) => each === word)
   if (unnamed !== undefined) return { type: unnamed }
-  if (type !== 'service' && type !== 'node' && type !== 'logs') return { type: 'cluster' }
+  const type = namedScreens.find((each) => each === word)
+  if (type === undefined || (name === '' && type !== 'logs')) return { type: 'cluster' }
   try {
     return { type, name: decodeURIComponent(name) }
   } catch {
@@ -30,8 +36,9 @@ export function parsePlace(hash: string): Place {
 
 export function formatPlace(place: Place): string {
   if (place.type === 'cluster') return '#/'
-  const name = 'name' in place ? encodeURIComponent(place.name.toWellFormed()) : ''
-  return name === '' ? `#/${place.type}` : `#/${place.type}/${name}`
+  return 'name' in place && place.name !== ''
+    ? fragmentOf(place.type, place.name)
+    : `#/${place.type}`
 }
 
 /**

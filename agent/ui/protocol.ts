@@ -6,8 +6,8 @@
 //   GET  /stream   StreamQuery     JSON lines (StreamLine), for as long as the tab is visible
 //   GET  /history  ?service=NAME or ?node=NAME: History; with neither: ServiceTrends (core/usage/usage.ts)
 //   GET  /ports    ?service=NAME: PortStats
-//   GET  /config   ?service=NAME: ServiceConfig (details.ts)
-//   GET  /schedules  /stacks  /volumes  /domains  /access-keys  /audit    the lists defined in details.ts
+//   GET  /log      LogQuery        JSON lines (StreamLine of the types `log` and `broken`)
+//   GET  /config  /stacks  /volumes  and the other names in details.ts, which lists their parameters
 //   POST /run      RunRequest      JSON lines (RunLine), until the command exits
 //
 // All routes except the static files and /key require the key in the `keyHeader` header. The web UI
@@ -38,6 +38,16 @@ export const paths = {
   domains: '/domains',
   accessKeys: '/access-keys',
   audit: '/audit',
+  revisions: '/revisions',
+  sizes: '/sizes',
+  backups: '/backups',
+  stateBackup: '/state-backup',
+  requests: '/requests',
+  nodeLabels: '/node-labels',
+  agentLog: '/agent-log',
+  lastLines: '/last-lines',
+  preview: '/preview',
+  log: '/log',
   run: '/run',
 } as const
 
@@ -89,6 +99,18 @@ export interface StreamQuery {
 }
 
 export const logLinesMax = 400
+
+/** Selects a period of a service's log. The times are in milliseconds since 1970. */
+export interface LogQuery {
+  readonly service: string
+  readonly since?: string
+  readonly until?: string
+  /**
+   * If this is "true", the response has all lines, in any order. Otherwise it has the last
+   * `logLinesMax` lines of the period.
+   */
+  readonly all?: string
+}
 
 /**
  * The interval between heartbeat lines. The web UI treats a stream as broken after two intervals
@@ -220,6 +242,9 @@ export type Action =
   | { readonly type: 'restart' | 'rollback'; readonly service: string }
   /** `node` is the node's host name, or its ID if the host name is ambiguous. */
   | { readonly type: 'drain' | 'activate'; readonly node: string }
+  | { readonly type: 'rollback-stack'; readonly stack: string; readonly revision: number }
+  /** `node` is set if several nodes have a volume with this name. */
+  | { readonly type: 'backup' | 'verify'; readonly volume: string; readonly node?: string }
 
 /**
  * Returns the command-line arguments of an action. The web UI previews and sends exactly these
@@ -237,6 +262,14 @@ export function wordsOf(action: Action): readonly string[] {
       return ['node', 'update', '--availability', 'drain', action.node]
     case 'activate':
       return ['node', 'update', '--availability', 'active', action.node]
+    case 'rollback-stack':
+      return ['stack', 'rollback', action.stack, String(action.revision)]
+    case 'backup':
+    case 'verify': {
+      const verb = action.type === 'backup' ? ['backup'] : ['restore', '--verify']
+      const node = action.node === undefined ? [] : ['--node', action.node]
+      return ['volume', ...verb, ...node, action.volume]
+    }
   }
 }
 

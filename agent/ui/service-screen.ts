@@ -1,20 +1,35 @@
-// Renders the screen of one service: its update status, actions, problems, tasks, port traffic,
-// charts and configuration.
+// Renders the screen of one service: its update status, actions, problems, tasks, last log lines, port
+// traffic, charts, protections and configuration.
 
 import { withAddress } from '../../core/object/service.ts'
 import { type PortRow, shortId, type UpdateRow } from '../../core/status/overview.ts'
-import { formatAge, formatBytes } from '../../core/status/wording.ts'
+import { formatAge, formatBytes, formatClock } from '../../core/status/wording.ts'
 import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
 import type { Marker } from './chart.ts'
 import { units } from './chart.ts'
 import { copyableCommand } from './copy.ts'
+import type { EarlierTask, Setting } from './details.ts'
 import { historySection, markersOf } from './history-section.ts'
-import { configSection } from './list-screens.ts'
+import { lastLines } from './logs-screen.ts'
 import { colourOf, mark } from './marks.ts'
-import { byId, conditionList, heading, note, table, track, usageValue } from './parts.ts'
+import {
+  byId,
+  heading,
+  link,
+  list,
+  note,
+  status,
+  table,
+  track,
+  usageValue,
+  whenLoaded,
+} from './parts.ts'
 import { formatPlace } from './place.ts'
 import type { PortRates } from './port-rates.ts'
-import { partsOf, type ServiceStatus, type TaskStatus, worstFirst } from './status.ts'
+import { problemSection } from './problem-list.ts'
+import { loggedServiceOf, problemsAt } from './screen-data.ts'
+import { domainLink } from './service-table.ts'
+import { type ServiceStatus, type TaskStatus, worstFirst } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import { formatNextRun, scheduleOf, updateOutcome, updateTitle } from './update-status.ts'
 import { fetchedValue, type View } from './view.ts'
@@ -35,14 +50,10 @@ const onFailure: Readonly<Record<UpdateRow['OnFailure'], string>> = {
 }
 
 export function serviceScreen(view: View, service: ServiceStatus): Content {
-  const { ID, Name, Mode, Desired, PreviousImage } = service.row
-  const wrong = conditionList(
-    view,
-    view.overview.Conditions.filter((each) =>
-      partsOf(each).some(({ ServiceID }) => ServiceID === ID),
-    ),
-  )
-  const canChange = view.overview.Cluster.Scope === 'cluster'
+  const { Name, Mode, Desired, PreviousImage } = service.row
+  const isManager = view.overview.Cluster.Scope === 'cluster'
+  const isLogShown = problemsAt(view).some((each) => loggedServiceOf(view, each) === Name)
+  const lines = !isLogShown && lastLines(view, Name)
   return [
     h(
       'section',
@@ -51,28 +62,34 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
       facts(view, service),
       rollOut(view, service),
       outcome(view, service),
-      canChange &&
+      isManager &&
         h(
           'div',
           { key: 'actions', class: 'actions' },
           Mode === 'replicated' && scaleButtons(view, Name, Desired),
-          actionButton(view, 'Restart', { type: 'restart', service: Name }),
+          actionButton(view, Mode.endsWith('-job') ? 'Run job' : 'Restart', {
+            type: 'restart',
+            service: Name,
+          }),
           PreviousImage !== undefined &&
             actionButton(view, 'Roll back', { type: 'rollback', service: Name }),
           h('a', { key: 'logs', href: formatPlace({ type: 'logs', name: Name }) }, 'Logs'),
         ),
       actionPanel(view),
     ),
-    wrong && h('section', { key: 'wrong' }, wrong),
+    problemSection(view),
     h('section', { key: 'tasks' }, heading('Tasks'), taskTable(view, service)),
+    earlierTasks(view, service),
+    lines && h('section', { key: 'lines' }, heading('Last log lines'), lines),
     portSections(view, service),
     charts(view, service),
-    configSection(view),
+    configSections(view),
   ]
 }
 
 function facts(view: View, { row, tone }: ServiceStatus): Tree {
   const schedule = scheduleOf(view, row.Name)
+  const { stack, volumes = [] } = fetchedValue(view.local.config) ?? {}
   const isIdle = schedule !== undefined && row.Running === 0
   const port = ({ Address, Published, Target, Protocol, IsHostMode }: PortRow): Tree =>
     h(
@@ -107,7 +124,9 @@ function facts(view: View, { row, tone }: ServiceStatus): Tree {
       h('span', {}, h('b', {}, String(row.Completed)), ' completed'),
     h('span', { class: 'mono' }, row.Image),
     row.Ports?.map(port),
-    row.Hosts?.map((host) => h('span', {}, 'at ', h('b', {}, host))),
+    row.Hosts?.map((host) => h('span', {}, 'at ', domainLink(host))),
+    stack && link({ type: 'stack', name: stack }, `stack ${stack}`),
+    volumes.map((name) => link({ type: 'volume', name }, `volume ${name}`)),
   )
 }
 
@@ -203,6 +222,70 @@ function taskTable(view: View, { row: service, tasks }: ServiceStatus): Content 
     ),
     more > 0 &&
       note(`And ${more} more: `, copyableCommand(view, `agent service ps ${service.Name}`)),
+  ]
+}
+
+function earlierTasks(view: View, { tasks }: ServiceStatus): Content {
+  const listed = new Set(tasks.map(({ row }) => row.ID))
+  const all = fetchedValue(view.local.config)?.earlierTasks ?? []
+  const earlier = all.filter(({ id }) => !listed.has(shortId(id)))
+  if (earlier.length === 0) return undefined
+  const nodeCell = ({ nodeId }: EarlierTask): Content => {
+    const node = view.statuses.nodes.get(shortId(nodeId))
+    return node === undefined ? '\u2013' : h('a', { href: node.href }, node.row.Name)
+  }
+  const stateCell = ({ state, endedMs, error }: EarlierTask): Content => [
+    status(state === 'failed' || state === 'rejected' ? 'bad' : 'well', state),
+    h('span', { class: 'dim' }, ` at ${formatClock(endedMs, view.clock)}`),
+    error && h('span', { class: 'sub' }, error),
+  ]
+  return h(
+    'section',
+    { key: 'earlier' },
+    heading('Earlier tasks'),
+    list(earlier, [
+      { title: 'Task', class: 'short', cell: ({ name }) => h('span', { class: 'mono' }, name) },
+      { title: 'Node', class: 'short', cell: nodeCell },
+      { title: 'State', cell: stateCell },
+      {
+        title: 'Version',
+        class: 'wide short',
+        cell: ({ image }) => h('span', { class: 'mono' }, versionOf(image)),
+      },
+    ]),
+  )
+}
+
+function configSections(view: View): Content {
+  const item = ({ name, values }: Setting): Tree =>
+    h(
+      'div',
+      { key: name },
+      h('dt', {}, name),
+      values.length === 0
+        ? h('dd', { class: 'dim' }, 'None')
+        : values.map((value) => h('dd', {}, value)),
+    )
+  const protections = fetchedValue(view.local.config)?.protections
+  return [
+    protections &&
+      h(
+        'section',
+        { key: 'protections' },
+        heading('Protections'),
+        h('dl', { class: 'settings' }, protections.map(item)),
+      ),
+    h(
+      'section',
+      { key: 'config' },
+      heading('Configuration'),
+      whenLoaded(view, { asked: view.local.config, what: 'the configuration' }, ({ settings }) => [
+        h('dl', { class: 'settings' }, settings.map(item)),
+        note(
+          'Environment variables, other labels and command arguments are not shown, because they can contain credentials.',
+        ),
+      ]),
+    ),
   ]
 }
 

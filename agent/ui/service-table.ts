@@ -2,21 +2,24 @@
 // ports and domains.
 
 import { withAddress } from '../../core/object/service.ts'
+import { domainOf } from '../../core/status/condition-link.ts'
 import type { PortRow } from '../../core/status/overview.ts'
 import { formatBytes } from '../../core/status/wording.ts'
 import { spark } from './chart.ts'
 import { copyableCommand } from './copy.ts'
 import { colourOf, mark } from './marks.ts'
-import { byId, note, table, usageValue } from './parts.ts'
-import { formatPlace } from './place.ts'
+import { byId, link, note, table, usageValue } from './parts.ts'
 import type { ServiceStatus } from './status.ts'
-import { type Content, h } from './tree.ts'
+import { type Content, h, type Tree } from './tree.ts'
 import { formatNextRun, scheduleOf } from './update-status.ts'
 import { fetchedValue, type View } from './view.ts'
 import { formatPercent, formatRate, shortImage } from './words.ts'
 
-export function serviceTable(view: View): Content {
-  const services = [...view.statuses.services.values()]
+/** `names` limits the table to some services. */
+export function serviceTable(view: View, names?: readonly string[]): Content {
+  const services = [...view.statuses.services.values()].filter(
+    ({ row }) => names?.includes(row.Name) ?? true,
+  )
   if (services.length === 0)
     return note(
       'There are no services yet. To create one, run ',
@@ -142,10 +145,15 @@ export function domainTable({ statuses }: View): Content {
     [
       {
         title: 'Domain',
-        cell: ({ host }) => h('a', { href: formatPlace({ type: 'domains' }) }, host),
+        cell: ({ host }) => domainLink(host),
       },
       { title: 'Service', cell: ({ name, href }) => h('a', { href }, name) },
     ],
     routes,
   )
+}
+
+/** `route` is a domain with an optional path, such as "shop.example/api". */
+export function domainLink(route: string): Tree {
+  return link({ type: 'domain', name: domainOf(route) }, route)
 }

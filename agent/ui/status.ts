@@ -2,6 +2,7 @@
 // (tone) and a short label. A service has the highest severity of any of its tasks. This file also
 // groups the tasks by node.
 
+import { conditionFragment } from '../../core/status/condition-link.ts'
 import type { ConditionKind } from '../../core/status/kinds.ts'
 import {
   type ConditionRow,
@@ -15,7 +16,7 @@ import {
 
 import type { UsageSnapshot } from '../../core/usage/usage.ts'
 import { rankOf, type Tone } from './marks.ts'
-import { formatPlace, isPlainName } from './place.ts'
+import { formatPlace, isPlainName, type Place } from './place.ts'
 
 export interface Status {
   readonly tone: Tone
@@ -171,8 +172,36 @@ function serviceStatus(
 }
 
 /** Returns a cluster problem (condition) followed by its consequences. */
-export function partsOf(condition: ConditionRow): readonly ConsequenceRow[] {
+function partsOf(condition: ConditionRow): readonly ConsequenceRow[] {
   return [condition, ...condition.Follows]
+}
+
+/** Returns the link to the screen of a problem's object. */
+export function hrefOf({ services, nodes }: Statuses, part: ConsequenceRow): string {
+  return conditionFragment({
+    id: part.ID,
+    kind: part.Kind,
+    subject: part.Subject,
+    service: services.get(part.ServiceID ?? '')?.row.Name,
+    node: nodes.get(part.NodeID ?? '')?.reference,
+  })
+}
+
+/** Returns the problems that a screen shows. `members` are the services of its stack or domain. */
+export function problemsOf(
+  { Conditions }: Overview,
+  statuses: Statuses,
+  { place, members }: { readonly place: Place; readonly members: readonly string[] },
+): readonly ConditionRow[] {
+  if (place.type === 'cluster') return Conditions
+  if (!('name' in place || place.type === 'volumes') || place.type === 'logs') return []
+  const names = place.type === 'service' ? [place.name] : members
+  const node = place.type === 'node' ? findNode(statuses, place.name) : undefined
+  const isShown = (part: ConsequenceRow): boolean =>
+    hrefOf(statuses, part) === formatPlace(place) ||
+    names.includes(statuses.services.get(part.ServiceID ?? '')?.row.Name ?? '') ||
+    (node !== undefined && part.NodeID === node.row.ID)
+  return Conditions.filter((each) => partsOf(each).some(isShown))
 }
 
 /**

@@ -3,14 +3,16 @@
 
 import type { Overview } from '../../core/status/overview.ts'
 import type { History, ServiceTrends } from '../../core/usage/usage.ts'
-import type { Details } from './details.ts'
+import type { Details, LogExcerpt } from './details.ts'
+import type { Place } from './place.ts'
 import type { PortRates } from './port-rates.ts'
-import type { Action } from './protocol.ts'
+import type { Action, LogLine } from './protocol.ts'
 import type { Statuses } from './status.ts'
 import type { StreamState } from './stream-state.ts'
 import type { Clock } from './words.ts'
 
 export interface View {
+  readonly place: Place
   readonly known: StreamState
   readonly overview: Overview
   readonly statuses: Statuses
@@ -46,9 +48,25 @@ export interface Local extends AskedDetails {
    */
   readonly held?: StreamState | undefined
   readonly panel?: Panel | undefined
+  /** The period that the charts show, if the user has chosen one. */
+  readonly span?: 'Hour' | 'Day'
+  /** The selected node of a volume whose name exists on several nodes. */
+  readonly nodeId?: string
+  /** The period that the log screen shows instead of following the log. */
+  readonly period?: Period | undefined
+  readonly periodLines?: LogExcerpt<LogLine> | undefined
+  /** The state of the log's download. `problem` says why lines are missing. */
+  readonly download?: { readonly isRunning: boolean; readonly problem?: string | undefined }
 }
 
-type AskedDetails = { readonly [Name in keyof Details]?: Fetched<Details[Name]> }
+export interface Period {
+  /** The selected entry of the list of time ranges. */
+  readonly choice: string
+  readonly sinceMs?: number | undefined
+  readonly untilMs?: number | undefined
+}
+
+type AskedDetails = { readonly [Name in keyof Details]?: Fetched<Details[Name]> | undefined }
 
 export type Fetched<T> = { readonly value: T } | { readonly failure: string }
 

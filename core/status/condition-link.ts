@@ -24,8 +24,7 @@ export function conditionFragment(condition: LinkedCondition): string {
   if (kind === 'backup') return '#/volumes'
   if (kind.startsWith('volume-') || kind === 'backup-repository')
     return fragmentOf('volume', subject)
-  if (/^(host|certificate|route|blocked):/.test(id))
-    return fragmentOf('domain', subject.replace(/\/.*/s, '').replace(/^\[(.*)\]$/, '$1'))
+  if (/^(host|certificate|route|blocked):/.test(id)) return fragmentOf('domain', domainOf(subject))
   if (kind === 'authority') return '#/domains'
   if (kind === 'access-key') return '#/access'
   if (service !== undefined) return fragmentOf('service', service)
@@ -35,4 +34,9 @@ export function conditionFragment(condition: LinkedCondition): string {
 /** Returns the fragment of an object's screen. The name may contain any character. */
 export function fragmentOf(screen: string, name: string): string {
   return `#/${screen}/${encodeURIComponent(name.toWellFormed())}`
+}
+
+/** Returns the domain of a route such as "shop.example/api" or "[::1]/api". */
+export function domainOf(route: string): string {
+  return route.replace(/\/.*/s, '').replace(/^\[(.*)\]$/, '$1')
 }

@@ -15,7 +15,6 @@ import { shownSlot, stateRank, type Task } from '../object/task.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { routesOfService } from '../store/hosts.ts'
 import { countTasks } from '../store/query.ts'
-import { replicaSharingOf } from '../store/replica-sharing.ts'
 import type { View } from '../store/view.ts'
 import type { Condition, Consequence, StatusContext } from './condition.ts'
 import { heldAddresses } from './floating-status.ts'
@@ -100,7 +99,6 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
   const hosts = routesOfService(view, service).map((route) => formatRoute(route).replace(/\/$/, ''))
   const update = updateRow(service, slots)
   const hasVolume = staysWithData({ spec: spec.task, serviceLabels: spec.labels })
-  const { contested, hasOwnData } = replicaSharingOf(view, spec)
   return {
     ID: shortId(id),
     Name: spec.name,
@@ -115,11 +113,6 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
     ...(job === undefined ? {} : { Completed: completed }),
     ...(limitBytes === 0 ? {} : { MemoryLimitBytes: limitBytes }),
     ...(hasVolume ? { HasVolume: true } : {}),
-    ...(hasVolume && !hasOwnData ? { IsDataCommon: true } : {}),
-    ...defined({
-      ContestedVolume: contested,
-      PreviousContestedVolume: previousSpec && replicaSharingOf(view, previousSpec).contested,
-    }),
     ...(endpoint.ports.length === 0 ? {} : { Ports: endpoint.ports.map(portRow) }),
     ...(hosts.length === 0 ? {} : { Hosts: hosts }),
     ...defined({ Update: update }),

@@ -126,12 +126,6 @@ export interface ServiceRow {
   readonly MemoryLimitBytes?: number
   /** Set if the tasks use named volumes. Such a task must stay on the node that has its volume. */
   readonly HasVolume?: true
-  /** Set with `HasVolume` if all replicas mount the same data, so that scaling down leaves none behind. */
-  readonly IsDataCommon?: true
-  /** The volume or directory to which a further replica would be an unintended second writer. */
-  readonly ContestedVolume?: string
-  /** The same for the spec that a rollback would restore. */
-  readonly PreviousContestedVolume?: string
   readonly Ports?: readonly PortRow[]
   /** The host names with their paths, such as "shop.example.com/api". */
   readonly Hosts?: readonly string[]

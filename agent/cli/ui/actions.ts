@@ -1,7 +1,8 @@
-// Validates and runs the five CLI commands that the web UI is allowed to request. They run in this
+// Validates and runs the CLI commands that the web UI is allowed to request. They run in this
 // process, as if the user had typed them.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { redactDifference, redactWarning } from '../../../core/stack/redacted-differences.ts'
 import { type Action, type RunLine, wordsOf } from '../../ui/protocol.ts'
 import { runCliAt } from '../cli.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
@@ -13,31 +14,43 @@ import type { AgentConnection } from './agent-connection.ts'
  */
 export const namePattern = /^[A-Za-z0-9][\w.-]{0,252}$/
 
-/**
- * Returns the command's arguments if they exactly match an allowed action. Throws `bad-request`
- * otherwise.
- */
-export function checkWords(words: unknown): readonly string[] {
-  const last: unknown = Array.isArray(words) ? words.at(-1) : undefined
-  const found = actionsOn(typeof last === 'string' ? last : '')
-    .map(wordsOf)
-    .find((known) => JSON.stringify(known) === JSON.stringify(words))
+/** Matches the name of a volume, or the path of a pinned directory. */
+export const volumePattern = /^([A-Za-z0-9][\w.-]{0,254}|\/\P{Cc}{1,1024})$/u
+
+/** Returns the action whose command has exactly these arguments. Throws `bad-request` otherwise. */
+export function parseAction(words: unknown): Action {
+  const [before = '', last = ''] = Array.isArray(words) ? words.slice(-2).map(String) : []
+  const found = actionsOn(before, last).find(
+    (action) => JSON.stringify(wordsOf(action)) === JSON.stringify(words),
+  )
   if (found !== undefined) return found
   throw new CodedError(
     'bad-request',
-    'the web UI can only run "service scale SERVICE=REPLICAS", "service update --force SERVICE", "service rollback SERVICE" and "node update --availability drain|active NODE"; run other commands in a terminal',
+    'the web UI can only scale, restart and roll back services, roll back stacks, drain and activate nodes, and back up and verify volumes; run other commands in a terminal',
   )
 }
 
-/** Returns every action whose command line has `word` as its last argument. */
-function actionsOn(word: string): readonly Action[] {
-  const [, service = '', replicas] = /^(.*)=(\d{1,9})$/.exec(word) ?? []
+/** Returns every action whose command line can end with these two arguments. */
+function actionsOn(before: string, last: string): readonly Action[] {
+  const [, service = '', replicas] = /^(.*)=(\d{1,9})$/.exec(last) ?? []
   if (namePattern.test(service)) return [{ type: 'scale', service, replicas: Number(replicas) }]
-  if (!namePattern.test(word)) return []
-  return [
-    ...(['restart', 'rollback'] as const).map((type) => ({ type, service: word })),
-    ...(['drain', 'activate'] as const).map((type) => ({ type, node: word })),
-  ]
+  const actions: Action[] = []
+  if (namePattern.test(last)) {
+    actions.push({ type: 'restart', service: last }, { type: 'rollback', service: last })
+    actions.push({ type: 'drain', node: last }, { type: 'activate', node: last })
+  }
+  if (namePattern.test(before) && /^\d{1,9}$/.test(last))
+    actions.push({ type: 'rollback-stack', stack: before, revision: Number(last) })
+  for (const type of volumePattern.test(last) ? (['backup', 'verify'] as const) : []) {
+    actions.push({ type, volume: last })
+    if (namePattern.test(before)) actions.push({ type, volume: last, node: before })
+  }
+  return actions
+}
+
+/** A rollback prints the settings that it changes, each on an indented line. */
+export function redactOutput(text: string): string {
+  return redactWarning(text.replace(/(?<=^ {4})[A-Z][^\n]*/gm, redactDifference))
 }
 
 export interface RunOptions {
@@ -49,14 +62,14 @@ export interface RunOptions {
 }
 
 /**
- * Runs a command that `checkWords` has accepted, and sends its output and exit code to the browser.
+ * Runs a command that `parseAction` has accepted, and sends its output and exit code to the browser.
  */
 export async function runAction(words: readonly string[], options: RunOptions): Promise<void> {
   const { line, send, signal } = options
   let sent = Promise.resolve()
   const output: CliOutput = {
     write: (text) => {
-      sent = send({ type: 'output', text: Buffer.from(text).toString() })
+      sent = send({ type: 'output', text: redactOutput(Buffer.from(text).toString()) })
     },
     drained: () => sent,
     isTty: false,

@@ -3,7 +3,7 @@
 // keep credentials from reaching the browser, only explicitly named fields are copied.
 
 import { defined } from '../../../core/base/defined.ts'
-import { hasCode } from '../../../core/base/error.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { scheduleLabel } from '../../../core/object/schedule.ts'
@@ -11,16 +11,19 @@ import type { StorageJson } from '../../../core/status/volume/volume-json.ts'
 import type {
   AccessKey,
   AuditEntry,
+  BackupList,
   DomainList,
   Schedule,
   Stack,
+  StateBackup,
   VolumeList,
 } from '../../ui/details.ts'
 import type { KeyJson } from '../access/access.ts'
 import { formatFilters } from '../api.ts'
-import type { ServiceJson } from '../api-json.ts'
+import type { NodeJson, ServiceJson } from '../api-json.ts'
 import type { HostJson, HostListJson } from '../hosts/host-api.ts'
-import type { Get } from './service-config.ts'
+import { displayMessageOf } from './agent-connection.ts'
+import { type Get, orIfOlder } from './get.ts'
 
 export async function readSchedules(get: Get): Promise<readonly Schedule[]> {
   return (await servicesWithLabel(get, scheduleLabel)).map(({ name, value, service }) => ({
@@ -54,11 +57,7 @@ interface SourceJson {
 }
 
 async function readSources(get: Get): Promise<ReadonlyMap<string, Stack['source']>> {
-  const sources = await get<readonly SourceJson[]>('/skep/sources').catch((error: unknown) => {
-    // Older agents do not have this route.
-    if (hasCode(error, 'not-found')) return []
-    throw error
-  })
+  const sources = await get<readonly SourceJson[]>('/skep/sources').catch(orIfOlder([]))
   return new Map(
     sources.map(({ Stack, URL, Summary, Failure }) => [
       Stack,
@@ -89,34 +88,121 @@ interface VolumeListJson {
     readonly State: string
     readonly Node: { readonly ID: string; readonly Hostname: string }
     readonly Tasks: readonly string[]
+    readonly Protection?: readonly string[]
+    readonly UsageData?: { readonly Size: number }
   })[]
   readonly Missed: readonly { readonly Hostname: string; readonly Reason: string }[]
 }
 
-export async function readVolumes(get: Get): Promise<VolumeList> {
-  const { Volumes, Missed } = await get<VolumeListJson>('/skep/volumes')
+export interface VolumeQuery {
+  readonly volume?: string | undefined
+  readonly node?: string | undefined
+  readonly hasSizes?: boolean
+}
+
+export async function readVolumes(get: Get, query: VolumeQuery = {}): Promise<VolumeList> {
+  const { volume, node, hasSizes } = query
+  const { Volumes, Missed } = await get<VolumeListJson>('/skep/volumes', {
+    filters: volume && formatFilters({ name: [volume] }),
+    node: node && (await get<NodeJson>(`/nodes/${node}`)).ID,
+    size: hasSizes ? '1' : undefined,
+  })
+  // The filter also matches longer names.
+  const asked = Volumes.filter(({ Name }) => volume === undefined || Name === volume)
   return {
-    volumes: Volumes.map(({ Name, Driver, State, Node, Tasks, Role, Notes }) => ({
-      name: Name,
-      driver: Driver,
-      nodeId: Node.ID,
-      node: Node.Hostname,
-      state: State,
-      tasks: Tasks,
-      ...defined({
-        role: Role,
-        notes: Notes?.map(({ Text, IsProblem }) => ({ text: Text, isProblem: IsProblem })),
-      }),
-    })).sort((a, b) => byName(a, b) || a.node.localeCompare(b.node, 'en')),
+    volumes: asked
+      .map(({ Name, Driver, State, Node, Tasks, Role, Notes, Protection, UsageData }) => ({
+        name: Name,
+        driver: Driver,
+        nodeId: Node.ID,
+        node: Node.Hostname,
+        state: State,
+        tasks: Tasks,
+        ...defined({
+          role: Role,
+          notes: Notes?.map(({ Text, IsProblem }) => ({ text: Text, isProblem: IsProblem })),
+          hasBackup: Protection?.some((each) => each.endsWith('backup')),
+          sizeBytes: UsageData && UsageData.Size >= 0 ? UsageData.Size : undefined,
+        }),
+      }))
+      .sort((a, b) => byName(a, b) || a.node.localeCompare(b.node, 'en')),
     missed: Missed.map(({ Hostname, Reason }) => ({ node: Hostname, reason: Reason })),
   }
+}
+
+interface BackupJson {
+  readonly ID: string
+  readonly CreatedAt: string
+  readonly Hostname: string
+  readonly Type: string
+  readonly Size?: number
+  readonly Current?: boolean
+}
+
+const backupsMax = 50
+
+export async function readBackups(
+  get: Get,
+  { volume, node }: { readonly volume: string; readonly node?: string | undefined },
+): Promise<BackupList> {
+  try {
+    const all = await get<readonly BackupJson[]>(
+      `/skep/volumes/${encodeURIComponent(volume)}/backups`,
+      { node: node && (await get<NodeJson>(`/nodes/${node}`)).ID },
+    )
+    const backups = all.map(({ ID, CreatedAt, Hostname, Type, Size, Current }) => ({
+      id: ID.slice(0, 8),
+      atMs: Date.parse(CreatedAt),
+      node: Hostname,
+      isDump: Type === 'command',
+      isForeign: Current === false,
+      ...defined({ sizeBytes: Size }),
+    }))
+    return {
+      backups: backups.sort((a, b) => b.atMs - a.atMs).slice(0, backupsMax),
+      count: all.length,
+    }
+  } catch (error) {
+    // A cluster without a backup target is normal.
+    if (!(error instanceof CodedError)) throw error
+    return { backups: [], count: 0, problem: displayMessageOf(error) }
+  }
+}
+
+export async function readStateBackup(get: Get): Promise<StateBackup> {
+  type Json = Partial<Record<'Schedule' | 'Target' | 'SucceededAt' | 'Error', string>>
+  const json = await get<Json>('/skep/backup/schedule').catch(orIfOlder<Json>({}))
+  return defined({
+    schedule: json.Schedule,
+    target: json.Target,
+    succeededMs: timeOf(json.SucceededAt),
+    error: json.Error,
+  })
+}
+
+/**
+ * Returns a node's labels. A label has its value only if a service's placement uses the label,
+ * because any other value could be a credential.
+ */
+export async function readNodeLabels(get: Get, node: string): Promise<readonly string[]> {
+  const labels = Object.entries((await get<NodeJson>(`/nodes/${node}`)).Spec?.Labels ?? {})
+  const services = labels.length === 0 ? [] : await get<readonly ServiceJson[]>('/services')
+  const rules = services.flatMap(({ Spec }) => {
+    const { Constraints = [], Preferences = [] } = Spec?.TaskTemplate?.Placement ?? {}
+    return [...Constraints, ...Preferences.map(({ Spread }) => Spread?.SpreadDescriptor ?? '')]
+  })
+  const used = new Set(rules.map((rule) => rule.split(/[=!]=/)[0]?.trim()))
+  return labels
+    .map(([key, value]) => (used.has(`node.labels.${key}`) ? `${key}=${value}` : key))
+    .sort()
 }
 
 export async function readDomains(get: Get): Promise<DomainList> {
   const { Hosts, Warnings } = await get<HostListJson>('/skep/hosts')
   return {
-    domains: Hosts.map(({ DisplayName, Routes, Certificate }) => ({
+    domains: Hosts.map(({ Name, DisplayName, Routes, Certificate }) => ({
       name: DisplayName,
+      ...defined({ asciiName: Name === DisplayName ? undefined : Name }),
       routes: Routes.map(({ Path, ServiceName, Features }) => ({
         path: Path,
         service: ServiceName,

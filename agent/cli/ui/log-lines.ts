@@ -5,13 +5,8 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { FrameDecoder, type LogFrame } from '../../base/log-frames.ts'
-import {
-  type LogLine,
-  logLineCharactersMax,
-  logLinesMax,
-  type StreamLine,
-} from '../../ui/protocol.ts'
-import type { ApiClient } from '../api.ts'
+import { type LogLine, logLineCharactersMax } from '../../ui/protocol.ts'
+import type { ApiClient, Query } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { nameResolver } from '../tasks/task-list.ts'
 
@@ -29,24 +24,32 @@ const entryBytesMax = 4_096 + 4 * logLineCharactersMax
 
 const entryPattern = /^(\d{4}-\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* /
 
+export interface LogRequest {
+  readonly name: string
+  /** Limits the log to one task of the service. */
+  readonly taskId?: string | undefined
+  /** Docker's parameters `follow`, `tail`, `since` and `until`. */
+  readonly query: Query
+  readonly signal: AbortSignal
+}
+
+export interface LogBatch {
+  readonly type: 'log'
+  readonly lines: readonly LogLine[]
+}
+
 /**
- * Starts following the log of a service, and resolves when the agent has responded. Throws
- * `not-found` if the service does not exist.
+ * Opens the log of a service, and resolves when the agent has responded. Throws `not-found` if the
+ * service does not exist. The result throws `engine` at its end if a node's lines are missing.
  */
 export async function openLog(
   api: ApiClient,
-  { name, signal }: { readonly name: string; readonly signal: AbortSignal },
-): Promise<AsyncIterable<StreamLine>> {
+  { name, taskId, query: asked, signal }: LogRequest,
+): Promise<AsyncIterable<LogBatch>> {
   const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(name)}`, { signal })
-  const query = {
-    follow: '1',
-    stdout: '1',
-    stderr: '1',
-    timestamps: '1',
-    details: '1',
-    tail: String(logLinesMax),
-  }
-  const { body } = await api.stream('GET', `/services/${service.ID}/logs`, { query, signal })
+  const query = { ...asked, stdout: '1', stderr: '1', timestamps: '1', details: '1' }
+  const owner = taskId === undefined ? `/services/${service.ID}` : `/tasks/${taskId}`
+  const { body } = await api.stream('GET', `${owner}/logs`, { query, signal })
   const isTerminal = service.Spec?.TaskTemplate?.ContainerSpec?.TTY === true
   const writerOf = writerNames(api, service.Spec?.Name ?? name)
   return linesOf(body, { cut: isTerminal ? terminalEntries() : framedEntries(), writerOf })
@@ -59,13 +62,16 @@ type Cut = (chunk: Uint8Array) => Iterable<LogFrame>
 async function* linesOf(
   body: AsyncIterable<Uint8Array>,
   { cut, writerOf }: { readonly cut: Cut; readonly writerOf: (taskId: string) => Promise<Writer> },
-): AsyncGenerator<StreamLine> {
+): AsyncGenerator<LogBatch> {
   for await (const chunk of body) {
     const lines: LogLine[] = []
     for (const { stream, bytes } of cut(chunk)) {
       const length = Math.min(bytes.length, entryBytesMax)
       const entry = Buffer.from(bytes.buffer, bytes.byteOffset, length).toString()
-      if (stream === 'system') throw new CodedError('engine', entry.trim())
+      if (stream === 'system') {
+        if (lines.length > 0) yield { type: 'log', lines }
+        throw new CodedError('engine', entry.trim())
+      }
       const [head, time = '', taskId = ''] = entryPattern.exec(entry) ?? []
       if (head === undefined) continue
       const { task, node } = await writerOf(taskId)

@@ -5,28 +5,39 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
+import { type Details, excerptsMax } from '../../ui/details.ts'
 import {
   type PortStats,
   paths,
   type RunLine,
   type StreamLine,
   type User,
+  wordsOf,
 } from '../../ui/protocol.ts'
 import type { Query } from '../api.ts'
 import type { CliIo } from '../cli-io.ts'
 import { writeLine } from '../messages.ts'
-import { checkWords, namePattern, runAction } from './actions.ts'
+import { namePattern, parseAction, runAction, volumePattern } from './actions.ts'
 import type { AgentConnection } from './agent-connection.ts'
+import type { AgentCall, Get } from './get.ts'
 import {
   readAccessKeys,
   readAudit,
+  readBackups,
   readDomains,
+  readNodeLabels,
   readSchedules,
   readStacks,
+  readStateBackup,
   readVolumes,
+  type VolumeQuery,
 } from './lists.ts'
+import { readAgentLog, readLastLines, sendLog } from './log-excerpts.ts'
+import { readPreview } from './preview.ts'
+import { readRequests } from './requests.ts'
+import { readRevisions } from './revisions.ts'
 import type { PageCall, PageRoute } from './server.ts'
-import { type Get, readServiceConfig } from './service-config.ts'
+import { readServiceConfig } from './service-config.ts'
 import { sendStream } from './stream.ts'
 
 export interface RouteOptions {
@@ -44,28 +55,53 @@ export interface RouteOptions {
   readonly onSeen: () => () => void
 }
 
+type DetailReader<T> = (get: Get, call: PageCall, agent: AgentCall) => Promise<T>
+
+const details: { readonly [Name in keyof Details]: DetailReader<Details[Name]> } = {
+  config: (get, call) => readServiceConfig(get, required(call, 'service')),
+  schedules: readSchedules,
+  stacks: readStacks,
+  revisions: (get, call) => readRevisions(get, required(call, 'stack')),
+  volumes: (get, call) => readVolumes(get, volumeQuery(call)),
+  sizes: (get, call) => readVolumes(get, { ...volumeQuery(call), hasSizes: true }),
+  backups: (get, call) =>
+    readBackups(get, { volume: required(call, 'volume'), node: nameIn(call, 'node') }),
+  stateBackup: readStateBackup,
+  domains: readDomains,
+  requests: (get, { query }, agent) => readRequests(get, query.get('domain') ?? '', agent),
+  nodeLabels: (get, call) => readNodeLabels(get, required(call, 'node')),
+  agentLog: (get, call, agent) => readAgentLog(get, required(call, 'node'), agent),
+  lastLines: (get, call, agent) =>
+    readLastLines(
+      get,
+      { services: namesIn(call, 'services'), crashed: namesIn(call, 'crashed') },
+      agent,
+    ),
+  preview: (get, { query }, agent) => readPreview(get, parseAction(parseWords(query)), agent),
+  accessKeys: readAccessKeys,
+  audit: readAudit,
+}
+
 /** Returns the allowed routes, keyed by method and path. */
 export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute> {
   const { uiStreamsMax, uiCommandsMax, uiRequestsMax } = limits
   const route = (handle: typeof stream, atOnceMax: number): PageRoute => {
     return { atOnceMax, handle: (call) => handle(call, options) }
   }
-  const detail = (read: (get: Get, call: PageCall) => Promise<unknown>): PageRoute =>
+  const detail = ([name, read]: [string, DetailReader<unknown>]): [string, PageRoute] => [
+    `GET ${Reflect.get(paths, name)}`,
     route(async (call, { line }) => {
-      const get: Get = (path, query = {}) => ask(call, line, { path, query })
-      call.sendJson(await read(get, call))
-    }, uiRequestsMax)
+      await line.reached()
+      const get: Get = (path, query = {}) => line.shared.get(path, { query, signal: call.signal })
+      call.sendJson(await read(get, call, { api: line.shared, signal: call.signal }))
+    }, uiRequestsMax),
+  ]
   return new Map([
     [`GET ${paths.stream}`, route(stream, uiStreamsMax)],
     [`GET ${paths.history}`, route(history, uiRequestsMax)],
     [`GET ${paths.ports}`, route(ports, uiRequestsMax)],
-    [`GET ${paths.config}`, detail((get, call) => readServiceConfig(get, requiredService(call)))],
-    [`GET ${paths.schedules}`, detail(readSchedules)],
-    [`GET ${paths.stacks}`, detail(readStacks)],
-    [`GET ${paths.volumes}`, detail(readVolumes)],
-    [`GET ${paths.domains}`, detail(readDomains)],
-    [`GET ${paths.accessKeys}`, detail(readAccessKeys)],
-    [`GET ${paths.audit}`, detail(readAudit)],
+    [`GET ${paths.log}`, route(log, uiCommandsMax)],
+    ...Object.entries(details).map(detail),
     [`POST ${paths.run}`, route(run, uiCommandsMax)],
   ])
 }
@@ -104,7 +140,7 @@ async function history(call: PageCall, { line }: RouteOptions): Promise<void> {
 }
 
 async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
-  const service = requiredService(call)
+  const service = required(call, 'service')
   // Only the statistics of the published ports are sent to the browser, because the rest of the
   // response includes the service's environment variables.
   const { Ingress = { Ports: [] } } = await ask<{ readonly Ingress?: PortStats }>(call, line, {
@@ -114,12 +150,20 @@ async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
   call.sendJson(Ingress)
 }
 
+async function log(call: PageCall, { line }: RouteOptions): Promise<void> {
+  const period = { sinceMs: timeIn(call, 'since'), untilMs: timeIn(call, 'until') }
+  const asked = { name: required(call, 'service'), isWhole: call.query.get('all') === 'true' }
+  await line.reached()
+  const agent = { api: line.shared, signal: call.signal }
+  await sendLog(agent, { ...asked, ...period }, call.beginLines<StreamLine>())
+}
+
 async function run(call: PageCall, { io, line, canRun }: RouteOptions): Promise<void> {
   if (!canRun) {
     const message = 'the web UI is read-only with --listen-addr; run the command in a terminal'
     throw new CodedError('forbidden', message)
   }
-  const words = checkWords((await call.readJson())['words'])
+  const words = wordsOf(parseAction((await call.readJson())['words']))
   await line.reached()
   writeLine(io.stdout, `Running from the web UI: agent ${words.join(' ')}`)
   const signal = AbortSignal.any([call.signal, AbortSignal.timeout(limits.uiCommandMs)])
@@ -134,18 +178,45 @@ function ask<T>(
   return line.reached().then(() => line.shared.get<T>(path, { query, signal }))
 }
 
-/**
- * Returns the value of a query parameter. Throws `bad-request` if the value is not a valid name or
- * ID of a service or node.
- */
+/** Returns the value of a query parameter. Throws `bad-request` if it is not a valid name or ID. */
 function nameIn({ query }: PageCall, field: string): string | undefined {
   const name = query.get(field) ?? undefined
-  if (name === undefined || namePattern.test(name)) return name
+  return name === undefined ? undefined : checkName(field, name)
+}
+
+function checkName(field: string, name: string): string {
+  if ((field === 'volume' ? volumePattern : namePattern).test(name)) return name
   throw new CodedError('bad-request', `${field}: ${JSON.stringify(name)} is not a valid name or ID`)
 }
 
-function requiredService(call: PageCall): string {
-  const service = nameIn(call, 'service')
-  if (service === undefined) throw new CodedError('bad-request', 'service: a name is required')
-  return service
+function required(call: PageCall, field: string): string {
+  const name = nameIn(call, field)
+  if (name === undefined) throw new CodedError('bad-request', `${field}: a name is required`)
+  return name
+}
+
+function namesIn({ query }: PageCall, field: string): readonly string[] {
+  const names = (query.get(field) ?? '').split(',').filter(Boolean)
+  if (names.length <= excerptsMax) return names.map((name) => checkName(field, name))
+  throw new CodedError('bad-request', `${field}: at most ${excerptsMax} names are allowed`)
+}
+
+function volumeQuery(call: PageCall): VolumeQuery {
+  return { volume: nameIn(call, 'volume'), node: nameIn(call, 'node') }
+}
+
+function timeIn({ query }: PageCall, field: string): number | undefined {
+  const text = query.get(field) ?? undefined
+  if (text === undefined) return undefined
+  if (/^\d{1,15}$/.test(text)) return Number(text)
+  const message = `${field}: ${JSON.stringify(text)} is not a number of milliseconds since 1970`
+  throw new CodedError('bad-request', message)
+}
+
+function parseWords(query: URLSearchParams): unknown {
+  try {
+    return JSON.parse(query.get('words') ?? '')
+  } catch {
+    return undefined
+  }
 }

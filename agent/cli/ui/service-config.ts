@@ -1,8 +1,8 @@
 // Describes the configuration of a service for the web UI.
 //
 // The web UI may be served without encryption, so the description is built from an allow list of
-// fields. It never includes environment variables, labels, command arguments or driver options,
-// because any of them can contain credentials.
+// fields. It never includes environment variables, arbitrary labels, command arguments or driver
+// options, because any of them can contain credentials.
 
 import { defined } from '../../../core/base/defined.ts'
 import { hasCode } from '../../../core/base/error.ts'
@@ -10,10 +10,12 @@ import { limits } from '../../../core/base/limits.ts'
 import { formatDuration } from '../../../core/base/time.ts'
 import { fullRestart, fullUpdate } from '../../../core/object/defaults.ts'
 import { imagePolicyOf, imageScheduleLabel } from '../../../core/object/image-policy.ts'
+import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import { withAddress } from '../../../core/object/service.ts'
+import { endedStates } from '../../../core/object/task.ts'
 import { formatCount } from '../../../core/status/wording.ts'
-import type { ServiceConfig, Setting } from '../../ui/details.ts'
-import { formatFilters, type Query } from '../api.ts'
+import type { EarlierTask, ServiceConfig, Setting } from '../../ui/details.ts'
+import { formatFilters } from '../api.ts'
 import type {
   HealthJson,
   ModeJson,
@@ -25,16 +27,18 @@ import type {
   TaskJson,
   UpdateConfigJson,
 } from '../api-json.ts'
+import type { HostListJson } from '../hosts/host-api.ts'
 import { fullError } from '../tasks/task-errors.ts'
-
-/** Sends a GET request to the agent. */
-export type Get = <T>(path: string, query?: Query) => Promise<T>
+import { type Get, orIfOlder } from './get.ts'
+import { protectionsOf } from './protections.ts'
 
 /**
  * The maximum time between a task's failure and the start of a rollback. A failure outside this
  * window does not count as the cause of the rollback.
  */
 const causeWindowMs = 60_000
+const earlierTasksMax = 10
+const errorCharactersMax = limits.reasonCharactersMax + limits.checkOutputCharactersMax
 
 /** Returns the configuration of a service. Throws `not-found` if the service does not exist. */
 export async function readServiceConfig(get: Get, name: string): Promise<ServiceConfig> {
@@ -44,11 +48,48 @@ export async function readServiceConfig(get: Get, name: string): Promise<Service
   // An automatic rollback discards the previous spec, whereas a manual rollback keeps it.
   const wasRolledBack =
     service.UpdateStatus?.State?.startsWith('rollback') && service.PreviousSpec === undefined
+  const tasks = await readEndedTasks(get, service)
   const filters = formatFilters({ service: [service.ID] })
-  const tasks = wasRolledBack ? await get<readonly TaskJson[]>('/tasks', { filters }) : []
+  const { Hosts } = await get<Pick<HostListJson, 'Hosts'>>('/skep/hosts', { filters }).catch(
+    orIfOlder({ Hosts: [] }),
+  )
+  const { Name = name, Labels = {}, TaskTemplate } = service.Spec ?? {}
   return {
     settings: settingsOf(service, networks),
-    ...defined({ rollbackCause: rollbackCauseOf(service, tasks) }),
+    protections: protectionsOf(Labels, Hosts),
+    volumes: (TaskTemplate?.ContainerSpec?.Mounts ?? []).flatMap(({ Type, Source }) =>
+      Type === 'volume' && Source && !Source.includes('{{') ? Source : [],
+    ),
+    earlierTasks: tasks.slice(0, earlierTasksMax).map((task) => earlierTask(Name, task)),
+    ...defined({
+      stack: Labels[namespaceLabel],
+      rollbackCause: wasRolledBack ? rollbackCauseOf(service, tasks) : undefined,
+    }),
+  }
+}
+
+/** Returns the tasks of a service that have ended, starting with the most recent. */
+export async function readEndedTasks(get: Get, { ID }: ServiceJson): Promise<readonly TaskJson[]> {
+  const filters = formatFilters({ service: [ID] })
+  return (await get<readonly TaskJson[]>('/tasks', { filters }))
+    .filter(({ Status }) => endedStates.has(Status?.State ?? ''))
+    .sort((a, b) => changedMs(b) - changedMs(a))
+}
+
+function changedMs({ Status }: TaskJson): number {
+  return Date.parse(Status?.Timestamp ?? '')
+}
+
+function earlierTask(service: string, task: TaskJson): EarlierTask {
+  const { ID, Slot, NodeID = '', Status, Spec } = task
+  return {
+    id: ID,
+    name: Slot ? `${service}.${Slot}` : service,
+    nodeId: NodeID,
+    state: Status?.State ?? '',
+    endedMs: changedMs(task),
+    image: Spec?.ContainerSpec?.Image ?? '',
+    error: fullError(task).slice(0, errorCharactersMax),
   }
 }
 
@@ -70,14 +111,12 @@ export function rollbackCauseOf(
   tasks: readonly TaskJson[],
 ): string | undefined {
   const startMs = Date.parse(UpdateStatus?.StartedAt ?? '')
-  const distanceMs = ({ Status }: TaskJson): number =>
-    Math.abs(Date.parse(Status?.Timestamp ?? '') - startMs)
+  const distanceMs = (task: TaskJson): number => Math.abs(changedMs(task) - startMs)
   const [cause] = tasks
     .filter((task) => task.Status?.Err && Date.parse(task.CreatedAt ?? '') <= startMs)
     .filter((task) => distanceMs(task) < causeWindowMs)
     .sort((a, b) => distanceMs(a) - distanceMs(b))
-  const lengthMax = limits.reasonCharactersMax + limits.checkOutputCharactersMax
-  return cause && fullError(cause).slice(0, lengthMax)
+  return cause && fullError(cause).slice(0, errorCharactersMax)
 }
 
 /** Returns the settings of a service. `networks` contains the names of its networks. */

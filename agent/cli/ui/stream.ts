@@ -9,7 +9,13 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { Clock } from '../../base/clock.ts'
-import { beatEveryMs, type Source, type StreamLine, type StreamQuery } from '../../ui/protocol.ts'
+import {
+  beatEveryMs,
+  logLinesMax,
+  type Source,
+  type StreamLine,
+  type StreamQuery,
+} from '../../ui/protocol.ts'
 import { type ApiClient, formatFilters, type Query } from '../api.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { type AgentConnection, displayMessageOf } from './agent-connection.ts'
@@ -46,6 +52,7 @@ const silenceMsMax = 45_000
 /** Sends the merged stream to the browser until the signal is aborted. */
 export async function sendStream(options: StreamOptions): Promise<void> {
   const { logs, service } = options.query
+  const live = { follow: '1', tail: String(logLinesMax) }
   const sources: Readonly<Partial<Record<Source, Open>>> = {
     overview: jsonLines('overview', { path: '/skep/overview', query: { follow: 'true' } }),
     usage: jsonLines('usage', {
@@ -56,7 +63,9 @@ export async function sendStream(options: StreamOptions): Promise<void> {
       path: '/events',
       query: { tasks: 'true', since: '0', filters: formatFilters({ scope: ['swarm'] }) },
     }),
-    ...(logs === undefined ? {} : { logs: (api, signal) => openLog(api, { name: logs, signal }) }),
+    ...(logs === undefined
+      ? {}
+      : { logs: (api, signal) => openLog(api, { name: logs, query: live, signal }) }),
   }
   const names = ['overview', 'usage', 'events', 'logs'] as const
   await Promise.all([

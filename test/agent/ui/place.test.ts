@@ -8,6 +8,10 @@ t.test('any name survives a round trip through the URL', async (t) => {
     t.same(parsePlace(formatPlace({ type: 'node', name })), { type: 'node', name })
 })
 
+t.test('the path of a pinned directory need not be encoded', async (t) => {
+  t.same(parsePlace('#/volume//srv/db'), { type: 'volume', name: '/srv/db' })
+})
+
 t.test('a mistyped URL still selects a screen', async (t) => {
   t.same(parsePlace('#/service/%zz'), { type: 'service', name: '%zz' })
   for (const hash of ['', '#', '#/nothing', '#8Kq3vTz0rWb1'])

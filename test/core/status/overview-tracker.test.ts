@@ -281,17 +281,3 @@ t.test('the rows have the standard field names beside the released names', async
   const warnings = [{ Text: 'no NTP', Remedy: 'enable it' }]
   t.has(Nodes[0], { Limits: warnings, Warnings: warnings })
 })
-
-t.test("a service's row says whether its replicas would share their data", async (t) => {
-  const sharingOf = (source: string, labels = {}): readonly unknown[] => {
-    const small = open()
-    const container = { image: 'good', mounts: [{ type: 'volume', source, target: '/d' }] } as const
-    create(small, spec('good', { container }, { labels }))
-    const [row] = fresh({ view: small.view, nowMs: small.nowMs, ownName: 'n1' }).Services
-    return [row?.ContestedVolume, row?.IsDataCommon]
-  }
-  t.strictSame(sharingOf('data'), ['data', true])
-  t.strictSame(sharingOf('data', { 'skep.volume.shared': 'true' }), [undefined, true])
-  t.strictSame(sharingOf('data{{.Task.Slot}}'), [undefined, undefined])
-  t.strictSame(sharingOf('data{{.Node.ID}}'), ['data{{.Node.ID}}', undefined])
-})

@@ -5,6 +5,8 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
+import { createRouter } from '../../../agent/api/http/router.ts'
+import { routes } from '../../../agent/api/routes.ts'
 import { agentCommand } from '../../support/agent.ts'
 import { waitFor } from '../../support/wait.ts'
 import { findIllegible } from '../support/legibility.ts'
@@ -188,3 +190,37 @@ t.test('a command is copied with and without the Clipboard API', async (t) => {
   t.equal(await copy(), 'agent stack deploy -c compose.yaml NAME')
   t.same(tab.errors, [])
 })
+
+t.test("a node's charts end at its capacity, and can show the last hour", async (t) => {
+  const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
+  await tab.go('#/node/edge-1', /Last 24 hours.*Now: 48 GB/)
+  t.match(await tab.text('.plot .y'), /^100 %\n0\n8\.2 GB\n0\n118 GB\n/)
+  await tab.choose('Show last hour')
+  await tab.awaitText(/^Last hour$/m, 'h2')
+})
+
+for (const [rights, buttons] of [
+  [{ Role: 'read' }, ''],
+  [{ Role: 'deploy', Stack: 'shop' }, '\u2212\n+\nRestart\nRoll back'],
+] as const) {
+  t.test(
+    `the role ${rights.Role} gets only the buttons and requests that it may use`,
+    async (t) => {
+      const { agent, tab } = await open(t, { nodes: 3, services: 1, replicas: 3, rights })
+      await tab.go('#/service/app1', /Update policy/)
+      t.equal(await tab.text('.actions button'), buttons)
+      await tab.go('#/node/edge-1', /Tasks/)
+      t.equal(await tab.text('.actions button'), '')
+      await tab.go('#/volumes', /No volumes were found/)
+      await tab.go('#/domain/shop.example.com', /enable its access log/)
+      await tab.go('#/access', /Only an administrator/)
+      t.notMatch(await tab.text('nav'), 'Access')
+      const findRoute = createRouter(routes)
+      const refused = [...agent.paths].filter((path) => {
+        const role = routes.find((route) => route === findRoute('GET', path)?.route)?.role
+        return role !== 'any' && role !== rights.Role
+      })
+      t.same([...refused, ...tab.errors], [])
+    },
+  )
+}

@@ -4,7 +4,7 @@
 // includes violations of the Content-Security-Policy. `REWRITE=1` regenerates the screenshots in
 // the manual.
 
-import { writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
@@ -73,6 +73,7 @@ await tab.setScreen({ width: 1280, theme: 'light' })
 async function photograph(name: string, screen: Screen): Promise<void> {
   if (process.env['REWRITE'] !== '1') return
   await tab.setScreen(screen)
+  await tab.run(() => globalThis.document.querySelector('.revisions')?.scrollIntoView())
   writeFileSync(join(import.meta.dirname, `../../../docs/${name}.png`), await tab.screenshot())
   await tab.setScreen({ width: 1280, theme: 'light' })
 }
@@ -113,11 +114,10 @@ scene('a service can be scaled, and the change undone, with only the keyboard', 
   await tab.awaitText(/^shop_web$/, 'h1')
   await tab.choose('Scale up')
   await tab.awaitText(
-    /^agent service scale shop_web=4 Copy One more task starts .* Run Cancel$/,
+    /^agent service scale shop_web=4 Copy shop_web\.4 starts on edge-\d\. Run Cancel$/,
     '#panel',
   )
   t.equal(await replicas(), '3', 'the first click only previews the command')
-  await photograph('page-phone', { width: 390, height: 620, theme: 'dark' })
   await tab.choose('Run')
   await tab.awaitText(/^Done: .*converged/, '[role=status]')
   t.equal(await replicas(), '4')
@@ -164,7 +164,7 @@ scene('a rolling update shows its progress and can be rolled back', async (t) =>
   await tab.awaitText(/Update to shop\/web:2\.4\.0: 1 of 3 done/, '.roll')
   await tab.choose('Roll back')
   await tab.awaitText(
-    /^agent service rollback shop_web Copy The service will be rolled back to shop\/web:2\.3\.1/,
+    /^agent service rollback shop_web Copy .* Image: "shop\/web:2\.4\.0" -> "shop\/web:2\.3\.1".* Run Cancel$/,
     '#panel',
   )
   t.same(await checkLegibility(tab, 'roll-out'), [])
@@ -181,14 +181,17 @@ scene(
     await tab.go('#/service/shop_db', /1 of 1 running/)
     await tab.choose('Scale down')
     t.match(
-      await tab.awaitText(/shop_db=0/, '#panel'),
+      await tab.awaitText(/shop_db=0.* terminal/, '#panel'),
       /This stops the last task.* run this command in a terminal\. Close$/,
     )
-    await tab.go('#/node/edge-3', /ready/)
+    await tab.choose('Scale up')
+    await tab.choose('Scale up')
+    await tab.awaitText(/shop_db=2 .*two writers can corrupt a database.* Close$/, '#panel')
+    await tab.go('#/node/edge-3', /ready.*Volumes .*data .*End of the agent's log ./)
     await tab.choose('Drain')
     t.match(
-      await tab.awaitText(/drain edge-3/, '#panel'),
-      /shop_db\.1, because its volume is stored here.* run this command in a terminal\. Close$/,
+      await tab.awaitText(/drain edge-3.* terminal/, '#panel'),
+      /shop_db\.1 stops and waits for edge-3.* run this command in a terminal\. Close$/,
     )
     t.same(await checkLegibility(tab, 'node'), [])
   },
@@ -227,11 +230,11 @@ scene('stacks, volumes, domains, schedules and the configuration are shown', asy
   t.same(await checkLegibility(tab, 'cluster-domains'), [])
   await tab.go('#/stacks', /blog Swarm blog_backup blog_web 1\/1/)
   t.same(await checkLegibility(tab, 'stacks'), [])
-  await tab.go('#/volumes', /data in use edge-3 shop_db\.1/)
+  await tab.go('#/volumes', /data in use, no backup edge-3 shop_db\.1 \d+ kB .*no backup schedule/)
   t.same(await checkLegibility(tab, 'volumes'), [])
   await tab.go('#/domains', /blog\.example\.com \/ routes to blog_web .*Internal CA \d{4}-/)
   t.same(await checkLegibility(tab, 'domains'), [])
-  await tab.go('#/service/blog_backup', /schedule 0 3 1 1 \* next run .*Replicated job/)
+  await tab.go('#/service/blog_backup', /schedule 0 3 1 1 \* next run .*Run job .*Replicated job/)
   t.same(await checkLegibility(tab, 'job'), [])
   await tab.go('#/service/blog_web', /tmpfs at \/cache.*node\.hostname==edge-2 Limits 64 MiB/)
   await agent.mustCli('service', 'update', '--detach', '--entrypoint', '/missing', 'blog_web')
@@ -240,6 +243,73 @@ scene('stacks, volumes, domains, schedules and the configuration are shown', asy
   t.same(await checkLegibility(tab, 'rolled-back'), [])
   await tab.go('#/events', /Events/)
   await agent.mustCli('service', 'rm', 'blog_web', 'blog_backup')
+})
+
+scene('a crash leads from its problem to the differences of a stack and a rollback', async (t) => {
+  const file = join(agent.host.directory, 'wiki.json')
+  const deploy = async (image: string, more: object): Promise<void> => {
+    const web = {
+      image,
+      deploy: {
+        labels: { 'skep.host': 'wiki.lan:8080', 'skep.host.https': 'off', 'skep.host.log': 'true' },
+        restart_policy: { delay: '100ms' },
+        update_config: { monitor: '1s' },
+      },
+      ...more,
+    }
+    writeFileSync(file, JSON.stringify({ version: '3.8', services: { web } }))
+    const flags = ['--resolve-image', 'never', `--detach=${'command' in more}`, '-c', file]
+    await agent.mustCli('stack', 'deploy', ...flags, 'wiki')
+  }
+  await deploy('shop/web:2.3.1', {})
+  await waitFor({ what: 'a response of wiki.lan', timeoutMs: 60_000 }, async () => {
+    const get = ['busybox', 'wget', '-qO-', '--header', 'Host: wiki.lan', 'http://127.0.0.1/']
+    return (await first.host.run(get)).code === 0
+  })
+  await deploy('shop/tools:0.7', {
+    environment: { PASSWORD: 'hunter2' },
+    command: ['sh', '-c', 'echo "fatal: cannot open wiki.db"; exit 3', 'hunter2'],
+  })
+  await tab.go('#/', /fatal: cannot open wiki\.db .*Open service wiki_web/)
+  t.same(await checkLegibility(tab, 'problem'), [])
+  await tab.choose('Open service wiki_web')
+  await tab.awaitText(/fatal: cannot .*Earlier tasks .*Access control wiki\.lan: open to everyone/)
+  t.same(await checkLegibility(tab, 'crash'), [])
+  await tab.choose('stack wiki')
+  await tab.awaitText(/Revision 2 \(current\) .*Args: changed Image: .*2\.3\.1.* Env: PASSWORD/)
+  await tab.choose('Roll back to revision 1')
+  await tab.awaitText(
+    /^agent stack rollback wiki 1 .*Updates service wiki_web.* Run Cancel$/,
+    '#panel',
+  )
+  t.same(await checkLegibility(tab, 'stack'), [])
+  await photograph('page-phone', { width: 390, height: 720, theme: 'dark' })
+  await tab.choose('Run')
+  await tab.awaitText(/^Done/, '[role=status]')
+  await tab.awaitText(/wiki_web shop\/web:2\.3\.1 1\/1 .*Revision 1 \(current\)/)
+  t.notMatch(await tab.text(), 'hunter2')
+  await tab.go('#/domain/wiki.lan', /wiki_web [1-9]\d* \d+ \d+ .*Recent requests .*GET \/ .* 200/)
+  t.same(await checkLegibility(tab, 'domain'), [])
+  await tab.go('#/events', /Events/)
+  await agent.mustCli('service', 'rm', 'wiki_web')
+})
+
+scene('a volume says that it has no backup, and can be backed up and verified', async (t) => {
+  await tab.go('#/volume/data', /Primary .*\d+ kB .*has no copy.*has no backup/)
+  const target = join(agent.host.directory, 'target')
+  const repository = join(third.host.directory, 'backups')
+  mkdirSync(repository)
+  writeFileSync(target, `RESTIC_REPOSITORY=${repository}\nRESTIC_PASSWORD=x\nSKEP_NODE=edge-3\n`)
+  await agent.mustCli('secret', 'create', 'backup', target)
+  await agent.mustCli('exec', 'shop_db', 'sh', '-c', 'echo row > /data/table')
+  for (const name of ['Back up', 'Verify backup']) {
+    await tab.choose(name)
+    await tab.awaitText(/ data Copy .* Run Cancel$/, '#panel')
+    await tab.choose('Run')
+    await tab.awaitText(/^Done/, '[role=status]')
+    await tab.awaitText(/Backup Time Node Size [\da-f]{8} /)
+  }
+  t.same(await checkLegibility(tab, 'volume'), [])
 })
 
 scene('hostile names and log lines are shown as plain text', async (t) => {
@@ -307,7 +377,7 @@ scene('the log follows new lines, and pauses when the user scrolls up', async (t
   t.equal((await numbers()).length, 400)
   await tab.tabTo('Log, oldest line first')
   await tab.press('Home')
-  await tab.awaitText(/^Jump to latest$/, '.tools button')
+  await tab.awaitText(/^Jump to latest$/, '.tools:first-of-type button')
   const held = await numbers()
   const later = (held.at(-1) ?? 0) + 10
   await waitFor(
@@ -317,8 +387,22 @@ scene('the log follows new lines, and pauses when the user scrolls up', async (t
   )
   t.same(await numbers(), held)
   await tab.press('End')
-  await tab.awaitText(/^Following$/, '.tools button')
+  await tab.awaitText(/^Following$/, '.tools:first-of-type button')
   await awaitAbove(later)
+  await tab.choose('Older lines')
+  await waitFor(
+    { what: 'the first line', timeoutMs: 60_000 },
+    async () => (await numbers())[0] === 1,
+  )
+  t.same(await checkLegibility(tab, 'logs-range'), [])
+  await tab.choose('Jump to latest')
+  await awaitAbove(later)
+  const downloads = { behavior: 'allow', downloadPath: desk.directory }
+  await desk.browser.call('Browser.setDownloadBehavior', downloads)
+  await tab.choose('Download')
+  const saved = join(desk.directory, 'counter.log')
+  await waitFor({ what: 'the download', timeoutMs: 60_000 }, () => existsSync(saved))
+  t.match(readFileSync(saved, 'utf8'), /^\S+Z counter\.1@edge-\d \| 1\n.* \| 501\n/s)
   await tab.tabTo('Filter')
   await tab.call('Input.insertText', { text: `${later}` })
   await tab.awaitText(new RegExp(`^${later}$`), '.log mark')
@@ -406,7 +490,7 @@ scene('when the leader is killed, the cause is listed above its consequences', a
   await tab.awaitText(/shop_web shop\/web:2\.3\.1 3\/3/, 'tbody')
   t.match(await tab.text('.then'), /2 of 3 managers/)
   t.match(await tab.run(() => globalThis.document.title), /^\(\d\) berlin · Skep$/)
-  await photograph('page', { width: 1000, height: 530, theme: 'light' })
+  await photograph('page', { width: 1000, height: 620, theme: 'light' })
   t.same(await checkLegibility(tab, 'night'), [])
   await tab.go('#/services', /iot_collector keeps failing.*shop_report waiting for a node/)
   t.same(await checkLegibility(tab, 'services'), [])

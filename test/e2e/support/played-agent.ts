@@ -3,6 +3,7 @@
 
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
+import type { User } from '../../../agent/ui/protocol.ts'
 import type { OverviewChange, PackedTask } from '../../../core/status/overview.ts'
 import type {
   History,
@@ -15,6 +16,8 @@ export interface FakeAgent {
   readonly url: string
   /** Sends an overview change to every client that follows the overview. */
   readonly change: (change: Omit<OverviewChange, 'NowMs'>) => void
+  /** The paths that were requested, without the API version. */
+  readonly paths: ReadonlySet<string>
   readonly close: () => void
 }
 
@@ -22,6 +25,8 @@ export interface Size {
   readonly nodes: number
   readonly services: number
   readonly replicas: number
+  /** The response of GET /skep/rights. */
+  readonly rights?: User
 }
 
 /** The fake agent's current time, which is 03:12:40 in the cluster's time zone. */
@@ -30,10 +35,12 @@ const [minuteMs, hourMs] = [60_000, 3_600_000]
 
 export async function startFakeAgent(socket: string, size: Size): Promise<FakeAgent> {
   const followers = new Set<ServerResponse>()
+  const paths = new Set<string>()
   const line = (value: unknown): string => `${JSON.stringify(value)}\n`
   const server = createServer((request, response) => {
     const { pathname, searchParams: query } = new URL(request.url ?? '', 'http://agent')
     response.setHeader('Content-Type', 'application/json')
+    paths.add(pathname.replace(/^\/v[\d.]+/, ''))
     if (pathname.endsWith('/skep/overview')) {
       response.write(line(overviewOf(size)))
       if (query.has('follow')) followers.add(response.on('close', () => followers.delete(response)))
@@ -44,6 +51,10 @@ export async function startFakeAgent(socket: string, size: Size): Promise<FakeAg
     else if (pathname.endsWith('/skep/figures')) response.write(line(snapshotOf(size)))
     else if (pathname.endsWith('/services/app1')) response.end(line(app1))
     else if (pathname.endsWith('/services')) response.end(line([]))
+    else if (pathname.endsWith('/tasks')) response.end(line([]))
+    else if (/\/nodes\/n\d+$/.test(pathname)) response.end(line({ ID: pathname.split('/').at(-1) }))
+    else if (pathname.endsWith('/logs')) response.end()
+    else if (pathname.endsWith('/skep/rights') && size.rights) response.end(line(size.rights))
     else if (pathname.endsWith('/skep/volumes')) response.end(line({ Volumes: [], Missed: [] }))
     else if (pathname.endsWith('/skep/hosts')) response.end(line({ Hosts: hosts, Warnings: [] }))
     else if (pathname.endsWith('/_ping')) response.end('OK')
@@ -52,6 +63,7 @@ export async function startFakeAgent(socket: string, size: Size): Promise<FakeAg
   await once(server.listen(socket), 'listening')
   return {
     url: `unix://${socket}`,
+    paths,
     change: (change) => {
       for (const follower of followers) follower.write(line({ NowMs: fakeNowMs, ...change }))
     },

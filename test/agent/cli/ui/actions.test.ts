@@ -1,13 +1,13 @@
-// Tests that the web UI can run its five actions and no other commands.
+// Tests that the web UI can run its own actions and no other commands.
 
 import t from 'tap'
-import { checkWords } from '../../../../agent/cli/ui/actions.ts'
+import { parseAction } from '../../../../agent/cli/ui/actions.ts'
 import { type Action, wordsOf } from '../../../../agent/ui/protocol.ts'
 import { lookAt, openAnswer, openPage } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { runningUi } from './running-ui.ts'
 
-t.test('any command other than the five actions is rejected', async (t) => {
+t.test("any command other than the web UI's actions is rejected", async (t) => {
   const lines = [
     ...['service rm web', 'service scale web', 'service scale web=-1', 'service scale web=01'],
     ...['service scale web=1 db=0', 'service scale web=1e3', 'service scale --help=1'],
@@ -18,6 +18,9 @@ t.test('any command other than the five actions is rejected', async (t) => {
       'service rollback web=1',
       'service rollback ',
     ],
+    ...['stack rollback shop', 'stack rollback shop 01', 'stack rollback -c 1', 'stack rm shop'],
+    ...['volume restore data', 'volume restore --node n1 data', 'volume backup --accept-shrink'],
+    ...['volume backup --node -x data', 'volume backup --target other data', 'volume backup /a\n'],
     ...['node update --availability pause n1', 'node update --role manager n1'],
     ...[
       '-H unix:///x service rollback web',
@@ -27,11 +30,21 @@ t.test('any command other than the five actions is rejected', async (t) => {
   ]
   const others = [undefined, 'service rollback web', [], {}, ['service', 'rollback', ['web']]]
   for (const words of [...lines.map((line) => line.split(' ')), ...others]) {
-    t.throws(() => checkWords(words), { code: 'bad-request' }, JSON.stringify(words))
+    t.throws(() => parseAction(words), { code: 'bad-request' }, JSON.stringify(words))
   }
 })
 
-t.test('each of the five actions takes effect and streams its output', async (t) => {
+t.test('the actions on stacks and volumes are accepted', async (t) => {
+  const actions: readonly Action[] = [
+    { type: 'rollback-stack', stack: 'shop', revision: 12 },
+    { type: 'backup', volume: '/srv/my data' },
+    { type: 'backup', volume: 'backup' },
+    { type: 'verify', volume: 'data', node: 'n1' },
+  ]
+  for (const action of actions) t.strictSame(parseAction(wordsOf(action)), action)
+})
+
+t.test('each action on a service or node takes effect and streams its output', async (t) => {
   const { link, api, written } = await runningUi(t)
   const page = await openPage(link)
   const run = async (action: Action) => {

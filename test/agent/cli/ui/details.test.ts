@@ -1,8 +1,12 @@
 // Tests the routes for a service's configuration and for the lists, including that they leak no credentials.
 
 import t from 'tap'
+import type { HostJson } from '../../../../agent/cli/hosts/host-api.ts'
+import type { Get } from '../../../../agent/cli/ui/get.ts'
 import { readDomains, readVolumes } from '../../../../agent/cli/ui/lists.ts'
-import { type Get, rollbackCauseOf, settingsOf } from '../../../../agent/cli/ui/service-config.ts'
+import { protectionsOf } from '../../../../agent/cli/ui/protections.ts'
+import { parseRequest } from '../../../../agent/cli/ui/requests.ts'
+import { rollbackCauseOf, settingsOf } from '../../../../agent/cli/ui/service-config.ts'
 import type { ServiceConfig } from '../../../../agent/ui/details.ts'
 import { openPage } from '../../../support/ui.ts'
 import { learnLevel } from '../../api/api.ts'
@@ -201,4 +205,49 @@ t.test('the configuration describes an image policy and its problems', async (t)
     'Rolled back from web:1.2@sha256:aaaaaaaaaaaa',
     'The last check failed: no response',
   ])
+})
+
+t.test('the protections name the guards, but not the backup command', async (t) => {
+  const labels = {
+    'skep.backup.schedule': '@daily',
+    'skep.backup.command': 'dump -p hunter2',
+    'skep.volume.copies': '2',
+  }
+  const Routes = [{ Path: '/' }, { Path: '/admin', Features: ['auth', 'log'], AuthSecret: 'users' }]
+  const found = protectionsOf(labels, [{ DisplayName: 'shop.lan', Routes } as unknown as HostJson])
+  t.notMatch(JSON.stringify(found), 'hunter2')
+  t.match(found, [
+    { values: [/@daily, to the target backup$/, /^Retention/, /command \(hidden\)$/] },
+    { values: ['Stored on 2 nodes'] },
+    { values: ['shop.lan: open to everyone', 'shop.lan/admin: password from the secret users'] },
+  ])
+})
+
+t.test("a node's label has its value only if a placement uses the label", async (t) => {
+  const { link, api } = await runningUi(t)
+  const [{ ID, Version, Spec }] = await api.json('GET', '/nodes')
+  const Labels = { zone: 'north', token: 'hunter2' }
+  await api.ask('POST', `/nodes/${ID}/update?version=${Version.Index}`, { ...Spec, Labels })
+  const Placement = { Constraints: ['node.labels.zone != south'] }
+  const TaskTemplate = { ContainerSpec: { Image: 'db:1' }, Placement }
+  await api.ask('POST', '/services/create', { Name: 'db', TaskTemplate })
+  const { text } = await (await openPage(link)).ask({ path: `/node-labels?node=${ID}` })
+  t.same(JSON.parse(text), ['token', 'zone=north'])
+})
+
+t.test('a line of the access log counts only for its own domain', async (t) => {
+  const Line =
+    '192.0.2.7 A.Shop.lan:8443 "GET /cart HTTP/2.0" 503 19 12ms task=- agent="x reason=\\x22y" reason="no task"'
+  const json = { Time: '1970-01-01T00:00:01Z', Line }
+  t.strictSame(parseRequest(json, 'a.shop.lan'), {
+    atMs: 1000,
+    client: '192.0.2.7',
+    request: 'GET /cart',
+    status: 503,
+    durationMs: 12,
+    reason: 'no task',
+  })
+  t.ok(parseRequest(json, '*.shop.lan'))
+  t.notOk(parseRequest(json, 'shop.lan'))
+  t.notOk(parseRequest({ Line: '12 lines were dropped' }, ''))
 })

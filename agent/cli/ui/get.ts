@@ -1,0 +1,30 @@
+// Defines how the routes of the web UI read from the agent.
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { ApiClient, Query } from '../api.ts'
+
+/** Sends a GET request to the agent. */
+export type Get = <T>(path: string, query?: Query) => Promise<T>
+
+/** Provides other requests than `Get`. The signal is aborted when the browser disconnects. */
+export interface AgentCall {
+  readonly api: ApiClient
+  readonly signal: AbortSignal
+}
+
+/**
+ * Reports whether the agent is too old for a route. Such an agent passes the request to its engine,
+ * or refuses it to an access key.
+ */
+export function isUnknownRoute(error: unknown): boolean {
+  if (!(error instanceof CodedError)) return false
+  return error.code === 'not-supported' || /page not found$|may not use GET /.test(error.message)
+}
+
+/** Returns a handler for a rejection, which provides `value` if the agent is too old for the route. */
+export function orIfOlder<T>(value: T): (error: unknown) => T {
+  return (error) => {
+    if (isUnknownRoute(error)) return value
+    throw error
+  }
+}
