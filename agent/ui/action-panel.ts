@@ -78,7 +78,7 @@ export function announcement(view: View): string {
   if (panel === undefined) return ''
   if (panel.output === undefined) {
     const { refusals = [], risks = [], effects = [], warnings = [] } = previewOf(view) ?? {}
-    const sentences = [...refusals.map(asSentence), ...risks, ...effects, ...warnings]
+    const sentences = [...refusals.map(refusalText), ...risks, ...effects, ...warnings]
     return [`${lineOf(panel.action)}.`, ...sentences, whyNoRun(view) ?? ''].join(' ')
   }
   if (panel.result === undefined) return 'The command is running.'
@@ -94,6 +94,10 @@ function previewOf({ local: { preview } }: View): Partial<Preview> | undefined {
   return preview && 'failure' in preview ? { refusals: [preview.failure] } : fetchedValue(preview)
 }
 
+function refusalText(reason: string): string {
+  return asSentence(`The command cannot run: ${reason}`)
+}
+
 function offer(view: View, { action }: Panel): Content {
   const preview = previewOf(view)
   const { refusals = [], risks = [], effects = [], changes = [], warnings = [] } = preview ?? {}
@@ -103,12 +107,12 @@ function offer(view: View, { action }: Panel): Content {
   const undo = undoOf(action, view)
   return [
     preview === undefined && h('p', { class: 'dim' }, 'Checking the effect...'),
-    refusals.map((text) => h('p', {}, status('bad', asSentence(text)))),
+    refusals.map((text) => h('p', {}, status('bad', refusalText(text)))),
     risks.map((text) => h('p', {}, status('warn', text))),
     !isRefused && effects.length > 0 && h('p', {}, effects.join(' ')),
     changes.length > 0 && changeList(changes),
     warnings.map((text) => h('p', {}, status('warn', text))),
-    risks.length > 0 && h('p', {}, 'To do it anyway, run this command in a terminal.'),
+    risks.length > 0 && h('p', {}, 'To do it anyway, run the command above in a terminal.'),
     hindrance && h('p', { class: 'dim' }, hindrance),
     h(
       'div',

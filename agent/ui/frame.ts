@@ -57,10 +57,10 @@ export function frame(view: View, place: Place, silentMs: number): Content {
     document.getElementById('main')?.focus()
   }
   return [
-    h('a', { class: 'hide skip', href: formatPlace(place), onclick: skip }, 'Skip to content'),
     h(
       'header',
       {},
+      h('a', { class: 'hide skip', href: formatPlace(place), onclick: skip }, 'Skip to content'),
       h(
         'div',
         { class: 'bar' },

@@ -15,13 +15,14 @@ const prefixCharacters = 60
 /** Never rejects. The lines are sorted by time. */
 export async function readPeriod(
   service: string,
-  { sinceMs, untilMs, isWhole }: Omit<Period, 'choice'> & { readonly isWhole?: true },
+  { sinceMs, untilMs, skip, isWhole }: Omit<Period, 'choice'> & { readonly isWhole?: true },
   signal?: AbortSignal,
 ): Promise<LogExcerpt<LogLine>> {
   const query: LogQuery = {
     service,
     ...(sinceMs !== undefined && { since: String(Math.max(0, Math.floor(sinceMs))) }),
     ...(untilMs !== undefined && { until: String(Math.max(1, Math.floor(untilMs))) }),
+    ...(skip !== undefined && { skip: String(skip) }),
     ...(isWhole && { all: 'true' }),
   }
   const stop = new AbortController()

@@ -10,7 +10,7 @@ import { downloadLog } from './log-period.ts'
 import { boxOf } from './marks.ts'
 import { note } from './parts.ts'
 import { formatPlace } from './place.ts'
-import { logLinesMax } from './protocol.ts'
+import { logLinesMax, skippedLinesMax } from './protocol.ts'
 import type { NumberedLine, StreamState } from './stream-state.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
 import { fetchedValue, type Period, type View } from './view.ts'
@@ -175,10 +175,13 @@ function periodTools(view: View, service: string, log: readonly NumberedLine[]):
       h('input', { type: 'datetime-local', value, onchange: edit }),
     )
   }
-  // Other lines can have the same millisecond as the first line, so that millisecond is read again.
-  const firstMs = log[0]?.atMs ?? 0
-  const olderMs = untilMs !== undefined && untilMs <= firstMs + 1 ? untilMs - 1 : firstMs + 1
-  const older = (): void => showPeriod(view, { choice: custom, sinceMs, untilMs: olderMs })
+  const older = (): void => {
+    const firstMs = log[0]?.atMs ?? 0
+    const skipped = untilMs === firstMs ? (period?.skip ?? 0) : 0
+    const skip = skipped + log.filter(({ atMs }) => atMs === firstMs).length
+    const end = skip > skippedLinesMax ? { untilMs: firstMs - 1 } : { untilMs: firstMs, skip }
+    showPeriod(view, { choice: custom, sinceMs, ...end })
+  }
   const save = async (): Promise<void> => {
     if (download?.isRunning) return
     view.set({ download: { isRunning: true } })

@@ -165,8 +165,9 @@ export function smallMap(view: View): Tree {
       h(
         'a',
         { href, tabindex, class: classes(boxOf(tone), isDown && 'is-down'), 'aria-label': label },
-        isDown ? h('div', { class: 'box' }, tone === 'well' ? 'off' : mark(tone)) : squares(tasks),
+        // The text must have the order of the label, for users of voice control.
         h('span', {}, row.Name),
+        isDown ? h('div', { class: 'box' }, tone === 'well' ? 'off' : mark(tone)) : squares(tasks),
       ),
     )
   }

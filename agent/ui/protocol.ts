@@ -99,12 +99,18 @@ export interface StreamQuery {
 }
 
 export const logLinesMax = 400
+export const skippedLinesMax = 4 * logLinesMax
 
-/** Selects a period of a service's log. The times are in milliseconds since 1970. */
+/** Selects a period of a service's log. The times are in milliseconds since 1970, and inclusive. */
 export interface LogQuery {
   readonly service: string
   readonly since?: string
   readonly until?: string
+  /**
+   * The number of lines to omit at the end, at most `skippedLinesMax`. Many lines can have the same
+   * time, so `until` alone cannot select the lines before a given one.
+   */
+  readonly skip?: string
   /**
    * If this is "true", the response has all lines, in any order. Otherwise it has the last
    * `logLinesMax` lines of the period.

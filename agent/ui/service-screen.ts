@@ -52,7 +52,9 @@ const onFailure: Readonly<Record<UpdateRow['OnFailure'], string>> = {
 export function serviceScreen(view: View, service: ServiceStatus): Content {
   const { Name, Mode, Desired, PreviousImage } = service.row
   const isManager = view.overview.Cluster.Scope === 'cluster'
-  const isLogShown = problemsAt(view).some((each) => loggedServiceOf(view, each) === Name)
+  const problems = problemsAt(view)
+  const isPauseShown = problems.some(({ Kind, Subject }) => Kind === 'update' && Subject === Name)
+  const isLogShown = problems.some((each) => loggedServiceOf(view, each) === Name)
   const lines = !isLogShown && lastLines(view, Name)
   return [
     h(
@@ -61,7 +63,7 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
       h('h1', {}, Name),
       facts(view, service),
       rollOut(view, service),
-      outcome(view, service),
+      !isPauseShown && outcome(view, service),
       isManager &&
         h(
           'div',

@@ -80,7 +80,7 @@ function revisionList(view: View, stack: string, { revisions, problem }: Revisio
         h('time', { class: 'more' }, formatClock(atMs, view.clock)),
       ),
       h('p', { class: 'dim' }, `Origin: ${origin}`, author && `. Author: ${author}`),
-      failure && h('p', {}, status('bad', asSentence(failure))),
+      failure && h('p', {}, status('bad', failure)),
       changes && (changes.length > 0 ? changeList(changes) : h('p', {}, 'No setting differs.')),
       revision.warnings.map((warning) => h('p', {}, status('warn', warning))),
       obstacle &&

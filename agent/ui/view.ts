@@ -64,6 +64,8 @@ export interface Period {
   readonly choice: string
   readonly sinceMs?: number | undefined
   readonly untilMs?: number | undefined
+  /** The number of lines at the end of the period that an earlier page has shown. */
+  readonly skip?: number
 }
 
 type AskedDetails = { readonly [Name in keyof Details]?: Fetched<Details[Name]> | undefined }

@@ -1,7 +1,7 @@
 // Renders the list of volumes, and the screen of one volume: its size, its copies and its backups.
 
 import { shortId } from '../../core/status/overview.ts'
-import { formatAge, formatBytes, formatClock } from '../../core/status/wording.ts'
+import { formatAge, formatClock } from '../../core/status/wording.ts'
 import { actionButton, actionPanel } from './action-panel.ts'
 import { mayRun, roleOf } from './actions.ts'
 import { copyableCommand } from './copy.ts'
@@ -12,7 +12,7 @@ import { problemSection } from './problem-list.ts'
 import { ownersOf } from './screen-data.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import { fetchedValue, type View } from './view.ts'
-import { asSentence } from './words.ts'
+import { asSentence, formatSize } from './words.ts'
 
 const states: Readonly<Record<string, readonly [Tone, string]>> = {
   used: ['well', 'in use'],
@@ -89,13 +89,13 @@ export function volumeTable(view: View, { volumes, missed }: VolumeList): Conten
   )
   const sizeCell = ({ nodeId, name }: Volume): Content => {
     const bytes = sizes.get(`${nodeId} ${name}`)
-    if (bytes !== undefined) return formatBytes(bytes)
+    if (bytes !== undefined) return formatSize(bytes)
     return local.sizes && h('span', { class: 'dim' }, 'Unknown')
   }
   return [
     volumes.length > 0 &&
       list(volumes, [
-        { title: 'Volume', cell: nameCell },
+        { title: place.type === 'volume' ? 'Role' : 'Volume', cell: nameCell },
         ...(place.type === 'node' ? [] : [{ title: 'Node', class: 'short', cell: nodeCell }]),
         {
           title: 'Used by',
@@ -226,7 +226,7 @@ function backups(view: View, { hasBackup }: Volume): Content {
           {
             title: 'Size',
             class: 'num',
-            cell: ({ sizeBytes }) => sizeBytes !== undefined && formatBytes(sizeBytes),
+            cell: ({ sizeBytes }) => sizeBytes !== undefined && formatSize(sizeBytes),
           },
         ])
       : (problem === undefined || hasBackup === false) && none,

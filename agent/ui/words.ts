@@ -38,8 +38,13 @@ export function formatRate(perSecond: number): string {
   return `${perSecond < 9.95 ? Math.round(perSecond * 10) / 10 : Math.round(perSecond)}/s`
 }
 
+/** Unlike `formatBytes`, this does not round a small size to 0 kB. */
+export function formatSize(bytes: number): string {
+  return bytes < 999.5 ? `${Math.round(bytes)} B` : formatBytes(bytes)
+}
+
 export function formatByteRate(bytes: number): string {
-  return `${bytes < 999.5 ? `${Math.round(bytes)} B` : formatBytes(bytes)}/s`
+  return `${formatSize(bytes)}/s`
 }
 
 /**

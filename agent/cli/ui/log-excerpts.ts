@@ -18,29 +18,30 @@ import { type LogRequest, openLog } from './log-lines.ts'
 import { readEndedTasks } from './service-config.ts'
 
 const lastLinesMax = 8
-const agentLinesMax = 30
+const agentLinesMax = 20
 
 export interface LogPeriod {
   readonly name: string
   readonly sinceMs: number | undefined
   readonly untilMs: number | undefined
+  readonly skip: number
   /** True for all lines of the period instead of the last ones. */
   readonly isWhole: boolean
 }
 
 export async function sendLog(
   { api, signal }: AgentCall,
-  { name, sinceMs, untilMs, isWhole }: LogPeriod,
+  { name, sinceMs, untilMs, skip, isWhole }: LogPeriod,
   send: (line: StreamLine) => Promise<void>,
 ): Promise<void> {
   const seconds = (ms: number | undefined): string | undefined =>
-    ms === undefined ? undefined : (ms / 1000).toFixed(3)
+    ms === undefined ? undefined : (ms / 1000).toFixed(6)
   // An engine applies `tail` before `until`, so the end of an earlier period is found here.
-  const tail = isWhole || untilMs !== undefined ? undefined : String(logLinesMax)
+  const tail = isWhole || untilMs !== undefined ? undefined : String(logLinesMax + skip)
   const request = {
     name,
     signal,
-    query: { since: seconds(sinceMs), until: seconds(untilMs), tail },
+    query: { since: seconds(sinceMs), until: seconds(untilMs && untilMs + 0.999), tail },
   }
   let message: string | undefined
   if (isWhole) {
@@ -48,8 +49,8 @@ export async function sendLog(
       for await (const batch of await openLog(api, request)) await send(batch)
     })
   } else {
-    const { lines, problem } = await newestLines(api, request, logLinesMax)
-    await send({ type: 'log', lines })
+    const { lines, problem } = await newestLines(api, request, logLinesMax + skip)
+    await send({ type: 'log', lines: lines.slice(0, Math.max(0, lines.length - skip)) })
     message = problem
   }
   if (message !== undefined) await send({ type: 'broken', source: 'logs', message })

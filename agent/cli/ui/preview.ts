@@ -51,7 +51,8 @@ async function predict(get: Get, action: Action, agent: AgentCall): Promise<Part
     }
     case 'verify': {
       const { count, problem = `${action.volume} has no backup` } = await readBackups(get, action)
-      const effect = 'The latest backup is read and tested. The volume does not change.'
+      const effect =
+        'The latest backup is restored to a temporary place and tested. The volume does not change.'
       return count > 0 ? { effects: [effect] } : { refusals: [problem] }
     }
   }

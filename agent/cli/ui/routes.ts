@@ -11,6 +11,7 @@ import {
   paths,
   type RunLine,
   type StreamLine,
+  skippedLinesMax,
   type User,
   wordsOf,
 } from '../../ui/protocol.ts'
@@ -54,6 +55,9 @@ export interface RouteOptions {
    */
   readonly onSeen: () => () => void
 }
+
+/** The API accepts times with up to 12 digits of seconds. */
+const timeMsMax = 999e12
 
 type DetailReader<T> = (get: Get, call: PageCall, agent: AgentCall) => Promise<T>
 
@@ -151,7 +155,11 @@ async function ports(call: PageCall, { line }: RouteOptions): Promise<void> {
 }
 
 async function log(call: PageCall, { line }: RouteOptions): Promise<void> {
-  const period = { sinceMs: timeIn(call, 'since'), untilMs: timeIn(call, 'until') }
+  const period = {
+    sinceMs: numberIn(call, 'since', timeMsMax),
+    untilMs: numberIn(call, 'until', timeMsMax),
+    skip: numberIn(call, 'skip', skippedLinesMax) ?? 0,
+  }
   const asked = { name: required(call, 'service'), isWhole: call.query.get('all') === 'true' }
   await line.reached()
   const agent = { api: line.shared, signal: call.signal }
@@ -205,12 +213,14 @@ function volumeQuery(call: PageCall): VolumeQuery {
   return { volume: nameIn(call, 'volume'), node: nameIn(call, 'node') }
 }
 
-function timeIn({ query }: PageCall, field: string): number | undefined {
+function numberIn({ query }: PageCall, field: string, max: number): number | undefined {
   const text = query.get(field) ?? undefined
   if (text === undefined) return undefined
-  if (/^\d{1,15}$/.test(text)) return Number(text)
-  const message = `${field}: ${JSON.stringify(text)} is not a number of milliseconds since 1970`
-  throw new CodedError('bad-request', message)
+  if (/^\d+$/.test(text) && Number(text) <= max) return Number(text)
+  throw new CodedError(
+    'bad-request',
+    `${field}: ${JSON.stringify(text)} is not a number from 0 to ${max}`,
+  )
 }
 
 function parseWords(query: URLSearchParams): unknown {

@@ -157,7 +157,7 @@ t.test('the navigation leads to stacks, volumes, domains and the help', async (t
   ] as const) {
     await tab.choose(name)
     await tab.awaitText(pattern, 'main')
-    t.match(await tab.text('header'), /^Skep berlin .* Help$/)
+    t.match(await tab.text('header .bar'), /^Skep berlin .* Help$/)
     t.same(await checkLegibility(tab, `played-${name.toLowerCase()}`), [])
   }
   t.same(tab.errors, [])

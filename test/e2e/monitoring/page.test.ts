@@ -73,7 +73,6 @@ await tab.setScreen({ width: 1280, theme: 'light' })
 async function photograph(name: string, screen: Screen): Promise<void> {
   if (process.env['REWRITE'] !== '1') return
   await tab.setScreen(screen)
-  await tab.run(() => globalThis.document.querySelector('.revisions')?.scrollIntoView())
   writeFileSync(join(import.meta.dirname, `../../../docs/${name}.png`), await tab.screenshot())
   await tab.setScreen({ width: 1280, theme: 'light' })
 }
@@ -182,7 +181,7 @@ scene(
     await tab.choose('Scale down')
     t.match(
       await tab.awaitText(/shop_db=0.* terminal/, '#panel'),
-      /This stops the last task.* run this command in a terminal\. Close$/,
+      /This stops the last task.* run the command above in a terminal\. Close$/,
     )
     await tab.choose('Scale up')
     await tab.choose('Scale up')
@@ -191,7 +190,7 @@ scene(
     await tab.choose('Drain')
     t.match(
       await tab.awaitText(/drain edge-3.* terminal/, '#panel'),
-      /shop_db\.1 stops and waits for edge-3.* run this command in a terminal\. Close$/,
+      /shop_db\.1 stops and waits for edge-3.* run the command above in a terminal\. Close$/,
     )
     t.same(await checkLegibility(tab, 'node'), [])
   },
@@ -230,7 +229,7 @@ scene('stacks, volumes, domains, schedules and the configuration are shown', asy
   t.same(await checkLegibility(tab, 'cluster-domains'), [])
   await tab.go('#/stacks', /blog Swarm blog_backup blog_web 1\/1/)
   t.same(await checkLegibility(tab, 'stacks'), [])
-  await tab.go('#/volumes', /data in use, no backup edge-3 shop_db\.1 \d+ kB .*no backup schedule/)
+  await tab.go('#/volumes', /data in use, no backup edge-3 shop_db\.1 \d+ k?B .*no backup schedule/)
   t.same(await checkLegibility(tab, 'volumes'), [])
   await tab.go('#/domains', /blog\.example\.com \/ routes to blog_web .*Internal CA \d{4}-/)
   t.same(await checkLegibility(tab, 'domains'), [])
@@ -275,6 +274,7 @@ scene('a crash leads from its problem to the differences of a stack and a rollba
   await tab.choose('Open service wiki_web')
   await tab.awaitText(/fatal: cannot .*Earlier tasks .*Access control wiki\.lan: open to everyone/)
   t.same(await checkLegibility(tab, 'crash'), [])
+  await photograph('page-phone', { width: 390, height: 720, theme: 'dark' })
   await tab.choose('stack wiki')
   await tab.awaitText(/Revision 2 \(current\) .*Args: changed Image: .*2\.3\.1.* Env: PASSWORD/)
   await tab.choose('Roll back to revision 1')
@@ -283,7 +283,6 @@ scene('a crash leads from its problem to the differences of a stack and a rollba
     '#panel',
   )
   t.same(await checkLegibility(tab, 'stack'), [])
-  await photograph('page-phone', { width: 390, height: 720, theme: 'dark' })
   await tab.choose('Run')
   await tab.awaitText(/^Done/, '[role=status]')
   await tab.awaitText(/wiki_web shop\/web:2\.3\.1 1\/1 .*Revision 1 \(current\)/)
@@ -295,7 +294,7 @@ scene('a crash leads from its problem to the differences of a stack and a rollba
 })
 
 scene('a volume says that it has no backup, and can be backed up and verified', async (t) => {
-  await tab.go('#/volume/data', /Primary .*\d+ kB .*has no copy.*has no backup/)
+  await tab.go('#/volume/data', /Primary .*\d+ k?B .*has no copy.*has no backup/)
   const target = join(agent.host.directory, 'target')
   const repository = join(third.host.directory, 'backups')
   mkdirSync(repository)
@@ -342,7 +341,12 @@ scene('hostile names and log lines are shown as plain text', async (t) => {
   await tab.choose(name)
   await tab.awaitText(/^<img src=x/, 'h1')
   await tab.choose('Drain')
-  await tab.awaitText(/^agent node update --availability drain \w{12} /, '#panel')
+  await tab.awaitText(/No other node can take over odd_w+, .* Close$/, '#panel')
+  await agent.mustCli('service', 'scale', '--detach', `${service}=0`)
+  await tab.choose('Drain')
+  await tab.awaitText(/^$/, '#panel')
+  await tab.choose('Drain')
+  await tab.awaitText(/^agent node update --availability drain \w{12} .* Run Cancel$/, '#panel')
   await tab.choose('Run')
   await tab.awaitText(/ready drained worker/, '.facts')
 
@@ -389,11 +393,13 @@ scene('the log follows new lines, and pauses when the user scrolls up', async (t
   await tab.press('End')
   await tab.awaitText(/^Following$/, '.tools:first-of-type button')
   await awaitAbove(later)
+  const [oldest = 0] = await numbers()
   await tab.choose('Older lines')
   await waitFor(
     { what: 'the first line', timeoutMs: 60_000 },
     async () => (await numbers())[0] === 1,
   )
+  t.ok(((await numbers()).at(-1) ?? 0) >= oldest - 1, 'no line is lost between two pages')
   t.same(await checkLegibility(tab, 'logs-range'), [])
   await tab.choose('Jump to latest')
   await awaitAbove(later)
@@ -445,7 +451,10 @@ scene('with --listen-addr a command is shown without a Run button', async (t) =>
   await phone.awaitText(/shop_web/)
   await phone.go('#/service/shop_web', /Restart/)
   await phone.choose('Restart')
-  t.match(await phone.awaitText(/--force shop_web/, '#panel'), /is read-only.* Close$/)
+  t.match(
+    await phone.awaitText(/--force shop_web.* rolling update/, '#panel'),
+    /is read-only.* Close$/,
+  )
   t.same(phone.errors, [])
   await phone.call('Page.close')
   await tab.call('Page.bringToFront')
