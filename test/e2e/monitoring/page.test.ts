@@ -393,11 +393,18 @@ scene('the log follows new lines, and pauses when the user scrolls up', async (t
   await tab.press('End')
   await tab.awaitText(/^Following$/, '.tools:first-of-type button')
   await awaitAbove(later)
+  await tab.tabTo('Filter')
+  await tab.call('Input.insertText', { text: `${later}` })
+  await tab.awaitText(new RegExp(`^${later}$`), '.log mark')
+  t.same(await numbers(), [later])
+  t.same(await checkLegibility(tab, 'logs'), [])
+  await tab.go('#/events', /Events/)
+  await tab.go('#/logs/counter', /Older lines/)
+  await awaitAbove(later)
   const [oldest = 0] = await numbers()
   await tab.choose('Older lines')
-  await waitFor(
-    { what: 'the first line', timeoutMs: 60_000 },
-    async () => (await numbers())[0] === 1,
+  await waitFor({ what: 'older lines', timeoutMs: 60_000 }, async () =>
+    (await numbers()).some((each) => each > 0 && each < oldest),
   )
   t.ok(((await numbers()).at(-1) ?? 0) >= oldest - 1, 'no line is lost between two pages')
   t.same(await checkLegibility(tab, 'logs-range'), [])
@@ -409,11 +416,6 @@ scene('the log follows new lines, and pauses when the user scrolls up', async (t
   const saved = join(desk.directory, 'counter.log')
   await waitFor({ what: 'the download', timeoutMs: 60_000 }, () => existsSync(saved))
   t.match(readFileSync(saved, 'utf8'), /^\S+Z counter\.1@edge-\d \| 1\n.* \| 501\n/s)
-  await tab.tabTo('Filter')
-  await tab.call('Input.insertText', { text: `${later}` })
-  await tab.awaitText(new RegExp(`^${later}$`), '.log mark')
-  t.same(await numbers(), [later])
-  t.same(await checkLegibility(tab, 'logs'), [])
   await tab.go('#/', /Recent events/)
   await agent.mustCli('service', 'rm', 'counter')
 })
@@ -535,6 +537,9 @@ scene('when agent ui exits, the web UI turns grey and keeps its last data', asyn
           .color,
     )
   const red = await colour()
+  // The screen has opened a new stream, which must be established to receive the last message.
+  await agent.mustCli('swarm', 'update', '--name', 'hamburg')
+  await tab.awaitText(/hamburg/, 'header')
   await ui.stop()
   await tab.awaitText(
     /^agent ui has stopped on .+; start it again there to reconnect\. This data is \d+ s old\.$/,

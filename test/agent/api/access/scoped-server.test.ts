@@ -249,6 +249,14 @@ t.test("the role deploy sees its own stack's problems, events and usage", async 
   t.equal((await shop.ask('GET', '/skep/usage?history=true&node=self')).status, 403)
 })
 
+t.test('the role deploy can preview only the changes of its own services', async (t) => {
+  const client = await openKey(t, (await openSite(t)).api, deploy)
+  const preview = (name: string) =>
+    client.ask('GET', `/skep/services/${name}/preview?action=scale&replicas=2`)
+  t.match(await preview('shop_web'), { status: 200, body: /shop_web\.2 starts on/ })
+  t.equal((await preview('bank_web')).status, 404)
+})
+
 t.test('the role admin may call every route', async (t) => {
   const { api } = await openSite(t)
   // The cluster must survive POST /swarm/leave, because the key is part of it.
