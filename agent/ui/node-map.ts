@@ -166,7 +166,7 @@ export function smallMap(view: View): Tree {
         'a',
         { href, tabindex, class: classes(boxOf(tone), isDown && 'is-down'), 'aria-label': label },
         // The text must have the order of the label, for users of voice control.
-        h('span', {}, row.Name),
+        h('span', {}, `${row.Name} `),
         isDown ? h('div', { class: 'box' }, tone === 'well' ? 'off' : mark(tone)) : squares(tasks),
       ),
     )
@@ -209,7 +209,7 @@ function squares(tasks: readonly TaskStatus[]): Tree {
   return h(
     'div',
     { class: 'box is-counted' },
-    h('div', {}, String(tasks.length)),
+    h('div', {}, `${tasks.length} `),
     trouble || h('div', { class: 'dim' }, 'tasks'),
   )
 }

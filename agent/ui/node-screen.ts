@@ -78,8 +78,8 @@ function labels({ local }: View): Content {
 }
 
 function agentLog({ local }: View): Content {
-  const { lines, problem } = fetchedValue(local.agentLog) ?? {}
-  if (lines === undefined) return undefined
+  const { lines = [], problem } = fetchedValue(local.agentLog) ?? {}
+  if (lines.length === 0 && problem === undefined) return undefined
   return h(
     'section',
     { key: 'log' },

@@ -14,8 +14,10 @@ import type { AgentConnection } from './agent-connection.ts'
  */
 export const namePattern = /^[A-Za-z0-9][\w.-]{0,252}$/
 
-/** Matches the name of a volume, or the path of a pinned directory. */
-export const volumePattern = /^([A-Za-z0-9][\w.-]{0,254}|\/\P{Cc}{1,1024})$/u
+/** Reports whether the text can be the name of a volume, or the path of a pinned directory. */
+export function isVolumeName(text: string): boolean {
+  return /^([A-Za-z0-9][\w.-]{0,254}|\/\P{Cc}{1,1024})$/u.test(text)
+}
 
 /** Returns the action whose command has exactly these arguments. Throws `bad-request` otherwise. */
 export function parseAction(words: unknown): Action {
@@ -41,7 +43,7 @@ function actionsOn(before: string, last: string): readonly Action[] {
   }
   if (namePattern.test(before) && /^\d{1,9}$/.test(last))
     actions.push({ type: 'rollback-stack', stack: before, revision: Number(last) })
-  for (const type of volumePattern.test(last) ? (['backup', 'verify'] as const) : []) {
+  for (const type of isVolumeName(last) ? (['backup', 'verify'] as const) : []) {
     actions.push({ type, volume: last })
     if (namePattern.test(before)) actions.push({ type, volume: last, node: before })
   }

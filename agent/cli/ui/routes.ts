@@ -18,7 +18,7 @@ import {
 import type { Query } from '../api.ts'
 import type { CliIo } from '../cli-io.ts'
 import { writeLine } from '../messages.ts'
-import { namePattern, parseAction, runAction, volumePattern } from './actions.ts'
+import { isVolumeName, namePattern, parseAction, runAction } from './actions.ts'
 import type { AgentConnection } from './agent-connection.ts'
 import type { AgentCall, Get } from './get.ts'
 import {
@@ -193,7 +193,7 @@ function nameIn({ query }: PageCall, field: string): string | undefined {
 }
 
 function checkName(field: string, name: string): string {
-  if ((field === 'volume' ? volumePattern : namePattern).test(name)) return name
+  if (field === 'volume' ? isVolumeName(name) : namePattern.test(name)) return name
   throw new CodedError('bad-request', `${field}: ${JSON.stringify(name)} is not a valid name or ID`)
 }
 

@@ -1,3 +1,5 @@
+// Tests the links from problems to the screens of the web UI.
+
 import t from 'tap'
 import { conditionFragment, type LinkedCondition } from '../../../core/status/condition-link.ts'
 
