@@ -158,7 +158,9 @@ export function smallMap(view: View): Tree {
   const tabindex = isAlone ? undefined : -1
   const box = ({ row, href, tone, tasks, isUnreachable }: NodeStatus): Tree => {
     const isDown = row.State === 'down' || isUnreachable
-    const label = `${row.Name}, ${isUnreachable ? 'unreachable' : isDown ? 'down' : formatCount(tasks.length, 'task')}`
+    const worst = worstFirst(tasks)[0]?.tone ?? 'well'
+    const unwell = worst === 'well' ? 0 : tasks.filter((task) => task.tone === worst).length
+    const label = `${row.Name}, ${isUnreachable ? 'unreachable' : isDown ? 'down' : formatCount(tasks.length, 'task')}${isDown || unwell === 0 ? '' : `, ${unwell} not running`}`
     return h(
       'li',
       { key: row.ID },
@@ -210,6 +212,7 @@ function squares(tasks: readonly TaskStatus[]): Tree {
     'div',
     { class: 'box is-counted' },
     h('div', {}, `${tasks.length} `),
-    trouble || h('div', { class: 'dim' }, 'tasks'),
+    h('div', { class: 'dim' }, 'tasks '),
+    trouble,
   )
 }

@@ -65,6 +65,7 @@ const serviceWords: Readonly<Partial<Record<ConditionKind, string>>> = {
   'task-fails': 'keeps failing',
   update: 'update paused',
   port: 'port unavailable',
+  traffic: 'connections fail',
   host: 'domain unreachable',
   certificate: 'certificate problem',
 }
