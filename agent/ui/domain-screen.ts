@@ -2,6 +2,7 @@
 // requests and errors.
 
 import { formatDay } from '../../core/base/time.ts'
+import { webUiName } from '../../core/object/domains/web-ui-name.ts'
 import { formatAge } from '../../core/status/wording.ts'
 import { copyableCommand } from './copy.ts'
 import type { Domain, LoggedRequest, RequestReport } from './details.ts'
@@ -52,7 +53,7 @@ function timeLeft({ clock: { nowMs } }: View, expiresMs: number): Content {
 function describeRoute({ path, service, features }: Domain['routes'][number]): Content {
   return [
     `${path || '/'} routes to `,
-    link({ type: 'service', name: service }),
+    service === webUiName ? 'this web UI' : link({ type: 'service', name: service }),
     features && ` (${features.join(', ')})`,
   ]
 }
@@ -80,6 +81,7 @@ export function domainScreen(view: View, name: string): Content {
     !problems && found.problems.map((problem) => note(status('warn', problem))),
   ]
   const report = fetchedValue(requests)
+  const isOfService = domain !== undefined && domain.routes[0]?.service !== webUiName
   return [
     h(
       'section',
@@ -90,14 +92,14 @@ export function domainScreen(view: View, name: string): Content {
       ),
     ),
     problems,
-    domain &&
+    isOfService &&
       h(
         'section',
         { key: 'counts' },
         heading('Requests'),
-        whenLoaded(view, { asked: requests, what: 'the requests' }, (found) => counts(view, found)),
+        whenLoaded(view, { asked: requests, what: 'the requests' }, counts),
       ),
-    domain &&
+    isOfService &&
       report &&
       domain.routes.some(({ service }) => !report.unlogged.includes(service)) && [
         requestSection(
@@ -116,7 +118,7 @@ export function domainScreen(view: View, name: string): Content {
   ]
 }
 
-function counts(view: View, { counts: rows, unlogged, warnings }: RequestReport): Content {
+function counts({ counts: rows, unlogged, warnings }: RequestReport): Content {
   type Row = RequestReport['counts'][number]
   const total = ({ responses }: Row): number =>
     Object.values(responses).reduce((sum, count) => sum + count, 0)
@@ -135,8 +137,9 @@ function counts(view: View, { counts: rows, unlogged, warnings }: RequestReport)
     warnings.map((warning) => note(status('warn', warning))),
     unlogged.map((service) =>
       note(
-        `To see the individual requests of ${service}, enable its access log: `,
-        copyableCommand(view, `agent service update --label-add skep.host.log=true ${service}`),
+        `To see the individual requests of ${service}, give it the label `,
+        h('code', {}, 'skep.host.log=true'),
+        '.',
       ),
     ),
   ]

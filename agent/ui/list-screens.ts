@@ -92,7 +92,10 @@ export function accessScreen(view: View): Content {
   ]
   const auditList = (entries: readonly AuditEntry[]): Content =>
     entries.length === 0
-      ? note('No changes are recorded. Skep starts the audit trail when you create the first key.')
+      ? note(
+          'No changes are recorded. To start the audit trail, run ',
+          copyableCommand(view, 'agent audit --start'),
+        )
       : list(entries, [
           { title: 'Change', cell: changeCell },
           { title: 'Time', class: 'words', cell: timeCell },

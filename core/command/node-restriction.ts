@@ -11,7 +11,7 @@ import { mayUseMac } from '../allocate/mac.ts'
 import { condensedRoutes } from '../allocate/routes.ts'
 import { plainAddress } from '../base/address.ts'
 import { isHostPort } from '../object/domains/host-route.ts'
-import { webUiName } from '../object/domains/web-ui.ts'
+import { webUiName } from '../object/domains/web-ui-name.ts'
 import { isLeased } from '../object/lease.ts'
 import type { NodeDescription, UnavailablePort } from '../object/node.ts'
 import {

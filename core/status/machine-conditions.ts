@@ -3,7 +3,7 @@
 // out of date.
 
 import { parseBug } from '../base/bugs.ts'
-import { webUiName } from '../object/domains/web-ui.ts'
+import { webUiName } from '../object/domains/web-ui-name.ts'
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import type { View } from '../store/view.ts'
 import { findAddressConditions } from './address-conditions.ts'

@@ -7,13 +7,8 @@ import type { ServiceId } from '../base/id.ts'
 import { changedKeys } from '../base/maps.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
 import type { HostRoute, HttpsMode } from '../object/domains/host-route.ts'
-import {
-  isReservedByWebUi,
-  labelsOfWebUi,
-  type WebUi,
-  webUiId,
-  webUiName,
-} from '../object/domains/web-ui.ts'
+import { isReservedByWebUi, labelsOfWebUi, type WebUi, webUiId } from '../object/domains/web-ui.ts'
+import { webUiName } from '../object/domains/web-ui-name.ts'
 import { offlineLabel, offlineSecretsLabel, type Secret, versionLabel } from '../object/secret.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { foreignReadings } from './foreign-hosts.ts'

@@ -2,6 +2,7 @@
 // access log (net/web/access-log.ts describes its lines).
 
 import { defined } from '../../../core/base/defined.ts'
+import { webUiName } from '../../../core/object/domains/web-ui-name.ts'
 import { formatNames } from '../../../core/status/wording.ts'
 import type { LoggedRequest, RequestReport } from '../../ui/details.ts'
 import type { HostListJson } from '../hosts/host-api.ts'
@@ -31,7 +32,12 @@ export async function readRequests(
   const { Hosts } = await get<HostListJson>('/skep/hosts')
   const { Name = '', Routes = [] } =
     Hosts.find((host) => host.Name === domain || host.DisplayName === domain) ?? {}
-  const all = [...Map.groupBy(Routes, ({ ServiceName }) => ServiceName)]
+  const all = [
+    ...Map.groupBy(
+      Routes.filter(({ ServiceName }) => ServiceName !== webUiName),
+      ({ ServiceName }) => ServiceName,
+    ),
+  ]
   const counts: RequestReport['counts'][number][] = []
   const unlogged: string[] = []
   const warnings = new Set<string>()

@@ -18,9 +18,6 @@ export interface WebUi {
 /** Takes the place of the IDs of a service, a task and a node. */
 export const webUiId = asId<never>('00000000000000000000webui')
 
-/** No service can have this name. */
-export const webUiName = '(web UI)'
-
 /** Returns the labels that a service would need for the same route. */
 export function labelsOfWebUi({ domain, https }: Pick<WebUi, 'domain' | 'https'>): Labels {
   return { [hostLabel]: domain, [hostHttpsLabel]: https, 'skep.host.nodes': 'node.role==manager' }

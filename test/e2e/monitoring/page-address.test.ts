@@ -176,9 +176,11 @@ t.test(
       '',
       0,
     ])
-    await tab.go('#/logs/shop_web', /FATAL: no database/)
-    await tab.go('#/service/shop_web', /Roll back/)
-    await tab.choose('Roll back')
+    await tab.awaitText(/FATAL: no database/, '.wrong')
+    await tab.choose('Logs of shop_web')
+    await tab.awaitText(/FATAL: no database/, '#log')
+    await tab.go('#/stack/shop', /Roll back to revision 1/)
+    await tab.choose('Roll back to revision 1')
     await tab.awaitText(/Run/, '#panel')
     await tab.choose('Run')
     await tab.awaitText(/^Done/, '[role=status]')
@@ -235,6 +237,7 @@ t.test("a session has its key's role, and reaches only the web UI's routes", asy
     createKey('root', '--role', 'admin').then(openSession),
   ])
   t.match(await read({ path: '/stacks' }), { status: 200, text: /bank/ })
+  t.match(await read({ path: `/requests?domain=${domain}` }), { text: '"warnings":[]' })
   t.match(await read({ path: '/audit' }), { status: 403 })
   t.notMatch((await read(scale('shop_web'))).text, '"code":0')
   t.notMatch((await shop({ path: '/stacks' })).text, 'bank')

@@ -3,6 +3,7 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import axe from 'axe-core'
 import { Daemon } from '../../support/daemon.ts'
 import { waitFor } from '../../support/wait.ts'
 import { type Browser, openBrowser } from './devtools.ts'
@@ -69,6 +70,11 @@ export async function checkLegibility(tab: Tab, name: string): Promise<readonly 
       found.push(
         ...(await tab.run(findIllegible)).map((what) => `${name}, ${theme}, ${width}: ${what}`),
       )
+      // axe-core is slow, so it checks one narrow and one wide screen.
+      if (width === (theme === 'dark' ? 390 : 1280))
+        found.push(
+          ...(await findViolations(tab)).map((what) => `${name}, ${theme}, ${width}: ${what}`),
+        )
       if (directory === undefined) continue
       mkdirSync(directory, { recursive: true })
       const height = await tab.run(() =>
@@ -79,4 +85,18 @@ export async function checkLegibility(tab: Tab, name: string): Promise<readonly 
     }
   }
   return found
+}
+
+/** Returns the rules of axe-core that the screen violates, with the offending elements. */
+async function findViolations(tab: Tab): Promise<readonly string[]> {
+  if (!(await tab.run(() => 'axe' in globalThis)))
+    await tab.call('Runtime.evaluate', { expression: axe.source })
+  return tab.run(async () => {
+    const inPage: typeof axe = Reflect.get(globalThis, 'axe')
+    // Preloading would fetch the style sheet again, which the tests would count as a request.
+    const { violations } = await inPage.run({ preload: false, resultTypes: ['violations'] })
+    return violations.map(
+      ({ id, nodes }) => `${id}: ${nodes.map(({ target }) => target).join(', ')}`,
+    )
+  })
 }
