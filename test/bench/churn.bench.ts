@@ -4,6 +4,10 @@
 //
 // CHURN_SECONDS sets the duration of the churn. With POLL_MS, a client lists the tasks and the
 // containers at that interval from start to end, so that the agents are never idle.
+//
+// The manager misses its target of 1.3 times its earlier size, because V8 keeps the code of every
+// function that has run. --stress-flush-code --flush-baseline-code would meet the target, but these
+// flags exist to test V8, and make a busy agent compile its code repeatedly.
 
 import { once } from 'node:events'
 import { connect } from 'node:net'

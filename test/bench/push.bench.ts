@@ -5,6 +5,9 @@
 // Docker compresses a layer that it has never pushed or pulled, and remembers the result. Each side
 // therefore has its own layers, so that neither profits from the other's work. PUSH_ROUNDS sets the
 // number of versions after the second.
+//
+// Equal time is out of reach: the fastest way to get one layer out of Docker is a `docker push`, and
+// the node then also unpacks the layer.
 
 import { randomBytes } from 'node:crypto'
 import { agentCommand, startAgent } from '../support/agent.ts'

@@ -1,4 +1,5 @@
-// Follows the procedure in docs/upgrading.md from each release, with agents that are slow to return.
+// Follows the manual upgrade in docs/upgrading.md and CHANGELOG.md from each release, with agents
+// that are slow to return.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
