@@ -1,4 +1,4 @@
-// Checks that the Markdown pages refer only to files and headings that exist.
+// Checks that the Markdown pages refer only to files and headings that exist, and name no commits.
 
 import { existsSync, globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -57,10 +57,21 @@ t.test('every source file that a page names by its full path exists', async (t) 
   t.same(missing, [])
 })
 
-t.test('the README links to every page of the manual', async (t) => {
-  const linked = linksOf('README.md').map((link) => link.split('#')[0])
+const manual = pages.filter((page) => /^(docs\/|README|CHANGELOG)/.test(page))
+
+t.test('the table of contents links to every page of the manual', async (t) => {
+  const linked = linksOf('docs/README.md').map((link) => join('docs', link.split('#')[0] ?? ''))
   t.same(
-    pages.filter((page) => page.startsWith('docs/') && !linked.includes(page)),
+    manual.filter((page) => !page.endsWith('README.md') && !linked.includes(page)),
+    [],
+  )
+})
+
+t.test('the manual names versions by their numbers, and never by a commit', async (t) => {
+  const unnamed = /\b(?=[a-f]*\d)(?=\d*[a-f])[\da-f]{7,8}\b|\bthis (?:version|release) of Skep\b/g
+  const prose = (page: string): string => withoutCodeBlocks(page).replace(/`[^`]*`/g, '')
+  t.same(
+    manual.flatMap((page) => (prose(page).match(unnamed) ?? []).map((text) => `${page}: ${text}`)),
     [],
   )
 })
