@@ -88,6 +88,15 @@ export const ansibleNeeds: readonly Need[] = [
   { program: '/usr/lib/python3/dist-packages/jsondiff', debianPackage: 'python3-jsondiff' },
 ]
 
+/** The programs that the test of the manual's recipes needs. Only `make soak` runs that test. */
+export const recipeNeeds: readonly Need[] = [
+  { program: 'clevis', debianPackage: 'clevis' },
+  // Unlike the package tang, this package has no socket unit. socat serves the program instead.
+  { program: '/usr/libexec/tangd', debianPackage: 'tang-common' },
+  { program: 'socat', debianPackage: 'socat' },
+  { program: 'mke2fs', debianPackage: 'e2fsprogs' },
+]
+
 const arm64Libraries = '/usr/aarch64-linux-gnu/lib'
 
 /** The programs that `make test` needs. */

@@ -4,7 +4,7 @@
 //   sh        Each line is a command for the first machine.
 //   console   "n2$ COMMAND" runs on that machine. The lines below it must appear in its output, in
 //             that order. "..." matches anything, and IDs, ages and column widths may differ.
-//   yaml, nginx or php
+//   yaml, nginx, php, ini or bash
 //             The first line is a comment with a file name. The file is written on the first machine.
 
 import type { ProcessResult } from '../../../scripts/process.ts'
@@ -26,7 +26,7 @@ export interface Terminal {
   shell(line: string, machine: number): Promise<ProcessResult>
 }
 
-const fileKinds: readonly string[] = ['yaml', 'nginx', 'php']
+const fileKinds: readonly string[] = ['yaml', 'nginx', 'php', 'ini', 'bash']
 
 /** Returns the steps of a page. Throws if a code block is of an unknown kind. */
 export function parseSteps(page: string): readonly Step[] {
