@@ -1,4 +1,4 @@
-// Measures how long PostgreSQL is unavailable during `service update --force`, with the stack file
+// Measures how long PostgreSQL is unavailable during `service update --force`, with the health check
 // of docs/examples.md. One client keeps a connection to the published port busy, and another client
 // opens a new connection for each commit. The outage is the longest time between two commits of the
 // second client. The baseline is a real Swarm on Debian's newest engine. Each cluster has one node,
@@ -11,10 +11,9 @@
 //                  only once the task is healthy, so Swarm's outage in host mode is counted until
 //                  then. That is a lower bound for its mesh.
 
-import { readFileSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { engineRoot } from '../../scripts/lab/engines.ts'
-import { parseSteps } from '../e2e/support/manual-page.ts'
 import { startAgent } from '../support/agent.ts'
 import { startEngine } from '../support/engine.ts'
 import { applicationsOf, loadApplications } from '../support/images/applications.ts'
@@ -48,11 +47,28 @@ const rounds = 5
 const timeoutMs = 180_000
 const password = 'benchmark'
 
-const page = readFileSync(join(import.meta.dirname, '../../docs/examples.md'), 'utf8')
-const file = parseSteps(page).find((step) => step.type === 'file' && step.name === 'postgres.yaml')
-const meshStack = file?.type === 'file' ? file.content : ''
+const meshStack = `x-skep-rules: swarm
+services:
+  db:
+    image: postgres:17
+    environment:
+      POSTGRES_PASSWORD_FILE: /run/secrets/password
+    secrets: [password]
+    ports: ["5432:5432"]
+    volumes: ["data:/var/lib/postgresql/data"]
+    healthcheck:
+      test: ["CMD", "pg_isready", "-h", "127.0.0.1", "-U", "postgres"]
+      interval: 2s
+      retries: 15
+      start_period: 5m
+    stop_grace_period: 1m
+volumes:
+  data:
+secrets:
+  password:
+    file: ./postgres-password.txt
+`
 const hostStack = meshStack.replace('"5432:5432"', '{published: 5432, target: 5432, mode: host}')
-if (hostStack === meshStack) throw new Error('docs/examples.md does not publish port 5432')
 const applications = await applicationsOf(meshStack)
 
 async function must(host: Host, command: readonly string[]): Promise<string> {

@@ -1,6 +1,7 @@
 // Deploys the stack files of docs/examples.md with real programs, on three nodes of each runtime.
 // All applications then go through an update, a restart of the agents and a power failure together.
-// After each event, every application must still have all its data and must accept new data.
+// The production example also gets a broken version and loses a table. After each event, every
+// application must still have all its data and must accept new data, and the domain must answer.
 //
 // A power failure in the lab kills all processes without closing their connections. It does not
 // discard the kernel's page cache, so this test cannot detect a missing fsync.
@@ -29,7 +30,8 @@ type Runtime = 'Docker' | 'the built-in runtime'
 const runtimes: readonly Runtime[] = ['the built-in runtime', 'Docker']
 const page = readFileSync(join(import.meta.dirname, '../../docs/examples.md'), 'utf8')
 const replicas: Readonly<Record<string, number>> = {
-  postgres_db: 1,
+  shop_db: 1,
+  shop_web: 2,
   etcd_member: 3,
   valkey_node: 3,
   mqtt_broker: 1,
@@ -37,7 +39,7 @@ const replicas: Readonly<Record<string, number>> = {
   site_php: 1,
 }
 /** The commands with which the page verifies an application, which may still be starting. */
-const verifying = /^(curl|agent exec) (?!.*--cluster create)/
+const verifying = /^(curl|agent exec|agent volume ls) (?!.*--cluster create)/
 const timeoutMs = 120_000
 
 t.setTimeout(25 * 60_000)
@@ -57,6 +59,7 @@ for (const runtime of selectVariants(runtimes, ['the built-in runtime'])) {
       ['update', updateServices],
       ['agent-restart', restartAgents],
       ['power-failure', cutPower],
+      ['mistakes', undoMistakes],
     ] as const) {
       // Each event builds on the previous one, so an exception ends the whole test.
       await cause(t, site).catch(async (error: unknown) => {
@@ -65,6 +68,7 @@ for (const runtime of selectVariants(runtimes, ['the built-in runtime'])) {
       })
       values.push(`after-${event}`)
       await Promise.all(clients.map((client) => checkData(cluster, client, values)))
+      await awaitDomain(site)
       await runningTasks(cluster)
       t.pass(`all applications accept data and have all earlier data after the ${event}`)
     }
@@ -114,6 +118,64 @@ async function followPage(t: Test, { cluster, home }: ExampleSite): Promise<void
   )
   const services = await cluster.must(0, 'service', 'ls', '--format', '{{.Name}}')
   t.same(services.split('\n').sort(), Object.keys(replicas).sort(), 'all services are deployed')
+  await checkCopy(t, cluster)
+  // The page keeps the database private, but the clients of this test run outside the cluster.
+  await cluster.must(0, 'service', 'update', '--detach', '--publish-add', '5432:5432', 'shop_db')
+}
+
+/** Reads a file of the database from the disks of the nodes that store the volume. */
+async function checkCopy(t: Test, cluster: Cluster): Promise<void> {
+  const format = '{{.Mountpoint}}/global/pg_control'
+  const holders = await waitFor({ what: 'copy of the database', timeoutMs }, async () => {
+    const found = await Promise.all(
+      cluster.lab.hosts.map(async (host) => {
+        const inspect = ['volume', 'inspect', '--node', host.name, '--format', format, 'shop_data']
+        const { code, stdout } = await cluster.cli(0, ...inspect)
+        return code === 0 && (await host.run(['test', '-s', stdout.trim()])).code === 0
+      }),
+    )
+    const count = found.filter(Boolean).length
+    return count > 1 && count
+  })
+  t.equal(holders, 2, 'two nodes have the files of the database')
+}
+
+/** Waits until every node serves the domain with a certificate that the client trusts. */
+async function awaitDomain(site: ExampleSite): Promise<void> {
+  const curl = ['curl', '-fsS', '--noproxy', '*', '--max-time', '5']
+  const trust = ['--cacert', join(site.home, 'cluster.crt')]
+  for (const { name, address } of site.cluster.lab.hosts) {
+    const request = ['--resolve', `shop.lan:443:${address}`, 'https://shop.lan/']
+    await waitFor({ what: `page of shop.lan on ${name}`, timeoutMs, everyMs: 500 }, async () =>
+      (await runOutside(site, [...curl, ...trust, ...request])).includes('Hello from the shop'),
+    )
+  }
+}
+
+async function undoMistakes(t: Test, site: ExampleSite): Promise<void> {
+  await Promise.all([deployBrokenVersion(t, site), restoreDroppedTable(t, site)])
+}
+
+async function deployBrokenVersion(t: Test, { cluster }: ExampleSite): Promise<void> {
+  const { code } = await cluster.cli(0, 'service', 'update', '--entrypoint', 'false', 'shop_web')
+  t.equal(code, 1, 'the update to a broken version fails')
+  const inspect = ['service', 'inspect', '--format', '{{.UpdateStatus.State}}', 'shop_web']
+  await waitFor(
+    { what: 'rollback of shop_web', timeoutMs },
+    async () => (await cluster.must(0, ...inspect)) === 'rollback_completed',
+  )
+}
+
+async function restoreDroppedTable(t: Test, site: ExampleSite): Promise<void> {
+  const query = (sql: string): Promise<readonly string[]> =>
+    runOutside(site, [...psqlCommand(site, 0), '-c', sql])
+  const select = 'SELECT note FROM notes ORDER BY note'
+  const rows = await query(select)
+  await site.cluster.must(0, 'volume', 'backup', 'shop_data')
+  await query('DROP TABLE notes')
+  await site.cluster.must(0, 'volume', 'restore', 'shop_data')
+  const wait = { what: 'restored table', timeoutMs, everyMs: 500 }
+  t.same(await waitFor(wait, () => query(select)), rows, 'the backup restores the dropped rows')
 }
 
 /** Replaces all tasks while a client keeps a connection to PostgreSQL's published port busy. */
@@ -226,7 +288,7 @@ async function awaitReady(cluster: Cluster): Promise<void> {
 
 /** Returns the log of the running PostgreSQL task. */
 async function postgresLog(cluster: Cluster): Promise<string> {
-  const [task] = await cluster.awaitRunning('postgres_db', 1)
+  const [task] = await cluster.awaitRunning('shop_db', 1)
   const { stdout, stderr } = await cluster.cli(0, 'service', 'logs', '--raw', task?.ID ?? '')
   return stdout + stderr
 }
