@@ -27,8 +27,9 @@ trap 'exit 0' TERM
 httpd -f -p 80 -h $html & wait
 `
 
+// The limit must already apply while the executable is being built.
+t.setTimeout(600_000)
 const agentPath = await freshAgent()
-t.setTimeout(300_000)
 t.jobs = 2
 
 t.test('the commands of the tutorial succeed and print what the page shows', (t) =>
