@@ -1,6 +1,6 @@
 // Follows docs/volume-copies.md on two nodes, and checks that the volume's data follows the task.
 
-import { mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { agentCommand } from '../../support/agent.ts'
@@ -25,15 +25,21 @@ t.test('the commands of the guide print what the guide shows', async (t) => {
       host.run(['env', '-i', ...env, 'bash', '--norc', '-c', `exec 2>&1\n${line}`], 120_000),
   }
   // The guide assumes that the volume starts on n1.
-  await cluster.must(0, 'volume', 'create', 'data')
-  const [create, ...steps] = parseSteps(page).filter((step) => step.type === 'command')
-  // The nodes already have the image, so neither the client nor the nodes contact a registry.
-  const offline = 'create --no-resolve-image --label skep.pull=never'
-  await runCommand(terminal, { ...create, text: create.text.replace('create', offline) }, /^$/)
-  await cluster.must(0, 'exec', 'db.1', 'sh', '-c', 'echo kept > /data/file')
-  for (const step of steps) {
-    t.comment(await runCommand(terminal, step, /^agent (volume ls|status)/))
+  await cluster.must(0, 'volume', 'create', 'shop_data')
+  const inTask = (command: string) => cluster.must(0, 'exec', 'shop_db.1', 'sh', '-c', command)
+  let isWritten = false
+  for (const step of parseSteps(page)) {
+    if (step.type === 'file') {
+      // The nodes already have the image, so neither the client nor the nodes contact a registry.
+      const offline = step.content.replace(/^( +)image: .*$/m, '$&\n$1pull_policy: never')
+      writeFileSync(join(bin, step.name), offline)
+      continue
+    }
+    const text = step.text.replace('stack deploy', 'stack deploy --resolve-image never')
+    t.comment(await runCommand(terminal, { ...step, text }, /^agent (volume ls|status)/))
+    if (!isWritten) await inTask('echo kept > /data/file')
+    isWritten = true
   }
-  t.equal(await cluster.must(0, 'exec', 'db.1', 'cat', '/data/file'), 'kept')
+  t.equal(await inTask('cat /data/file'), 'kept')
   t.match(await cluster.cli(0, 'volume', 'mv', 'nothing', 'n2'), { code: 1, stderr: /nothing/ })
 })

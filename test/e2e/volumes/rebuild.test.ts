@@ -108,11 +108,21 @@ async function deploySite(): Promise<void> {
   await run(1, 'agent host ca > root.crt')
 }
 
+/** Adds the labels for which the page refers to docs/volume-backups.md. */
+async function scheduleBackups(): Promise<void> {
+  const update = "agent service update -q --label-add 'skep.backup.schedule=0 3 * * *'"
+  await run(1, `${update} notes`)
+  await run(1, `${update} photos`)
+  await run(1, `${update} --label-add 'skep.backup.command=ledger dump' ledger`)
+}
+
 t.test('a destroyed site is rebuilt from its backup target and its keys', async (t) => {
   t.setTimeout(600_000)
   await deploySite()
   const before = await readSite(1)
-  await follow(t, preparation)
+  await follow(t, preparation, async (text) => {
+    if (text.startsWith('agent secret create')) await scheduleBackups()
+  })
 
   for (const name of ['target.env', 'backup.key', 'images.tar', 'root.crt']) {
     copyFileSync(fileOn(1, name), fileOn(3, name))
