@@ -12,7 +12,7 @@ export const programDescription =
   "Skep is a container orchestrator for small clusters. It accepts Docker Swarm's commands and Compose files."
 
 const manualNote =
-  "The manual is in docs/ in Skep's source tree. If you installed the Debian package, also see 'man agent'."
+  "The manual is in docs/ in Skep's source tree and npm package. The Debian package installs it in /usr/share/doc/skep/docs, and also provides 'man agent'."
 
 /** The top-level commands, grouped by purpose, in the order in which the help lists them. */
 const tasks: Readonly<Record<string, readonly string[]>> = {

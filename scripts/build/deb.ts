@@ -1,12 +1,20 @@
 // Builds dist/skep_VERSION_ARCH.deb, a Debian package with the executable, its systemd unit, shell
-// completions, man pages and licences. `apt install ./skep_*.deb` installs the agent, and `agent
-// init` or `agent join` starts it.
+// completions, man pages, manual and licences. `apt install ./skep_*.deb` installs the agent, and
+// `agent init` or `agent join` starts it.
 //
 // Upgrading the package restarts the agent while the containers keep running. Removing the package
 // stops the containers but keeps the state, so the node rejoins its cluster when the package is
 // installed again. Purging the package deletes all state except volumes.
 
-import { copyFileSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  copyFileSync,
+  globSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { gzipSync } from 'node:zlib'
@@ -19,7 +27,8 @@ import { type Architecture, architectures, must } from './node-binary.ts'
 const root = join(import.meta.dirname, '../..')
 const dist = join(root, 'dist')
 const program = '/usr/bin/agent'
-const debianNames: Readonly<Record<Architecture, string>> = { x64: 'amd64', arm64: 'arm64' }
+const documents = '/usr/share/doc/skep'
+export const debianNames: Readonly<Record<Architecture, string>> = { x64: 'amd64', arm64: 'arm64' }
 
 /** The path at which each shell looks for completions. */
 const completions = {
@@ -93,12 +102,13 @@ fi
 `,
 })
 
-async function pack(arch: Architecture): Promise<void> {
+/** Packs the executable in dist, and writes the package into `directory`. */
+export async function packDebian(arch: Architecture, directory: string): Promise<void> {
   const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
     readonly version: string
   }
   const executable = join(dist, arch === process.arch ? 'agent' : `agent-${arch}`)
-  const output = join(dist, `skep_${version}_${debianNames[arch]}.deb`)
+  const output = join(directory, `skep_${version}_${debianNames[arch]}.deb`)
   const work = `${output}.${process.pid}`
   const add = (path: string, content: string | Uint8Array, mode = 0o644): void => {
     mkdirSync(dirname(join(work, path)), { recursive: true, mode: 0o755 })
@@ -115,7 +125,11 @@ async function pack(arch: Architecture): Promise<void> {
     for (const [name, text] of await manualPages(version)) {
       add(`/usr/share/man/man1/${name}.1.gz`, gzipSync(text, { level: 9 }))
     }
-    add('/usr/share/doc/skep/copyright', readFileSync(join(dist, licenseFile)))
+    // The files keep their relative paths, so that the links between them work.
+    for (const path of ['README.md', 'CHANGELOG.md', ...globSync('docs/**/*.*', { cwd: root })]) {
+      add(join(documents, path), readFileSync(join(root, path)))
+    }
+    add(join(documents, 'copyright'), readFileSync(join(dist, licenseFile)))
     const bytes = statSync(executable).size
     add('/DEBIAN/control', control({ version, arch, bytes }))
     for (const [name, text] of Object.entries(maintainerScripts(version)))
@@ -149,9 +163,11 @@ Description: container orchestrator for small clusters
 `
 }
 
-const { values } = parseArgs({ options: { arch: { type: 'string', default: process.arch } } })
-const arch = architectures.find((known) => known === values.arch)
-if (arch === undefined) {
-  throw new Error(`package: ARCH=${values.arch} is not one of ${architectures.join(', ')}`)
+if (import.meta.main) {
+  const { values } = parseArgs({ options: { arch: { type: 'string', default: process.arch } } })
+  const arch = architectures.find((known) => known === values.arch)
+  if (arch === undefined) {
+    throw new Error(`package: ARCH=${values.arch} is not one of ${architectures.join(', ')}`)
+  }
+  await packDebian(arch, dist)
 }
-await pack(arch)

@@ -2,7 +2,7 @@
 // git URL. Each installation must be able to run a service without using this checkout or Docker.
 // On other systems, npm must install a client that the user's own Node.js runs.
 
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
@@ -45,6 +45,12 @@ function runHere([program = '', ...args]: readonly string[]): ReturnType<typeof 
  * configuration allows it.
  */
 let gitConfig = '/dev/null'
+
+/** Returns the files of the manual that are missing from a package's directory. */
+function missingPages(directory: string): readonly string[] {
+  const pages = ['CHANGELOG.md', ...readdirSync(join(root, 'docs')).map((name) => `docs/${name}`)]
+  return pages.filter((page) => !existsSync(join(directory, page)))
+}
 
 /** Creates a cluster with the given executable, and waits until a service responds on port 8080. */
 async function serve(host: Host, agent: string): Promise<void> {
@@ -102,6 +108,9 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const about = ['skep.service', 'man1/agent-service-create.1.gz', 'completions/agent', 'copyright']
   const files = await must(['dpkg', '-L', 'skep'], host)
   for (const file of about) t.match(files, file)
+  const documents = '/usr/share/doc/skep'
+  t.same(missingPages(host.pathOf(documents)), [], 'the package contains the manual')
+  t.match(await must(['/usr/bin/agent', '--help'], host), `${documents}/docs`)
   const copyright = await must(['cat', '/usr/share/doc/skep/copyright'], host)
   t.ok(
     copyright === (await must(['/usr/bin/agent', 'licenses'], host)),
@@ -178,6 +187,7 @@ t.test('npm installs the client on other systems', async (t) => {
   await must([...npm, 'install', '--global', '--prefix', directory, '--os=darwin', archive])
   const installed = join(directory, 'lib/node_modules/skep')
   t.notMatch(readdirSync(join(installed, 'node_modules')).join(), 'node-linux')
+  t.same(missingPages(installed), [], 'the package contains the manual')
   const manifest = JSON.parse(readFileSync(join(installed, 'package.json'), 'utf8'))
   t.equal(manifest.scripts, undefined, 'no script needs a shell or the development tools')
   const launcher = readFileSync(join(installed, manifest.bin['agent-client']), 'utf8')
