@@ -11,7 +11,7 @@ FILES ?=
 KINDS ?= all
 VERSION ?=
 
-.PHONY: help setup check unit test test-rest test-full sim chaos site soak e2e machines mutants bench build package docs demo node clean
+.PHONY: help setup check unit test test-rest test-full sim chaos site soak e2e machines mutants bench build package release docs demo node clean
 .DEFAULT_GOAL := help
 
 help: ## list these tasks
@@ -50,7 +50,7 @@ site: setup ## let disks, nodes and backup targets fail under a real database, a
 machines: setup ## test deployment, reboot, power failure and upgrade on virtual machines (needs root; KINDS=... selects machines)
 	@MACHINES="$(KINDS)" $(NODE) scripts/test/test.ts machines
 
-soak: setup ## run the long cluster and virtual machine tests, the variants that CI leaves out, the simulator and fuzzers for SECONDS=n, and 20 minutes each of the chaos and site tests
+soak: setup ## run the long cluster and virtual machine tests, the variants that CI leaves out, a complete release, the simulator and fuzzers for SECONDS=n, and 20 minutes each of the chaos and site tests
 	@MACHINES=all VARIANTS=all $(NODE) scripts/test/test.ts long machines
 	@SURFACES_SEED=$$(date +%s) SURFACES_SECONDS=60 $(NODE) scripts/test/test.ts test/e2e/api/wrong-input.test.ts
 	@$(NODE) scripts/test/soak.ts --seconds $(SECONDS)
@@ -68,6 +68,9 @@ build: setup ## build the executable dist/agent, agent.tar.zst with its librarie
 
 package: build ## build the Debian package dist/skep_*.deb (ARCH=arm64 builds it for arm64)
 	@$(NODE) scripts/build/deb.ts --arch $(ARCH)
+
+release: setup ## build dist/release with the executables, archives and packages of both architectures, the client, install.sh and SHA256SUMS
+	@$(NODE) scripts/build/release.ts
 
 docs: setup ## regenerate docs/commands.md from the command tables
 	@$(NODE) scripts/build/command-reference.ts

@@ -1,7 +1,7 @@
 // Lets Node run TypeScript that npm has installed: it strips types itself, but not below a folder that is
 // called node_modules. Loaded before the agent, in its worker threads, too.
 
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { registerHooks, stripTypeScriptTypes } from 'node:module'
 import { fileURLToPath } from 'node:url'
 
@@ -9,7 +9,9 @@ const root = new URL('../../', import.meta.url)
 
 // What the build writes into the executable (agent/base/version.ts).
 globalThis.SKEP_VERSION = JSON.parse(readFileSync(new URL('package.json', root), 'utf8')).version
-globalThis.SKEP_COMMIT = 'npm'
+// Only the package of `make release` records its commit.
+const commitFile = new URL('dist/commit', root)
+globalThis.SKEP_COMMIT = existsSync(commitFile) ? readFileSync(commitFile, 'utf8') : 'npm'
 
 registerHooks({
   load: (url, context, next) => {

@@ -51,7 +51,8 @@ async function archive(
   await packArchive({ ...of, output: `${of.agentPath}.tar.zst`, emulator })
 }
 
-async function build(arch: Architecture, hasArchive: boolean): Promise<void> {
+/** Builds the executable and the client, and returns the path of the executable. */
+export async function build(arch: Architecture, hasArchive: boolean): Promise<string> {
   const started = performance.now()
   const name = arch === process.arch ? 'agent' : `agent-${arch}`
   const work = join(dist, `.${name}.${process.pid}`)
@@ -69,6 +70,7 @@ async function build(arch: Architecture, hasArchive: boolean): Promise<void> {
     if (hasArchive) {
       await archive(arch, { agentPath: output, work, license })
     }
+    return output
   } finally {
     rmSync(work, { recursive: true, force: true })
   }

@@ -1,0 +1,191 @@
+// Runs the install script against a web server in the lab. Most tests use a release of small
+// stand-ins, which print their file name. test/long/release.test.ts installs a complete release on a
+// bare Debian.
+
+import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { freshAgent } from '../../scripts/build/fresh-agent.ts'
+import { writeChecksums } from '../../scripts/build/release.ts'
+import { composeRoot } from '../../scripts/lab/engines.ts'
+import { type Host, type Lab, openLab } from '../support/lab.ts'
+import {
+  addBusyboxRoot,
+  checkNodes,
+  installScript,
+  mustShell,
+  serveDirectory,
+  shell,
+} from './install-lab.ts'
+
+const skip = process.getuid?.() === 0 ? false : 'needs root to create lab hosts'
+const arch = process.arch === 'x64' ? 'amd64' : 'arm64'
+const files = {
+  deb: `skep_9.0.0_${arch}.deb`,
+  executable: `skep-9.0.0-linux-${arch}`,
+  archive: `skep-9.0.0-linux-${arch}.tar.gz`,
+}
+
+/** Writes the stand-ins into the directory `$1`. */
+const standIns = `cd "$1"; work=$(mktemp -d); mkdir -p $work/opt/skep $work/deb/DEBIAN $work/deb/usr/bin
+  program() {
+    printf '#!/bin/sh\\ncase $1 in --version) echo Skep agent version 9.0.0 ;; *) echo %s "$@" $SKEP_JOIN_TOKEN ;; esac\\n' $1 >$2
+    chmod +x $2
+  }
+  for arch in amd64 arm64; do
+    name=skep-9.0.0-linux-$arch deb=skep_9.0.0_$arch.deb
+    program $name $name
+    program $name.tar.gz $work/opt/skep/agent
+    tar -czf $name.tar.gz -C $work opt/skep
+    program $deb $work/deb/usr/bin/agent
+    printf 'Package: skep\\nVersion: 9.0.0\\nArchitecture: %s\\nMaintainer: Skep\\nDescription: stand-in\\n' $arch >$work/deb/DEBIAN/control
+    dpkg-deb --build $work/deb $deb
+  done
+  rm -r $work`
+
+/** Lists what the script may create, including its temporary directories. */
+const listInstalled =
+  'find /usr/bin /usr/local/bin /opt /var/tmp -maxdepth 1 -name agent -o -name skep -o -name ".skep*"'
+
+let lab: Lab
+let host: Host
+let served: string
+let url: string
+
+t.setTimeout(20 * 60_000)
+t.before(async () => {
+  if (skip !== false) return
+  lab = await openLab({ hosts: 3, root: await composeRoot() })
+  host = lab.host(2)
+  served = join(lab.directory, 'www')
+  mkdirSync(join(served, 'good'), { recursive: true })
+  await mustShell(host, standIns, join(served, 'good'))
+  writeChecksums(join(served, 'good'))
+  url = await serveDirectory(lab, served)
+})
+t.afterEach(async () => {
+  if (skip !== false) return
+  await mustShell(host, 'dpkg --purge skep; rm -rf /opt/skep /usr/local/bin/agent /run/skep')
+})
+t.teardown(() => lab?.close())
+
+/** Pipes the script into a shell. `prefix` can set variables or enter another root directory. */
+function install(words: string, prefix = ''): ReturnType<typeof shell> {
+  return shell(host, `cat "$1" | ${prefix} sh -s -- ${words}`, installScript)
+}
+
+/** Copies the good release, changes one file of the copy, and returns the copy's URL. */
+function spoil(name: string, file: string, change: (bytes: Buffer) => Uint8Array | string): string {
+  const path = join(served, name, file)
+  cpSync(join(served, 'good'), join(served, name), { recursive: true })
+  writeFileSync(path, change(readFileSync(path)))
+  return `${url}/${name}`
+}
+
+t.test('Debian gets the package', { skip }, async (t) => {
+  t.match(await install(`${url}/good/ init --x`), { code: 0, stdout: `${files.deb} init --x\n` })
+  t.equal(await mustShell(host, listInstalled), '/usr/bin/agent')
+})
+
+t.test('a machine with glibc but without apt gets the executable', { skip }, async (t) => {
+  await mustShell(host, 'mv /usr/bin/apt-get /root')
+  t.teardown(() => mustShell(host, 'mv /root/apt-get /usr/bin'))
+  t.match(await install(`${served}/good init`), { code: 0, stdout: `${files.executable} init\n` })
+  t.equal(await mustShell(host, listInstalled), '/usr/local/bin/agent')
+})
+
+t.test('a machine with only BusyBox gets the archive', { skip }, async (t) => {
+  const enter = await addBusyboxRoot(host)
+  t.match(await install(`${url}/good init`, enter), { code: 0, stdout: `${files.archive} init\n` })
+  t.equal(await mustShell(host, `${enter} /usr/local/bin/agent`), files.archive)
+})
+
+t.test('the kernel decides the architecture', { skip }, async (t) => {
+  const as = async (machine: string) => {
+    const uname = join(host.directory, 'uname')
+    writeFileSync(uname, `#!/bin/sh\necho Linux ${machine}\n`, { mode: 0o755 })
+    return install(`${url}/good init`, `PATH=${host.directory}:$PATH`)
+  }
+  t.match(await as('armv7l'), { code: 1, stderr: 'this machine runs Linux armv7l' })
+  // The libraries are those of another architecture, as on a Raspberry Pi with 32-bit programs.
+  const [machine, name] = arch === 'amd64' ? ['aarch64', 'arm64'] : ['x86_64', 'amd64']
+  t.match(await as(machine), { code: 0, stdout: `skep-9.0.0-linux-${name}.tar.gz init\n` })
+})
+
+t.test('a truncated, altered or missing file installs nothing', { skip }, async (t) => {
+  const refuses = async (words: string, stderr: string): Promise<void> => {
+    t.match(await install(`${words} init`), { code: 1, stderr }, words)
+    t.equal(await mustShell(host, listInstalled), '')
+  }
+  for (const [format, file] of Object.entries(files)) {
+    const truncated = spoil(`truncated-${format}`, file, (bytes) => bytes.subarray(0, -1))
+    const altered = spoil(`altered-${format}`, file, (bytes) => bytes.with(-1, 32))
+    for (const source of [truncated, altered]) {
+      await refuses(`--format ${format} ${source}`, `${file} does not match its checksum`)
+    }
+  }
+  const sums = (name: string, change: (text: string) => string) =>
+    spoil(name, 'SHA256SUMS', (bytes) => change(bytes.toString()))
+  const short = sums('short', (text) => text.slice(0, text.indexOf(files.deb) + 9))
+  const mixed = sums('mixed', (text) => text + text.replaceAll('9.0.0', '9.0.1'))
+  const missing = sums('missing', (text) => text.replaceAll('9.0.0', '9.0.1'))
+  await refuses(short, 'does not list')
+  await refuses(mixed, 'lists both')
+  await refuses(missing, 'Cannot copy')
+  await refuses(`${url}/nothing`, 'Cannot copy')
+})
+
+t.test('a truncated script does nothing', { skip }, async (t) => {
+  const text = readFileSync(installScript, 'latin1').trimEnd()
+  const lineEnds = [...text.matchAll(/\n/g)].map(({ index }) => index)
+  const lastBytes = Array.from({ length: 30 }, (_, index) => text.length - 1 - index)
+  const each = `for size in $3; do
+    head -c $size "$1" | sh -s -- "$2" init 2>/dev/null || true
+  done`
+  const sizes = [...lineEnds, ...lastBytes].join(' ')
+  t.equal(await mustShell(host, each, installScript, `${url}/good`, sizes), '')
+  t.equal(await mustShell(host, listInstalled), '')
+})
+
+t.test('an installed agent is never replaced', { skip }, async (t) => {
+  for (const path of ['/usr/local/bin/agent', '/opt/skep/agent']) {
+    const add = `mkdir -p $(dirname $1); printf '#!/bin/sh\\necho %s\\n' "$2" >$1; chmod +x $1`
+    await mustShell(host, add, path, 'Skep agent version 8.0.0')
+    t.match(await install(`${url}/good`), { code: 1, stderr: `${path} is Skep 8.0.0` })
+    await mustShell(host, add, path, 'another program')
+    t.match(await install(`${url}/good`), { code: 1, stderr: 'does not run as Skep' })
+    t.equal(await mustShell(host, '$1; rm -r $1; rm -rf /opt/skep', path), 'another program')
+  }
+  await mustShell(host, 'mkdir /run/skep; touch /run/skep/agent.sock')
+  t.match(await install(`${url}/good`), { code: 1, stderr: 'An agent from another location' })
+  t.equal(await mustShell(host, listInstalled), '')
+})
+
+t.test('the token is in neither the arguments nor the environment', { skip }, async (t) => {
+  const words = `--format executable ${url}/good join`
+  t.match(await install(words), { code: 2, stderr: 'needs a token' })
+  const token = 'SKEP_JOIN_TOKEN=SWMTKN-secret'
+  t.match(await install(`${words} --defer`, token), { code: 2, stderr: 'Pass --token-file' })
+  t.equal(await mustShell(host, listInstalled), '')
+  const { stdout } = await install(`${words} --no-service`, token)
+  const [, file = ''] = / join --token-file (\S+) --no-service\n$/.exec(stdout) ?? []
+  t.not(file, '', stdout)
+  t.match(await shell(host, 'test -e "$1"', file), { code: 1 }, 'the file is removed')
+})
+
+t.test('one command installs the agent and joins a cluster', { skip }, async (t) => {
+  const [manager, worker] = [lab.host(0), lab.host(1)]
+  const directory = join(served, 'real')
+  const { version } = JSON.parse(readFileSync(join(installScript, '../../../package.json'), 'utf8'))
+  mkdirSync(directory)
+  symlinkSync(await freshAgent(), join(directory, `skep-${version}-linux-${arch}`))
+  writeChecksums(directory)
+  const start = '"$1" --format executable "$2" $3 --no-service --runtime embedded'
+  await mustShell(manager, start, installScript, directory, 'init')
+  const token = await mustShell(manager, 'agent token worker -q')
+  const joinWith = (secret: string) =>
+    shell(worker, `SKEP_JOIN_TOKEN=$4 ${start}`, installScript, `${url}/real`, 'join', secret)
+  t.match(await joinWith('wrong'), { code: 1 }, 'a failed join fails the script')
+  t.match(await joinWith(token), { code: 0, stdout: /already installed.*joined a swarm/s })
+  await checkNodes(t, manager, ['n1', 'n2'])
+})
