@@ -187,6 +187,7 @@ t.test('npm installs the client on other systems', async (t) => {
   await must([...npm, 'install', '--global', '--prefix', directory, '--os=darwin', archive])
   const installed = join(directory, 'lib/node_modules/skep')
   t.notMatch(readdirSync(join(installed, 'node_modules')).join(), 'node-linux')
+  t.same(readdirSync(join(installed, 'dist')), ['agent-client.mjs'], 'the executable is left out')
   t.same(missingPages(installed), [], 'the package contains the manual')
   const manifest = JSON.parse(readFileSync(join(installed, 'package.json'), 'utf8'))
   t.equal(manifest.scripts, undefined, 'no script needs a shell or the development tools')
