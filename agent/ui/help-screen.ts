@@ -38,9 +38,7 @@ export function helpScreen(): Content {
       h(
         'p',
         {},
-        'Skep is a container orchestrator. This web UI shows the live state of your cluster for as long as ',
-        code('agent ui'),
-        ' is running.',
+        'Skep is a container orchestrator. This web UI shows the live state of your cluster.',
       ),
     ),
     h(
