@@ -349,7 +349,8 @@ export class LeaderClient {
       return readIndexReply(await this.#request(leaderId, 'read-index', options))
     } catch (error) {
       if (!(error instanceof CodedError) || !lostCodes.includes(error.code)) throw error
-      throw new CodedError('no-leader', error.message, { detail: { isUntried: true } })
+      const text = `the leader is overloaded or unreachable (${error.message}). Check "agent status", and try again.`
+      throw new CodedError('no-leader', text, { detail: { isUntried: true } })
     }
   }
 

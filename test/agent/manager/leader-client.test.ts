@@ -209,6 +209,18 @@ t.test('a read requests the commit index again if the response is lost', async (
   t.equal(stage.client.isReachable(nodeIdOf(2)), true)
 })
 
+t.test('a command is not sent to a silent leader, and the error says what to do', async (t) => {
+  const stage = openStage()
+  stage.isNear = true
+  stage.answer = new CodedError('timeout', 'no answer')
+  const { error } = await stage.outcome(stage.client.submit(command))
+  t.match(error, {
+    code: 'no-leader',
+    message: /overloaded or unreachable \(no answer\).*try again/,
+  })
+  t.notOk(stage.requests.includes('command'))
+})
+
 t.test(
   'a read fails immediately after a long time without a leader, unless isPatient is set',
   async (t) => {
