@@ -111,7 +111,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   status:
     'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks.',
   restart:
-    'New connections and DNS queries wait until the agent is back. Requests in progress get up to two seconds to finish, and connections through published ports are then closed. The agent runs the executable that is installed now, with the same flags. A manager with autolock stays unlocked. The command returns when the agent is back. To restart the tasks of a service, use "agent service update --force SERVICE".',
+    'Open connections stay open, because another process serves ports, domains and DNS. Overlay traffic between nodes waits until the agent is back. The agent runs the executable that is installed now, with the same flags. A manager with autolock stays unlocked. The command returns when the agent is back. To restart the tasks of a service, use "agent service update --force SERVICE".',
   start:
     'Starts the system service, or else starts the agent in the background with the flags that it had before. On a new machine, use "agent init" or "agent join" instead.',
   stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "agent start". To stop a single service, use "agent service scale SERVICE=0".',

@@ -81,6 +81,8 @@ export interface NodeWorkerParts {
 const leaveDrainMs = 7_000
 /** How long the tables from the disk wait after a restart for this node to reach a manager. */
 const sessionWaitMs = 1_500
+/** How long they wait for the private keys of sites, which an autolocked manager gets once it is unlocked. */
+const keysWaitMs = 15_000
 /** Limits all nodes together to five reports of download progress a second. */
 const progressPauseMsPerNode = 200
 
@@ -265,7 +267,7 @@ export class NodeWorker {
     if (assignments.storage === undefined) this.storage.assign(noOrders, { isRestored: false })
     this.#accessLogs.cleanUpSoon()
     this.#isAssigned = true
-    if (this.#isListed) this.#options.traffic.noteListed()
+    if (this.#isListed) this.#offerTables()
   }
 
   /**
@@ -275,8 +277,14 @@ export class NodeWorker {
   #noteListed(): void {
     this.#isListed = true
     const { traffic, clock } = this.#options
-    if (this.#isAssigned) traffic.noteListed()
-    else clock.after(sessionWaitMs, () => traffic.noteListed())
+    if (this.#isAssigned) this.#offerTables()
+    else clock.after(sessionWaitMs, () => this.#offerTables())
+    clock.after(keysWaitMs, () => traffic.noteListed())
+  }
+
+  /** Tables that lack a site's key would end that site, which the traffic process still serves. */
+  #offerTables(): void {
+    if (this.host.namesWithoutKey().length === 0) this.#options.traffic.noteListed()
   }
 
   /** Reads the log of a task's container, or the access log of a service. */

@@ -108,11 +108,17 @@ export function updateNode(
   const isPromoted = node.spec.role === 'worker' && command.spec.role === 'manager'
   if (isPromoted) checkLevel(draft, agentOf(node))
   draft.put<Node>({ ...node, spec: command.spec })
+  const domain = draft.cluster()?.webUi?.domain
   return {
     id: node.id,
     warnings: [
       ...objectLabelWarnings('node', { name: nodeName(node), labels: command.spec.labels }),
       ...(command.spec.role === node.spec.role ? [] : managerWarnings(draft)),
+      ...(isDemoted && domain !== undefined
+        ? [
+            `${nodeName(node)} no longer serves the web UI: remove its address from the DNS records of ${domain}`,
+          ]
+        : []),
     ],
   }
 }

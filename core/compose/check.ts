@@ -77,7 +77,10 @@ function* checkObject(place: DocumentPath, check: () => void): Findings {
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     const own = placeOf(error)
-    const there = own ?? [...place, ...fieldOf(String(error.detail['path'] ?? ''))]
+    const field = fieldOf(String(error.detail['path'] ?? ''))
+    // Only a service has its labels under `deploy`.
+    const isDeploy = field[0] === 'deploy' && place[0] !== 'services'
+    const there = own ?? [...place, ...field.slice(isDeploy ? 1 : 0)]
     // If the message starts with a command-line flag, remove the flag. The user is shown the
     // location in the Compose file instead of the flag.
     const text = error.message.replace(/^--[^:]+: /, '')

@@ -506,7 +506,7 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
 
 /** Describes an exit that has a cause but no error text, which autolock keeps off the disk. */
 const causeTexts: Readonly<Record<FailureCause, string>> = {
-  machine: 'this machine was rebooted',
+  machine: 'this machine was rebooted or Skep was stopped',
   'disk-full': 'the disk is full',
 }
 

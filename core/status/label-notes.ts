@@ -43,7 +43,7 @@ export function findLabelNotes(view: View, context: StatusContext): readonly Fou
     }),
   ].sort()
   const moreCount = messages.length - notesMax
-  const more = `There are too many labels without effect to list them all (${formatCount(moreCount, 'other')}).`
+  const more = `There are too many labels without effect to list them all (${formatCount(moreCount, 'other')}). Correct these to see the next ones.`
   return [...messages.slice(0, notesMax), ...(moreCount > 0 ? [more] : [])].map((message) => ({
     id: 'labels',
     kind: 'service',

@@ -22,7 +22,11 @@ export function findNodeConditions(
   // Only a leader marks nodes as down. Without a leader, the store therefore does not show how many
   // managers remain.
   if (leaderlessSinceMs !== undefined) {
-    return [...down, noLeader(managers, { ...circumstances, sinceMs: leaderlessSinceMs })]
+    const isLocking = view.cluster()?.spec.encryption.autoLockManagers === true
+    return [
+      ...down,
+      noLeader(managers, { ...circumstances, sinceMs: leaderlessSinceMs }, isLocking),
+    ]
   }
   const silent = managers.flatMap((node) => {
     const sinceMs = node.status.state === 'down' ? undefined : silentManagers?.get(node.id)
@@ -180,8 +184,13 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
 function noLeader(
   managers: readonly Node[],
   { sinceMs, ...circumstances }: StatusContext & { readonly sinceMs: number },
+  isLocking: boolean,
 ): FoundCondition {
   const { detail, remedy } = explainQuorum(managers, circumstances.silentManagers)
+  // Only a leader knows which managers are locked.
+  const unlock = isLocking
+    ? 'A locked manager is reachable but has no vote, so run "agent unlock" on each manager that has restarted. '
+    : ''
   // Both managers of a pair show this advice when only the link between them has failed.
   const recovery =
     managers.length === 2
@@ -196,7 +205,7 @@ function noLeader(
     sinceMs,
     isUrgent: true,
     follows: [],
-    help: `${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If their addresses have changed, run "agent reconnect ADDRESS..." on this node with the new addresses of the other managers. ${recovery}`,
+    help: `${unlock}${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If their addresses have changed, run "agent reconnect ADDRESS..." on this node with the new addresses of the other managers. ${recovery}`,
     command: 'agent recover --dry-run',
   }
 }

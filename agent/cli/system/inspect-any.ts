@@ -2,6 +2,7 @@
 // that inspects tasks.
 
 import { formatIp, parseIp } from '../../../core/base/address.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
@@ -28,13 +29,15 @@ const at =
     api.getRaw(`${start}/${encodeURIComponent(name)}${end}`)
 
 const getContainer = at('/containers', '/json')
+const getVolume = at('/volumes')
+const volume: Kind = { name: 'volume', type: 'volume.Volume', find: findVolume }
 
 /** The kinds of object, in the order in which they are searched. Skep's own kinds have no Go type. */
 const kinds: readonly Kind[] = [
   { name: 'container', type: 'container.InspectResponse', find: findContainer },
   { name: 'image', type: 'image.InspectResponse', find: at('/images', '/json') },
   { name: 'network', type: 'network.Inspect' },
-  { name: 'volume', type: 'volume.Volume' },
+  volume,
   { name: 'service', type: 'swarm.Service', isOfCluster: true },
   { name: 'task', type: 'swarm.Task', isOfCluster: true, find: findTask },
   { name: 'node', type: 'swarm.Node', isOfCluster: true },
@@ -66,12 +69,20 @@ export async function inspectAny(
   return undefined
 }
 
+/**
+ * A search looks for containers and volumes on this node first. A name such as web.1 therefore means
+ * the task, and a service precedes another node's volume of the same name.
+ */
+const ownFinders: Readonly<Record<string, Finder>> = { container: getContainer, volume: getVolume }
+const searched = [
+  ...kinds.map((kind) => ({ ...kind, ...defined({ find: ownFinders[kind.name] }) })),
+  volume,
+]
+
 async function search(context: CommandContext, name: string): Promise<InspectedObject> {
-  for (const kind of kinds) {
+  for (const kind of searched) {
     try {
-      // A name such as web.1 means the task, unless the user asks for a container.
-      const isContainer = kind.name === 'container'
-      return await get(context, isContainer ? { ...kind, find: getContainer } : kind, name)
+      return await get(context, kind, name)
     } catch (error) {
       if (hasCode(error, 'unavailable') && kind.isOfCluster && (await isNoManager(context.api))) {
         const own = await containerOfName(context, name, { isChange: false })
@@ -107,6 +118,19 @@ async function get(context: CommandContext, kind: Kind, name: string): Promise<I
 
 async function findContainer(context: CommandContext, name: string): Promise<InspectedObject> {
   return getContainer(context, await containerOfName(context, name, { isChange: false }))
+}
+
+/** Returns this node's volume, or else another node's. Docker and workers know only their own. */
+async function findVolume(context: CommandContext, name: string): Promise<InspectedObject> {
+  try {
+    return await getVolume(context, name)
+  } catch (error) {
+    if (!hasCode(error, 'not-found')) throw error
+    const path = `/skep/volumes/${encodeURIComponent(name)}`
+    const [found] = await context.api.get<readonly object[]>(path).catch(() => [])
+    if (found === undefined) throw error
+    return inspected(found)
+  }
 }
 
 async function findTask(context: CommandContext, name: string): Promise<InspectedObject> {

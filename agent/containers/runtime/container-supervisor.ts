@@ -432,7 +432,7 @@ export class ContainerSupervisor {
     const directory = this.#options.files.at(config.id)
     const status = readStatusNow(directory)
     if (missing.length > 0 && status === undefined) {
-      const error = `this machine was rebooted, and with autolock enabled the container's ${missing.join(', ')} had been kept only in memory`
+      const error = `this machine was rebooted or Skep was stopped, and with autolock enabled the container's ${missing.join(', ')} had been kept only in memory`
       this.#recordMissedExit(held, { ...createdState, ...rebooted, error })
       return
     }

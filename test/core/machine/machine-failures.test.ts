@@ -251,7 +251,7 @@ t.test(
       t.match(status, {
         state: 'failed',
         cause: 'machine',
-        error: 'task: this machine was rebooted',
+        error: 'task: this machine was rebooted or Skep was stopped',
       })
     }
   },

@@ -3,6 +3,8 @@
 
 import t from 'tap'
 import { dayMs } from '../../../core/base/time.ts'
+import { findStackProblems } from '../../../core/compose/check.ts'
+import { readComposeFile } from '../../../core/compose/read.ts'
 import { labelWarnings, serviceLabelWarnings } from '../../../core/spec/ignored-labels.ts'
 import { labelsWhere } from '../../../core/spec/label-table.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
@@ -107,4 +109,13 @@ t.test('a volume that was labelled by hand has a note, which does not last forev
   t.notOk(hasNote(8 * dayMs))
   site.deploy({ db: { data: ['data'], labels: { [ownLabel]: '@daily' } } })
   t.notOk(hasNote(dayMs), 'the service has the label')
+})
+
+t.test("the error for a secret's label names its place in the Compose file", async (t) => {
+  const secrets = { s: { file: 's', labels: { 'skep.ofline': 'false' } } }
+  const { file } = readComposeFile({ services: {}, secrets }, {})
+  t.match(
+    [...findStackProblems({ stack: 'shop', file, data: () => 'YQ==' })],
+    [{ message: /^secrets\.s\.labels: / }],
+  )
 })

@@ -547,3 +547,11 @@ t.test('problems of equal urgency are ordered by impact before age', async (t) =
     ['n3', 'busy', 'single', 'web.1', 'idle'],
   )
 })
+
+t.test('without a leader, the first advice for an autolocked cluster is to unlock', async (t) => {
+  const helpOf = (...more: readonly ClusterObject[]) =>
+    conditionsOf(viewOf([...three, ...more]), { nowMs, leaderlessSinceMs: minutesAgo(1) })
+      .conditions[0]?.help
+  t.match(helpOf(autolocked), /^A locked manager .* run "agent unlock"/)
+  t.notMatch(helpOf(), /agent unlock/)
+})

@@ -67,10 +67,14 @@ async function awaitListed(wanted: RegExp): Promise<void> {
 async function checkClosed(t: Test, place: number): Promise<void> {
   const { address } = cluster.lab.host(place)
   for (const port of [80, 443]) {
-    const asked = await cluster.lab
-      .host(3)
-      .run(['curl', '-s', '-m', '15', `http://${address}:${port}`])
-    t.equal(asked.code, 7, `port ${port} is closed`)
+    const curl = ['curl', '-s', '-m', '15', `http://${address}:${port}`]
+    const what = `port ${port} to be closed`
+    await t.resolves(
+      waitFor(
+        { what, timeoutMs: 60_000 },
+        async () => (await cluster.lab.host(3).run(curl)).code === 7,
+      ),
+    )
   }
 }
 

@@ -265,6 +265,24 @@ t.test("a session has its key's role, and reaches only the web UI's routes", asy
   })
 })
 
+t.test('with autolock, a manager serves HTTPS throughout a restart of its agent', async (t) => {
+  await manager.mustCli('swarm', 'update', '--autolock')
+  const name = `shop.example.lan`
+  const curl = ['curl', '-sSfk', '-m', '60', '--noproxy', '*', `https://${name}/`]
+  const request = () => worker.host.run([...curl, '--resolve', `${name}:443:${third.host.address}`])
+  await waitFor({ what: 'the site', timeoutMs }, async () => (await request()).code === 0)
+  const errors = new Set<string>()
+  let isRestarting = true
+  const restart = third.mustCli('restart').finally(() => {
+    isRestarting = false
+  })
+  for (let later = 0; later < 10; later += isRestarting ? 0 : 1)
+    errors.add((await request()).stderr)
+  await restart
+  t.same([...errors], [''])
+  await manager.mustCli('swarm', 'update', '--autolock=false')
+})
+
 t.test('a session continues on another manager when its manager loses power', async (t) => {
   const key = await createKey('bob', '--role', 'admin')
   const answer = await waitFor({ what: 'a login', timeoutMs }, async () => {
@@ -294,6 +312,8 @@ t.test('a session continues on another manager when its manager loses power', as
   )
   t.same([...new Set(guesses.map(({ status }) => status))].sort(), [401, 429])
   t.match(await ask({ path: '/stacks', headers }), { status: 200 }, 'the limit spares sessions')
+  const { stderr } = await survivor.cli('node', 'demote', holder)
+  t.match(stderr, `${holder} no longer serves the web UI: remove its address from the DNS records`)
   t.match(await survivor.mustCli('ui', 'disable'), /no longer served/)
   await waitFor({ what: 'the end', timeoutMs }, () =>
     ask({ path: '/' }).then(

@@ -10,6 +10,8 @@ const server = await startApiServer({
   'GET /services/web': () => ({ body: { ID: 'service' } }),
   'GET /images/T1/json': () => ({ status: 400, body: { message: 'that is no name' } }),
   'GET /tasks/T1': () => ({ body: { ID: 'task' } }),
+  'GET /skep/volumes/web': () => ({ body: [{ Name: 'far' }] }),
+  'GET /skep/volumes/data': () => ({ body: [{ Name: 'data' }] }),
   'GET /version': () => ({ body: { ApiVersion: '1.46' } }),
 })
 t.teardown(server.close)
@@ -29,6 +31,11 @@ t.test(
 t.test('--type limits the search to one kind of object', async (t) => {
   t.equal((await agent('inspect', '--type', 'service', '-f', '{{.ID}}', 'web')).out, 'service\n')
   t.match((await agent('inspect', '--type', 'bee', 'web')).err, /use container, image/)
+})
+
+t.test("another node's volume is found after all other kinds", async (t) => {
+  t.equal((await agent('inspect', '-f', '{{.Name}}', 'data')).out, 'data\n')
+  t.equal((await agent('inspect', '--type', 'volume', '-f', '{{.Name}}', 'web')).out, 'far\n')
 })
 
 t.test('a version template can use the Go field name APIVersion', async (t) => {
