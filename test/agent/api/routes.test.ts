@@ -487,10 +487,14 @@ t.test(
     t.teardown(api.close)
     const Missed = [{ ID: 'n2', Name: 'n2', Reason: 'the node is down' }]
     Object.assign(api.backend, {
-      usage: async () => ({ now: async () => ({ Tasks: [], Missed }) }),
+      usage: async () => ({ now: async () => ({ Services: [], Tasks: [], Missed }) }),
     })
     for (const path of ['/skep/usage', '/skep/figures']) {
-      t.same(await api.json('GET', path), { Tasks: [], Missed, UnavailableNodes: Missed }, path)
+      t.same(
+        await api.json('GET', path),
+        { Services: [], Tasks: [], Missed, UnavailableNodes: Missed },
+        path,
+      )
     }
     await api.ask('POST', '/secrets/create', { Name: 'plain', Data: 'eA==' })
     for (const path of ['/skep/alerts/plain/test', '/skep/alerts/plain/tell']) {
