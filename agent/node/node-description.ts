@@ -7,12 +7,11 @@ import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import {
-  featurePluginType,
-  type MachineState,
-  type NetworkDescription,
-  type NodeDescription,
-  type PathReport,
+import type {
+  MachineState,
+  NetworkDescription,
+  NodeDescription,
+  PathReport,
 } from '../../core/object/node.ts'
 import type { UnansweredTask } from '../../core/object/port-check.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
@@ -63,7 +62,6 @@ const networkCheckMs = 30_000
 const portCheckMs = 3_000
 /** The first checks after a change are faster, because the user's command is waiting for them. */
 const earlyPortChecks = { count: 10, pauseMs: 500 }
-const portChecks = { type: featurePluginType, name: 'port-checks' }
 /** The delay until the managers learn that a problem of the machine has begun or ended. */
 const machineCheckMs = 2_000
 
@@ -260,7 +258,7 @@ export class DescriptionKeeper {
       try {
         const answer = await executor.describe(signal)
         const port = listenPort()
-        const plugins = [...answer.engine.plugins, ...reportedFeatures(executor.kind), portChecks]
+        const plugins = [...answer.engine.plugins, ...reportedFeatures(executor.kind)]
         const next = {
           ...answer,
           engine: { ...answer.engine, plugins },

@@ -90,6 +90,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'port-checks',
+    label: 'checks of the ports on which a task listens',
+    key: 'ports',
+    // An older agent can run the task, and only lacks the diagnosis.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'volume-options',
     label: 'volume driver options',
     key: 'volumes',

@@ -370,9 +370,10 @@ async function runSteps(steps: readonly Step[], suite: Suite | undefined): Promi
   const firstRuns: Result[] = []
   for (const step of steps) {
     // The agent is built before the test files start, so that two test files never build it at the
-    // same time.
-    if (step.phase.needsRoot && process.getuid?.() === 0)
-      process.env['AGENT_BIN'] ||= await freshAgent()
+    // same time. A file that builds it while importing would also reach tap's default time limit.
+    const needsAgent =
+      step.phase.needsRoot || step.files.some((file) => /^test\/(e2e|long|machines)\//.test(file))
+    if (needsAgent && process.getuid?.() === 0) process.env['AGENT_BIN'] ||= await freshAgent()
     firstRuns.push(...(await runStep(step)))
   }
   const retries = suite === 'rest' ? await retry(firstRuns.filter(hasFailed)) : []

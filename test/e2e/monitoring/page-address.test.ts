@@ -9,6 +9,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 import { connectProgram } from '../../../agent/base/child.ts'
+import { present } from '../../../core/base/assert.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { startAgent } from '../../support/agent.ts'
 import { startAlertLab } from '../../support/alert-lab.ts'
@@ -292,9 +293,13 @@ t.test('a session continues on another manager when its manager loses power', as
   const [cookie = '', ...attributes] = answer.headers['set-cookie']?.[0]?.split('; ') ?? []
   t.match(cookie, /^__Host-skep=/)
   t.same(attributes, ['Max-Age=604800', 'Path=/', 'Secure', 'HttpOnly', 'SameSite=Strict'])
-  const holder = await manager.mustCli('address', 'ls', '--format', '{{.Holder}}')
+  const holders = await manager.mustCli('address', 'ls', '--format', '{{.Address}} {{.Holder}}')
+  const { host: lost } = present(
+    managers.find(({ host }) => holders.includes(`${floating} ${host.name}`)),
+  )
+  const holder = lost.name
   const [survivor = manager] = managers.filter(({ host }) => host.name !== holder)
-  await managers.find(({ host }) => host.name === holder)?.host.powerOff()
+  await lost.powerOff()
   const headers = { cookie, origin }
   const isScaled = ({ text }: PageAnswer): boolean => text.includes('"code":0')
   await waitFor({ what: 'a command', timeoutMs }, () =>
