@@ -296,6 +296,7 @@ t.test('a session continues on another manager when its manager loses power', as
   const holders = await manager.mustCli('address', 'ls', '--format', '{{.Address}} {{.Holder}}')
   const { host: lost } = present(
     managers.find(({ host }) => holders.includes(`${floating} ${host.name}`)),
+    'the holder',
   )
   const holder = lost.name
   const [survivor = manager] = managers.filter(({ host }) => host.name !== holder)
