@@ -18,6 +18,8 @@ export async function readPeriod(
   { sinceMs, untilMs, skip, isWhole }: Omit<Period, 'choice'> & { readonly isWhole?: true },
   signal?: AbortSignal,
 ): Promise<LogExcerpt<LogLine>> {
+  if ((sinceMs ?? 0) > (untilMs ?? Infinity))
+    return { lines: [], problem: 'From is later than Until, so correct one of them' }
   const query: LogQuery = {
     service,
     ...(sinceMs !== undefined && { since: String(Math.max(0, Math.floor(sinceMs))) }),

@@ -47,9 +47,18 @@ export function logsScreen(view: View, name: string): Content {
     formatDay((line?.atMs ?? clock.nowMs) + clock.utcOffsetMs),
   )
   const isToday = days.every((day) => day === formatDay(clock.nowMs + clock.utcOffsetMs))
-  const onscroll = ({ currentTarget: box }: Event & { readonly currentTarget: Element }): void => {
+  const onscroll = ({ currentTarget: box }: { readonly currentTarget: Element }): void => {
     const isAtEnd = box.scrollHeight - box.scrollTop - box.clientHeight < endPixels
     if (isAtEnd !== (held === undefined)) view.set({ held: isAtEnd ? undefined : known })
+  }
+  // The browser would animate these keys, and a new line cancels an animation that has not yet moved.
+  const onkeydown = (event: KeyboardEvent & { readonly currentTarget: Element }): void => {
+    const box = event.currentTarget
+    const pixels = { Home: box.scrollTop, PageUp: box.clientHeight, ArrowUp: 40 }[event.key]
+    if (pixels === undefined || held !== undefined) return
+    event.preventDefault()
+    box.scrollTop -= pixels
+    onscroll(event)
   }
   const onchange = ({ target }: { readonly target: HTMLSelectElement }): void => {
     location.hash = formatPlace({ type: 'logs', name: target.value })
@@ -72,6 +81,10 @@ export function logsScreen(view: View, name: string): Content {
           h('span', {}, '\u2014'),
           h('span', {}, entry.message),
         )
+  const flags =
+    period?.sinceMs === undefined
+      ? `--follow --tail ${logLinesMax}`
+      : `--since ${formatTime(period.sinceMs)}`
   const hasLines = entries.some((entry) => 'number' in entry)
   const sourceWidth = Math.max(
     16,
@@ -116,6 +129,7 @@ export function logsScreen(view: View, name: string): Content {
         'aria-label': 'Log, oldest line first',
         '--source': `${Math.min(40, sourceWidth)}ch`,
         onscroll,
+        onkeydown,
       },
       entries.map(item),
     ),
@@ -130,7 +144,7 @@ export function logsScreen(view: View, name: string): Content {
                 ? `There are no log lines ${period ? 'in this time range' : 'yet'}.`
                 : `None of these ${log.length} lines matches the filter.`,
           ),
-    note(copyableCommand(view, `agent service logs --follow --tail ${logLinesMax} ${name}`)),
+    note(copyableCommand(view, `agent service logs ${flags} ${name}`)),
   )
 }
 

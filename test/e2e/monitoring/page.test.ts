@@ -408,6 +408,20 @@ scene('the log follows new lines, and pauses when the user scrolls up', async (t
   )
   t.ok(((await numbers()).at(-1) ?? 0) >= oldest - 1, 'no line is lost between two pages')
   t.same(await checkLegibility(tab, 'logs-range'), [])
+  const enter = (selector: string, value: string): Promise<unknown> =>
+    tab.run(
+      (selector, value) =>
+        Object.assign(document.querySelector(selector), { value }).dispatchEvent(
+          new Event('change', { bubbles: true }),
+        ),
+      selector,
+      value,
+    )
+  await enter('[type=datetime-local]', '2999-01-01T00:00')
+  await tab.awaitText(/From is later than Until/)
+  await enter('[aria-label="Time range"]', 'Last hour')
+  await tab.awaitText(/agent service logs --since \S+Z counter/)
+  await awaitAbove(later)
   await tab.choose('Jump to latest')
   await awaitAbove(later)
   const downloads = { behavior: 'allow', downloadPath: desk.directory }
