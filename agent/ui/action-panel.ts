@@ -30,11 +30,13 @@ export function actionButton(view: View, name: string, action: Action): Content 
 export function scaleButtons(view: View, service: string, replicas: number): Content {
   if (!mayRun(view, 'scale')) return undefined
   const { action, output } = view.local.panel ?? {}
-  const shown = action?.type === 'scale' && output === undefined ? action.replicas : replicas
+  // Several clicks can arrive before the buttons are drawn again.
+  let shown = action?.type === 'scale' && output === undefined ? action.replicas : replicas
   const step = (by: number) => (): void => {
-    const to = Math.max(0, shown + by)
+    shown = Math.max(0, shown + by)
     view.set({
-      panel: to === replicas ? undefined : { action: { type: 'scale', service, replicas: to } },
+      panel:
+        shown === replicas ? undefined : { action: { type: 'scale', service, replicas: shown } },
     })
   }
   return h(

@@ -147,7 +147,8 @@ t.test(
       { port: 53, protocol: 'udp', address: '0.0.0.0' },
       { port: 80, protocol: 'tcp', address: '::', isIp6Only: true },
     ])
-    for (let round = 0; round < 3; round++) {
+    // A closed port beside a working one needs six rounds of failures.
+    for (let round = 0; round < 8; round++) {
       await listen('send', 80)
       clock.advance(20_000)
     }

@@ -153,7 +153,7 @@ t.test('the navigation leads to stacks, volumes, domains and the help', async (t
       'Domains',
       /<b>old<\/b> has an expired certificate Supplied in a secret 2020-11-10 expired shop.* ACME server 2021-01-12 in 61 days/,
     ],
-    ['Help', /docs\/ directory.*man agent.*Colours.*Actions/],
+    ['Help', /docs\/ directory.*agent COMMAND --help.*Colours.*Actions/],
   ] as const) {
     await tab.choose(name)
     await tab.awaitText(pattern, 'main')
@@ -212,7 +212,7 @@ for (const [rights, buttons] of [
       await tab.go('#/node/edge-1', /Tasks/)
       t.equal(await tab.text('.actions button'), '')
       await tab.go('#/volumes', /No volumes were found/)
-      await tab.go('#/domain/shop.example.com', /enable its access log/)
+      await tab.go('#/domain/shop.example.com', /give it the label skep.host.log=true/)
       await tab.go('#/access', /Only an administrator/)
       t.notMatch(await tab.text('nav'), 'Access')
       const findRoute = createRouter(routes)

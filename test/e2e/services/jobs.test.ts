@@ -97,7 +97,8 @@ t.test('options that jobs do not support are rejected as in Swarm', async (t) =>
   for (const [args, message] of rows) {
     const [docker, agent] = [await node.docker(...args), await node.agent.cli(...args)]
     t.match(docker.stderr, message)
-    t.equal(agent.stderr, docker.stderr)
+    // Skep's CLI omits the daemon's prefix from the errors about Skep's own labels.
+    t.equal(agent.stderr, docker.stderr.replace(/^Error response .* desc = (?=label skep\.)/, ''))
   }
 })
 
