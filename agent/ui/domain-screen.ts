@@ -8,6 +8,7 @@ import { copyableCommand } from './copy.ts'
 import type { Domain, LoggedRequest, RequestReport } from './details.ts'
 import { heading, link, list, note, status, whenLoaded } from './parts.ts'
 import { problemSection } from './problem-list.ts'
+import { findDomain } from './screen-data.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import { fetchedValue, type View } from './view.ts'
 import { formatTimeOfDay } from './words.ts'
@@ -60,9 +61,7 @@ function describeRoute({ path, service, features }: Domain['routes'][number]): C
 
 export function domainScreen(view: View, name: string): Content {
   const { domains, requests } = view.local
-  const domain = fetchedValue(domains)?.domains.find(
-    (each) => each.name === name || each.asciiName === name,
-  )
+  const domain = findDomain(view.local, name)
   const problems = problemSection(view)
   const facts = (found: Domain): Content => [
     h(

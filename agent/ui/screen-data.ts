@@ -4,7 +4,7 @@
 import { minuteMs } from '../../core/base/time.ts'
 import { type ConditionRow, shortId } from '../../core/status/overview.ts'
 import { roleOf } from './actions.ts'
-import { type Details, excerptsMax, type Volume } from './details.ts'
+import { type Details, type Domain, excerptsMax, type Volume } from './details.ts'
 import { isPlainName } from './place.ts'
 import { wordsOf } from './protocol.ts'
 import { findNode, findService, problemsOf } from './status.ts'
@@ -101,13 +101,18 @@ export function ownersOf({ local, statuses }: Pick<View, 'local' | 'statuses'>):
   return { owners, owner, node: owners.length > 1 ? node : undefined }
 }
 
+/** Finds a domain by its name or by the name's Punycode form. */
+export function findDomain(local: View['local'], name: string): Domain | undefined {
+  return fetchedValue(local.domains)?.domains.find(
+    (each) => each.name === name || each.asciiName === name,
+  )
+}
+
 /** Returns the problems of the current screen. Those of a stack or domain include its services. */
 export function problemsAt({ place, overview, statuses, local }: Context): readonly ConditionRow[] {
   const name = 'name' in place ? place.name : ''
   const stack = fetchedValue(local.stacks)?.find((each) => each.name === name)
-  const domain = fetchedValue(local.domains)?.domains.find(
-    (each) => each.name === name || each.asciiName === name,
-  )
+  const domain = findDomain(local, name)
   const members = stack?.services ?? domain?.routes.map(({ service }) => service) ?? []
   return problemsOf(overview, statuses, { place, members })
 }

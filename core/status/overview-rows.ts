@@ -7,7 +7,7 @@ import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { isDirty, type TaskSlot } from '../control/slots.ts'
 import { updateConfigOf } from '../control/update-settings.ts'
-import { formatRoute } from '../object/domains/host-labels.ts'
+import { routeName } from '../object/domains/host-labels.ts'
 import { describeCheck } from '../object/failed-check.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
@@ -96,7 +96,7 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
   const { id, spec, previousSpec, endpoint, job } = service
   const { running, desired, completed } = countTasks(view, service)
   const limitBytes = spec.task.resources?.limits?.memoryBytes ?? 0
-  const hosts = routesOfService(view, service).map((route) => formatRoute(route).replace(/\/$/, ''))
+  const hosts = routesOfService(view, service).map((route) => routeName(route))
   const update = updateRow(service, slots)
   const hasVolume = staysWithData({ spec: spec.task, serviceLabels: spec.labels })
   return {

@@ -2,7 +2,7 @@
 // (core/object/port-check.ts). The waiting commands, `host ls` and the status share these texts.
 
 import { supports } from '../object/agent-capability.ts'
-import { formatRoute } from '../object/domains/host-labels.ts'
+import { routeName } from '../object/domains/host-labels.ts'
 import type { HostRoute } from '../object/domains/host-route.ts'
 import { nodeName } from '../object/node.ts'
 import {
@@ -75,7 +75,7 @@ export function routeProblem(
 ): PortProblem | undefined {
   const port = route.port ?? soleListeningPort(task)
   if (port === undefined || !isUp(task)) return undefined
-  const entry = formatRoute(route).replace(/\/$/, '')
+  const entry = routeName(route)
   const check = checkOf(view, task)
   const fault = check?.faults.find((each) => isSamePort(each, { port, protocol: 'tcp' }))
   if (check !== undefined && fault !== undefined) {

@@ -2,7 +2,7 @@
 // failing clients is no problem. It gets a note if none of the task's ports has ever worked.
 
 import { minuteMs } from '../base/time.ts'
-import { formatRoute } from '../object/domains/host-labels.ts'
+import { routeName } from '../object/domains/host-labels.ts'
 import type { Service } from '../object/service.ts'
 import { isUp, type Task } from '../object/task.ts'
 import { routesOfService } from '../store/hosts.ts'
@@ -50,7 +50,7 @@ function ofService(
   const routes = Map.groupBy(routesOfService(view, service), (it) => `${it.port} ${it.protocol}`)
   const routed = [...routes.values()].flatMap(([route]) => {
     if (route === undefined) return []
-    const subject = formatRoute(route).replace(/\/$/, '')
+    const subject = routeName(route)
     return conditionOf(
       suspects.flatMap((task) => routeProblem(view, task, { route, reports }) ?? []),
       { ...common, id: `traffic:${service.id}:${subject}`, kind: 'host', subject },

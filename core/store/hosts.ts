@@ -4,7 +4,7 @@
 // number of services.
 
 import type { ServiceId } from '../base/id.ts'
-import { changedKeys } from '../base/maps.ts'
+import { changedKeys, memoized } from '../base/maps.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
 import type { HostRoute, HttpsMode } from '../object/domains/host-route.ts'
 import { isReservedByWebUi, labelsOfWebUi, type WebUi, webUiId } from '../object/domains/web-ui.ts'
@@ -103,21 +103,18 @@ function collectHosts(view: View): Hosts {
   return hosts
 }
 
-const webUiOwners = new WeakMap<WebUi, readonly RouteOwner[]>()
+const ownerOfWebUi = memoized((webUi: WebUi): readonly RouteOwner[] => [
+  {
+    id: webUiId,
+    updatedAtMs: webUi.sinceMs,
+    spec: { name: webUiName, labels: labelsOfWebUi(webUi) },
+  },
+])
 
 /** Returns the owner of the web UI's route, or nothing while the web UI has no address. */
 export function webUiOwner(view: Pick<View, 'cluster'>): readonly RouteOwner[] {
   const webUi = view.cluster()?.webUi
-  if (webUi === undefined) return []
-  const owner = webUiOwners.get(webUi) ?? [
-    {
-      id: webUiId,
-      updatedAtMs: webUi.sinceMs,
-      spec: { name: webUiName, labels: labelsOfWebUi(webUi) },
-    },
-  ]
-  webUiOwners.set(webUi, owner)
-  return owner
+  return webUi === undefined ? [] : ownerOfWebUi(webUi)
 }
 
 /** Returns the routes of services that are not served, because the web UI has reserved their name. */

@@ -6,14 +6,12 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { webUiId } from '../../../core/object/domains/web-ui.ts'
 import type { CommandContext } from '../command.ts'
 import { showHosts } from '../hosts/service-hosts.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 
 interface AddressJson {
   readonly Domain?: string
   readonly Managers: readonly string[]
 }
-
-type Warned = { readonly Warnings?: readonly string[] | null } | undefined
 
 export async function manageAddress(context: CommandContext): Promise<undefined> {
   const { api, io, flags, args } = context
@@ -33,8 +31,10 @@ export async function manageAddress(context: CommandContext): Promise<undefined>
   }
   if (verb === 'enable') {
     const HTTPS = flags.isSet('https') ? flags.text('https') : undefined
-    const answer = await api.post<Warned>('/skep/ui', { body: { Domain, ...defined({ HTTPS }) } })
-    for (const text of answer?.Warnings ?? []) writeWarning(io, text)
+    const answer = await api.post<WarningsJson | undefined>('/skep/ui', {
+      body: { Domain, ...defined({ HTTPS }) },
+    })
+    writeWarnings(io, answer)
   }
   const now = verb === 'enable' ? await read() : before
   if (now.Domain === undefined)

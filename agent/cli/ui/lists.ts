@@ -22,6 +22,7 @@ import type { KeyJson } from '../access/access.ts'
 import { formatFilters } from '../api.ts'
 import type { NodeJson, ServiceJson } from '../api-json.ts'
 import type { HostJson, HostListJson } from '../hosts/host-api.ts'
+import type { BackupJson } from '../volumes/volume-backups.ts'
 import { displayMessageOf } from './agent-connection.ts'
 import { type Get, orIfOlder } from './get.ts'
 
@@ -128,15 +129,6 @@ export async function readVolumes(get: Get, query: VolumeQuery = {}): Promise<Vo
       .sort((a, b) => byName(a, b) || a.node.localeCompare(b.node, 'en')),
     missed: Missed.map(({ Hostname, Reason }) => ({ node: Hostname, reason: Reason })),
   }
-}
-
-interface BackupJson {
-  readonly ID: string
-  readonly CreatedAt: string
-  readonly Hostname: string
-  readonly Type: string
-  readonly Size?: number
-  readonly Current?: boolean
 }
 
 const backupsMax = 50

@@ -98,6 +98,11 @@ export function formatRoute({ name, path }: Pick<HostRoute, 'name' | 'path'>): s
   return (name.includes(':') ? `[${name}]` : name) + path
 }
 
+/** Works like `formatRoute`, but omits a final slash, as messages and lists do. */
+export function routeName(route: Pick<HostRoute, 'name' | 'path'>): string {
+  return formatRoute(route).replace(/\/$/, '')
+}
+
 function readRoutes(labels: Labels): readonly HostRoute[] {
   let options = defaults
   for (const [label, read] of Object.entries(hostOptionReaders)) {

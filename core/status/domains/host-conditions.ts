@@ -7,7 +7,7 @@ import {
   type CertificateStatus,
   certificateStatus,
 } from '../../control/domains/certificate-status.ts'
-import { formatRoute } from '../../object/domains/host-labels.ts'
+import { routeName } from '../../object/domains/host-labels.ts'
 import type { Service } from '../../object/service.ts'
 import { isUp, listeningSettleMs } from '../../object/task.ts'
 import { foreignTroubles } from '../../store/foreign-hosts.ts'
@@ -109,7 +109,7 @@ function ofRoutes(
     if (trouble === undefined || unreached.has(trouble)) continue
     const sinceMs = startedMs + (mayPass === true ? listeningSettleMs : 0)
     if (sinceMs > nowMs) continue
-    const subject = formatRoute(route).replace(/\/$/, '')
+    const subject = routeName(route)
     unreached.set(trouble, {
       ...common,
       id: `route:${subject}`,

@@ -2,7 +2,7 @@
 // are too old for the guards or other features of their routes.
 
 import { supports } from '../../object/agent-capability.ts'
-import { formatRoute } from '../../object/domains/host-labels.ts'
+import { routeName } from '../../object/domains/host-labels.ts'
 import { featuresOf } from '../../object/domains/host-middleware.ts'
 import { hasNewGuard } from '../../object/domains/host-route.ts'
 import { type Node, nodeName } from '../../object/node.ts'
@@ -113,5 +113,5 @@ function listRoutes(routes: readonly ServiceRoute[]): string {
 }
 
 function nameOf({ route }: Pick<ServiceRoute, 'route'>): string {
-  return formatRoute(route).replace(/\/$/, '')
+  return routeName(route)
 }
