@@ -1,4 +1,4 @@
-// Implements `start`, which starts a stopped agent in the way in which it ran before: in the background
+// Implements `start`, which starts a stopped agent as it ran before: in the background
 // with its stored flags, or through its boot service. It never installs a service.
 
 import { CodedError } from '../../core/base/error.ts'

@@ -38,7 +38,7 @@ export interface Details {
   readonly audit: readonly AuditEntry[]
 }
 
-/** The number of services whose last log lines can be requested at once. */
+/** The number of services whose last log lines one request can return. */
 export const excerptsMax = 4
 
 export interface LogExcerpt<Line> {
@@ -107,7 +107,7 @@ export interface Backup {
   readonly sizeBytes?: number
 }
 
-/** The scheduled backup of the cluster state. All fields are absent if there is no schedule. */
+/** The scheduled backup of the cluster state. All fields are absent unless backups are scheduled. */
 export interface StateBackup {
   readonly schedule?: string
   readonly target?: string

@@ -53,7 +53,7 @@ export function volumeTable(view: View, { volumes, missed }: VolumeList): Conten
   const { place, local, statuses } = view
   const nameCell = (volume: Volume): Content => {
     const { name, driver, state, role = 'primary', notes = [], hasBackup } = volume
-    const isTold = notes.some(({ text }) => text.includes('no backup'))
+    const isInNotes = notes.some(({ text }) => text.includes('no backup'))
     return [
       place.type === 'volume'
         ? h('b', {}, role === 'set-aside' ? 'Set aside' : role === 'copy' ? 'Copy' : 'Primary')
@@ -64,7 +64,7 @@ export function volumeTable(view: View, { volumes, missed }: VolumeList): Conten
           { class: 'sub' },
           status(...(states[state] ?? ['well', state])),
           driver !== 'local' && `, ${driver} driver`,
-          hasBackup === false && !isTold && ', no backup',
+          hasBackup === false && !isInNotes && ', no backup',
         ),
       notes.map(({ text, isProblem }) =>
         h('span', { class: 'sub' }, status(isProblem ? 'warn' : 'well', text)),

@@ -38,7 +38,7 @@ interface ServerProcess {
   readonly kill: () => void
 }
 
-/** This is longer than the period in which the process counts failed logins. */
+/** This is longer than the period in which the process counts login attempts. */
 const idleMs = 5 * minuteMs
 const address = text(64)
 const readClient = struct('header', {

@@ -23,7 +23,7 @@ export interface SeriesRule {
 /** A round outlasts the 10 seconds for which the ingress repeats the attempts of one client. */
 const roundMsMin = 15_000
 const usualRule: SeriesRule = { roundsMin: 3, gapMsMax: 5 * minuteMs }
-/** A series of this length is no scan, so it survives the pauses of a service with few clients. */
+/** A series of this length is not a port scan, so a pause between clients does not end it. */
 const lastingMs = 3 * minuteMs
 
 export function withFailure(

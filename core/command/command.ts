@@ -287,11 +287,11 @@ export type Command =
       readonly nodeId: NodeId
       readonly reports: readonly TaskReport[]
     }
-  /** Implements `swarm update --host-labels`. */
   /** Without `https`, the domain keeps its setting. */
   | { readonly type: 'web-ui.enable'; readonly domain: string; readonly https?: string }
   | { readonly type: 'web-ui.disable' }
   | { readonly type: 'web-ui.login'; readonly id: CredentialId; readonly address: string }
+  /** Implements `swarm update --host-labels`. */
   | { readonly type: 'host-labels.set'; readonly proxy: HostLabels | 'none' }
   | CertificateCommand
 

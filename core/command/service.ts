@@ -100,7 +100,7 @@ export function createService(
   }
 }
 
-/** Tells the creator of a scheduled job why nothing runs yet, and how a retention is understood. */
+/** Returns notes that give a scheduled job's first run, and explain the retention of backups. */
 export function scheduleNotes({ spec, job }: Service): readonly string[] {
   const next = job && nextRunDateMs(job)
   const first =

@@ -36,7 +36,7 @@ export function isMeantForSkep(label: string): boolean {
 }
 
 /**
- * Returns a clause that tells the user how to correct a label that is not valid in this place, or
+ * Returns a clause that explains how to correct a label that is not valid in this place, or
  * undefined if Skep has no similar label.
  */
 export function labelAdvice(label: string, place: LabelPlace): string | undefined {

@@ -15,7 +15,7 @@ import { formatCount } from './wording.ts'
 
 /** One mistake in a template can affect every service, and must not hide the other notes. */
 const notesMax = 5
-/** The labels of a volume cannot be changed, so the note about a volume in use has to end by itself. */
+/** The labels of a volume cannot be changed, so the note about a volume in use expires after this time. */
 const volumeNoteMs = 7 * dayMs
 
 const warningsOfService = memoized(predictLabelWarnings)

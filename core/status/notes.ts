@@ -47,7 +47,7 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
   return [...notes, ...outboundNotes(view), ...upgradeNotes(view), ...strainNotes(view, context)]
 }
 
-/** A blocked port is no problem, because the operator may have closed it on purpose. */
+/** A blocked port is not reported as a problem, because the operator may have closed it on purpose. */
 function firewallNotes(view: View): readonly string[] {
   const blocked = view
     .all('node')

@@ -70,8 +70,10 @@ export function replacementEffect(service: Service): string {
   const { parallelism, order } = updateConfigOf(service)
   const isOverlapping =
     order === 'start-first' && !isSoleWriter({ spec: task, serviceLabels: labels })
-  const isAtOnce = parallelism === 0 || parallelism >= (replicasOf(service.spec) ?? Infinity)
-  if (!isAtOnce) return `The tasks are replaced in a rolling update, ${parallelism} at a time.`
+  const replacesAllTogether =
+    parallelism === 0 || parallelism >= (replicasOf(service.spec) ?? Infinity)
+  if (!replacesAllTogether)
+    return `The tasks are replaced in a rolling update, ${parallelism} at a time.`
   return isOverlapping
     ? 'Each task stops after its replacement has started.'
     : 'The service is unavailable until its tasks have been replaced.'

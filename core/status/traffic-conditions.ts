@@ -1,5 +1,5 @@
 // Finds the published ports and domains whose connections keep failing. A closed port without
-// failing clients is no problem. It gets a note if none of the task's ports has ever worked.
+// failing clients is not a problem. It gets a note if none of the task's ports has ever worked.
 
 import { minuteMs } from '../base/time.ts'
 import { routeName } from '../object/domains/host-labels.ts'

@@ -114,7 +114,7 @@ find_file() {
   version=${version%"$suffix"}
 }
 
-# Sets agent if this version is already installed, and fails if any other agent is in the way.
+# Sets agent if this version is already installed, and fails if a different agent is installed.
 find_installed() {
   agent=
   for path in "$(command -v agent || true)" /usr/local/bin/agent /usr/bin/agent /opt/skep/agent; do
