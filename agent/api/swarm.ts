@@ -75,6 +75,8 @@ export async function recoverSwarm(call: ClusterRequestContext): Promise<void> {
 export async function backupSwarm(call: ClusterRequestContext): Promise<void> {
   const { request, response, api } = call
   const { bytes, unlockKey } = await api.backend.backup(headerText(request, backupKeyHeader))
+  const { auditJob } = await import('./access/job-audit.ts')
+  await auditJob(call, { job: 'download' })
   response.writeHead(200, {
     'Content-Type': 'application/octet-stream',
     'Content-Length': bytes.length,

@@ -17,6 +17,7 @@ import type {
   ServiceId,
 } from '../base/id.ts'
 import type { AccessCommand } from '../object/access/access-key.ts'
+import type { AuditedJob } from '../object/access/audit.ts'
 import type { Author } from '../object/access/author.ts'
 import type { JoinTokenCommand } from '../object/access/credential.ts'
 import type { AlertState } from '../object/alert.ts'
@@ -287,6 +288,7 @@ export type Command =
       readonly nodeId: NodeId
       readonly reports: readonly TaskReport[]
     }
+  | ({ readonly type: 'job.started' } & AuditedJob)
   /** Without `https`, the domain keeps its setting. */
   | { readonly type: 'web-ui.enable'; readonly domain: string; readonly https?: string }
   | { readonly type: 'web-ui.disable' }

@@ -5,7 +5,7 @@ import { CodedError } from '../base/error.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Draft } from '../store/draft.ts'
 import { forgetRemovedStack } from '../store/stack-history.ts'
-import { startAudit } from './access/audit.ts'
+import { recordJob, startAudit } from './access/audit.ts'
 import { runAuthored } from './access/authored.ts'
 import { createKey, removeKey } from './access/key.ts'
 import { allowGrants, denyGrants } from './access/stack.ts'
@@ -160,6 +160,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'web-ui.enable': enableWebUi,
   'web-ui.disable': disableWebUi,
   'web-ui.login': recordLogin,
+  'job.started': recordJob,
   'address.add': addFloatingAddress,
   'address.remove': removeFloatingAddress,
   'acme.set': setAcme,

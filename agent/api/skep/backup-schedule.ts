@@ -14,6 +14,7 @@ import {
 } from '../../../core/object/volume/storage-labels.ts'
 import { zoneOffset } from '../../base/time-zones.ts'
 import { formatUnlockKey, parseUnlockKey } from '../../storage/keystore.ts'
+import { auditJob } from '../access/job-audit.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
@@ -64,6 +65,7 @@ export async function removeSchedule(call: ClusterRequestContext): Promise<void>
 
 export async function runBackup(call: ClusterRequestContext): Promise<void> {
   const backups = await call.api.backend.stateBackups()
+  await auditJob(call, { job: 'backup' })
   sendJson(call, 200, await backups.run(readAcceptance(call)))
 }
 
@@ -73,5 +75,6 @@ export async function listStoredBackups(call: ClusterRequestContext): Promise<vo
 
 export async function forgetBackups(call: ClusterRequestContext): Promise<void> {
   const backups = await call.api.backend.stateBackups()
+  await auditJob(call, { job: 'forget' })
   sendJson(call, 200, await backups.forget(call.query.get('backup') ?? ''))
 }

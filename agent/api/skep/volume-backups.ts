@@ -38,6 +38,7 @@ import type {
   BackupMessage,
   BackupRequest,
 } from '../../volume/backups/messages.ts'
+import { auditJob } from '../access/job-audit.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, readFlag, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
@@ -71,6 +72,7 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     checkRestored(view, restored)
     checkSoleVolume(view, restored)
   }
+  await auditJob(call, { job: type, volume: name })
   let survey: BackupMessage['Survey']
   const send = async (message: BackupMessage & { readonly Error?: string }): Promise<void> => {
     survey ??= message.Survey

@@ -8,7 +8,7 @@ import { type AuditId, makeId } from '../../base/id.ts'
 import type { Random } from '../../base/random.ts'
 import { sanitizeText } from '../../base/text.ts'
 import { trackVolumes } from '../../control/volume/volumes.ts'
-import { type AuditRecord, compareAudit } from '../../object/access/audit.ts'
+import { type AuditedJob, type AuditRecord, compareAudit } from '../../object/access/audit.ts'
 import type { Author } from '../../object/access/author.ts'
 import { nodeName } from '../../object/node.ts'
 import type { ClusterObject } from '../../object/object.ts'
@@ -16,6 +16,7 @@ import type { Draft } from '../../store/draft.ts'
 import { isInUse, requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 import type { Command, CommandAnswer } from '../command.ts'
+import type { CommandContext } from '../context.ts'
 import type { Edit, Outcome } from './edits.ts'
 
 /** Each author has its own limit, so that an author cannot push out the records of another. */
@@ -94,6 +95,39 @@ export function writeAudit(
     fields: action === 'updated' ? changedFields(before, after) : [],
     ...defined({ image: imageOf(edit) }),
   })
+}
+
+const jobSubjects: Readonly<Record<AuditedJob['job'], string>> = {
+  backup: 'backup of',
+  download: 'download of a backup of',
+  restore: 'restore of',
+  verify: 'verification of a backup of',
+  forget: 'deletion of backups of',
+}
+
+/** Jobs have their own limit of records, so that a backup script cannot push out its author's changes. */
+export function recordJob(
+  draft: Draft,
+  { type, job, volume }: Extract<Command, { type: 'job.started' }>,
+  { author, random }: CommandContext,
+): CommandAnswer {
+  const id = makeId<AuditId>(random)
+  if (author === undefined) return { id, warnings: [] }
+  const origin = describeAuthor(draft, author)
+  const authorId = `job:${origin.authorId}`
+  makeRoom(draft, authorId)
+  draft.put<AuditRecord>({
+    ...origin,
+    authorId,
+    kind: 'audit',
+    id,
+    command: type,
+    action: 'started',
+    subject: `${jobSubjects[job]} ${volume === undefined ? 'the cluster state' : 'volume'}`,
+    name: sanitizeText(volume ?? '', textCharactersMax),
+    fields: [],
+  })
+  return { id, warnings: [] }
 }
 
 /** Removes a record if one more record of this author would exceed a limit. */

@@ -53,6 +53,7 @@ export const authorOfCommand: {
   'key.create': 'admin',
   'key.remove': 'admin',
   'audit.start': 'admin',
+  'job.started': 'admin',
   'stack.allow': 'admin',
   'stack.deny': 'admin',
   'stack.follow': 'admin',

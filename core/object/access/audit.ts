@@ -14,7 +14,7 @@ export interface AuditRecord extends Meta<AuditId> {
   readonly from: string
   /** The type of the command, such as "service.update". */
   readonly command: string
-  readonly action: 'created' | 'updated' | 'removed'
+  readonly action: 'created' | 'updated' | 'removed' | 'started'
   /** The kind of the changed object for display, such as "service" or "join token". */
   readonly subject: string
   /** The name of the changed object. It is empty for the cluster and for an upgrade. */
@@ -23,6 +23,12 @@ export interface AuditRecord extends Meta<AuditId> {
   readonly fields: readonly string[]
   /** Present if a service was created or its image has changed. */
   readonly image?: { readonly from?: string; readonly to: string }
+}
+
+/** A job on the backups of a volume or, without `volume`, on those of the cluster state. */
+export interface AuditedJob {
+  readonly job: 'backup' | 'download' | 'restore' | 'verify' | 'forget'
+  readonly volume?: string
 }
 
 /** Describes the change, as in "updated service shop_web: image shop:41 -> shop:42, env". */

@@ -5,6 +5,7 @@ import { requestOf } from '../../../core/alert/request.ts'
 import { present } from '../../../core/base/assert.ts'
 import { asId, type CredentialId } from '../../../core/base/id.ts'
 import { recordsPerAuthorMax } from '../../../core/command/access/audit.ts'
+import { describeAudit } from '../../../core/object/access/audit.ts'
 import { webUiId } from '../../../core/object/domains/web-ui.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
@@ -148,6 +149,26 @@ t.test('logins do not push the changes of their key out of the audit trail', asy
     0: { who: 'key ada', from: '192.0.2.2' },
   })
 })
+
+t.test(
+  'jobs on backups are recorded, and do not push changes out of the audit trail',
+  async (t) => {
+    const cluster = open()
+    const key = { name: 'ada', rights: { role: 'admin' }, secretHash: '1'.repeat(64) } as const
+    const id = asId<CredentialId>(cluster.submit({ type: 'key.create', ...key }).id)
+    const author = { type: 'key', id, address: '192.0.2.1' } as const
+    cluster.submit({ type: 'authored', author, command: { type: 'web-ui.enable', domain } })
+    const command = { type: 'job.started', job: 'verify', volume: 'db' } as const
+    for (let count = 0; count <= recordsPerAuthorMax; count++)
+      cluster.submit({ type: 'authored', author, command })
+    const records = Object.groupBy(cluster.view.all('audit'), ({ command }) => command)
+    t.match(records['web-ui.enable'], [{ who: 'key ada' }])
+    t.same(
+      records['job.started']?.map((record) => `${record.who} ${describeAudit(record)}`),
+      Array(recordsPerAuthorMax).fill('key ada started verification of a backup of volume db'),
+    )
+  },
+)
 
 t.test("an alert links to its object's screen in every format", async (t) => {
   const [cluster, inbox] = [open(), new Inbox()]

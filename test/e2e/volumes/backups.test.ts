@@ -256,6 +256,16 @@ t.test('without a schedule, a manual backup applies the label for retention', as
   t.equal(await volume('backups', '-q', 'notes'), id)
 })
 
+t.test('the audit trail lists the jobs on backups', async (t) => {
+  await manager.mustCli('audit', '--start')
+  await backUp('notes')
+  await manager.mustCli('backup', join(lab.directory, 'state.backup'))
+  t.match(
+    await manager.mustCli('audit'),
+    /socket +n1 +started backup of volume notes\n.*started download of a backup of the cluster state$/,
+  )
+})
+
 t.test('the volumes of one task are restored only while the task is stopped', async (t) => {
   t.match(await manager.cli('volume', 'restore', 'notes'), {
     code: 1,

@@ -1,0 +1,24 @@
+// Records who starts a job on backups. Such a job does not change the cluster state, so no command
+// would otherwise record it.
+
+import { reasonOf } from '../../../core/base/error.ts'
+import type { AuditedJob } from '../../../core/object/access/audit.ts'
+import { isInUse } from '../../../core/store/level.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+
+/**
+ * Without `volume`, the job concerns the cluster state. Backups matter most when the cluster is
+ * failing, so a job that cannot be recorded is logged instead, and still runs.
+ */
+export async function auditJob(
+  { api: { backend, access, log } }: ClusterRequestContext,
+  job: AuditedJob,
+): Promise<void> {
+  const { view, ageMs } = backend.stale()
+  if (!isInUse(view, 'audit-trail')) return
+  const reason =
+    ageMs > 0
+      ? 'the cluster has no leader'
+      : await backend.submit({ type: 'job.started', ...job }).then(() => undefined, reasonOf)
+  if (reason !== undefined) log('warn', 'audit.missed', { ...access?.author, ...job, reason })
+}
