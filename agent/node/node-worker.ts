@@ -282,9 +282,9 @@ export class NodeWorker {
     clock.after(keysWaitMs, () => traffic.noteListed())
   }
 
-  /** Tables that lack a site's key would end that site, which the traffic process still serves. */
+  /** Tables that lack a site's secrets would end that site, which the traffic process still serves. */
   #offerTables(): void {
-    if (this.host.namesWithoutKey().length === 0) this.#options.traffic.noteListed()
+    if (!this.host.lacksSiteSecrets) this.#options.traffic.noteListed()
   }
 
   /** Reads the log of a task's container, or the access log of a service. */

@@ -253,6 +253,10 @@ export class WorkerHost {
     return this.#options.machine.namesWithoutKey
   }
 
+  get lacksSiteSecrets(): boolean {
+    return this.#options.machine.lacksSiteSecrets
+  }
+
   /** Aborts the operations in progress. Containers keep running. */
   close(): void {
     this.#closing.abort()

@@ -210,6 +210,11 @@ export function redactSites(change: SiteChange): SiteChange {
 
 const credentialsMissing = 'this node is waiting for the credentials of this route'
 
+/** Reports whether the route rejects every client because `redactSites` or `siteForDisk` has changed it. */
+export function lacksCredentials({ basicAuth, blockedBy }: RouteToService): boolean {
+  return blockedBy === undefined ? basicAuth?.users.length === 0 : blockedBy === credentialsMissing
+}
+
 function withoutHashes(route: RouteToService): RouteToService {
   const { basicAuth } = route
   return basicAuth === undefined ? route : { ...route, basicAuth: { ...basicAuth, users: [] } }

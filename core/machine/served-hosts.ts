@@ -10,6 +10,7 @@ import type { HostSite, HostTable, HostUpstream, IngressBackend } from '../dispa
 import { emptyMesh, listeningPort, type MeshState } from '../dispatch/mesh.ts'
 import {
   applySites,
+  lacksCredentials,
   noSites,
   type RouteToService,
   type Site,
@@ -75,6 +76,12 @@ export class ServedHosts {
   /** The host names that this node would serve over HTTPS if it had their private keys. */
   get namesWithoutKey(): readonly string[] {
     return [...this.#state.sites.values()].filter(isWithoutKey).map(({ name }) => name)
+  }
+
+  /** Whether a site waits for a private key, a password hash or the value of a header. */
+  get lacksSecrets(): boolean {
+    const sites = [...this.#state.sites.values()]
+    return sites.some((site) => isWithoutKey(site) || site.routes.some(lacksCredentials))
   }
 
   assign(change: SiteChange | undefined, isComplete: boolean): void {

@@ -213,6 +213,10 @@ export class WorkerMachine {
     return this.#hosts.namesWithoutKey
   }
 
+  get lacksSiteSecrets(): boolean {
+    return this.#hosts.lacksSecrets
+  }
+
   step(event: WorkerEvent): readonly WorkerEffect[] {
     const effects: WorkerEffect[] = []
     this.#take(event, effects)
@@ -529,7 +533,8 @@ export class WorkerMachine {
     const missing = fileReferences(task.spec).filter(({ id }) => !this.#files.has(id))
     if (missing.length === 0) return ''
     const names = missing.map(({ name }) => name).join(', ')
-    return `waiting for ${this.#isLocked ? 'unlock: ' : ''}${names}`
+    if (!this.#isLocked) return `waiting for ${names}`
+    return `waiting for unlock: ${names} (a locked manager lacks this part of the task; run "agent unlock" on this node)`
   }
 
   /**

@@ -10,6 +10,8 @@ import { WorkerMachine } from '../../../core/machine/worker.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
+const unlockHint = '(a locked manager lacks this part of the task; run "agent unlock" on this node)'
+
 const data = new TextEncoder().encode('bytes')
 
 function webSpec(id: SecretId, replicas: number): ServiceSpec {
@@ -87,7 +89,7 @@ t.test(
     t.match(machine.reports(), [{ status: { state: 'assigned', error: 'waiting for secret pw' } }])
     t.same(assign({}), [], 'the wait is reported only once')
     for (const [isLocked, error] of [
-      [true, 'waiting for unlock: secret pw'],
+      [true, `waiting for unlock: secret pw ${unlockHint}`],
       [false, 'waiting for secret pw'],
     ] as const) {
       const told = machine.step({ type: 'lockChanged', nowMs: 1, isLocked })
@@ -136,7 +138,10 @@ t.test(
       const run = effects.find((effect) => effect.type === 'run')
       t.same(run?.task.spec.container.env, runs ? ['WORD=horse'] : undefined, what)
       const [report] = machine.reports()
-      t.equal(report?.status.error, runs ? undefined : 'waiting for unlock: secret pw, environment')
+      t.equal(
+        report?.status.error,
+        runs ? undefined : `waiting for unlock: secret pw, environment ${unlockHint}`,
+      )
     }
   },
 )

@@ -104,3 +104,25 @@ t.test('the setting and a service on port 80 or 443 exclude each other', async (
     update(cluster, id, proxy)
   }
 })
+
+t.test('a locked manager knows that a site without HTTPS lacks its passwords', async (t) => {
+  const cluster = open()
+  cluster.locked.add('n2')
+  cluster.startWorker('n2')
+  create(cluster, named('plain.lan:80', { name: 'plain', options: { https: 'off' } }))
+  set(cluster, 'traefik')
+  const { machine } = cluster.worker('n2')
+  t.notOk(machine.lacksSiteSecrets)
+  create(
+    cluster,
+    labelled(
+      'shop',
+      `${shop}\nR.r.entrypoints=web\nR.r.middlewares=m\nM.m.basicauth.users=ali:HASH`,
+    ),
+  )
+  cluster.advance(5_000)
+  t.same([machine.namesWithoutKey, machine.lacksSiteSecrets], [[], true])
+  cluster.locked.clear()
+  cluster.repair('n2')
+  t.notOk(machine.lacksSiteSecrets)
+})
