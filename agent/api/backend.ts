@@ -249,6 +249,8 @@ export interface ControlApi {
   readonly namesWithoutKey: () => readonly string[]
   /** Returns the nodes that have recently failed to authenticate with this manager. */
   readonly untrustedNodes: () => readonly NodeId[]
+  /** Reports whether a node is connected with its worker key, as a locked manager is. */
+  readonly usesWorkerKey: (id: NodeId) => boolean
   readonly nowMs: () => number
   /** Receives the exceptions of status checks. */
   readonly bugs: Bugs

@@ -467,6 +467,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.node?.untrustedNodes ?? []
   }
 
+  usesWorkerKey(id: NodeId): boolean {
+    return this.#local.node?.usesWorkerKey(id) === true
+  }
+
   namesWithoutKey(): readonly string[] {
     return this.#local.node?.namesWithoutKey ?? []
   }

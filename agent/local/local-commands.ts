@@ -26,7 +26,7 @@ import { checkFlagVersions } from '../cli/flag-versions.ts'
 import { confirmFlag, listFormatFlag } from '../cli/flags/common-flags.ts'
 import { type Flag, type FlagValues, flagValues, parseFlags } from '../cli/flags/flags.ts'
 import { parseNodeAddress } from '../cli/flags/swarm.ts'
-import { writeLine } from '../cli/messages.ts'
+import { writeLine, writeWarning } from '../cli/messages.ts'
 import { dryRunFlag, initFlags, joinFlags, keyFileFlag } from '../cli/swarm/swarm-flags.ts'
 import type { DoctorPlaces } from './doctor.ts'
 import type { DaemonFlagValues, EnsureDaemonOptions } from './ensure-daemon.ts'
@@ -244,7 +244,11 @@ const stopRow: CliCommand = {
   run: async (call) => {
     const { parseDaemonConfig, formatDaemonFlags } = await import('../base/config.ts')
     const { stopWithContainers } = await import('../daemon/stop-daemon.ts')
-    const config = parseDaemonConfig(formatDaemonFlags(await selectedAgentFlags(call)))
+    const { findQuorumWarning } = await import('./manager-advice.ts')
+    const flags = await selectedAgentFlags(call)
+    const config = parseDaemonConfig(formatDaemonFlags(flags))
+    const warning = await withApi(call, flags, ({ api }) => findQuorumWarning(api))
+    if (warning !== undefined) writeWarning(call.io, warning)
     await stopWithContainers({
       stateDirectory: config.stateDirectory,
       socketPath: config.socketPath,
@@ -264,7 +268,8 @@ const startRow: CliCommand = {
   flags: stateFlagRows,
   run: async (call) => {
     const { startAgent } = await import('./start.ts')
-    await startAgent({
+    const { findUnlockAdvice } = await import('./manager-advice.ts')
+    const socket = await startAgent({
       flags: socketValues(call),
       parse: (words) => {
         const flags = [...daemonFlagRows, ...globalFlags]
@@ -275,6 +280,8 @@ const startRow: CliCommand = {
       clock: systemClock,
       say: (line) => writeLine(call.io.stdout, line),
     })
+    const advice = await withApi(call, { socket }, ({ api }) => findUnlockAdvice(api))
+    if (advice !== undefined) writeLine(call.io.stdout, advice)
     return undefined
   },
 }

@@ -39,6 +39,8 @@ const statusRow = (examine: Examiner): CliCommand => ({
   },
 })
 
+const verbOfUiFlag = { format: 'status', https: 'enable', 'listen-addr': '', port: '' }
+
 const uiRow: CliCommand = {
   type: 'command',
   name: 'ui',
@@ -55,6 +57,7 @@ const uiRow: CliCommand = {
     throw exitError(`invalid command "agent ui ${[verb, ...rest].join(' ')}": run ${forms}`, 1)
   },
   flags: [
+    { name: 'format', kind: 'string', help: "With status, print 'json' or a Go template" },
     {
       name: 'https',
       kind: 'string',
@@ -74,13 +77,10 @@ const uiRow: CliCommand = {
   ],
   run: async (call) => {
     const [verb] = call.args
-    const allowed =
-      verb === undefined ? ['listen-addr', 'port'] : verb === 'enable' ? ['https'] : []
-    const stray = uiRow.flags.find(({ name }) => call.flags.isSet(name) && !allowed.includes(name))
-    if (stray !== undefined) {
-      const place =
-        stray.name === 'https' ? '"agent ui enable DOMAIN"' : '"agent ui" without a command'
-      throw exitError(`--${stray.name} applies only to ${place}`, 125)
+    for (const [name, owner] of Object.entries(verbOfUiFlag)) {
+      if (!call.flags.isSet(name) || owner === (verb ?? '')) continue
+      const place = owner === '' ? '"agent ui" without a command' : `"agent ui ${owner}"`
+      throw exitError(`--${name} applies only to ${place}`, 125)
     }
     if (verb !== undefined) return (await import('../cli/ui/address.ts')).manageAddress(call)
     // V8 is configured to save memory, because this process runs for hours and mostly forwards log

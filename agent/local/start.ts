@@ -21,18 +21,30 @@ export interface StartOptions extends Pick<EnsureDaemonOptions, 'flags' | 'clock
   readonly parse: (words: readonly string[]) => DaemonFlagValues
 }
 
-/** Throws `failed-precondition` if there is nothing to start, and `unavailable` if the start fails. */
-export async function startAgent({ flags: given, parse, clock, say }: StartOptions): Promise<void> {
+/**
+ * Returns the path of the agent's socket. Throws `failed-precondition` if there is nothing to start,
+ * and `unavailable` if the start fails.
+ */
+export async function startAgent({
+  flags: given,
+  parse,
+  clock,
+  say,
+}: StartOptions): Promise<string> {
   const stateDirectory = given['state-dir'] ?? defaultStateDirectory
   const stored = loadStartFlags(stateDirectory)
   const flags = { ...given, ...parse(stored ?? []), 'state-dir': stateDirectory }
   const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
-  if (await isListening(socketPath)) return say('The agent is already running.')
+  const finish = (line: string): string => {
+    say(line)
+    return socketPath
+  }
+  if (await isListening(socketPath)) return finish('The agent is already running.')
   const logPath = logPathIn(stateDirectory)
   if (stored !== undefined) {
     const pid = startInBackground(daemonCommand(flags), logPath)
     await awaitDaemon(pid, { socketPath, logPath, clock })
-    return say(`Started the agent in the background. It logs to ${logPath}.`)
+    return finish(`Started the agent in the background. It logs to ${logPath}.`)
   }
   const service = bootService()
   if (service?.isInstalled() !== true) {
@@ -49,5 +61,5 @@ export async function startAgent({ flags: given, parse, clock, say }: StartOptio
   }
   service.start()
   await awaitDaemon(service, { socketPath, logPath, clock })
-  say(`Started the agent as ${service.name}.`)
+  return finish(`Started the agent as ${service.name}.`)
 }

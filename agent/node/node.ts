@@ -332,6 +332,11 @@ export class ClusterNode {
     return this.#trustRepair.untrustedNodes()
   }
 
+  /** Reports whether a node is connected with its worker key. */
+  usesWorkerKey(id: NodeId): boolean {
+    return this.#peers.peer(id)?.certificate.role === 'worker'
+  }
+
   /**
    * Starts the worker. Also starts the manager, unless the manager is locked. `initialState` is the
    * Raft state of a new manager.

@@ -87,10 +87,14 @@ async function request(path: string, { query, body, signal }: RequestOptions): P
   if (response.ok) return response
   const refusal: Partial<ErrorBody> = await response.json().catch(() => ({}))
   if (response.status === 401 && login.isOffered) login.reason ??= refusal.message ?? ''
-  throw new ResponseError(
-    response.status,
-    refusal.message ?? `the server responded with status ${response.status}`,
-  )
+  throw new ResponseError(response.status, refusal.message ?? explainStatus(response.status))
+}
+
+/** Explains a response from the proxy in front of the web UI, whose errors are not JSON. */
+function explainStatus(status: number): string {
+  return login.isOffered && (status === 404 || status === 421)
+    ? 'the web UI is no longer served at this address, and "agent ui status" shows its current address'
+    : `the server responded with status ${status}`
 }
 
 /** Returns a message for the user that explains why a request failed. */

@@ -1,7 +1,12 @@
 // Renders the home screen: the cluster's problems, the nodes with their tasks, the services and
 // recent events.
 
-import { formatAge, formatCount, formatHeadline } from '../../core/status/wording.ts'
+import {
+  formatAge,
+  formatCount,
+  formatHeadline,
+  formatStackScope,
+} from '../../core/status/wording.ts'
 import { isFolded, nodeRows, smallMap } from './node-map.ts'
 import { eventList, heading, note } from './parts.ts'
 import { problemList } from './problem-list.ts'
@@ -70,7 +75,7 @@ function headline({ overview }: View): string {
   const isPartial = Cluster.Scope === 'node' || Cluster.IsStale
   return count === 0 && isPartial
     ? `No problems known to ${Cluster.AnsweredBy}`
-    : formatHeadline(count)
+    : formatHeadline(count) + formatStackScope(Cluster.Stack)
 }
 
 function summary({ overview, clock }: View, running: number): string {

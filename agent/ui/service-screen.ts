@@ -55,6 +55,8 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
   const problems = problemsAt(view)
   const isPauseShown = problems.some(({ Kind, Subject }) => Kind === 'update' && Subject === Name)
   const isLogShown = problems.some((each) => loggedServiceOf(view, each) === Name)
+  const { ServiceNotes = [] } = view.overview.Cluster
+  const notes = ServiceNotes.filter(({ ServiceID }) => ServiceID === service.row.ID)
   const lines = !isLogShown && lastLines(view, Name)
   return [
     h(
@@ -80,6 +82,12 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
       actionPanel(view),
     ),
     problemSection(view),
+    notes.length > 0 &&
+      h(
+        'section',
+        { key: 'notes' },
+        notes.map(({ Text }) => note(Text)),
+      ),
     h('section', { key: 'tasks' }, heading('Tasks'), taskTable(view, service)),
     earlierTasks(view, service),
     lines && h('section', { key: 'lines' }, heading('Last log lines'), lines),

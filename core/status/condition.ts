@@ -93,6 +93,8 @@ export interface StatusContext {
    * cannot be read from the store, because the store does not show that a manager is locked.
    */
   readonly silentManagers?: ReadonlyMap<NodeId, number>
+  /** Without a leader, the reachable managers that are connected with their worker key. */
+  readonly workerKeyIds?: readonly NodeId[]
   /** The nodes that have recently failed to authenticate with this manager. */
   readonly untrustedNodes?: readonly { readonly id: NodeId; readonly sinceMs: number }[]
   /** Set if the view contains only the queried node (see own-view.ts). */
@@ -166,8 +168,13 @@ export interface FoundCondition extends Condition {
 export interface Status extends Conditions {
   /** The normal changes that have not finished, at most `limits.conditionsMax`. None is urgent. */
   readonly transitions: readonly Condition[]
-  /** The notes, each with its advice. */
-  readonly notes?: readonly string[]
+  readonly notes?: readonly Note[]
+}
+
+export interface Note {
+  /** The note with its advice. */
+  readonly text: string
+  readonly serviceId?: ServiceId
 }
 
 export interface Conditions {

@@ -103,9 +103,11 @@ export function conditionsOf(view: View, circumstances: StatusContext): Status {
   const found = facts.filter(({ isNote }) => isNote !== true)
   const notes = facts
     .filter(({ isNote }) => isNote === true)
-    .map(({ message, help, command }) =>
-      [asSentence(message), help, command].filter(Boolean).join(' '),
-    )
+    .map(({ message, help, command, serviceId }) => ({
+      text: [asSentence(message), help, command].filter(Boolean).join(' '),
+      ...defined({ serviceId }),
+    }))
+    .sort((a, b) => (a.text < b.text ? -1 : 1))
   const isTransition = ({ expectedUntilMs = -Infinity }: FoundCondition): boolean =>
     circumstances.nowMs < expectedUntilMs
   const all = underCauses(found.filter((each) => !isTransition(each))).sort(byWeight)
@@ -117,7 +119,7 @@ export function conditionsOf(view: View, circumstances: StatusContext): Status {
     conditions: all.slice(0, limits.conditionsMax),
     moreCount: Math.max(0, all.length - limits.conditionsMax),
     transitions: transitions.slice(0, limits.conditionsMax),
-    ...(notes.length > 0 && { notes: notes.sort().slice(0, limits.conditionsMax) }),
+    ...(notes.length > 0 && { notes: notes.slice(0, limits.conditionsMax) }),
     ...(uncheckedKinds.length > 0 && { uncheckedKinds }),
   }
 }

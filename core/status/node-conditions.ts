@@ -187,10 +187,8 @@ function noLeader(
   isLocking: boolean,
 ): FoundCondition {
   const { detail, remedy } = explainQuorum(managers, circumstances.silentManagers)
-  // Only a leader knows which managers are locked.
-  const unlock = isLocking
-    ? 'A locked manager is reachable but has no vote, so run "agent unlock" on each manager that has restarted. '
-    : ''
+  const locked = managers.filter(({ id }) => circumstances.workerKeyIds?.includes(id) === true)
+  const unlock = isLocking ? adviseUnlock(locked.map(displayName).sort()) : ''
   // Both managers of a pair show this advice when only the link between them has failed.
   const recovery =
     managers.length === 2
@@ -208,6 +206,13 @@ function noLeader(
     help: `${unlock}${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If their addresses have changed, run "agent reconnect ADDRESS..." on this node with the new addresses of the other managers. ${recovery}`,
     command: 'agent recover --dry-run',
   }
+}
+
+function adviseUnlock(names: readonly string[]): string {
+  if (names.length === 0)
+    return 'A locked manager has no vote, so run "agent unlock" on each manager that has restarted. '
+  const state = names.length === 1 ? 'is locked and has' : 'are locked and have'
+  return `${names.join(' and ')} ${state} no vote, so run "agent unlock" there. `
 }
 
 /**

@@ -13,7 +13,7 @@ import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import { clusterName } from './cluster-name.ts'
-import type { Status, StatusContext } from './condition.ts'
+import type { Note, Status, StatusContext } from './condition.ts'
 import { conditionsOf } from './conditions.ts'
 import { notesOf } from './notes.ts'
 import {
@@ -36,6 +36,8 @@ export interface OverviewInput extends StatusContext {
   /** The name of the node that answers the overview request. */
   readonly ownName: string
   readonly leaderId?: NodeId
+  /** Set if `view` contains only the nodes and this stack. */
+  readonly stack?: string
   /** Supplies the problems and notes if `view` contains only a part of the cluster. */
   readonly findStatus?: () => Status
 }
@@ -204,16 +206,20 @@ export class OverviewTracker {
   }
 }
 
-function clusterRow(input: OverviewInput, foundNotes: readonly string[]): ClusterRow {
+function clusterRow(input: OverviewInput, foundNotes: readonly Note[]): ClusterRow {
   const { view, ownName, utcOffsetMs = 0, nowMs, leaderlessSinceMs, alone } = input
   const { bugs = fatalBugs } = input
   const findNotes = () => (input.findStatus === undefined ? notesOf(view, input) : [])
   const own = contain(bugs, 'the notes of the status', findNotes) ?? []
-  const notes = [...own, ...foundNotes]
+  const notes = [...own, ...foundNotes.map(({ text }) => text)]
+  const ServiceNotes = foundNotes.flatMap(({ text, serviceId }) =>
+    serviceId === undefined ? [] : [{ ServiceID: shortId(serviceId), Text: text }],
+  )
   const common = {
     AnsweredBy: ownName,
     UtcOffsetMs: utcOffsetMs,
     ...(notes.length === 0 ? {} : { Notes: notes }),
+    ...(ServiceNotes.length === 0 ? {} : { ServiceNotes }),
   }
   if (alone !== undefined) {
     const isWorker = alone.type === 'worker'
@@ -238,7 +244,7 @@ function clusterRow(input: OverviewInput, foundNotes: readonly string[]): Cluste
           IsStale: true,
           Notice: `The cluster has had no leader for ${age}. Showing the last state known to ${ownName}.`,
         }),
-    ...defined({ LastBackupMs: lastBackupMs }),
+    ...defined({ Stack: input.stack, LastBackupMs: lastBackupMs }),
   }
 }
 

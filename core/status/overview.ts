@@ -48,6 +48,8 @@ export interface ClusterRow {
    * not in a cluster.
    */
   readonly Scope: 'cluster' | 'node'
+  /** Set if the client sees only this stack's services and problems. */
+  readonly Stack?: string
   /** The name of the node that answered the overview request. */
   readonly AnsweredBy: string
   /**
@@ -64,6 +66,8 @@ export interface ClusterRow {
   readonly Notice?: string
   /** Sentences about facts that are not problems, such as a check that was not possible. */
   readonly Notes?: readonly string[]
+  /** Repeats the notes that concern one service. */
+  readonly ServiceNotes?: readonly { readonly ServiceID: string; readonly Text: string }[]
   /** The time of the last backup, if one is known. */
   readonly LastBackupMs?: number
 }

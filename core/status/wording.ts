@@ -9,6 +9,11 @@ export function formatHeadline(count: number): string {
   return count === 1 ? '1 problem' : `${count} problems`
 }
 
+/** Follows a headline for a client that sees only one stack, and so not the problems of nodes. */
+export function formatStackScope(stack: string | undefined): string {
+  return stack === undefined ? '' : ` in stack ${stack}`
+}
+
 /** Formats a duration as, for example, "2 s", "14 min", "2 h" or "34 days". */
 export function formatAge(ms: number): string {
   const seconds = Math.max(0, Math.round(ms / 1000))

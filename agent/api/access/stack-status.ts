@@ -7,7 +7,7 @@ import type { ClusterEvent } from '../event-log.ts'
 import { withoutOtherServices } from './stack-backend.ts'
 import { stackView } from './stack-view.ts'
 
-/** Keeps the problems of the stack. A cause outside the stack is omitted, and so are the notes. */
+/** Keeps the problems and notes of the stack. A cause outside the stack is omitted. */
 export function stackStatus(view: View, stack: string, status: Status): Status {
   const visible = stackView(view, stack)
   const isOwn = ({ kind, subject, serviceId }: Consequence): boolean =>
@@ -25,7 +25,10 @@ export function stackStatus(view: View, stack: string, status: Status): Status {
     return follows.map((each) => ({ ...each, title: each.message, sinceMs, isUrgent, follows: [] }))
   }
   const conditions = status.conditions.flatMap(narrow)
-  return { conditions, moreCount: 0, transitions: status.transitions.flatMap(narrow) }
+  const notes = (status.notes ?? [])
+    .filter(({ serviceId }) => serviceId !== undefined && visible.get('service', serviceId))
+    .map((note) => ({ ...note, text: withoutOtherServices(view, stack, note.text) }))
+  return { conditions, moreCount: 0, transitions: status.transitions.flatMap(narrow), notes }
 }
 
 /** Returns the event as the stack may see it. The events of removed services are hidden. */

@@ -92,6 +92,7 @@ export function createClientSource(call: ClusterRequestContext): ViewSource {
   const narrow = (input: OverviewInput): OverviewInput => ({
     ...input,
     view: stackView(input.view, stack),
+    stack,
     findStatus: () => stackStatus(input.view, stack, conditionsOf(input.view, input)),
   })
   return { ...source, now: () => narrow(source.now()), examined: async () => narrow(source.now()) }
@@ -185,12 +186,14 @@ function clusterOverviewInput(
   const own = view.get('node', backend.state().nodeId ?? '')
   const silentManagers = new Map<NodeId, number>()
   const isLed = ageMs === 0 && isLeaderHeard
+  const workerKeyIds: NodeId[] = []
   let leaderId: NodeId | undefined
   for (const { id, memberId } of view.all('node')) {
     const status = memberId === undefined ? undefined : backend.managerStatus(id)
     if (status?.isLeader === true) leaderId = id
     const isSilent = isLed ? status?.reachability === 'unreachable' : unreachable?.has(id) === true
     if (isSilent) silentManagers.set(id, since(id, nowMs - ageMs))
+    else if (!isLed && memberId !== undefined && backend.usesWorkerKey(id)) workerKeyIds.push(id)
   }
   return {
     view:
@@ -204,7 +207,7 @@ function clusterOverviewInput(
     wrongClocks: withOwnClock(wrongClocks, { nodeId: own?.id, dateMs: backend.nowMs(), nowMs }),
     utcOffsetMs: localOffsetMs(nowMs),
     zoneOffset,
-    ...(isLed ? {} : { leaderlessSinceMs: since('leaderless', nowMs - ageMs) }),
+    ...(isLed ? {} : { leaderlessSinceMs: since('leaderless', nowMs - ageMs), workerKeyIds }),
     ...(isLed && leaderId !== undefined ? { leaderId } : {}),
   }
 }

@@ -15,28 +15,26 @@ import { readFlag, sendJson } from '../http/request-context.ts'
 export async function showUsage(call: ClusterRequestContext): Promise<void> {
   const { api, query, response, signal } = call
   const [isFollowed, hasAllTasks] = [readFlag(call, 'follow'), readFlag(call, 'tasks')]
-  const isVisible = visibleServices(call)
+  const services = namedServices(call)
   if (readFlag(call, 'history')) {
     if (isFollowed || hasAllTasks)
       throw badRequest('history=true cannot be combined with follow or tasks')
-    const history = await readHistory(call, await api.backend.usage())
-    const isShown = isVisible()
+    const history = await readHistory(call, await api.backend.usage(), services)
+    const ownIds = ownServiceIds(call)
     const own = 'Services' in history && {
-      Services: history.Services.filter(({ ID }) => isShown(ID)),
+      Services: history.Services.filter(({ ID }) => ownIds?.has(ID) ?? true),
     }
     return sendJson(call, 200, withAlias({ ...history, ...own }))
   }
   if (query.has('node'))
     throw badRequest('node= requires history=true; current usage always includes all nodes')
   const source = await api.backend.usage()
-  const ids = new Set(query.getAll('service').map((name) => source.serviceId(name)))
-  const narrowed = (usage: UsageSnapshot): UsageSnapshot => {
-    const isShown = isVisible()
-    const tasks = usage.Tasks.filter(({ ServiceID }) => hasAllTasks || ids.has(ServiceID))
+  const ids = new Set(services.map((name) => source.serviceId(name)))
+  const narrowed = (all: UsageSnapshot): UsageSnapshot => {
+    const usage = withinStack(call, all)
     return {
       ...usage,
-      Services: usage.Services.filter(({ ID }) => isShown(ID)),
-      Tasks: tasks.filter(({ ServiceID }) => isShown(ServiceID)),
+      Tasks: usage.Tasks.filter(({ ServiceID }) => hasAllTasks || ids.has(ServiceID)),
     }
   }
   if (!isFollowed) return sendJson(call, 200, withAlias(narrowed(await source.now(signal))))
@@ -49,29 +47,38 @@ export async function showUsage(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Returns a function that lists the services that the client may see now, as a test of their short IDs.
- * Throws if the query names something that the role `deploy` may not see.
+ * Returns the services that the query names. For the role `deploy`, these are IDs from its own stack,
+ * because the whole cluster could resolve a reference to another service.
  */
-function visibleServices(call: ClusterRequestContext): () => (id: string) => boolean {
+function namedServices(call: ClusterRequestContext): readonly string[] {
   const { api, query } = call
-  if (stackOf(call) === undefined) return () => () => true
+  const references = query.getAll('service')
+  if (stackOf(call) === undefined) return references
   if (query.has('node'))
     throw new CodedError(
       'forbidden',
       "the role deploy cannot see a node's history: use a key with the role read",
     )
-  // The reference is replaced, because the whole cluster could resolve it to another service.
-  const ids = query.getAll('service').map((name) => findService(api.backend.stale().view, name).id)
-  query.delete('service')
-  for (const id of ids) query.append('service', id)
-  return () => {
-    const own = new Set(
-      api.backend
-        .stale()
-        .view.all('service')
-        .map(({ id }) => shortId(id)),
-    )
-    return (id) => own.has(id)
+  return references.map((name) => findService(api.backend.stale().view, name).id)
+}
+
+/** Returns the short IDs of the stack's services if the client has the role `deploy`. */
+function ownServiceIds(call: ClusterRequestContext): ReadonlySet<string> | undefined {
+  if (stackOf(call) === undefined) return undefined
+  const services = call.api.backend.stale().view.all('service')
+  return new Set(services.map(({ id }) => shortId(id)))
+}
+
+function withinStack(call: ClusterRequestContext, usage: UsageSnapshot): UsageSnapshot {
+  const own = ownServiceIds(call)
+  if (own === undefined) return usage
+  const Tasks = usage.Tasks.filter(({ ServiceID }) => own.has(ServiceID))
+  const byNode = Map.groupBy(Tasks, ({ NodeID }) => NodeID)
+  return {
+    ...usage,
+    Nodes: usage.Nodes.map((node) => ({ ...node, Tasks: byNode.get(node.ID)?.length ?? 0 })),
+    Services: usage.Services.filter(({ ID }) => own.has(ID)),
+    Tasks,
   }
 }
 
@@ -86,12 +93,13 @@ function withAlias(body: Pick<UsageSnapshot, 'Missed'>): object {
 function readHistory(
   { query, signal }: ClusterRequestContext,
   source: ClusterUsage,
+  services: readonly string[],
 ): Promise<History | ServiceTrends> {
-  const count = query.getAll('service').length + query.getAll('node').length
+  const count = services.length + query.getAll('node').length
   if (count > 1)
     throw badRequest(`history=true accepts only one service or node, but ${count} were given`)
-  const [service, node] = [query.get('service'), query.get('node')]
-  if (service !== null) return source.serviceHistory(service, signal)
+  const [service, node] = [services[0], query.get('node')]
+  if (service !== undefined) return source.serviceHistory(service, signal)
   return node === null ? source.trends(signal) : source.nodeHistory(node, signal)
 }
 

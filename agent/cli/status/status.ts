@@ -11,7 +11,7 @@ import {
   type Overview,
   type OverviewChange,
 } from '../../../core/status/overview.ts'
-import { formatCount, formatHeadline } from '../../../core/status/wording.ts'
+import { formatCount, formatHeadline, formatStackScope } from '../../../core/status/wording.ts'
 import type { ApiClient } from '../api.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
@@ -132,7 +132,11 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
     ]
   })
   const blocks = [
-    [plain(`${Cluster.Scope === 'cluster' ? 'Cluster ' : ''}${Cluster.Name}: ${headline}`)],
+    [
+      plain(
+        `${Cluster.Scope === 'cluster' ? 'Cluster ' : ''}${Cluster.Name}: ${headline}${formatStackScope(Cluster.Stack)}`,
+      ),
+    ],
     [...wrong, ...(MoreConditions === 0 ? [] : [`... and ${MoreConditions} more.`])],
     isOnlyChanging || changing.length === 0
       ? changing

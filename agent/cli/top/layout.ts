@@ -3,7 +3,7 @@
 // nodes are hidden and the services scroll.
 
 import { formatTime } from '../../../core/base/time.ts'
-import { formatCount, formatHeadline } from '../../../core/status/wording.ts'
+import { formatCount, formatHeadline, formatStackScope } from '../../../core/status/wording.ts'
 import type { Colour } from '../output/colour.ts'
 import { type ListForm, writeList } from '../output/list.ts'
 import { displayWidth, ellipsis } from '../output/table.ts'
@@ -201,7 +201,9 @@ function titleOf({ overview, nowMs }: TopData, { columns }: Frame): readonly Lin
   const members = Nodes.filter(({ HasLeft }) => HasLeft !== true)
   const upCount = members.filter(({ State }) => State === 'ready').length
   const nodes = `${upCount < members.length ? `${upCount} of ` : ''}${formatCount(members.length, 'node')}`
-  const state = formatHeadline(Conditions.length + MoreConditions).toLowerCase()
+  const state =
+    formatHeadline(Conditions.length + MoreConditions).toLowerCase() +
+    shown(formatStackScope(Cluster.Stack))
   const name = shown(Cluster.Name)
   const full = `${name}: ${nodes}, ${formatCount(Services.length, 'service')}, ${state}`
   const text = displayWidth(full) <= columns ? full : `${name}: ${state}`

@@ -7,10 +7,26 @@ import { webUiId } from '../../../core/object/domains/web-ui.ts'
 import type { CommandContext } from '../command.ts'
 import { showHosts } from '../hosts/service-hosts.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
+import { type ListForm, writeFormatted } from '../output/list.ts'
 
 interface AddressJson {
+  readonly Enabled: boolean
   readonly Domain?: string
+  readonly URL?: string
+  readonly HTTPS?: string
   readonly Managers: readonly string[]
+}
+
+const addressForm: ListForm = {
+  typeName: 'webUiContext',
+  headings: {
+    Enabled: 'ENABLED',
+    Domain: 'DOMAIN',
+    URL: 'URL',
+    HTTPS: 'HTTPS',
+    Managers: 'MANAGERS',
+  },
+  table: 'table {{.Enabled}}\t{{.URL}}\t{{.HTTPS}}\t{{.Managers}}',
 }
 
 export async function manageAddress(context: CommandContext): Promise<undefined> {
@@ -22,6 +38,11 @@ export async function manageAddress(context: CommandContext): Promise<undefined>
     const text = `the daemon at ${api.host} cannot serve the web UI at a domain: it is either Docker or an older agent; upgrade it`
     throw new CodedError('not-supported', text, { cause })
   })
+  if (flags.isSet('format')) {
+    const { Enabled, Domain = '', URL = '', HTTPS = '', Managers } = before
+    const rows = [{ fields: { Enabled, Domain, URL, HTTPS, Managers: Managers.join(', ') } }]
+    return void writeFormatted(io.stdout, { form: addressForm, format: flags.text('format'), rows })
+  }
   if (verb === 'disable' && before.Domain !== undefined) {
     await api.delete('/skep/ui')
     return void writeLine(

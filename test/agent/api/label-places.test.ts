@@ -146,7 +146,7 @@ async function post(path: string, body: unknown): Promise<readonly string[]> {
 }
 
 function notes(): readonly string[] {
-  return conditionsOf(view(), { nowMs: api.backend.nowMs() }).notes ?? []
+  return conditionsOf(view(), { nowMs: api.backend.nowMs() }).notes?.map(({ text }) => text) ?? []
 }
 
 /** Docker's CLI drops most warnings, so `agent status` must repeat a warning that was accepted. */

@@ -276,6 +276,7 @@ export function createMemoryBackend(): MemoryBackend {
     kernelLacks: () => ['Network: no IPv6'],
     damages: () => [],
     untrustedNodes: () => [],
+    usesWorkerKey: () => false,
     namesWithoutKey: () => [],
     nowMs: () => Date.now(),
   }

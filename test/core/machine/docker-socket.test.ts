@@ -65,7 +65,7 @@ function statusOf(cluster: Pick<SmallCluster, 'view' | 'nowMs'>): {
   const { conditions, notes = [] } = conditionsOf(cluster.view, { nowMs: cluster.nowMs })
   const isAboutSocket = (text: string): boolean => text.includes(socket)
   const problems = conditions.map(({ message }) => message).filter(isAboutSocket)
-  return { problems, notes: notes.filter(isAboutSocket) }
+  return { problems, notes: notes.map(({ text }) => text).filter(isAboutSocket) }
 }
 
 t.test('the label, the rules and the path decide which socket a new service gets', async (t) => {

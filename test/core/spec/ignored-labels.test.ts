@@ -93,7 +93,7 @@ t.test('a volume that was labelled by hand has a note, which does not last forev
   const { cluster } = site
   const ownLabel = 'skep.backup.schedule'
   const hasNote = (nowMs: number): boolean =>
-    (conditionsOf(cluster.view, { nowMs }).notes ?? []).some((text) =>
+    (conditionsOf(cluster.view, { nowMs }).notes ?? []).some(({ text }) =>
       text.includes(`${ownLabel} has no effect on volume data: it belongs on a service`),
     )
   cluster.submit({ type: 'volumes.track' })

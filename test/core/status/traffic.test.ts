@@ -87,7 +87,11 @@ t.test('an unused port gets a warning, and a note unless it is a spare', async (
     const unused = running({ ...check(elsewhere, { isFailing: false }), hasOpenedAny })
     const view = viewOf([node(), web, unused])
     const { conditions, transitions, notes = [] } = conditionsOf(view, { nowMs })
-    t.same([conditions, transitions, notes.length], [[], [], hasOpenedAny ? 0 : 1])
+    t.same([conditions, transitions], [[], []])
+    t.same(
+      notes.map(({ serviceId }) => serviceId),
+      hasOpenedAny ? [] : [web.id],
+    )
     t.match(portWarnings(view, unused, nodeReportsOf(view)), [/^port 8081 forwards/])
   }
 })

@@ -346,6 +346,26 @@ t.test(
   },
 )
 
+t.test('stop warns about quorum, and start and status name the locked manager', async (t) => {
+  const [second, third] = [cluster.agent(1), cluster.agent(2)]
+  const where = ['--state-dir', third.stateDirectory]
+  await cluster.awaitNodes((lines) => lines.filter(isReachable).length === 3)
+  t.match(await second.cli('stop', '--state-dir', second.stateDirectory), { code: 0, stderr: /^$/ })
+  await cluster.awaitNodes((lines) => lines.filter(isReachable).length === 2)
+  t.match(await third.cli('stop', ...where), { code: 0, stderr: /loses quorum.*1 of 3 reachable/ })
+  try {
+    t.match(await third.mustCli('start', ...where), /Started.*\n.*is locked.*agent unlock/)
+    await waitFor({ what: 'the locked manager in the status', timeoutMs: 60_000 }, async () =>
+      /no leader.*n3 is locked and has no vote/s.test((await cluster.cli(0, 'status')).stdout),
+    )
+  } finally {
+    await third.cli('stop', ...where)
+  }
+  for (const index of [1, 2]) await cluster.agent(index).start()
+  await Promise.all([1, 2].map((index) => unlock(index, ['docker', 'swarm', 'unlock'], key)))
+  await cluster.awaitNodes((lines) => lines.filter(isReachable).length === 3)
+})
+
 /** Loads the assignments that the node's worker would use if it were disconnected. */
 async function memoryOf(index: number): ReturnType<ReturnType<typeof createWorkerStore>['load']> {
   const directory = cluster.agent(index).stateDirectory

@@ -114,6 +114,10 @@ t.test('one command enables the address, and only managers serve it', async (t) 
     await manager.mustCli('ui', 'enable', domain),
     /10.99.0.11, 10.99.0.13, 10.99.0.14\nhttps:\/\/ui.example.lan: /,
   )
+  t.match(JSON.parse(await manager.mustCli('ui', 'status', '--format', 'json')), {
+    Enabled: true,
+    Domain: domain,
+  })
   for (const stack of ['shop', 'bank'])
     t.match(await deploy(stack, {}, '--detach=false'), { code: 0 })
   t.match(await deploy('ui', {}), { code: 1, stderr: /ui.example.lan.*web UI/ })

@@ -119,6 +119,29 @@ t.test(
   },
 )
 
+t.test("a service's screen shows its notes, and a stack's headline names the stack", async (t) => {
+  const { agent, tab } = await open(t, { nodes: 2, services: 2, replicas: 1 })
+  await tab.go('#/service/app1', /Update policy/)
+  const ServiceNotes = [1, 2].map((at) => ({
+    ServiceID: `s${at}`,
+    Text: `app${at} is unreachable.`,
+  }))
+  const Cluster = {
+    Name: 'berlin',
+    Scope: 'cluster',
+    AnsweredBy: 'edge-1',
+    UtcOffsetMs: 0,
+  } as const
+  agent.change({
+    Cluster: { ...Cluster, Stack: 'shop', ServiceNotes },
+    Conditions: [],
+    MoreConditions: 0,
+  })
+  t.notMatch(await tab.awaitText(/app1 is unreachable/), 'app2 is unreachable')
+  await tab.go('#/', /Nodes and tasks/)
+  t.equal(await tab.text('h1'), 'No problems in stack shop')
+})
+
 t.test('the axis labels of a chart are round and lie outside the plot', async (t) => {
   const { tab } = await open(t, { nodes: 3, services: 1, replicas: 3 })
   await tab.go('#/service/app1', /Now: 38\/s/)

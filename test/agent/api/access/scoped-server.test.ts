@@ -222,8 +222,13 @@ t.test("the role deploy sees its own stack's problems, events and usage", async 
     .view.all('service')
     .map(({ id, spec }) => [id.slice(0, 12), spec.name])
   const Services = ids.map(([ID, Name]) => ({ ID, Name }))
-  const Tasks = ids.map(([ServiceID, ID]) => ({ ServiceID, ID }))
-  const usage = async () => ({ Services, Tasks, Missed: [] })
+  const Tasks = ids.map(([ServiceID, ID]) => ({ ServiceID, ID, NodeID: 'n' }))
+  const usage = async () => ({
+    Nodes: [{ ID: 'n', Tasks: Tasks.length }],
+    Services,
+    Tasks,
+    Missed: [],
+  })
   api.backend.usage = async () => ({ now: usage, trends: usage })
   const shop = await openKey(t, api, deploy)
   const paths = ['/skep/overview', '/skep/usage?tasks=true', '/skep/usage?history=true']
@@ -239,7 +244,11 @@ t.test("the role deploy sees its own stack's problems, events and usage", async 
       path,
     )
   }
-  t.match((await shop.ask('GET', '/skep/overview')).body, '"Message":"shop_stuck')
+  t.match((await shop.ask('GET', '/skep/overview')).body, /"Stack":"shop".*"Message":"shop_stuck/)
+  const own = ids.filter(([, name]) => name.startsWith('shop_'))
+  t.same(JSON.parse((await shop.ask('GET', '/skep/usage')).body).Nodes, [
+    { ID: 'n', Tasks: own.length },
+  ])
   const events = dial(t, shop.socket, 'GET /events?tasks=true&since=1 HTTP/1.1\r\nHost: a\r\n\r\n')
   await events.until(/shop_stuck/)
   for (const name of ['bank_late', 'shop_late'])

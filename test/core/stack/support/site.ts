@@ -237,7 +237,11 @@ export class Site {
   }
 
   notes(): readonly string[] {
-    return conditionsOf(this.cluster.view, { nowMs: this.cluster.nowMs }).notes ?? []
+    return (
+      conditionsOf(this.cluster.view, { nowMs: this.cluster.nowMs }).notes?.map(
+        ({ text }) => text,
+      ) ?? []
+    )
   }
 }
 
