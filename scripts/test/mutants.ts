@@ -4,14 +4,15 @@
 //   node scripts/test/mutants.ts [--only NAME,NAME] [--seeds N] [--first SEED]
 //
 // A mutant counts as detected ("killed") only if it fails with a seed that the unmodified tree
-// passes. The output shows the seed, the number of seeds tried and the violated invariant. A mutant
-// that survives all seeds is run against the text scenarios. The script exits with 1 if a mutant
-// survives both the seeds and the scenarios, unless the mutant is marked as harmless.
+// passes. The output shows the seed, the number of seeds tried and the violated invariant. A seed takes
+// about a second, so a mutant that survives the first seeds is run against the text scenarios before
+// it gets the remaining seeds. The script exits with 1 if a mutant survives all of them, unless the
+// mutant is marked as harmless.
 
 import { spawnSync } from 'node:child_process'
-import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { classes, type Mutant, mutants } from '../../test/sim/mutants.ts'
 
@@ -23,20 +24,16 @@ const { values } = parseArgs({
   },
 })
 
+const quickSeedsMax = 60
 const root = join(import.meta.dirname, '../..')
-const workspace = mkdtempSync(join(tmpdir(), 'skep-mutants-'))
+const tree = mkdtempSync(join(tmpdir(), 'skep-mutants-'))
+process.on('exit', () => rmSync(tree, { recursive: true }))
+for (const path of ['agent', 'core', 'net', 'scripts', 'test', 'package.json'])
+  cpSync(join(root, path), join(tree, path), { recursive: true })
+symlinkSync(join(root, 'node_modules'), join(tree, 'node_modules'))
 
-/**
- * Copies the files that the simulator needs, applies the mutant's edits, and returns the path of
- * the copy.
- */
-function plant(mutant: Mutant): string {
-  const tree = join(workspace, mutant.name)
-  for (const directory of ['core', 'test/sim', 'test/core/machine', 'test/core/raft', 'scripts']) {
-    mkdirSync(join(tree, dirname(directory)), { recursive: true })
-    cpSync(join(root, directory), join(tree, directory), { recursive: true })
-  }
-  cpSync(join(root, 'package.json'), join(tree, 'package.json'))
+/** Applies the mutant's edits to the copy of the source tree. */
+function plant(mutant: Mutant): void {
   for (const { file, find, replace } of mutant.edits) {
     const path = join(tree, file)
     const text = readFileSync(path, 'utf8')
@@ -51,7 +48,6 @@ function plant(mutant: Mutant): string {
       text.replace(find, () => replace),
     )
   }
-  return tree
 }
 
 interface Outcome {
@@ -61,10 +57,10 @@ interface Outcome {
 
 /** Returns the first seed that fails, or undefined if all seeds pass. */
 function findFailingSeed(
-  tree: string,
+  directory: string,
   seeds: { first: number; count: number },
 ): Outcome | undefined {
-  const script = join(tree, 'scripts/test/sim.ts')
+  const script = join(directory, 'scripts/test/sim.ts')
   const args = [script, '--seed', `${seeds.first}`, '--count', `${seeds.count}`]
   const { stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
   const match = /seed (\d+) fails.*\n {2}(.*)/.exec(stdout)
@@ -76,7 +72,7 @@ function findFailingSeed(
 }
 
 /** Returns the first scenario in which the mutant behaves differently from the unmodified tree. */
-function findScenario(tree: string): string | undefined {
+function findScenario(): string | undefined {
   const script = join(tree, 'test/core/raft/compare.program.ts')
   const { stdout } = spawnSync(process.execPath, [script], { encoding: 'utf8' })
   return stdout.split('\n')[0] || undefined
@@ -88,9 +84,17 @@ const killedClasses = new Set<number>()
 const byScenario: string[] = []
 const survivors: Mutant[] = []
 for (const mutant of chosen) {
-  const tree = plant(mutant)
-  const first = Number(values.first)
-  const outcome = findFailingSeed(tree, { first, count: Number(values.seeds) })
+  plant(mutant)
+  const [first, seedsMax] = [Number(values.first), Number(values.seeds)]
+  const quickCount = Math.min(seedsMax, quickSeedsMax)
+  const quick = findFailingSeed(tree, { first, count: quickCount })
+  const scenario = quick === undefined ? findScenario() : undefined
+  const isSettled = quick !== undefined || scenario !== undefined || mutant.harmless !== undefined
+  const count = isSettled ? quickCount : seedsMax
+  const outcome =
+    count === quickCount
+      ? quick
+      : findFailingSeed(tree, { first: first + quickCount, count: count - quickCount })
   const sound =
     outcome === undefined ? undefined : findFailingSeed(root, { first: outcome.seed, count: 1 })
   const kind = String(mutant.kind).padStart(2)
@@ -100,14 +104,13 @@ for (const mutant of chosen) {
       sound === undefined
         ? 'survives'
         : `inconclusive: the unmodified tree also fails seed ${sound.seed},`
-    const scenario = findScenario(tree)
     if (scenario === undefined) survivors.push(mutant)
     else {
       byScenario.push(mutant.name)
       killedClasses.add(mutant.kind)
     }
     const end = scenario === undefined ? '' : `, killed by scenario ${scenario}`
-    console.log(`${kind}  ${name} ${why} ${values.seeds} seeds${end}`)
+    console.log(`${kind}  ${name} ${why} ${count} seeds${end}`)
   } else {
     killedClasses.add(mutant.kind)
     const needed = String(outcome.seed - first + 1).padStart(5)
@@ -115,12 +118,11 @@ for (const mutant of chosen) {
       `${kind}  ${name} seed ${String(outcome.seed).padStart(6)} ${needed} needed  ${outcome.failure.slice(0, 100)}`,
     )
   }
-  rmSync(tree, { recursive: true })
+  for (const { file } of mutant.edits) cpSync(join(root, file), join(tree, file))
 }
-rmSync(workspace, { recursive: true })
 const kinds = new Set(chosen.map((mutant) => mutant.kind))
 console.log(
-  `${chosen.length - survivors.length} of ${chosen.length} bugs killed (${byScenario.length} by a scenario only), ${killedClasses.size} of ${kinds.size} classes`,
+  `${chosen.length - survivors.length} of ${chosen.length} bugs killed (${byScenario.length} by a scenario), ${killedClasses.size} of ${kinds.size} classes`,
 )
 for (const kind of kinds)
   if (!killedClasses.has(kind)) console.log(`class ${kind} survives: ${classes[kind]}`)
