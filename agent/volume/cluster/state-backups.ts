@@ -69,6 +69,7 @@ export class StateBackups {
   readonly #options: StateBackupsOptions
   readonly #mutex = createSemaphore(1)
   #failedAtMs = Number.NEGATIVE_INFINITY
+  #isResultRecorded = true
   #isFollowing = false
 
   constructor(options: StateBackupsOptions) {
@@ -125,7 +126,9 @@ export class StateBackups {
     if (backup === undefined) return minuteMs
     const { nowMs } = leaderClient().leaderTime()
     const dueMs = backup.error === undefined ? stateBackupDueMs(backup, zoneOffset) : nowMs
-    const retryInMs = this.#failedAtMs + retryMs - clock.steadyMs()
+    // Another manager's backup, or new settings, may have cleared this manager's failure.
+    const isCleared = this.#isResultRecorded && backup.error === undefined
+    const retryInMs = isCleared ? 0 : this.#failedAtMs + retryMs - clock.steadyMs()
     return Math.max((dueMs ?? Number.POSITIVE_INFINITY) - nowMs, retryInMs)
   }
 
@@ -150,6 +153,7 @@ export class StateBackups {
     signal.throwIfAborted()
     // A result that cannot be recorded counts as a failure, because the backup would remain due.
     this.#failedAtMs = clock.steadyMs()
+    this.#isResultRecorded = false
     if (error === undefined) log('info', 'backup.stored', { target: backup.targetName, id })
     else log('warn', 'backup.failed', { target: backup.targetName, reason: error })
     await leaderClient().submit({
@@ -157,6 +161,7 @@ export class StateBackups {
       isStored: id !== undefined,
       ...defined({ error, warnings, survey: surveys?.[0] }),
     })
+    this.#isResultRecorded = true
     if (id === undefined || error !== undefined) {
       throw new CodedError('unavailable', `the backup of the cluster state failed: ${error}`)
     }

@@ -84,6 +84,15 @@ t.test('a failed backup is reported, and is retried every five minutes', async (
   t.same(problems(), [])
 })
 
+t.test("another manager's success ends the wait after a failure", async (t) => {
+  const { path, small, set, backups, follow } = start(t)
+  set({ schedule: '* * * * *' })
+  await t.rejects(backups.run())
+  mkdirSync(path)
+  small.submit({ type: 'state-backup.ended', isStored: true })
+  t.not((await follow(2)).length, 0)
+})
+
 t.test('invalid settings are rejected, and the secret in use cannot be removed', async (t) => {
   const { small, secret, createSecret, set } = start(t)
   createSecret('lost', 'RESTIC_REPOSITORY=/b\nRESTIC_PASSWORD=pw\nSKEP_NODE=n9')
