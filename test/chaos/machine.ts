@@ -263,10 +263,14 @@ export class Machine {
       const { code, stderr } = await this.host.lab.runOnSwitch(['nft', script])
       if (code !== 0) throw new Error(stderr.trim())
     }
+    // Unlike the hook `forward`, these hooks also see the packets of the clients on the switch.
     await nft(`${table} {
-      chain losses {
-        type filter hook forward priority 0
+      chain sent {
+        type filter hook prerouting priority 0
         iifname ${port} ${sent} drop
+      }
+      chain received {
+        type filter hook postrouting priority 0
         oifname ${port} ${received} drop
       }
     }`)

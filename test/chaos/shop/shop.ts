@@ -67,7 +67,9 @@ export class Shop {
   async run(...args: readonly string[]): Promise<string> {
     this.site.say(`  $ agent ${args.join(' ')}`)
     this.report.commands += 1
-    const { code, stdout, stderr } = await this.manager.cli(args, '', timeoutMs)
+    // An upgrade restarts the nodes one after the other.
+    const stepCount = args[0] === 'upgrade' ? this.site.machines.length : 1
+    const { code, stdout, stderr } = await this.manager.cli(args, '', stepCount * timeoutMs)
     if (code !== 0) throw new Error(`"agent ${args.join(' ')}" failed: ${stdout}${stderr}`)
     this.report.commandsAcknowledged += 1
     return stdout.trim()
