@@ -219,7 +219,9 @@ function describeExit(job: Job, ended: ProcessResult): string {
 
 function runNode(job: Job): Promise<ProcessResult> {
   const cache = { NODE_COMPILE_CACHE: compileCache }
-  const env = { ...process.env, ...cache, TAP: '1', NO_COLOR: '1' }
+  // By default, tap ends a file after 30 seconds, even while the file installs a package or opens a lab.
+  const tap = { TAP: '1', TAP_TIMEOUT: String(job.timeoutMs / secondMs) }
+  const env = { ...process.env, ...cache, ...tap, NO_COLOR: '1' }
   return run(job.command, job.args, { timeoutMs: job.timeoutMs, cwd: root, env })
 }
 
@@ -370,7 +372,7 @@ async function runSteps(steps: readonly Step[], suite: Suite | undefined): Promi
   const firstRuns: Result[] = []
   for (const step of steps) {
     // The agent is built before the test files start, so that two test files never build it at the
-    // same time. A file that builds it while importing would also reach tap's default time limit.
+    // same time.
     const needsAgent =
       step.phase.needsRoot || step.files.some((file) => /^test\/(e2e|long|machines)\//.test(file))
     if (needsAgent && process.getuid?.() === 0) process.env['AGENT_BIN'] ||= await freshAgent()

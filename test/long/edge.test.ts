@@ -167,9 +167,10 @@ t.test('a worker stays Ready while its slow link is saturated', async (t) => {
 })
 
 t.test('a manager on a slow link causes no election', async (t) => {
-  const leader = await cluster.leader()
-  const place = [1, 2, 0].find((index) => index !== leader) ?? 1
+  const place = (await cluster.leader()) === 1 ? 2 : 1
   await cluster.lab.host(place).addSlowLink(thin)
+  // Only elections after this point can be caused by the link.
+  const leader = await cluster.leader()
   const mark = [0, 1, 2].map((index) => cluster.agent(index).log().length)
   for (let count = 0; count < 10; count++) await createConfig(`c${count}`, 200_000)
   t.same(await trouble(20), [])

@@ -76,7 +76,8 @@ class MonitoredAgent {
    */
   async examine(t: Test): Promise<void> {
     const repeat = `SURFACES_SEED=${seed} SURFACES_ONLY='${t.name}' make test FILES=test/e2e/api/wrong-input.test.ts`
-    const what = { what: 'answer', timeoutMs: 10_000 }
+    // A request may have restarted the agent, which then loads all its source files again.
+    const what = { what: 'answer', timeoutMs: 120_000 }
     const isWell = await waitFor(what, async () => {
       return this.agent.pid === undefined || (await this.ask('GET', '/_ping')) === 'OK'
     }).catch(() => false)

@@ -132,14 +132,16 @@ t.test("a service's screen shows its notes, and a stack's headline names the sta
     AnsweredBy: 'edge-1',
     UtcOffsetMs: 0,
   } as const
-  agent.change({
-    Cluster: { ...Cluster, Stack: 'shop', ServiceNotes },
-    Conditions: [],
-    MoreConditions: 0,
-  })
-  t.notMatch(await tab.awaitText(/app1 is unreachable/), 'app2 is unreachable')
+  // Each screen opens its own stream, which misses the changes that were sent before.
+  const show = (text: string) =>
+    waitFor({ what: text, timeoutMs: 60_000 }, async () => {
+      agent.change({ Cluster: { ...Cluster, Stack: 'shop', ServiceNotes }, Conditions: [] })
+      const shown = await tab.text('main')
+      return shown.includes(text) && shown
+    })
+  t.notMatch(await show('app1 is unreachable'), 'app2 is unreachable')
   await tab.go('#/', /Nodes and tasks/)
-  t.equal(await tab.text('h1'), 'No problems in stack shop')
+  await show('No problems in stack shop')
 })
 
 t.test('the axis labels of a chart are round and lie outside the plot', async (t) => {

@@ -16,8 +16,14 @@ const faults = ['path', 'query', 'body', 'head', 'bytes', 'manner', 'all', 'none
 type Fault = (typeof faults)[number]
 
 const all = [...routes, ...engineRoutes].map(({ method, path }) => ({ method, path }))
-/** These routes destroy the state that the other routes need, so they are requested rarely. */
-const rare = new Set(['/swarm/leave', '/skep/restore', '/swarm/join', '/skep/recover'])
+/** These routes interrupt the other routes or destroy their state, so they are requested rarely. */
+const rare = new Set([
+  '/swarm/leave',
+  '/skep/restore',
+  '/swarm/join',
+  '/skep/recover',
+  '/skep/restart',
+])
 
 /**
  * The objects that exist from the start, keyed by the first path segment. All other objects are
