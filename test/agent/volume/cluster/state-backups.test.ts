@@ -84,13 +84,13 @@ t.test('a failed backup is reported, and is retried every five minutes', async (
   t.same(problems(), [])
 })
 
-t.test("another manager's success ends the wait after a failure", async (t) => {
+t.test('a failure that the cluster no longer shows delays no backup', async (t) => {
   const { path, small, set, backups, follow } = start(t)
   set({ schedule: '* * * * *' })
   await t.rejects(backups.run())
   mkdirSync(path)
-  small.submit({ type: 'state-backup.ended', isStored: true })
-  t.not((await follow(2)).length, 0)
+  small.submit({ type: 'state-backup.ended', isStored: false })
+  t.match(await follow(2), ['backup.failed', 'backup.stored'])
 })
 
 t.test('invalid settings are rejected, and the secret in use cannot be removed', async (t) => {
