@@ -288,7 +288,7 @@ export type Command =
       readonly nodeId: NodeId
       readonly reports: readonly TaskReport[]
     }
-  | ({ readonly type: 'job.started' } & AuditedJob)
+  | ({ readonly type: 'job.requested' } & AuditedJob)
   /** Without `https`, the domain keeps its setting. */
   | { readonly type: 'web-ui.enable'; readonly domain: string; readonly https?: string }
   | { readonly type: 'web-ui.disable' }

@@ -160,7 +160,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'web-ui.enable': enableWebUi,
   'web-ui.disable': disableWebUi,
   'web-ui.login': recordLogin,
-  'job.started': recordJob,
+  'job.requested': recordJob,
   'address.add': addFloatingAddress,
   'address.remove': removeFloatingAddress,
   'acme.set': setAcme,

@@ -1,4 +1,4 @@
-// Records who starts a job on backups. Such a job does not change the cluster state, so no command
+// Records who requests a job on backups. Such a job does not change the cluster state, so no command
 // would otherwise record it.
 
 import { reasonOf } from '../../../core/base/error.ts'
@@ -19,6 +19,6 @@ export async function auditJob(
   const reason =
     ageMs > 0
       ? 'the cluster has no leader'
-      : await backend.submit({ type: 'job.started', ...job }).then(() => undefined, reasonOf)
+      : await backend.submit({ type: 'job.requested', ...job }).then(() => undefined, reasonOf)
   if (reason !== undefined) log('warn', 'audit.missed', { ...access?.author, ...job, reason })
 }

@@ -75,6 +75,7 @@ export async function listStoredBackups(call: ClusterRequestContext): Promise<vo
 
 export async function forgetBackups(call: ClusterRequestContext): Promise<void> {
   const backups = await call.api.backend.stateBackups()
-  await auditJob(call, { job: 'forget' })
-  sendJson(call, 200, await backups.forget(call.query.get('backup') ?? ''))
+  const backup = call.query.get('backup') ?? ''
+  await auditJob(call, { job: 'forget', backup })
+  sendJson(call, 200, await backups.forget(backup))
 }

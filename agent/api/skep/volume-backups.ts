@@ -72,7 +72,7 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     checkRestored(view, restored)
     checkSoleVolume(view, restored)
   }
-  await auditJob(call, { job: type, volume: name })
+  await auditJob(call, { job: type, volume: name, ...defined({ backup: request.backupId }) })
   let survey: BackupMessage['Survey']
   const send = async (message: BackupMessage & { readonly Error?: string }): Promise<void> => {
     survey ??= message.Survey

@@ -232,6 +232,8 @@ class Operation {
       }
     }
     await this.#repositories.run({ type: 'download', snapshotId }, { readOutput })
+    const volume = describeVolume(this.#first.name)
+    await this.#send({ Message: `Downloaded backup ${snapshotId.slice(0, 8)} of ${volume}.` })
   }
 
   async #restore(): Promise<void> {

@@ -108,7 +108,7 @@ const jobSubjects: Readonly<Record<AuditedJob['job'], string>> = {
 /** Jobs have their own limit of records, so that a backup script cannot push out its author's changes. */
 export function recordJob(
   draft: Draft,
-  { type, job, volume }: Extract<Command, { type: 'job.started' }>,
+  { type, job, volume, backup }: Extract<Command, { type: 'job.requested' }>,
   { author, random }: CommandContext,
 ): CommandAnswer {
   const id = makeId<AuditId>(random)
@@ -122,10 +122,10 @@ export function recordJob(
     kind: 'audit',
     id,
     command: type,
-    action: 'started',
+    action: 'requested',
     subject: `${jobSubjects[job]} ${volume === undefined ? 'the cluster state' : 'volume'}`,
     name: sanitizeText(volume ?? '', textCharactersMax),
-    fields: [],
+    fields: backup === undefined ? [] : [sanitizeText(backup, textCharactersMax)],
   })
   return { id, warnings: [] }
 }

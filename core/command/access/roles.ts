@@ -53,7 +53,7 @@ export const authorOfCommand: {
   'key.create': 'admin',
   'key.remove': 'admin',
   'audit.start': 'admin',
-  'job.started': 'admin',
+  'job.requested': 'admin',
   'stack.allow': 'admin',
   'stack.deny': 'admin',
   'stack.follow': 'admin',

@@ -14,12 +14,12 @@ export interface AuditRecord extends Meta<AuditId> {
   readonly from: string
   /** The type of the command, such as "service.update". */
   readonly command: string
-  readonly action: 'created' | 'updated' | 'removed' | 'started'
+  readonly action: 'created' | 'updated' | 'removed' | 'requested'
   /** The kind of the changed object for display, such as "service" or "join token". */
   readonly subject: string
   /** The name of the changed object. It is empty for the cluster and for an upgrade. */
   readonly name: string
-  /** The names of the fields that an update has changed. */
+  /** The names of the fields that an update has changed, or the backup that a job names. */
   readonly fields: readonly string[]
   /** Present if a service was created or its image has changed. */
   readonly image?: { readonly from?: string; readonly to: string }
@@ -29,6 +29,8 @@ export interface AuditRecord extends Meta<AuditId> {
 export interface AuditedJob {
   readonly job: 'backup' | 'download' | 'restore' | 'verify' | 'forget'
   readonly volume?: string
+  /** The backup or the origin that the user has named. */
+  readonly backup?: string
 }
 
 /** Describes the change, as in "updated service shop_web: image shop:41 -> shop:42, env". */

@@ -158,14 +158,16 @@ t.test(
     const id = asId<CredentialId>(cluster.submit({ type: 'key.create', ...key }).id)
     const author = { type: 'key', id, address: '192.0.2.1' } as const
     cluster.submit({ type: 'authored', author, command: { type: 'web-ui.enable', domain } })
-    const command = { type: 'job.started', job: 'verify', volume: 'db' } as const
+    const command = { type: 'job.requested', job: 'verify', volume: 'db', backup: 'ef96' } as const
     for (let count = 0; count <= recordsPerAuthorMax; count++)
       cluster.submit({ type: 'authored', author, command })
     const records = Object.groupBy(cluster.view.all('audit'), ({ command }) => command)
     t.match(records['web-ui.enable'], [{ who: 'key ada' }])
     t.same(
-      records['job.started']?.map((record) => `${record.who} ${describeAudit(record)}`),
-      Array(recordsPerAuthorMax).fill('key ada started verification of a backup of volume db'),
+      records['job.requested']?.map((record) => `${record.who} ${describeAudit(record)}`),
+      Array(recordsPerAuthorMax).fill(
+        'key ada requested verification of a backup of volume db: ef96',
+      ),
     )
   },
 )

@@ -191,7 +191,10 @@ t.test('a backup outlives its node, and restic can restore it too', async (t) =>
   await cluster.awaitNodes((lines) => lines.some(({ status }) => status === 'Down'))
   t.equal((await volume('backups', '-q', 'sqlite-data')).split('\n').length, 2)
   const archive = join(lab.directory, 'sqlite.tar')
-  await volume('restore', '--output', archive, 'sqlite-data')
+  t.match(await manager.cli('volume', 'restore', '--output', archive, 'sqlite-data'), {
+    code: 0,
+    stderr: /Downloaded backup \w{8} of/,
+  })
   t.match(execFileSync('tar', ['tf', archive]).toString(), 'db.sqlite')
   t.match(await manager.cli('volume', 'restore', 'sqlite-data'), { stderr: /n3 is down.*--node/ })
   await volume('restore', '--node', 'n2', 'sqlite-data')
@@ -262,7 +265,7 @@ t.test('the audit trail lists the jobs on backups', async (t) => {
   await manager.mustCli('backup', join(lab.directory, 'state.backup'))
   t.match(
     await manager.mustCli('audit'),
-    /socket +n1 +started backup of volume notes\n.*started download of a backup of the cluster state$/,
+    /socket +n1 +requested backup of volume notes\n.*requested download of a backup of the cluster state$/,
   )
 })
 
