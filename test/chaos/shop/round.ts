@@ -7,14 +7,15 @@ import type { Numbered, Scenario } from '../run.ts'
 import { pick } from '../site.ts'
 import { type ActionKind, actions } from './actions.ts'
 import { checks } from './checks.ts'
-import type { RoundContext } from './context.ts'
+import type { Action, RoundContext } from './context.ts'
 import { DatabaseWatch } from './database-watch.ts'
 import { installShop } from './install.ts'
 import { awaitCopy, backUp, listSnapshots } from './saved-data.ts'
 import type { Shop } from './shop.ts'
 
 export interface ActionPlan extends Numbered {
-  readonly kind: ActionKind
+  readonly kind: string
+  readonly action: Action
   readonly choice: number
 }
 
@@ -44,10 +45,10 @@ export function drawAction(seed: number, round: number, kinds: readonly ActionKi
     .map((kind) => ({ kind, rank: random.uint32(), choice: random.uint32() / 2 ** 32 }))
     .sort((a, b) => a.rank - b.rank)
   const { kind, choice } = pick(deck.slice((round - 1) % kinds.length), 0)
-  return { seed, round, kind, choice }
+  return { seed, round, kind, action: actions[kind], choice }
 }
 
-async function runRound(shop: Shop, { round, kind, choice }: ActionPlan): Promise<void> {
+async function runRound(shop: Shop, { round, kind, action, choice }: ActionPlan): Promise<void> {
   const { site, report, stores } = shop
   site.say(`round ${round}: ${kind}`)
   report.rounds += 1
@@ -55,7 +56,7 @@ async function runRound(shop: Shop, { round, kind, choice }: ActionPlan): Promis
   for (const store of stores) await backUp(shop, store)
   const backupsBefore = stores.map(({ lastBackup }) => lastBackup)
   const databases = new DatabaseWatch(site.machines)
-  const context = { shop, action: actions[kind], choice, backupsBefore, databases }
+  const context = { shop, action, choice, backupsBefore, databases }
   await act(context).catch((error: unknown) => site.problems.add(reasonOf(error)))
   const startMs = performance.now()
   for (const [property, { isOffline, ofSite, ofStore }] of Object.entries(checks)) {
