@@ -40,6 +40,7 @@ interface ServerProcess {
 
 /** This is longer than the period in which the process counts login attempts. */
 const idleMs = 5 * minuteMs
+const sessionCheckMs = 2_000
 const address = text(64)
 const readClient = struct('header', {
   nodeId: anything,
@@ -139,7 +140,20 @@ export class Gateway {
   }
 
   async #serveApi(stream: MuxStream): Promise<void> {
+    const { serveScoped, clock } = this.#options
     const author = this.#authorOf(stream.header)
-    await this.#options.serveScoped(asDuplex(stream, new Uint8Array(0)), author)
+    const connection = asDuplex(stream, new Uint8Array(0))
+    // An open tab follows a stream, which must end with the session.
+    const check = (): void => {
+      try {
+        this.#authorOf(stream.header)
+        cancelCheck = clock.after(sessionCheckMs, check)
+      } catch (error) {
+        connection.destroy()
+        if (!(error instanceof CodedError)) throw error
+      }
+    }
+    let cancelCheck = clock.after(sessionCheckMs, check)
+    await serveScoped(connection, author).finally(() => cancelCheck())
   }
 }

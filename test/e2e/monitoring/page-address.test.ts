@@ -270,6 +270,19 @@ t.test("a session has its key's role, and reaches only the web UI's routes", asy
   })
 })
 
+t.test('an open tab stops receiving data when the address is disabled', async (t) => {
+  const tab = await openTab(browser, `${origin}/`)
+  await tab.awaitText(/Log in Access key/)
+  await tab.run(() => globalThis.document.querySelector('input')?.select())
+  await tab.call('Input.insertText', { text: await createKey('cy', '--role', 'read') })
+  await tab.press('Enter')
+  await tab.awaitText(/shop_web/, 'main')
+  await manager.mustCli('ui', 'disable')
+  await t.resolves(tab.awaitText(/connection to the \w+ was lost/))
+  await tab.call('Page.navigate', { url: 'about:blank' })
+  await manager.mustCli('ui', 'enable', domain)
+})
+
 t.test('with autolock, a manager serves HTTPS throughout a restart of its agent', async (t) => {
   await manager.mustCli('swarm', 'update', '--autolock')
   const name = `shop.example.lan`
