@@ -323,7 +323,8 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.equal(await agent.mustCli('exec', 'd_client', 'wget', '-qO-', 'web'), 'hello')
       t.ok(await isInternal())
       await agent.mustCli('stack', 'rollback', '-q', 'd')
-      t.notOk(await isInternal())
+      // The node removes the engine's earlier network only after its last container.
+      await until('an open network', async () => !(await isInternal()))
       await agent.mustCli('stack', 'rm', 'd')
     })
 
