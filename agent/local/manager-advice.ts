@@ -4,7 +4,13 @@
 import type { ApiClient } from '../cli/api.ts'
 
 interface InfoJson {
-  readonly Swarm?: { readonly NodeID?: string; readonly LocalNodeState?: string }
+  readonly Swarm?: {
+    readonly NodeID?: string
+    readonly LocalNodeState?: string
+    readonly Cluster?: {
+      readonly Spec?: { readonly EncryptionConfig?: { readonly AutoLockManagers?: boolean } }
+    }
+  }
 }
 
 interface NodeJson {
@@ -16,7 +22,7 @@ const requestMsMax = 5_000
 
 /** Returns a warning if the other nodes depend on this manager for quorum. */
 export async function findQuorumWarning(api: Pick<ApiClient, 'get'>): Promise<string | undefined> {
-  const ownId = (await ask<InfoJson>(api, '/info'))?.Swarm?.NodeID
+  const { NodeID: ownId, Cluster } = (await ask<InfoJson>(api, '/info'))?.Swarm ?? {}
   const nodes = (ownId ? await ask<readonly NodeJson[]>(api, '/nodes') : undefined) ?? []
   const managers = nodes.filter(({ ManagerStatus }) => ManagerStatus !== undefined)
   if (nodes.length < 2 || !managers.some(({ ID }) => ID === ownId)) return undefined
@@ -24,7 +30,8 @@ export async function findQuorumWarning(api: Pick<ApiClient, 'get'>): Promise<st
     ({ ID, ManagerStatus }) => ID !== ownId && ManagerStatus?.Reachability === 'reachable',
   )
   if (others.length > managers.length / 2) return undefined
-  return `The cluster loses quorum without this manager (${others.length} of ${managers.length} reachable). The containers of other nodes keep running, but this node's tasks do not move, and you cannot make changes until you start the agent again.`
+  const steps = Cluster?.Spec?.EncryptionConfig?.AutoLockManagers ? 'start and unlock' : 'start'
+  return `The cluster has no quorum without this manager (${others.length} of ${managers.length} reachable). The containers of other nodes keep running, but this node's tasks do not move, and you cannot make changes until you ${steps} enough managers.`
 }
 
 export async function findUnlockAdvice(api: Pick<ApiClient, 'get'>): Promise<string | undefined> {

@@ -88,6 +88,6 @@ function summary({ overview, clock }: View, running: number): string {
   const backup =
     Cluster.LastBackupMs === undefined
       ? ''
-      : ` The last backup was ${formatAge(clock.nowMs - Cluster.LastBackupMs)} ago.`
+      : ` The cluster state was backed up ${formatAge(clock.nowMs - Cluster.LastBackupMs)} ago.`
   return `${counts.join(', ')}.${backup}`
 }

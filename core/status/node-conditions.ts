@@ -1,7 +1,14 @@
 // Finds nodes that are down, managers that are unreachable, and the loss of quorum.
 
 import { notRestartedMessage } from '../object/agent-restart.ts'
-import { hasLeft, type Node, nodeName, silentMessage, troubleKeyOf } from '../object/node.ts'
+import {
+  hasLeft,
+  type Node,
+  nodeName,
+  shutDownMessage,
+  silentMessage,
+  troubleKeyOf,
+} from '../object/node.ts'
 import { agentOf, levelFault } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -68,10 +75,13 @@ function nodeDown(node: Node, circumstances: StatusContext): FoundCondition {
   const sinceMs = downSinceMs(node)
   const { message = silentMessage } = node.status
   const why = message === silentMessage || message === '' ? '' : `: ${message}`
+  // The managers cannot distinguish a shutdown from `agent stop`.
+  const afterStop =
+    message === shutDownMessage ? ' After "agent stop", run "agent start" there.' : ''
   const help =
     message === notRestartedMessage
       ? `Start the agent on ${name}, for example with "systemctl start skep".`
-      : `${name} rejoins automatically when it has power and a network connection.`
+      : `${name} rejoins automatically when it has power and a network connection.${afterStop}`
   return {
     id: `node:${node.id}`,
     kind: 'node',
@@ -186,15 +196,10 @@ function noLeader(
   { sinceMs, ...circumstances }: StatusContext & { readonly sinceMs: number },
   isLocking: boolean,
 ): FoundCondition {
-  const { detail, remedy } = explainQuorum(managers, circumstances.silentManagers)
-  const locked = managers.filter(({ id }) => circumstances.workerKeyIds?.includes(id) === true)
-  const unlock = isLocking ? adviseUnlock(locked.map(displayName).sort()) : ''
-  // Both managers of a pair show this advice when only the link between them has failed.
-  const recovery =
-    managers.length === 2
-      ? 'If the other manager is permanently lost, make sure that it is switched off, and continue with this manager alone. NEVER RECOVER ON BOTH MANAGERS, because that creates two clusters that cannot be merged. To preview the recovery safely, run:'
-      : 'If the other managers are permanently lost, you can continue with this manager alone, WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED. To preview that safely, run:'
-  return {
+  const { silentManagers, workerKeyIds = [] } = circumstances
+  const locked = managers.filter(({ id }) => isLocking && workerKeyIds.includes(id))
+  const { detail, remedy } = explainQuorum(managers, silentManagers, locked)
+  const head = {
     id: 'leader',
     kind: 'leader',
     subject: 'no manager',
@@ -203,37 +208,51 @@ function noLeader(
     sinceMs,
     isUrgent: true,
     follows: [],
+  } as const
+  const unlock = isLocking
+    ? 'A locked manager has no vote, so run "agent unlock" on each manager that has restarted. '
+    : ''
+  const [first] = locked
+  // A recovery would be the wrong advice while unlocking restores the quorum.
+  if (
+    first !== undefined &&
+    managers.length - (silentManagers?.size ?? 0) >= quorumOf(managers.length)
+  )
+    return { ...head, help: unlock.trimEnd(), ...commandOn(first, 'unlock') }
+  // Both managers of a pair show this advice when only the link between them has failed.
+  const recovery =
+    managers.length === 2
+      ? 'If the other manager is permanently lost, make sure that it is switched off, and continue with this manager alone. NEVER RECOVER ON BOTH MANAGERS, because that creates two clusters that cannot be merged. To preview the recovery safely, run:'
+      : 'If the other managers are permanently lost, you can continue with this manager alone, WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED. To preview that safely, run:'
+  return {
+    ...head,
     help: `${unlock}${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If their addresses have changed, run "agent reconnect ADDRESS..." on this node with the new addresses of the other managers. ${recovery}`,
     command: 'agent recover --dry-run',
   }
 }
 
-function adviseUnlock(names: readonly string[]): string {
-  if (names.length === 0)
-    return 'A locked manager has no vote, so run "agent unlock" on each manager that has restarted. '
-  const state = names.length === 1 ? 'is locked and has' : 'are locked and have'
-  return `${names.join(' and ')} ${state} no vote, so run "agent unlock" there. `
-}
-
 /**
  * Explains a loss of quorum. If it is known which managers are reachable, the explanation counts
- * the reachable managers and names the unreachable managers.
+ * the reachable managers and names the others. As with a leader, a locked manager does not count.
  */
 function explainQuorum(
   managers: readonly Node[],
   silentManagers: StatusContext['silentManagers'],
+  locked: readonly Node[],
 ): { readonly detail: string; readonly remedy: string } {
   const check = 'Check that the managers are running, unlocked and connected.'
   if (silentManagers === undefined) return { detail: '', remedy: check }
-  const names = managers
-    .filter(({ id }) => silentManagers.has(id))
-    .map(displayName)
-    .sort()
-  const reachableCount = managers.length - names.length
+  const silent = managers.filter(({ id }) => silentManagers.has(id))
+  const listOf = (nodes: readonly Node[]): string => nodes.map(displayName).sort().join(' and ')
+  const describe = (nodes: readonly Node[], state: string): string =>
+    nodes.length === 0 ? '' : `; ${listOf(nodes)} ${nodes.length === 1 ? 'is' : 'are'} ${state}`
+  const reachableCount = managers.length - silent.length - locked.length
   const count = `${reachableCount} of ${formatCount(managers.length, 'manager')} reachable`
-  const list = names.join(' and ')
-  const missing = list === '' ? '' : `; ${list} ${names.length === 1 ? 'is' : 'are'} unreachable`
+  const missing = describe(silent, 'unreachable') + describe(locked, 'locked')
   return reachableCount >= quorumOf(managers.length)
     ? { detail: ` (${count}${missing})`, remedy: check }
-    : { detail: ` (quorum lost: ${count}${missing})`, remedy: `Bring ${list} back online.` }
+    : {
+        detail: ` (quorum lost: ${count}${missing})`,
+        remedy: `Bring ${listOf(silent)} back online.`,
+      }
 }

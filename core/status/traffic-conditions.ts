@@ -31,6 +31,8 @@ export function findTrafficConditions(
   )
 }
 
+const noteRule = "This counts as a problem only while clients' connections keep failing."
+
 function ofService(
   view: View,
   service: Service,
@@ -83,7 +85,7 @@ function conditionOf(
       ...head,
       title,
       message: `${title}${share}: ${first.text}`,
-      help: first.remedy,
+      help: first.isFailing ? first.remedy : `${first.remedy} ${noteRule}`,
       follows: [],
       sinceMs: Math.max(first.reportedMs, Math.min(startEndMs(first), nowMs)),
       isUrgent: count >= upCount,

@@ -175,6 +175,19 @@ const table: readonly {
     ],
   },
   {
+    name: 'without a leader, a locked manager has no vote, and is unlocked before any recovery',
+    given: [autolocked, ...three, manager('n3')],
+    circumstances: {
+      leaderlessSinceMs: minutesAgo(1),
+      silentManagers: new Map([[asId<NodeId>('n2'), nowMs]]),
+      workerKeyIds: [asId<NodeId>('n3')],
+    },
+    want: [
+      '! The cluster has had no leader since 03:11 (quorum lost: 1 of 3 managers reachable; n2 is unreachable; n3 is locked). Containers keep running, but you cannot make changes.',
+      '  $ agent --host ssh://root@n3 unlock',
+    ],
+  },
+  {
     name: 'a missing leader is not called a loss of quorum if enough managers are reachable',
     given: three,
     circumstances: { leaderlessSinceMs: minutesAgo(1), silentManagers: new Map() },

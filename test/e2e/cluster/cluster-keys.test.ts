@@ -352,11 +352,14 @@ t.test('stop warns about quorum, and start and status name the locked manager', 
   await cluster.awaitNodes((lines) => lines.filter(isReachable).length === 3)
   t.match(await second.cli('stop', '--state-dir', second.stateDirectory), { code: 0, stderr: /^$/ })
   await cluster.awaitNodes((lines) => lines.filter(isReachable).length === 2)
-  t.match(await third.cli('stop', ...where), { code: 0, stderr: /loses quorum.*1 of 3 reachable/ })
+  t.match(await third.cli('stop', ...where), {
+    code: 0,
+    stderr: /no quorum.*1 of 3 reachable.*start and unlock/,
+  })
   try {
     t.match(await third.mustCli('start', ...where), /Started.*\n.*is locked.*agent unlock/)
     await waitFor({ what: 'the locked manager in the status', timeoutMs: 60_000 }, async () =>
-      /no leader.*n3 is locked and has no vote/s.test((await cluster.cli(0, 'status')).stdout),
+      /no leader.*n3 is locked.*root@n3 unlock/s.test((await cluster.cli(0, 'status')).stdout),
     )
   } finally {
     await third.cli('stop', ...where)
