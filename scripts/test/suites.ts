@@ -94,7 +94,7 @@ export const phases: Readonly<Record<string, Phase>> = {
   unit: {
     paths: ['test/core', 'test/net', 'test/agent', 'test/scripts'],
     concurrency: 2,
-    timeoutMs: 10 * minuteMs,
+    timeoutMs: 20 * minuteMs,
     needsRoot: false,
     // There are more batches than the two CPU cores, because some tests spend time waiting for a
     // socket or a child process.

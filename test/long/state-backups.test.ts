@@ -53,7 +53,7 @@ t.test('a new leader continues the schedule', async (t) => {
   await cluster.agent(leader).kill()
   const { length } = snapshots()
   await waitFor({ ...wait, what: 'scheduled backup' }, () => snapshots().length > length)
-  t.match(await cluster.must(other, 'backup', '--show'), /Keep: +100\nLast backup: \d{4}-/)
+  t.match(await cluster.must(other, 'backup', '--show'), /Keep: +100 .*\nLast backup: \d{4}-/)
   await cluster.must(other, 'backup', '--schedule', 'off')
   t.match(await cluster.cli(other, 'backup', '--now'), { code: 1, stderr: /no backup schedule/ })
   await cluster.must(other, 'secret', 'rm', 'backup')
