@@ -2,21 +2,7 @@
 // commands must also work on a broken agent, so a failed request only omits the advice.
 
 import type { ApiClient } from '../cli/api.ts'
-
-interface InfoJson {
-  readonly Swarm?: {
-    readonly NodeID?: string
-    readonly LocalNodeState?: string
-    readonly Cluster?: {
-      readonly Spec?: { readonly EncryptionConfig?: { readonly AutoLockManagers?: boolean } }
-    }
-  }
-}
-
-interface NodeJson {
-  readonly ID: string
-  readonly ManagerStatus?: { readonly Reachability?: string }
-}
+import type { InfoJson, NodeJson } from '../cli/api-json.ts'
 
 const requestMsMax = 5_000
 

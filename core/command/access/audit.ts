@@ -83,10 +83,8 @@ export function writeAudit(
   const isRemoved =
     after === undefined || (after.kind === 'credential' && after.ended === 'removed')
   const action = isRemoved ? 'removed' : before === undefined ? 'created' : 'updated'
-  makeRoom(draft, origin.authorId)
-  draft.put<AuditRecord>({
+  addRecord(draft, {
     ...origin,
-    kind: 'audit',
     id: makeId<AuditId>(random),
     command: command.type,
     action,
@@ -114,12 +112,9 @@ export function recordJob(
   const id = makeId<AuditId>(random)
   if (author === undefined) return { id, warnings: [] }
   const origin = describeAuthor(draft, author)
-  const authorId = `job:${origin.authorId}`
-  makeRoom(draft, authorId)
-  draft.put<AuditRecord>({
+  addRecord(draft, {
     ...origin,
-    authorId,
-    kind: 'audit',
+    authorId: `job:${origin.authorId}`,
     id,
     command: type,
     action: 'requested',
@@ -130,8 +125,17 @@ export function recordJob(
   return { id, warnings: [] }
 }
 
+/** Stores a record within the limits of the trail. */
+export function addRecord(
+  draft: Draft,
+  record: Omit<AuditRecord, 'kind' | 'version' | 'createdAtMs' | 'updatedAtMs'>,
+): void {
+  makeRoom(draft, record.authorId)
+  draft.put<AuditRecord>({ ...record, kind: 'audit' })
+}
+
 /** Removes a record if one more record of this author would exceed a limit. */
-export function makeRoom(draft: Draft, authorId: string): void {
+function makeRoom(draft: Draft, authorId: string): void {
   const all = draft.all('audit')
   const own = all.filter((record) => record.authorId === authorId)
   if (own.length < recordsPerAuthorMax && all.length < recordsMax) return

@@ -4,7 +4,6 @@ import { present } from '../../base/assert.ts'
 import { CodedError } from '../../base/error.ts'
 import { type AuditId, makeId } from '../../base/id.ts'
 import { sanitizeText } from '../../base/text.ts'
-import type { AuditRecord } from '../../object/access/audit.ts'
 import { supports } from '../../object/agent-capability.ts'
 import type { Cluster } from '../../object/cluster.ts'
 import { hostRoutesOf, parseHostName } from '../../object/domains/host-labels.ts'
@@ -14,7 +13,7 @@ import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import type { Draft } from '../../store/draft.ts'
 import { routesReservedBy } from '../../store/hosts.ts'
 import type { View } from '../../store/view.ts'
-import { describeAuthor, makeRoom, startAudit } from '../access/audit.ts'
+import { addRecord, describeAuthor, startAudit } from '../access/audit.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { checkDnsSecret } from './dns-secret.ts'
@@ -63,12 +62,9 @@ export function recordLogin(
   { id, address }: Extract<Command, { type: 'web-ui.login' }>,
   { random }: CommandContext,
 ): CommandAnswer {
-  const authorId = `login:${id}`
-  makeRoom(draft, authorId)
-  draft.put<AuditRecord>({
+  addRecord(draft, {
     ...describeAuthor(draft, { type: 'key', id, address }),
-    authorId,
-    kind: 'audit',
+    authorId: `login:${id}`,
     id: makeId<AuditId>(random),
     command: 'web-ui.login',
     action: 'created',
