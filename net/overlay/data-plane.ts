@@ -17,6 +17,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { encodeText } from '../../core/base/text.ts'
 import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 import { closeEventFd, openEventFd, signalEventFd } from '../linux/sockets/eventfd.ts'
+import { closeFd } from '../native/ffi.ts'
 import { type KeyPair, sha256 } from '../secure/crypto.ts'
 import { Handshakes } from './handshakes.ts'
 import type {
@@ -196,7 +197,8 @@ class WorkerDataPlane implements DataPlane {
   }
 
   adoptTcp(fd: number, head: Uint8Array): void {
-    this.#send({ type: 'adopt', fd, head })
+    if (this.#isClosing || this.#isClosed) closeFd(fd)
+    else this.#send({ type: 'adopt', fd, head })
   }
 
   async stats(): Promise<PlaneStats> {

@@ -151,6 +151,7 @@ export class PacketEngine {
   /** Runs the event loop until the `close` command arrives. */
   run(): void {
     while (!this.#isClosed) this.#takeTurn()
+    this.#close()
   }
 
   /**
@@ -357,7 +358,9 @@ export class PacketEngine {
       case 'stats':
         return this.#options.report({ type: 'stats', number: command.number, stats: this.#stats() })
       case 'close':
-        return this.#close()
+        // The rest of this turn still uses the descriptors.
+        this.#isClosed = true
+        return
       default:
         return unreachable(command)
     }
@@ -408,7 +411,6 @@ export class PacketEngine {
   }
 
   #close(): void {
-    this.#isClosed = true
     for (const vni of [...this.#networks.keys()]) this.#removeNetwork(vni)
     this.#peers.close()
     this.#paths.links.close()

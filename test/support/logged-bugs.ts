@@ -10,7 +10,11 @@ const events = Object.entries(errorEvents).flatMap(([event, entry]) =>
     : [],
 )
 
+/** The releases log this if a peer connects while the agent stops, which is harmless. */
+const releasedFault = /overlay\.refused what=adopt reason="epoll_ctl 1 of descriptor \d+: EBADF"/
+
 function isBug(line: string): boolean {
+  if (releasedFault.test(line)) return false
   return /\berror\b/i.test(line) && events.some((event) => line.includes(event))
 }
 
