@@ -6,6 +6,7 @@ import { formatTime } from '../base/time.ts'
 import type { ImageDownload } from '../object/image-download.ts'
 import type { Network } from '../object/network.ts'
 import { shownSlot, type Task } from '../object/task.ts'
+import { shownState } from '../object/volume/reservation.ts'
 import {
   compact,
   formatMeta,
@@ -57,7 +58,7 @@ function formatStatus({ status, note }: Task, { download, portWarnings }: Explan
   const { container, ports, failedCheck } = status
   return compact({
     Timestamp: formatTime(status.atMs),
-    State: status.state,
+    State: shownState(status),
     Message: status.message === '' ? undefined : status.message,
     Err: status.error || (status.state === 'running' ? note : undefined),
     // This field is Skep's own. `Err` keeps Swarm's text, because programs match that text.

@@ -8,6 +8,7 @@ import { sanitizeText } from '../base/text.ts'
 import { minuteMs } from '../base/time.ts'
 import { nodeName } from '../object/node.ts'
 import { slotKey, type Task, type TaskState } from '../object/task.ts'
+import { shownState } from '../object/volume/reservation.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
@@ -158,7 +159,7 @@ function actionOf(before: Task | undefined, after: Task): TaskEventRecord['actio
     return before === undefined || waitOf(before) === undefined ? 'wait' : undefined
   }
   if (before?.status.state === after.status.state) return undefined
-  const action = actionOfState[after.status.state]
+  const action = actionOfState[shownState(after.status)]
   // A task that never ran does not produce a stop event.
   return action === 'stop' && after.status.runningSinceMs === undefined ? undefined : action
 }

@@ -1,7 +1,7 @@
 // A reservation keeps containers away from a volume or a pinned directory on one node, for example
 // because the volume is a copy or is being restored.
 
-import type { Task } from '../task.ts'
+import type { Task, TaskState, TaskStatus } from '../task.ts'
 import { cleanPath, isWithin } from './task-storage.ts'
 import { claimsOf, isDirectoryName } from './volume.ts'
 
@@ -15,6 +15,14 @@ export interface Reservation {
 
 /** The error of a task that its node has stopped for a reservation. The task is always replaced. */
 export const suspendedError = 'stopped for a copy, backup or restore of its volumes'
+
+/**
+ * Returns the state that users see. A task that was stopped for a reservation is stored as `failed`,
+ * because the managers have not requested the stop and must replace the task.
+ */
+export function shownState({ state, error }: TaskStatus): TaskState {
+  return state === 'failed' && error === suspendedError ? 'shutdown' : state
+}
 
 /** Reports whether the source of a mount is the named volume, or is within the named directory. */
 export function isSourceOf(source: string, name: string): boolean {
