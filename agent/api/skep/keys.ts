@@ -8,7 +8,7 @@ import { nsPerMs } from '../../../core/base/time.ts'
 import { listedKeys } from '../../../core/command/access/key.ts'
 import { grantsOfStack } from '../../../core/command/access/stack.ts'
 import { stateOfKey } from '../../../core/object/access/access-key.ts'
-import { compareAudit, describeAudit } from '../../../core/object/access/audit.ts'
+import { compareAudit, describeAudit, kindOfAudit } from '../../../core/object/access/audit.ts'
 import { type AccessRole, accessRoles, type Rights } from '../../../core/object/access/author.ts'
 import { isInUse } from '../../../core/store/level.ts'
 import { type ClusterRequestContext, stackOf } from '../cluster-context.ts'
@@ -140,7 +140,7 @@ export async function listAudit(call: ClusterRequestContext): Promise<void> {
     Who: record.who,
     From: record.from,
     Action: record.action,
-    Kind: record.subject,
+    Kind: kindOfAudit(record),
     Name: record.name,
     What: describeAudit(record),
   }))

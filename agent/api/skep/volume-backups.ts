@@ -72,7 +72,8 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     checkRestored(view, restored)
     checkSoleVolume(view, restored)
   }
-  await auditJob(call, { job: type, volume: name, ...defined({ backup: request.backupId }) })
+  const job = { job: type, volume: name, ...defined({ backup: request.backupId }) }
+  const Warning = await auditJob(call, job)
   let survey: BackupMessage['Survey']
   const send = async (message: BackupMessage & { readonly Error?: string }): Promise<void> => {
     survey ??= message.Survey
@@ -82,6 +83,7 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
   }
   try {
     await api.backend.runBackupRequest(nodeId, request, { send, signal })
+    if (Warning !== undefined) await send({ Warning })
     if (type === 'restore') await api.backend.submit(restored)
     const group = groupOn(view, nodeId, [name])
     if (survey !== undefined && group !== undefined) {

@@ -92,7 +92,22 @@ export function writeAudit(
     name: sanitizeText(nameOf(object), textCharactersMax),
     fields: action === 'updated' ? changedFields(before, after) : [],
     ...defined({ image: imageOf(edit) }),
+    ...describeWebUi(edit),
   })
+}
+
+/** The address of the web UI is a field of the cluster, but users know it as an object of its own. */
+function describeWebUi(
+  edit: Edit,
+): Pick<AuditRecord, 'action' | 'subject' | 'name' | 'fields'> | undefined {
+  const [before, after] = [edit.before, edit.after].map((object) =>
+    object?.kind === 'cluster' ? object.webUi : undefined,
+  )
+  const name = (after ?? before)?.domain
+  if (name === undefined || equal(before, after)) return undefined
+  const action = after === undefined ? 'removed' : before === undefined ? 'created' : 'updated'
+  const fields = action === 'updated' ? changedFields(before, after) : []
+  return { action, subject: 'web UI', name, fields: fields.filter((field) => field !== 'sinceMs') }
 }
 
 const jobSubjects: Readonly<Record<AuditedJob['job'], string>> = {

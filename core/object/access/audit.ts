@@ -40,6 +40,12 @@ export function describeAudit({ action, subject, name, fields, image }: AuditRec
   return `${action} ${subject} ${name}`.trimEnd() + (details === '' ? '' : `: ${details}`)
 }
 
+/** Returns the kind of the record's object. The subject of a job is a phrase that names the job. */
+export function kindOfAudit({ action, subject, name }: AuditRecord): string {
+  if (action !== 'requested') return subject
+  return name === '' ? 'cluster' : 'volume'
+}
+
 /** Orders records from the oldest to the newest. */
 export function compareAudit(one: AuditRecord, other: AuditRecord): number {
   return one.createdAtMs - other.createdAtMs || one.version - other.version

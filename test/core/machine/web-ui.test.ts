@@ -3,9 +3,9 @@
 import t from 'tap'
 import { requestOf } from '../../../core/alert/request.ts'
 import { present } from '../../../core/base/assert.ts'
-import { asId, type CredentialId } from '../../../core/base/id.ts'
+import { asId, type CredentialId, type NodeId } from '../../../core/base/id.ts'
 import { recordsPerAuthorMax } from '../../../core/command/access/audit.ts'
-import { describeAudit } from '../../../core/object/access/audit.ts'
+import { compareAudit, describeAudit } from '../../../core/object/access/audit.ts'
 import { webUiId } from '../../../core/object/domains/web-ui.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
@@ -171,6 +171,22 @@ t.test(
     )
   },
 )
+
+t.test('the audit trail distinguishes enabling, moving and disabling', async (t) => {
+  const cluster = open()
+  const author = { type: 'socket', nodeId: asId<NodeId>('n1') } as const
+  for (const command of [
+    { type: 'web-ui.enable', domain: 'a.example.com' },
+    { type: 'web-ui.enable', domain: 'b.example.com' },
+    { type: 'web-ui.disable' },
+  ] as const)
+    cluster.submit({ type: 'authored', author, command })
+  t.same(cluster.view.all('audit').toSorted(compareAudit).map(describeAudit), [
+    'created web UI a.example.com',
+    'updated web UI b.example.com: domain',
+    'removed web UI b.example.com',
+  ])
+})
 
 t.test("an alert links to its object's screen in every format", async (t) => {
   const [cluster, inbox] = [open(), new Inbox()]

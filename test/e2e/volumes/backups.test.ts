@@ -112,6 +112,8 @@ t.test('PostgreSQL is backed up under load, tested and restored', async (t) => {
   t.match(restored, /^The previous files are now in volume postgres-data_before-\d{8}-\d{6}.$/m)
   await postgres.check(t, before)
   t.equal(await postgres.query("SELECT count(*) FROM pg_tables WHERE tablename = 'mistake';"), '0')
+  const tasks = await manager.mustCli('service', 'ps', '--no-trunc', 'postgres')
+  t.match(tasks, /Shutdown +Shutdown .* ago +"stopped for a copy, backup or restore/)
   t.match(await volume('ls', '-s'), /postgres-data_before-\S+ +n2 +[\d.]+MB/)
   await awaitCleanup()
   t.notMatch(await mustDocker({ host: cluster.agent(1).url }, 'ps', '-a'), 'test-restore')
@@ -267,6 +269,7 @@ t.test('the audit trail lists the jobs on backups', async (t) => {
     await manager.mustCli('audit'),
     /socket +n1 +requested backup of volume notes\n.*requested download of a backup of the cluster state$/,
   )
+  t.match(await manager.mustCli('audit', '--format', '{{.Kind}}'), /volume\ncluster$/)
 })
 
 t.test('the volumes of one task are restored only while the task is stopped', async (t) => {
