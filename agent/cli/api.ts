@@ -110,7 +110,7 @@ export class ApiClient {
     const { openUpgradedConnection: openConversation } = await import('./client/http-upgrade.ts')
     const answer = await openConversation(this.target, request)
     if ('socket' in answer) return answer
-    throw await responseError(answer.status, answer.text.trim())
+    throw await responseError(path, answer.status, answer.text.trim())
   }
 
   delete<T>(path: string, request: ApiRequest = {}): Promise<T> {
@@ -134,7 +134,8 @@ export class ApiClient {
       (await this.#request(method, `/v${await this.version()}${path}`, request))
     const stale = Number(answer.headers['skep-stale'] ?? Number.NaN)
     if (!Number.isNaN(stale)) this.#staleMs = Math.max(this.#staleMs ?? 0, stale)
-    if (answer.status >= 400) throw await daemonError(answer)
+    if (answer.status >= 400)
+      throw await responseError(path, answer.status, (await readText(answer.body)).trim())
     return answer
   }
 
@@ -250,11 +251,10 @@ function decode<T>(text: string, path: string): RawResponse<T> {
   }
 }
 
-async function daemonError(answer: HttpResponse): Promise<CodedError> {
-  return responseError(answer.status, (await readText(answer.body)).trim())
-}
+/** Skep's own routes, except those that implement Docker's commands for services and stacks. */
+const ownRoutes = /^\/skep\/(?!services|stacks)/
 
-async function responseError(status: number, text: string): Promise<CodedError> {
+async function responseError(path: string, status: number, text: string): Promise<CodedError> {
   let message = text
   try {
     const body: unknown = JSON.parse(text)
@@ -267,9 +267,10 @@ async function responseError(status: number, text: string): Promise<CodedError> 
   if (message === '') message = `request returned status ${status} with no message`
   const { explainEngine } = await import('../../core/spec/pull-faults.ts')
   const words = withOwnCommands(explainEngine(message).text)
-  // Swarm has no errors about Skep's labels, so no script expects its prefixes before them.
-  const ofLabel = /^rpc error: code = \w+ desc = (.*\blabel skep\..*)/s.exec(words)?.[1]
-  return new CodedError(codeOf(status), ofLabel ?? `${daemonPrefix}${words}`, {
+  // Swarm has no errors about Skep's labels and routes, so no script expects its prefixes there.
+  const bare = /^rpc error: code = \w+ desc = (.*)/s.exec(words)?.[1]
+  const isOwn = bare !== undefined && (ownRoutes.test(path) || /\blabel skep\./.test(bare))
+  return new CodedError(codeOf(status), isOwn ? bare : `${daemonPrefix}${words}`, {
     detail: { status },
   })
 }

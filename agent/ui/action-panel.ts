@@ -106,9 +106,10 @@ function offer(view: View, { action }: Panel): Content {
   const isRefused = refusals.length + risks.length > 0
   const hindrance = whyNoRun(view)
   const canRun = preview !== undefined && !isRefused && hindrance === undefined
+  const isChecking = preview === undefined && staleReason(view.known) === undefined
   const undo = undoOf(action, view)
   return [
-    preview === undefined && h('p', { class: 'dim' }, 'Checking the effect...'),
+    isChecking && h('p', { class: 'dim' }, 'Checking the effect...'),
     refusals.map((text) => h('p', {}, status('bad', refusalText(text)))),
     risks.map((text) => h('p', {}, status('warn', text))),
     !isRefused && effects.length > 0 && h('p', {}, effects.join(' ')),

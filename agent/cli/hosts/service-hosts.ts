@@ -21,13 +21,13 @@ const noHosts: HostListJson = { Hosts: [], Warnings: [] }
 
 /**
  * Waits for pending certificates and routes of the services, and prints their URLs. A command calls
- * this after the services have converged.
+ * this after the services have converged. Returns the number of host names.
  */
 export async function showHosts(
   context: Context,
   services: readonly string[],
   { isQuiet }: { readonly isQuiet: boolean },
-): Promise<void> {
+): Promise<number> {
   const { io } = context
   const isDue = ({ Certificate, Routes }: HostJson): boolean =>
     Certificate.Pending || Routes.some(({ Pending }) => Pending)
@@ -38,6 +38,7 @@ export async function showHosts(
     for (const route of host.Routes) writeLine(io.stdout, formatUrlLine(host, route))
   }
   for (const text of problemsOf(list)) writeWarning(io, text)
+  return list.Hosts.length
 }
 
 /** Writes problems with the certificates and routes of the services to standard error. */

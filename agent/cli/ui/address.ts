@@ -66,7 +66,9 @@ export async function manageAddress(context: CommandContext): Promise<undefined>
   if (before.Domain !== undefined && before.Domain !== now.Domain)
     writeLine(io.stdout, `The web UI has moved from ${before.Domain}, and its sessions have ended.`)
   writeLine(io.stdout, `${now.Domain} must resolve only to managers: ${now.Managers.join(', ')}`)
-  await showHosts(context, [webUiId], { isQuiet: false })
+  // A deploy key sees only the host names of its stack.
+  if ((await showHosts(context, [webUiId], { isQuiet: false })) === 0)
+    writeLine(io.stdout, now.URL ?? now.Domain)
   if (verb === 'enable')
     writeLine(
       io.stdout,

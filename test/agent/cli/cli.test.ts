@@ -182,18 +182,20 @@ t.test('a flag that the daemon is too old for is rejected by name', async (t) =>
   t.equal(server.requests.length, 0)
 })
 
-t.test("only an error about one of Skep's labels loses Swarm's prefixes", async (t) => {
+t.test("only an error about Skep's own labels or routes loses Swarm's prefixes", async (t) => {
   const prefix = 'rpc error: code = InvalidArgument desc = '
   const refuse = (text: string) => () => ({ status: 400, body: { message: `${prefix}${text}` } })
   const server = await startApiServer({
     'GET /services/own': refuse('label skep.dns: "x" is neither healthy nor all'),
     'GET /services/other': refuse('label com.docker.swarm.predefined is reserved'),
+    'GET /skep/audit': refuse('no trail'),
   })
   t.teardown(server.close)
   const update = async (name: string): Promise<string> =>
     (await run(['-H', server.host, 'service', 'update', name])).err
   t.equal(await update('own'), 'label skep.dns: "x" is neither healthy nor all\n')
   t.match(await update('other'), `Error response from daemon: ${prefix}label com.docker`)
+  t.equal((await run(['-H', server.host, 'audit'])).err, 'no trail\n')
 })
 
 t.test("the daemon's error message is printed unchanged", async (t) => {

@@ -146,6 +146,14 @@ t.test('a read key can open the web UI', async (t) => {
   t.ok(await waitFor(wait, async () => ui.log().includes('http://')))
 })
 
+t.test("a deploy key sees the web UI's address", async (t) => {
+  await must(admin, 'ui', 'enable', '--https', 'local', 'ui.example.lan')
+  const key = await createKey('viewer', '--role', 'deploy', '--stack', 'wiki')
+  t.match(await must(key, 'ui', 'status'), /^https:\/\/ui\.example\.lan/m)
+  await must(admin, 'key', 'rm', 'viewer')
+  await must(admin, 'ui', 'disable')
+})
+
 t.test('the docker CLI works through a forced command with a key', async (t) => {
   const key = await createKey('laptop', '--role', 'deploy', '--stack', 'blog')
   const { url } = prepareSsh(t, commandWith(key, 'dial-stdio').join(' '))
@@ -198,9 +206,10 @@ t.test('without a leader, status and recover work with a key', async (t) => {
     async () => {
       const { stdout, stderr } = await use(at(reader, 0), 'status')
       status = stdout + stderr
-      return stdout.includes('agent recover')
+      return stdout.includes('n3 is unreachable; n2 is locked')
     },
   )
+  t.match(await use(at(admin, 0), 'backup', '-'), { code: 1, stderr: /"agent status".* locked/ })
   await must(key, 'recover', '--yes-the-others-are-gone')
   await must(at(admin, 0), 'network', 'rm', 'other')
   t.pass('the recovered cluster accepts a change')
