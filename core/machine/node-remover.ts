@@ -5,11 +5,12 @@ import { minuteMs } from '../base/time.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { nodeName } from '../object/node.ts'
 import type { Applied } from '../store/change.ts'
+import { storesData } from '../store/volume-groups.ts'
 import type { ManagerContext } from './manager-context.ts'
 
 /**
  * A new leader gives nodes this long to connect, because they may have returned while the managers
- * were away. An overdue node that has a volume is checked again at the same interval.
+ * were away. An overdue node that stores data is checked again at the same interval.
  */
 const graceMs = minuteMs
 
@@ -52,9 +53,7 @@ export class NodeRemover {
         this.#leadingSinceMs + Math.min(graceMs, joinToken.removeAfterMs),
       )
       this.wakeAtMs = Math.min(this.wakeAtMs, dueMs > nowMs ? dueMs : nowMs + graceMs)
-      if (dueMs > nowMs) continue
-      const volumes = store.newest.all('volume')
-      if (volumes.some(({ places }) => places.some(({ nodeId }) => nodeId === id))) continue
+      if (dueMs > nowMs || storesData(store.newest, id)) continue
       log('info', 'node.removed-after', { node: id, name: nodeName(node), token: joinToken.name })
       runOwn({ type: 'node.remove', id, force: false }, nowMs)
     }

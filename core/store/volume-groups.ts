@@ -55,6 +55,17 @@ export function completeCopies(
   return copies.filter(({ nodeId, cutAtMs }) => cutAtMs !== undefined && !isLost(nodeId))
 }
 
+/** Reports whether the node has a volume, a complete copy, or data that was set aside. */
+export function storesData(view: Pick<View, 'all' | 'get'>, id: NodeId): boolean {
+  const places = [
+    ...view.all('volume').flatMap((volume) => volume.places),
+    ...view
+      .all('volume-group')
+      .flatMap((group) => [...completeCopies(view, group), ...group.setAside]),
+  ]
+  return places.some(({ nodeId }) => nodeId === id)
+}
+
 /** Returns the complete copies on nodes that are ready, starting with the newest copy. */
 export function usableCopies(view: Pick<View, 'get'>, group: VolumeGroup): readonly VolumeCopy[] {
   return completeCopies(view, group)

@@ -13,6 +13,7 @@ import type { VolumeGroup } from '../../../../core/object/volume/volume-group.ts
 import { formatTask } from '../../../../core/spec/task-json.ts'
 import { findGroupConditions } from '../../../../core/status/volume/group-conditions.ts'
 import { storageJson } from '../../../../core/status/volume/volume-json.ts'
+import { storesData } from '../../../../core/store/volume-groups.ts'
 import { StorageNodes } from '../support/storage-nodes.ts'
 
 interface Given {
@@ -778,3 +779,14 @@ t.test(
     )
   },
 )
+
+t.test('the last copy of a lost primary keeps its node from automatic removal', async (t) => {
+  const site = new Site({ labels: copies })
+  const [holder = ''] = site.complete
+  for (const name of ['n2', holder]) site.cluster.cut(name)
+  site.advance(3_600_000)
+  t.strictSame(
+    ['n1', 'n2', 'n3', 'n4'].filter((name) => storesData(site.cluster.view, node(name))),
+    ['n2', holder],
+  )
+})
