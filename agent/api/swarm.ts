@@ -60,6 +60,7 @@ export async function recoverSwarm(call: ClusterRequestContext): Promise<void> {
   sendJson(call, 200, {
     Epoch: plan.epoch,
     Index: plan.index,
+    Term: plan.term,
     Uncommitted: plan.uncommitted,
     Forgotten: plan.forgotten,
     Services: plan.services,

@@ -174,6 +174,7 @@ function planRecovery(
     epoch: raft.epoch.counter + 1,
     index: raft.lastIndex,
     uncommitted: raft.lastIndex - raft.commit,
+    term: raft.termAt(raft.lastIndex) ?? 0,
     forgotten: others.map(({ id }) => nodeOfMember(id)),
     services: view.count('service'),
     nodes: view.count('node'),

@@ -27,6 +27,8 @@ export interface RecoveryPlan {
    */
   readonly index: number
   readonly uncommitted: number
+  /** The term of the last entry. A log with a higher term is newer, even if it is shorter. */
+  readonly term: number
   /** The other managers, which the recovery removes from Raft. */
   readonly forgotten: readonly NodeId[]
   readonly services: number

@@ -8,6 +8,7 @@ import { objectName } from '../object-names.ts'
 interface RecoveryJson {
   readonly Epoch?: number
   readonly Index?: number
+  readonly Term?: number
   readonly Uncommitted?: number
   readonly Forgotten?: readonly string[]
   readonly Services?: number
@@ -22,14 +23,15 @@ export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<
     body: { DryRun: isDryRun, Force: isForced, AdvertiseAddr: flags.text('advertise-addr') },
   })
   const { Epoch = 0, Index = 0, Uncommitted = 0, Forgotten = [], Services = 0, Nodes = 0 } = plan
+  const end = `Its Raft log ends at entry ${Index}${plan.Term === undefined ? '' : ` of term ${plan.Term}`}.`
   const will = isDryRun ? 'would' : 'will'
   const others: string[] = []
   for (const id of Forgotten) others.push(await objectName(api, 'node', id))
   const lines = [
     `This node ${isDryRun ? 'would become' : 'is now'} the only manager, in epoch ${Epoch}, with ${formatCount(Services, 'service')} and ${formatCount(Nodes, 'node')}.`,
     Uncommitted === 0
-      ? `Its Raft log ends at entry ${Index}.`
-      : `Its Raft log ends at entry ${Index}. The last ${Uncommitted === 1 ? 'entry is' : `${Uncommitted} entries are`} not known to be committed, and ${will} be kept.`,
+      ? end
+      : `${end} The last ${Uncommitted === 1 ? 'entry is' : `${Uncommitted} entries are`} not known to be committed, and ${will} be kept.`,
     `Changes that only the other managers had received ${isDryRun ? 'would be' : 'are'} lost.`,
     others.length === 0
       ? 'There is no other manager.'

@@ -186,6 +186,7 @@ export function createMemoryBackend(): MemoryBackend {
       epoch: 2,
       index: 1,
       uncommitted: 0,
+      term: 1,
       forgotten: [],
       services: 0,
       nodes: 1,

@@ -62,6 +62,7 @@ t.test('recover reports its plan with --dry-run, and its result otherwise', asyn
   const plan = {
     Epoch: 2,
     Index: 90,
+    Term: 7,
     Uncommitted: 1,
     Forgotten: ['m2', 'm3'],
     Services: 4,
@@ -77,6 +78,7 @@ t.test('recover reports its plan with --dry-run, and its result otherwise', asyn
     dry.out,
     'This node would become the only manager, in epoch 2, with 4 services and 5 nodes.\n',
   )
+  t.match(dry.out, 'Its Raft log ends at entry 90 of term 7.')
   t.match(dry.out, 'Nothing was changed. To recover, run the command without --dry-run.\n')
   const done = await run(['-H', server.host, 'recover', '--yes-the-others-are-gone'])
   t.match(done.out, 'This node is now the only manager')
