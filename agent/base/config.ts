@@ -13,6 +13,7 @@ import {
   defaultEngine,
   defaultSocket,
   defaultStateDirectory,
+  isListFlag,
 } from './daemon-flags.ts'
 import { logLevels } from './log.ts'
 import { type NodeTraits, parseEngineLabels, parseNodeResources } from './node-traits.ts'
@@ -103,11 +104,14 @@ export function formatDaemonFlags(args: Readonly<Partial<Record<DaemonFlag, stri
 
 function parseFlags(args: readonly string[]): Partial<Record<DaemonFlag, string>> {
   try {
+    const flags = Object.keys(daemonFlags) as DaemonFlag[]
     const options = Object.fromEntries(
-      Object.keys(daemonFlags).map((flag) => [flag, { type: 'string' as const }]),
+      flags.map((flag) => [flag, { type: 'string' as const, multiple: isListFlag(flag) }]),
     )
     const { values } = parseArgs({ args: [...args], options, allowPositionals: false })
-    return values as Partial<Record<DaemonFlag, string>>
+    return Object.fromEntries(
+      Object.entries(values).map(([flag, value]) => [flag, [value].flat().join(',')]),
+    )
   } catch (error) {
     throw new CodedError('invalid-argument', reasonOf(error))
   }

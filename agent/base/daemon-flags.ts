@@ -64,3 +64,8 @@ export const daemonFlags = {
 } as const satisfies Record<string, FlagRow>
 
 export type DaemonFlag = keyof typeof daemonFlags
+
+/** Reports whether a flag takes a list. Such a flag may be repeated, as with dockerd. */
+export function isListFlag(name: DaemonFlag): boolean {
+  return daemonFlags[name].value.endsWith(',...')
+}

@@ -10,6 +10,7 @@ import {
   daemonFlags,
   defaultSocket,
   defaultStateDirectory,
+  isListFlag,
 } from '../base/daemon-flags.ts'
 import { ApiClient } from '../cli/api.ts'
 import { globalFlags, type LocalCommands } from '../cli/cli.ts'
@@ -33,9 +34,6 @@ import type { DaemonFlagValues, EnsureDaemonOptions } from './ensure-daemon.ts'
 import { portableCommands } from './portable-commands.ts'
 
 const daemonFlagNames = Object.keys(daemonFlags) as DaemonFlag[]
-
-/** Reports whether a flag takes a list. Such a flag may be repeated, as with dockerd. */
-const isListFlag = (name: DaemonFlag): boolean => daemonFlags[name].value.endsWith(',...')
 
 const daemonFlagRows: readonly Flag[] = daemonFlagNames.map((name) => ({
   name,

@@ -17,6 +17,10 @@ t.test('engine labels and generic resources are parsed and validated', async (t)
   const parse = (...args: readonly string[]): unknown =>
     parseDaemonConfig(['--advertise-addr', '10.0.0.1', ...args]).traits
   t.same(parse(), { labels: {}, generic: [] })
+  t.same(parse('--engine-label', 'a=1', '--engine-label', 'b=2'), {
+    labels: { a: '1', b: '2' },
+    generic: [],
+  })
   t.same(parse('--engine-label', 'site=a=b,edge'), {
     labels: { site: 'a=b', edge: '' },
     generic: [],
