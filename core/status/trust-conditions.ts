@@ -37,7 +37,7 @@ export function findTrustConditions(
         sinceMs,
         isUrgent: true,
         follows: [],
-        help: `To re-admit the node, run "agent join --readmit TOKEN" on it. The node keeps its ID, containers, volumes and images.${stranger} To print the token, run:`,
+        help: `To re-admit the node, run "agent join --readmit TOKEN" on it. The node keeps its ID, ${node === undefined ? '' : 'containers, '}volumes and images.${stranger} To print the token, run:`,
         command: 'agent token worker -q',
       },
     ]

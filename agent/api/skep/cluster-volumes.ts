@@ -523,7 +523,7 @@ function withoutCopies({ all, removed, view }: Members, name: string): Members {
 }
 
 /**
- * Makes the managers forget which nodes have a pinned directory. No files are deleted. Without
+ * Makes the managers forget which nodes have a pinned directory. Only its copies are deleted. Without
  * `force`, throws `conflict` if a service would then start without the directory's data.
  */
 async function releaseDirectory(call: ClusterRequestContext, name: string): Promise<void> {
@@ -548,7 +548,7 @@ async function releaseDirectory(call: ClusterRequestContext, name: string): Prom
     .flatMap(({ slots }) => slots)
     .find((slot) => view.named('service', slot.slice(0, slot.lastIndexOf('.'))) !== undefined)
   if (user !== undefined && !isOn(call, 'force')) {
-    const text = `remove ${name}: ${user} is pinned to this directory; run "agent volume rm -f" to let it start on any node WITHOUT THE EXISTING DATA (no files are deleted)`
+    const text = `remove ${name}: ${user} is pinned to this directory; run "agent volume rm -f" to let it start on any node WITHOUT THE EXISTING DATA (the directory stays, but its copies on other nodes are DELETED)`
     throw new CodedError('conflict', text)
   }
   const nodeId = (call.query.get('node') ?? '') === '' ? undefined : places[0]?.nodeId
