@@ -41,16 +41,27 @@ const minuteMs = 60_000
  * `make soak` runs these.
  */
 export const soakTests: readonly string[] = [
+  'test/build/arm64.test.ts', // build/machine-code and runtime/launcher/syscall-program
   'test/e2e/api/swarm-output.test.ts', // api/conformance and api/other-clients
   'test/e2e/api/wrong-input.test.ts', // api/errors, hosts/hostile and network/node-connections
+  'test/e2e/cluster/executable-trial.test.ts', // cluster/released-upgrade
+  'test/e2e/cluster/killed-agents.test.ts', // cluster/power-loss and storage/start-on-full-disk
   'test/e2e/cluster/lost-workers.test.ts', // cluster/several-nodes and cluster/chaos
+  'test/e2e/cluster/manager-behind.test.ts', // sim/sim
   'test/e2e/cluster/new-addresses.test.ts', // cluster/chaos and network/old-addresses
-  'test/e2e/cluster/self-upgrade.test.ts', // cluster/released-upgrade and cluster/executable-trial
+  'test/e2e/cluster/old-backups.test.ts', // cluster/backup
+  'test/e2e/cluster/returning-nodes.test.ts', // cluster/lost-majority
+  'test/e2e/cluster/self-upgrade.test.ts', // cluster/released-upgrade
+  'test/e2e/cluster/two-machines.test.ts', // cluster/lost-majority
+  'test/e2e/cluster/upgrade-files.test.ts', // cluster/released-upgrade
   'test/e2e/cluster/wrong-clocks.test.ts', // cluster/stepped-clocks and cluster/chaos
   'test/e2e/containers/image-push-transfer.test.ts', // containers/image-push-ssh and containers/layer-transfers
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
+  'test/e2e/hosts/no-loss.test.ts', // services/updates and restart/kept-sockets
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
+  'test/e2e/storage/managers-on-bad-disks.test.ts', // storage/read-only-disk and storage/wal
   'test/e2e/volumes/hung-target.test.ts', // agent/base/path-process
+  'test/e2e/volumes/move-faults.test.ts', // volumes/moves and core/machine/volume/copy-property
   'test/sim/more-seeds.test.ts', // sim/sim
 ]
 
@@ -73,7 +84,6 @@ export const variantTests: readonly string[] = [
   'test/e2e/services/stack-revisions.test.ts',
   'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/identity.test.ts',
-  'test/e2e/volumes/move-faults.test.ts',
 ]
 
 export const phases: Readonly<Record<string, Phase>> = {

@@ -209,7 +209,8 @@ t.test('without a leader, status and recover work with a key', async (t) => {
       return stdout.includes('n3 is unreachable; n2 is locked')
     },
   )
-  t.match(await use(at(admin, 0), 'backup', '-'), { code: 1, stderr: /"agent status".* locked/ })
+  const backup = await cluster.cli(0, 'backup', join(cluster.lab.directory, 'state.backup'))
+  t.match(backup, { code: 1, stderr: /"agent status".* locked/ })
   await must(key, 'recover', '--yes-the-others-are-gone')
   await must(at(admin, 0), 'network', 'rm', 'other')
   t.pass('the recovered cluster accepts a change')

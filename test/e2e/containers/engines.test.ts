@@ -199,7 +199,7 @@ async function checkPinnedImage(t: Test, { manager, worker }: Stage): Promise<vo
   const program = join(import.meta.dirname, '../../support/programs/registry.program.ts')
   const node = [process.execPath, '--disable-warning=ExperimentalWarning']
   const registry = host.start('registry', [...node, program, layer])
-  const wait = { what: 'registry', timeoutMs: 120_000, describe: () => registry.log() }
+  const wait = { what: 'registry', timeoutMs: 30_000, describe: () => registry.log() }
   const address = await waitFor(wait, () => {
     return /ready (\S+)/.exec(registry.log())?.[1]
   })
