@@ -15,4 +15,6 @@ t.test('the third loss within ten minutes is reported', async (t) => {
     return errors.findings().length
   }
   t.same([0, 6, 12, 15, 26].map(findingsAfterLossAt), [0, 0, 0, 1, 0])
+  const burst = [40, 40.1, 40.2, 40.4, 40.5, 40.9, 41]
+  t.same(burst.map(findingsAfterLossAt), [0, 0, 0, 0, 0, 0, 1], 'a burst counts once')
 })

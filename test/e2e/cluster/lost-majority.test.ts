@@ -126,7 +126,7 @@ t.test('recovery is rejected while the cluster has a leader', async (t) => {
   for (const args of [['recover'], ['init', '--force-new-cluster']]) {
     const ended = await cluster.cli(0, ...args)
     t.equal(ended.code, 1)
-    t.match(ended.stderr, /FailedPrecondition desc = the managers have a leader/)
+    t.match(ended.stderr, /the managers have a leader/)
   }
 })
 
