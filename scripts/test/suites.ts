@@ -2,7 +2,7 @@
 //
 // The short suite (`make test`) must finish within 10 minutes on a fresh machine with two cores, and
 // needs only `shortNeeds` of scripts/lab/packages.ts. The remaining files (`make test-rest`) are slow
-// or need more programs. Both suites together must finish within 40 minutes, and `make test-full`
+// or need more programs. Both suites together must finish within 45 minutes, and `make test-full`
 // runs both. The files in `soakTests`, test/long and test/machines run only in `make soak`.
 
 import { existsSync, readdirSync } from 'node:fs'
@@ -59,6 +59,7 @@ export const soakTests: readonly string[] = [
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
   'test/e2e/hosts/no-loss.test.ts', // services/updates and restart/kept-sockets
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
+  'test/e2e/services/stacks.test.ts', // services/stack-revisions and examples
   'test/e2e/storage/managers-on-bad-disks.test.ts', // storage/read-only-disk and storage/wal
   'test/e2e/volumes/hung-target.test.ts', // agent/base/path-process
   'test/e2e/volumes/move-faults.test.ts', // volumes/moves and core/machine/volume/copy-property
