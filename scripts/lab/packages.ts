@@ -104,6 +104,7 @@ export const shortNeeds: readonly Need[] = [
   ...engineNeeds,
   { program: 'strip', debianPackage: 'binutils' },
   { program: 'zstd', debianPackage: 'zstd' },
+  { program: 'docker-registry', debianPackage: 'docker-registry' },
   // openssl checks the certificates that Skep creates.
   { program: 'openssl', debianPackage: 'openssl' },
   { program: 'script', debianPackage: 'bsdutils' },
