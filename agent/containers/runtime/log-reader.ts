@@ -11,7 +11,7 @@ import { type FSWatcher, watch } from 'node:fs'
 import { type FileHandle, open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { lockShared } from '../../../net/linux/file.ts'
-import { statIfAny } from '../../base/async-files.ts'
+import { ignoreAbsent, statIfAny } from '../../base/async-files.ts'
 import type { LogEntry, LogOptions } from '../executor.ts'
 import { launchFiles, logName } from './launcher/launch-status.ts'
 import {
@@ -363,7 +363,8 @@ async function opened(
 
 async function ages(directory: string): Promise<readonly number[]> {
   const pattern = new RegExp(`^${launchFiles.log}(?:\\.(\\d+))?$`)
-  return (await readdir(directory))
+  // The container may have been removed during the read.
+  return ((await readdir(directory).catch(ignoreAbsent)) ?? [])
     .flatMap((name) => {
       const match = pattern.exec(name)
       return match === null ? [] : [Number(match[1] ?? 0)]

@@ -105,6 +105,18 @@ t.test('a follower continues across a log rotation', async (t) => {
   t.same(seen, ['a', 'b', 'c'])
 })
 
+t.test('a follower ends without an error when the container is removed', async (t) => {
+  const directory = directoryWith(t, { log: [record(1, 'out', 'a\n')] })
+  const seen: string[] = []
+  const all = { stdout: true, stderr: true, follow: true }
+  const isRunning = (): boolean => seen.length === 0
+  for await (const { data } of readLog({ directory, isRunning }, all, signal)) {
+    seen.push(Buffer.from(data).toString().trim())
+    rmSync(directory, { recursive: true })
+  }
+  t.same(seen, ['a'])
+})
+
 t.test('data corrupted by a power failure is skipped', async (t) => {
   const minute = 1_699_999_980
   const before = record(minute + 1, 'out', 'a\n')
@@ -195,7 +207,7 @@ t.test(
     const path = join(directory, 'log')
     // Opening a FIFO blocks until its other end is opened.
     execFileSync('mkfifo', [path])
-    const refused = t.rejects(linesOf(directory), { code: 'ENOENT' })
+    const lines = linesOf(directory)
     await waitFor({ what: 'reader of the log', timeoutMs: 10_000, everyMs: 5 }, () => {
       // This throws until the reader is waiting. The reader continues only after this callback
       // returns.
@@ -203,7 +215,7 @@ t.test(
       rmSync(directory, { recursive: true })
       return true
     })
-    await refused
+    t.same(await lines, [])
     const open = readdirSync('/proc/self/fd').flatMap((fd) => {
       const target = linkOf(`/proc/self/fd/${fd}`)
       return target.startsWith(directory) ? [target] : []
