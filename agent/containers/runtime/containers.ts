@@ -314,7 +314,7 @@ export class Containers {
   #require(id: string): HeldContainer {
     const held = this.#held.get(id)
     if (held !== undefined) return held
-    throw new CodedError('not-found', `No such container: ${id}`)
+    throw noSuchContainer(id)
   }
 
   #emit(type: ContainerEvent['type'], held: HeldContainer): void {
@@ -579,7 +579,7 @@ export class Containers {
     const { name, endpoints, limits } = held.config
     held.config = { ...held.config, ...change }
     try {
-      await this.#files.change(held)
+      await unlessRemoved(held, this.#files.change(held))
     } catch (error) {
       const before: typeof change = { name, endpoints, limits }
       const keys = Object.keys(change) as (keyof typeof change)[]
@@ -601,7 +601,7 @@ export class Containers {
   /** Replaces the stored create request. */
   async changeRequest(id: string, request: JsonRecord): Promise<void> {
     const held = this.#require(id)
-    await this.#files.changeRequest({ config: held.config, request })
+    await unlessRemoved(held, this.#files.changeRequest({ config: held.config, request }))
     held.request = request
   }
 
@@ -749,4 +749,15 @@ function userOf({ config, request }: StoredContainer): NetworkUser {
 
 function viewOf({ config, state }: HeldContainer): Container {
   return { config, state }
+}
+
+function noSuchContainer(id: string): CodedError {
+  return new CodedError('not-found', `No such container: ${id}`)
+}
+
+/** Waits for a write to the container's directory. Throws `not-found` if a removal has overtaken it. */
+function unlessRemoved(held: HeldContainer, write: Promise<void>): Promise<void> {
+  return write.catch((error: unknown) => {
+    throw held.removing === undefined ? error : noSuchContainer(held.config.id)
+  })
 }

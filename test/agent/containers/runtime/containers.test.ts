@@ -129,6 +129,24 @@ t.test('a name is reserved as soon as its container is being created', async (t)
   containers.close()
 })
 
+t.test('a change during the removal of its container fails with not-found', async (t) => {
+  const { id } = containerOf(1)
+  const disk: Disk = {
+    ...realDisk,
+    rename: async (from, to) => {
+      await realDisk.rename(from, to)
+      if (!to.endsWith(`${id}.gone`)) return
+      await t.rejects(containers.rename(id, 'late'), { code: 'not-found' })
+      await t.rejects(containers.changeRequest(id, {}), { code: 'not-found' })
+    },
+  }
+  const containers = open(join(root, 'race'), disk)
+  await containers.create(containerOf(1))
+  t.plan(2)
+  await containers.remove(id, soon())
+  containers.close()
+})
+
 t.test('a creation that fails on a full disk leaves nothing behind', async (t) => {
   const full: Disk = {
     ...realDisk,
