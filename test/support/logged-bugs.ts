@@ -13,15 +13,17 @@ const events = Object.entries(errorEvents).flatMap(([event, entry]) =>
 /** The releases log this if a peer connects while the agent stops, which is harmless. */
 const releasedFault = /overlay\.refused what=adopt reason="epoll_ctl 1 of descriptor \d+: EBADF"/
 
-function isBug(line: string): boolean {
+/** Reports whether a line of an agent's log reports a bug or a blocking call. */
+export function isBug(line: string): boolean {
+  if (line.includes('disk.blocking-call')) return true
   if (releasedFault.test(line)) return false
   return /\berror\b/i.test(line) && events.some((event) => line.includes(event))
 }
 
-/** Returns the first lines that report a bug or a blocking call in the logs of the directory. */
+/** Returns the first lines that report a bug in the logs of the directory. */
 export function loggedBugs(directory: string): readonly string[] {
   return globSync('*.log', { cwd: directory })
     .flatMap((name) => readFileSync(join(directory, name), 'utf8').split('\n'))
-    .filter((line) => isBug(line) || line.includes('disk.blocking-call'))
+    .filter(isBug)
     .slice(0, 5)
 }

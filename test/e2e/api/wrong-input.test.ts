@@ -18,6 +18,7 @@ import { sendInvalidRequest } from '../../support/fuzz/invalid-http.ts'
 import { drawSyscallFault, withSyscallFaults } from '../../support/fuzz/syscall-faults.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
+import { isBug } from '../../support/logged-bugs.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const seed = Number(process.env['SURFACES_SEED'] ?? 1)
@@ -28,7 +29,8 @@ t.comment(
 )
 t.setTimeout((seconds * 4 + 240) * 1_000)
 
-const lab = await openLab({ hosts: 3 })
+// `examine` checks the logs for bugs after each part.
+const lab = await openLab({ hosts: 3, expectsBugs: true })
 t.teardown(() => lab.close())
 
 const support = (name: string): string => join(import.meta.dirname, '../../support/programs', name)
@@ -82,8 +84,13 @@ class MonitoredAgent {
       return this.agent.pid === undefined || (await this.ask('GET', '/_ping')) === 'OK'
     }).catch(() => false)
     const news = this.agent.log().slice(this.#logLength).split('\n')
-    const faults = news.filter((line) =>
-      /agent\.fatal|stack="(Type|Range|Reference)Error/.test(line),
+    // The agent cannot know that a request has failed because of an injected fault.
+    const isInjected = (line: string): boolean =>
+      t.name.includes('failing system calls') && / (engine|http)\.failed /.test(line)
+    const faults = news.filter(
+      (line) =>
+        /agent\.fatal|stack="(Type|Range|Reference)Error/.test(line) ||
+        (isBug(line) && !isInjected(line)),
     )
     t.same(faults, [], `no fatal error or bug is logged; ${repeat}`)
     t.equal(this.agent.pid, this.#pid, `the agent has not exited; ${repeat}`)
