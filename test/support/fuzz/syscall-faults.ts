@@ -1,9 +1,9 @@
 // Makes system calls of a running process fail, each with an errno that its man page documents.
 // strace attaches to the process and injects the errors.
 //
-// Two kinds of failure are left out. Some abort any libuv program (a failed eventfd read, and
+// Three kinds of failure are left out. Some abort any libuv program (a failed eventfd read, and
 // epoll_ctl if io_uring is disabled). Disk failures under a manager's log are covered by the tests
-// of agent/storage.
+// of agent/storage. If setns cannot return to the agent's own namespace, the agent exits on purpose.
 
 import { type ChildProcess, spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -44,7 +44,6 @@ export const syscallErrors: Readonly<Record<string, readonly string[]>> = {
   rmdir: ['EBUSY', 'EIO', 'ENOTEMPTY'],
   sendmsg: [...noWay, 'ECONNREFUSED', 'EMSGSIZE', 'EPIPE'],
   sendto: [...noWay, 'ECONNREFUSED', 'EMSGSIZE', 'EPIPE'],
-  setns: ['EPERM', 'ENOMEM'],
   setsockopt: ['ENOPROTOOPT', 'ENOBUFS', 'EINVAL'],
   shutdown: ['ENOTCONN'],
   socket: [...noRoom, 'ENOBUFS', 'EACCES', 'EAFNOSUPPORT'],
