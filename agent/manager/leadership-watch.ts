@@ -3,6 +3,7 @@
 
 import { incidentMs } from '../../core/base/bugs.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { Raft } from '../../core/raft/types.ts'
 
 /** One or two losses are normal, for example while a switch restarts. */
 const lossesMin = 3
@@ -10,12 +11,16 @@ const lossesMin = 3
 const burstMs = 30_000
 
 /** Returns a function that the manager calls whenever its Raft role may have changed. */
-export function watchLeadership(log: Log, steadyMs: () => number): (isLeader: boolean) => void {
-  let wasLeader = false
+export function watchLeadership(
+  log: Log,
+  steadyMs: () => number,
+): (raft: Pick<Raft, 'role' | 'term' | 'handedOverTerm'>) => void {
+  let ledTerm: number | undefined
   let lostAtMs: readonly number[] = []
-  return (isLeader) => {
-    const isLost = wasLeader && !isLeader
-    wasLeader = isLeader
+  return ({ role, term, handedOverTerm }) => {
+    // A handover, as after a drain or during an upgrade, is intended.
+    const isLost = role !== 'leader' && ledTerm !== undefined && ledTerm !== handedOverTerm
+    ledTerm = role === 'leader' ? term : undefined
     if (!isLost) return
     const nowMs = steadyMs()
     if (lostAtMs.some((atMs) => nowMs - atMs < burstMs)) return

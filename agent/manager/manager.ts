@@ -186,7 +186,7 @@ export class Manager {
       endSession: (id) => this.router.endSession(id),
       tell: (effect) => this.#alerts.tell(effect),
       onLeader: () => {
-        noteRole(machine.raft.role === 'leader')
+        noteRole(machine.raft)
         this.leaderClient.leaderChanged()
         this.router.leaderChanged()
       },

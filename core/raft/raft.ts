@@ -119,6 +119,9 @@ export function createRaft(config: RaftConfig, restored: Restored): Raft {
     get votedFor() {
       return state.votedFor
     },
+    get handedOverTerm() {
+      return state.handedOverTerm
+    },
     get seen() {
       return state.seen
     },
@@ -144,6 +147,7 @@ function makeState(config: RaftConfig, restored: Restored): RaftState {
     isLogStale: isLogStale(restored),
     term,
     votedFor: term > hardState.term ? undefined : hardState.votedFor,
+    handedOverTerm: 0,
     epoch: hardState.epoch,
     incarnation: hardState.incarnation,
     starts: hardState.starts,
@@ -322,6 +326,7 @@ function handle(state: RaftState, event: RaftEvent): void {
       return
     case 'transferRequested':
       startTransfer(state, event.to)
+      if (state.leader?.transfer !== undefined) state.handedOverTerm = state.term
       return
     case 'snapshotTaken':
       onSnapshotTaken(state, event)

@@ -118,6 +118,7 @@ export interface RaftState {
   readonly isLogStale: boolean
   term: number
   votedFor: MemberId | undefined
+  handedOverTerm: number
   readonly epoch: Epoch
   incarnation: Incarnation
   starts: readonly Incarnation[]

@@ -559,6 +559,8 @@ export interface Raft {
   readonly id: MemberId
   readonly role: Role
   readonly term: number
+  /** The last term in which this member began to transfer its leadership on request, or 0. */
+  readonly handedOverTerm: number
   readonly leaderId: MemberId | undefined
   readonly epoch: Epoch
   readonly incarnation: Incarnation

@@ -70,6 +70,14 @@ t.test('a drained leader hands over to an active manager', async (t) => {
   t.equal(leaderAfter({ n1: 'drain', n3: 'pause' }), 'n2')
 })
 
+t.test('only the manager that has handed over remembers that term', async (t) => {
+  const made = start({ n1: 'drain', n2: 'drain' })
+  made.advance(10_000)
+  const { term } = made.manager('n3').machine.raft
+  const terms = ['n1', 'n3'].map((name) => made.manager(name).machine.raft.handedOverTerm)
+  t.same(terms, [term - 1, 0])
+})
+
 t.test('a leader stays if it is not drained, or if all managers are drained', async (t) => {
   t.equal(leaderAfter({ n1: 'pause' }), 'n1')
   t.equal(leaderAfter({ n1: 'drain', n2: 'drain', n3: 'drain' }), 'n1')
