@@ -21,10 +21,10 @@ let played = 0
 async function open(t: Test, size: Size) {
   const agent = await startFakeAgent(join(desk.directory, `${++played}.sock`), size)
   t.teardown(agent.close)
-  const { tab, link } = await desk.open(agent.url)
+  const { tab, link, ui } = await desk.open(agent.url)
   await tab.setScreen({ width: 1280, theme: 'light' })
   await tab.awaitText(/38\/s/, 'tbody')
-  return { agent, tab, link }
+  return { agent, tab, link, ui }
 }
 
 t.test(
@@ -140,8 +140,18 @@ t.test("a service's screen shows its notes, and a stack's headline names the sta
       return shown.includes(text) && shown
     })
   t.notMatch(await show('app1 is unreachable'), 'app2 is unreachable')
+  t.same(await checkLegibility(tab, 'notes'), [])
   await tab.go('#/', /Nodes and tasks/)
   await show('No problems in stack shop')
+})
+
+t.test('a disconnected tab does not claim to check the effect of an action', async (t) => {
+  const { tab, ui } = await open(t, { nodes: 2, services: 1, replicas: 1 })
+  await tab.go('#/service/app1', /Now: 38\/s/)
+  await ui.stop()
+  await tab.awaitText(/This data is \d+ s old/, '.notice')
+  await tab.choose('Restart')
+  t.notMatch(await tab.awaitText(/web UI is disconnected/, '#panel'), 'Checking')
 })
 
 t.test('the axis labels of a chart are round and lie outside the plot', async (t) => {
