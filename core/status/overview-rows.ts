@@ -12,6 +12,7 @@ import { describeCheck } from '../object/failed-check.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { shownSlot, stateRank, type Task } from '../object/task.ts'
+import { shownState } from '../object/volume/reservation.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { routesOfService } from '../store/hosts.ts'
 import { countTasks } from '../store/query.ts'
@@ -152,7 +153,8 @@ function shownTasks({ tasks, active }: TaskSlot): readonly Task[] {
   const newest = active.at(-1)
   if (newest === undefined) return tasks.slice(-1)
   const before = tasks[tasks.indexOf(newest) - 1]
-  const hasFailed = before?.status.state === 'failed' || before?.status.state === 'rejected'
+  const hasFailed =
+    before !== undefined && ['failed', 'rejected'].includes(shownState(before.status))
   const isResting = newest.startAtMs !== undefined && waitOf(newest) === undefined
   const isStarted = stateRank(newest.status.state) >= stateRank('starting')
   return hasFailed && isResting && !isStarted ? [...active.slice(0, -1), before] : active
@@ -172,7 +174,7 @@ function taskRow(view: View, service: Service, task: Task): TaskRow {
     Slot: shownSlot(task),
     NodeID: shortId(task.nodeId ?? ''),
     SinceMs: Math.floor((state === 'running' ? runningSinceMs : atMs) / 1000) * 1000,
-    State: state,
+    State: shownState(task.status),
     ...(error === '' ? {} : { Error: error }),
     ...(isDirty(service, task) ? { OldImage: imageOf(task.spec) } : {}),
     ...defined({ Download: shownDownload(view, task)?.message }),

@@ -4,6 +4,8 @@
 import { deepStrictEqual } from 'node:assert'
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
+import type { Task } from '../../../core/object/task.ts'
+import { suspendedError } from '../../../core/object/volume/reservation.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
 import { type OverviewInput, OverviewTracker } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
@@ -12,7 +14,17 @@ import { fc } from '../../support/fast-check.ts'
 import { labelNode } from '../machine/support/host-story.ts'
 import { create, open, setNode, spec, update } from '../machine/support/one-service.ts'
 import type { SmallCluster } from '../machine/support/small-cluster.ts'
-import { berlin, manager, minutesAgo, nowMs, service, task, viewOf, worker } from './objects.ts'
+import {
+  berlin,
+  cluster,
+  manager,
+  minutesAgo,
+  nowMs,
+  service,
+  task,
+  viewOf,
+  worker,
+} from './objects.ts'
 import { objectsOf } from './small-store.ts'
 
 const sent = (line: OverviewChange): OverviewChange => JSON.parse(JSON.stringify(line))
@@ -52,6 +64,20 @@ t.test('the rows show a failed task during its restart delay, and pending tasks'
     { Name: 'shop_report', Tasks: [{ State: 'pending', NodeID: '', Error: /^no suitable node/ }] },
   ])
   t.equal(overview.Services[0]?.Tasks.length, 1)
+})
+
+t.test('a task that was stopped for a restore is not shown as failed', async (t) => {
+  const database = service('db')
+  const stopped = task(database, { state: 'failed', error: suspendedError })
+  const next = task(database, { state: 'ready' }, { desiredState: 'ready', startAtMs: nowMs + 1 })
+  const statesOf = (...tasks: readonly Task[]): unknown =>
+    fresh({
+      view: viewOf([cluster(), database, ...tasks]),
+      nowMs,
+      ownName: 'edge-1',
+    }).Services[0]?.Tasks.map(({ State }) => State)
+  t.same(statesOf(stopped), ['shutdown'])
+  t.same(statesOf(stopped, next), ['ready'])
 })
 
 t.test('without a leader, the overview reports how old its state is', async (t) => {
