@@ -248,6 +248,13 @@ export class Containers {
     return begun.length === 1 && only !== undefined ? viewOf(only) : undefined
   }
 
+  /** Like `find`, but throws `not-found` with Docker's message. */
+  mustFind(reference: string): Container {
+    const found = this.find(reference)
+    if (found === undefined) throw noSuchContainer(reference)
+    return found
+  }
+
   list(): readonly Container[] {
     return [...this.#held.values()].map(viewOf)
   }

@@ -3,7 +3,6 @@
 // them.
 
 import { defined } from '../../../core/base/defined.ts'
-import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
@@ -17,11 +16,6 @@ export function createStandaloneRuntime(
   { containers, networks }: Runtime,
   log: Log,
 ): StandaloneRuntime {
-  const mustFind = (reference: string): Container => {
-    const found = containers.find(reference)
-    if (found !== undefined) return found
-    throw new CodedError('not-found', `No such container: ${reference}`)
-  }
   return {
     list: async () =>
       containers
@@ -37,14 +31,17 @@ export function createStandaloneRuntime(
       const networkId = asId<NetworkId>(engineId)
       const { aliases } = readEndpointConfig(settings ?? {})
       const endpoint = { networkId, addresses, mac: mac ?? '', aliases }
-      await containers.connect(mustFind(container).config.id, endpoint)
+      await containers.connect(containers.mustFind(container).config.id, endpoint)
       logDiscardedSettings(log, { container, settings })
     },
     disconnect: async (container, { engineId }) => {
-      await containers.disconnect(mustFind(container).config.id, asId<NetworkId>(engineId))
+      await containers.disconnect(
+        containers.mustFind(container).config.id,
+        asId<NetworkId>(engineId),
+      )
     },
     find: async (container) => {
-      const { config } = mustFind(container)
+      const { config } = containers.mustFind(container)
       return { id: config.id, name: config.name }
     },
     side: async (id) => {

@@ -15,7 +15,7 @@ t.test('stdin stays open until the start has finished', async (t) => {
   const call = {
     params: [container.config.id],
     parts: {
-      runtime: { containers: { find: () => container, start } },
+      runtime: { containers: { mustFind: () => container, start } },
       attachments: { take: () => 1_000, close: () => order.push('closed') },
       restarts: { want: () => Promise.reject(new Error('the disk is full')) },
     },
