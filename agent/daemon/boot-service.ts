@@ -11,10 +11,19 @@ import {
   installScript,
   removeScript,
   type ServicePlan,
+  scriptServes,
 } from './init-script.ts'
 import { hasSystemd, isUnit, type ScriptInit, scriptInit, scriptPid } from './own-service.ts'
 import { unitName } from './service-unit.ts'
-import { hasUnit, installUnit, removeUnit, startUnit, stopUnit, unitPid } from './unit-installer.ts'
+import {
+  hasUnit,
+  installUnit,
+  removeUnit,
+  startUnit,
+  stopUnit,
+  unitPid,
+  unitServes,
+} from './unit-installer.ts'
 
 export interface BootService {
   /** The name of the service, for messages. */
@@ -27,6 +36,8 @@ export interface BootService {
    */
   readonly install: (plan: ServicePlan) => void
   readonly isInstalled: () => boolean
+  /** Reports whether the service is installed for the agent of this state directory. */
+  readonly serves: (stateDirectory: string) => boolean
   /** Throws if a command of the init system fails. */
   readonly start: () => void
   /** Returns the agent's process ID, or 0 if it is not running. */
@@ -45,6 +56,7 @@ const unit: BootService = {
   logLine: `journalctl -u ${unitName}`,
   install: ({ command }) => installUnit(command),
   isInstalled: hasUnit,
+  serves: unitServes,
   start: startUnit,
   pid: unitPid,
   owns: isUnit,
@@ -56,6 +68,7 @@ function script(init: ScriptInit): BootService {
     name: `a service of ${init}`,
     install: (plan) => installScript({ ...plan, init }),
     isInstalled: hasScript,
+    serves: scriptServes,
     start: () => callScript(init, 'start'),
     pid: scriptPid,
     owns: (pid) => scriptPid() === pid,

@@ -2,10 +2,11 @@
 // the same behaviour as the agent's systemd unit.
 
 import { execFileSync } from 'node:child_process'
-import { existsSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { formatShellWords } from '../base/shell.ts'
+import { logPathIn } from './log-file.ts'
 import {
   enabler,
   pidPath,
@@ -172,6 +173,11 @@ function writeAndEnable(plan: InitScriptPlan): void {
 
 export function hasScript(): boolean {
   return existsSync(scriptPath)
+}
+
+export function scriptServes(stateDirectory: string): boolean {
+  const line = `\nlog=${formatShellWords([logPathIn(stateDirectory)])}\n`
+  return hasScript() && readFileSync(scriptPath, 'utf8').includes(line)
 }
 
 /** Stops the agent and removes its script. Reports whether the script existed. */

@@ -1,6 +1,6 @@
 // Finds and stops the daemon that runs on this machine, on behalf of CLI commands.
 
-import { closeSync, openSync, readFileSync, rmSync } from 'node:fs'
+import { closeSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
@@ -14,7 +14,7 @@ import { writeVolatile } from '../base/volatile-file.ts'
 import { isAbsent } from '../storage/disk.ts'
 import { lockPathOf } from '../storage/lock.ts'
 import { endAllTraffic } from '../traffic/mailbox.ts'
-import { bootService } from './boot-service.ts'
+import { type BootService, bootService } from './boot-service.ts'
 import { stopMarkOf } from './own-service.ts'
 import { trialMarkOf } from './replace/executable-paths.ts'
 import { saveStartFlags } from './start-flags.ts'
@@ -39,6 +39,8 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   const pid = visiblePid(stateDirectory)
   rmSync(trialMarkOf(stateDirectory), { force: true })
   if (pid === undefined) {
+    // The service may be about to restart an agent that has crashed.
+    serviceOf(stateDirectory)?.stop()
     say('No agent is running on this machine.')
     if (!(await endAllTraffic(options, clock))) return
     new ReturnRoutes({ log: () => undefined }).remove()
@@ -80,8 +82,9 @@ function startWords({ stateDirectory, socketPath }: StopOptions): readonly strin
 export async function socketOfAgent(
   stateDirectory: string,
   named: string | undefined,
+  clock: Clock,
 ): Promise<string> {
-  const pid = visiblePid(stateDirectory)
+  const pid = visiblePid(stateDirectory) ?? (await awaitStartingAgent(stateDirectory, clock))
   const present = pid === undefined ? undefined : socketOfProcess(pid)
   if (named === undefined) return present ?? defaultSocket
   if (present === named || (present === undefined && !(await isListening(named)))) return named
@@ -89,6 +92,30 @@ export async function socketOfAgent(
     present === undefined ? 'no agent is running' : `the agent listens at ${present}, not`
   const text = `with state directory ${stateDirectory}, ${found} at ${named}: use --state-dir to specify the state directory of the agent on that socket`
   throw new CodedError('invalid-argument', text)
+}
+
+/**
+ * Waits until the agent that the service has just started holds the lock, and returns its process
+ * ID. Returns undefined if there is no such agent, or if it exits.
+ */
+async function awaitStartingAgent(
+  stateDirectory: string,
+  clock: Clock,
+): Promise<number | undefined> {
+  const starting = serviceOf(stateDirectory)?.pid() ?? 0
+  const deadlineMs = clock.steadyMs() + stopAllMsMax
+  while (existsSync(`/proc/${starting}`) && clock.steadyMs() < deadlineMs) {
+    await clock.sleep(100)
+    const pid = visiblePid(stateDirectory)
+    if (pid !== undefined) return pid
+  }
+  return undefined
+}
+
+/** Returns the service that runs the agent of the state directory, if this user may control it. */
+function serviceOf(stateDirectory: string): BootService | undefined {
+  const service = process.getuid?.() === 0 ? bootService() : undefined
+  return service?.serves(stateDirectory) === true ? service : undefined
 }
 
 /** Returns the socket path from the process's command line. */

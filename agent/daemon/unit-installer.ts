@@ -13,7 +13,8 @@ import {
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { dirname } from 'node:path'
+import { dirname, resolve } from 'node:path'
+import { defaultStateDirectory } from '../base/daemon-flags.ts'
 import { makeDirectory } from '../base/directories.ts'
 import { hasSystemd } from './own-service.ts'
 import { daemonEnvironment, unitName, unitPath, unitResultPath, unitText } from './service-unit.ts'
@@ -72,8 +73,19 @@ function syncUnit(): void {
 
 /** Returns the service's main process ID, or 0 if it is not running. */
 export function unitPid(): number {
-  const words = ['show', '--property=MainPID', '--value', unitName]
-  return Number(execFileSync('systemctl', words, { encoding: 'utf8' }))
+  return Number(unitProperty('MainPID'))
+}
+
+export function unitServes(stateDirectory: string): boolean {
+  if (!hasUnit()) return false
+  // systemd joins the arguments with spaces, and ends the list with " ; ".
+  const flag = / --state-dir[= ](.*?)(?: --| ; )/.exec(unitProperty('ExecStart'))
+  return resolve(flag?.[1] ?? defaultStateDirectory) === resolve(stateDirectory)
+}
+
+function unitProperty(name: string): string {
+  const words = ['show', `--property=${name}`, '--value', unitName]
+  return execFileSync('systemctl', words, { encoding: 'utf8' })
 }
 
 export function hasUnit(): boolean {

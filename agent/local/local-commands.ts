@@ -536,7 +536,11 @@ async function selectedAgentFlags(call: CommandContext): Promise<DaemonFlagValue
   const values = socketValues(call)
   const { socketOfAgent } = await import('../daemon/stop-daemon.ts')
   const named = values.socket?.replace(/^unix:\/\//, '')
-  const socket = await socketOfAgent(values['state-dir'] ?? defaultStateDirectory, named)
+  const socket = await socketOfAgent(
+    values['state-dir'] ?? defaultStateDirectory,
+    named,
+    systemClock,
+  )
   return socket === defaultSocket ? values : { ...values, socket }
 }
 

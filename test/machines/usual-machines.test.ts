@@ -291,7 +291,8 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Setup): P
   await t.test(
     'agent stop stops the containers, and they return when the agent starts',
     async (t) => {
-      await second.must('agent stop')
+      // The new agent has not yet locked its state directory when the second command starts.
+      await second.must('systemctl restart skep; agent stop')
       t.equal((await second.run('pgrep -f "^sleep 1000000"')).code, 1)
       await second.must('systemctl start skep')
       await awaitKeeper(second)

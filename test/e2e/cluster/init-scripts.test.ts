@@ -100,7 +100,28 @@ async function live(t: Test, root: string): Promise<void> {
   await must(host, 'service skep restart')
   await waitFor({ what: 'an agent', timeoutMs: waitMs }, () => must(host, `${agent} info`))
   t.equal(await keeperPid(), before, 'restarting the agent does not restart containers')
-  t.match(await must(host, `${agent} stop`), 'To start the agent again, run: agent start')
+
+  /** Restarts the service so that it runs a shell command before the agent. */
+  const restartAfter = (line: string): Promise<string> =>
+    must(
+      host,
+      `cp -p /etc/init.d/skep /run/original
+      echo '${line}; exec "$@"' >/run/before
+      sed -i 's,$pidfile env ,$pidfile sh /run/before env ,' /etc/init.d/skep
+      service skep restart; cp -p /run/original /etc/init.d/skep`,
+    )
+  await restartAfter('sleep 1; exit 1')
+  await must(host, `${agent} stop --state-dir /run/second --socket /run/second.sock`)
+  const pidFile = (): Promise<string> => must(host, 'find /run -maxdepth 1 -name skep.pid')
+  t.not(await pidFile(), '', 'stopping another agent leaves the service alone')
+  t.match(await must(host, `${agent} stop`), 'No agent is running')
+  t.equal(await pidFile(), '', 'the service no longer restarts a crashing agent')
+  await restartAfter('sleep 3')
+  t.match(
+    await must(host, `${agent} stop`),
+    'To start the agent again, run: agent start',
+    'an agent that is still starting is stopped too',
+  )
   t.equal(await must(host, 'cat /var/lib/skep/runtime/volumes/notes/_data/log'), 'told')
   t.match(await must(host, `${agent} start`), 'Started the agent as a service of')
   await keeperPid()
