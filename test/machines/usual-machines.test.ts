@@ -79,6 +79,18 @@ async function testMachine(t: Test, name: UsualMachine): Promise<void> {
   const first = await startMachine(lab, { number: 1, parts })
   note('the machine is up')
 
+  /** Waits until `agent info` warns about the ports, which it does once they listen, and opens them. */
+  const openPublished = async (t: Test, ports: readonly number[]): Promise<void> => {
+    const blocked = name === 'ufw' || name === 'firewalld' ? ports : []
+    const info = await waitFor({ what: `warning about ${ports}`, ...patience }, async () => {
+      const said = await first.run('agent info')
+      return blocked.every((port) => said.stderr.includes(`allows port ${port};`))
+        ? said
+        : undefined
+    })
+    await openPorts(t, first, info)
+  }
+
   await t.test('the copied executable creates a cluster that serves a page', async (t) => {
     const from = performance.now()
     await first.copy(agent, '/usr/local/bin/agent')
@@ -92,9 +104,8 @@ async function testMachine(t: Test, name: UsualMachine): Promise<void> {
     await first.copy(images, 'images.tar')
     await first.must('agent image load -i images.tar')
     await first.must(`agent service create --detach --name web-fe -p 8080:8080 --replicas 5 ${web}`)
-    // By then the port is published, so `agent info` can warn about it.
     await awaitServers(first, 5)
-    await openPorts(t, first, await first.run('agent info'))
+    await openPublished(t, [8080])
     t.match(await awaitPage(lab, first), 'ddd-web version 1.0 on')
     t.comment(
       `${((performance.now() - from) / 1000).toFixed(1)} s from the copy to the first response`,
@@ -106,12 +117,12 @@ async function testMachine(t: Test, name: UsualMachine): Promise<void> {
         --mount type=volume,source=notes,target=/notes ${web} /keeper.sh`,
     )
     await awaitKeeper(first)
-    await openPorts(t, first, await first.run('agent info'))
+    await openPublished(t, [9000]) // The host-mode port is forwarded, and needs no input rule.
   })
 
   await t.test('a label publishes the page under a host name with HTTPS', async (t) => {
     await addPageDomain(first)
-    await openPorts(t, first, await first.run('agent info'))
+    await openPublished(t, [80, 443])
     await awaitNamedPage(lab, first)
     note('the host name responds')
   })
