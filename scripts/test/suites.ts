@@ -45,6 +45,7 @@ export const soakTests: readonly string[] = [
   'test/e2e/api/swarm-output.test.ts', // api/conformance and api/other-clients
   'test/e2e/api/wrong-input.test.ts', // api/errors, hosts/hostile and network/node-connections
   'test/e2e/cluster/executable-trial.test.ts', // cluster/released-upgrade
+  'test/e2e/cluster/join-faults.test.ts', // cluster/join-tokens and cluster/mixed-versions
   'test/e2e/cluster/killed-agents.test.ts', // cluster/power-loss and storage/start-on-full-disk
   'test/e2e/cluster/lost-workers.test.ts', // cluster/several-nodes and cluster/chaos
   'test/e2e/cluster/manager-behind.test.ts', // sim/sim
@@ -53,13 +54,16 @@ export const soakTests: readonly string[] = [
   'test/e2e/cluster/returning-nodes.test.ts', // cluster/lost-majority
   'test/e2e/cluster/self-upgrade.test.ts', // cluster/released-upgrade
   'test/e2e/cluster/two-machines.test.ts', // cluster/lost-majority
+  'test/e2e/cluster/upgrade.test.ts', // cluster/mixed-versions and cluster/released-upgrade
   'test/e2e/cluster/upgrade-files.test.ts', // cluster/released-upgrade
   'test/e2e/cluster/wrong-clocks.test.ts', // cluster/stepped-clocks and cluster/chaos
   'test/e2e/containers/image-push-transfer.test.ts', // containers/image-push-ssh and containers/layer-transfers
+  'test/e2e/examples.test.ts', // tutorial, volumes/backups and services/docker-compose
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
   'test/e2e/hosts/no-loss.test.ts', // services/updates and restart/kept-sockets
+  'test/e2e/monitoring/service-metrics.test.ts', // monitoring/container-metrics and monitoring/scrape
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
-  'test/e2e/services/stacks.test.ts', // services/stack-revisions and examples
+  'test/e2e/services/stacks.test.ts', // services/stack-revisions and services/docker-compose
   'test/e2e/storage/managers-on-bad-disks.test.ts', // storage/read-only-disk and storage/wal
   'test/e2e/volumes/hung-target.test.ts', // agent/base/path-process
   'test/e2e/volumes/move-faults.test.ts', // volumes/moves and core/machine/volume/copy-property
@@ -72,9 +76,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/client.test.ts',
   'test/e2e/cluster/init-scripts.test.ts',
   'test/e2e/cluster/swarm-migration.test.ts',
-  'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',
-  'test/e2e/examples.test.ts',
   'test/e2e/monitoring/failing-traffic.test.ts',
   'test/e2e/network/ipv6-only.test.ts',
   'test/e2e/network/port-forward.test.ts',
@@ -201,7 +203,6 @@ export const coreTests: readonly string[] = [
 
 /** Files that take minutes. They start first, so that no core is idle at the end of their phase. */
 export const longestTests: readonly string[] = [
-  'test/e2e/examples.test.ts',
   'test/e2e/services/docker-compose.test.ts',
   'test/e2e/services/updates.test.ts',
   'test/e2e/services/volumes.test.ts',

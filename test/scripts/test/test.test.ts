@@ -29,7 +29,7 @@ t.test(
       encoding: 'utf8',
       timeout: 120_000,
     })
-    t.match(ended.stdout, /^skip .* test\/e2e\/examples\.test\.ts \(needs root\)$/m)
+    t.match(ended.stdout, /^skip .* test\/e2e\/tutorial\.test\.ts \(needs root\)$/m)
     t.match(ended.stdout, '"sudo make test-full" runs them')
     t.not(ended.status, 0, 'a run without any test fails')
   },
