@@ -260,7 +260,11 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Setup): P
 
   await t.test('a second machine joins with the released agent', async (t) => {
     await second.copy(await releasedExecutable(), '/usr/local/bin/agent')
-    await second.must(`agent join ${await first.must('agent token worker --quiet')}`)
+    const token = await first.must('agent token worker --quiet')
+    // The release waits only 20 s for its agent and 5 s for a manager, which can be too short here.
+    await waitFor({ what: 'join of the released agent', ...patience }, () =>
+      second.must(`agent join ${token}`),
+    )
     for (const machine of [first, second]) t.match(await awaitPage(lab, machine), 'version 1.0')
     await awaitKeeper(second)
     note('both machines serve the page')
