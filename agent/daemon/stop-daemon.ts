@@ -1,6 +1,6 @@
 // Finds and stops the daemon that runs on this machine, on behalf of CLI commands.
 
-import { closeSync, existsSync, openSync, readFileSync, rmSync } from 'node:fs'
+import { closeSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
@@ -96,7 +96,7 @@ export async function socketOfAgent(
 
 /**
  * Waits until the agent that the service has just started holds the lock, and returns its process
- * ID. Returns undefined if there is no such agent, or if it exits.
+ * ID. Returns undefined if the service has no process, or if that process exits or takes too long.
  */
 async function awaitStartingAgent(
   stateDirectory: string,
@@ -104,12 +104,23 @@ async function awaitStartingAgent(
 ): Promise<number | undefined> {
   const starting = serviceOf(stateDirectory)?.pid() ?? 0
   const deadlineMs = clock.steadyMs() + stopAllMsMax
-  while (existsSync(`/proc/${starting}`) && clock.steadyMs() < deadlineMs) {
+  while (isAlive(starting) && clock.steadyMs() < deadlineMs) {
     await clock.sleep(100)
     const pid = visiblePid(stateDirectory)
     if (pid !== undefined) return pid
   }
   return undefined
+}
+
+export function isAlive(pid: number): boolean {
+  // PID 0 must not be passed to kill, where it means the caller's own process group.
+  if (pid === 0) return false
+  try {
+    process.kill(pid, 0)
+    return true
+  } catch {
+    return false
+  }
 }
 
 /** Returns the service that runs the agent of the state directory, if this user may control it. */

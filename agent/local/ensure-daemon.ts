@@ -16,7 +16,7 @@ import { type BootService, bootService, removeBootService } from '../daemon/boot
 import { logPathIn } from '../daemon/log-file.ts'
 import { stopMarkOf } from '../daemon/own-service.ts'
 import { saveStartFlags } from '../daemon/start-flags.ts'
-import { stopDaemon } from '../daemon/stop-daemon.ts'
+import { isAlive, stopDaemon } from '../daemon/stop-daemon.ts'
 import { startInBackground } from '../daemon/unit-installer.ts'
 import { startableProgram } from './selinux.ts'
 
@@ -160,17 +160,6 @@ function serviceFor(options: EnsureDaemonOptions): BootService | string {
   if (!options.isServiceWanted) return '--no-service'
   if (process.getuid?.() !== 0) return 'only root can install a service'
   return bootService() ?? 'no supported init system was found'
-}
-
-function isAlive(pid: number): boolean {
-  // PID 0 must not be passed to kill, where it means the caller's own process group.
-  if (pid === 0) return false
-  try {
-    process.kill(pid, 0)
-    return true
-  } catch {
-    return false
-  }
 }
 
 /** Returns the last 2 KiB of a file. */
