@@ -74,23 +74,31 @@ function startWords({ stateDirectory, socketPath }: StopOptions): readonly strin
   ]
 }
 
+export interface AgentSelection {
+  readonly stateDirectory: string
+  /** The socket that the user has named. */
+  readonly named: string | undefined
+  /** Whether the agent on the default socket is accepted if the directory has no running agent. */
+  readonly acceptsDefault: boolean
+}
+
 /**
- * Returns the socket of the agent that uses the state directory. Throws `invalid-argument` if the
- * socket given as `named` belongs to a different agent. This check keeps a command from stopping or
- * removing the wrong agent.
+ * Returns the socket of the agent that uses the state directory. Throws `invalid-argument` if that
+ * socket belongs to a different agent. This check keeps a command from stopping or removing the
+ * wrong agent.
  */
 export async function socketOfAgent(
-  stateDirectory: string,
-  named: string | undefined,
+  { stateDirectory, named, acceptsDefault }: AgentSelection,
   clock: Clock,
 ): Promise<string> {
   const pid = visiblePid(stateDirectory) ?? (await awaitStartingAgent(stateDirectory, clock))
   const present = pid === undefined ? undefined : socketOfProcess(pid)
-  if (named === undefined) return present ?? defaultSocket
-  if (present === named || (present === undefined && !(await isListening(named)))) return named
+  const socket = named ?? present ?? defaultSocket
+  if (present === socket || (named === undefined && acceptsDefault)) return socket
+  if (present === undefined && !(await isListening(socket))) return socket
   const found =
     present === undefined ? 'no agent is running' : `the agent listens at ${present}, not`
-  const text = `with state directory ${stateDirectory}, ${found} at ${named}: use --state-dir to specify the state directory of the agent on that socket`
+  const text = `with state directory ${stateDirectory}, ${found} at ${socket}: use --state-dir to specify the state directory of the agent on that socket`
   throw new CodedError('invalid-argument', text)
 }
 
@@ -127,6 +135,15 @@ export function isAlive(pid: number): boolean {
 function serviceOf(stateDirectory: string): BootService | undefined {
   const service = process.getuid?.() === 0 ? bootService() : undefined
   return service?.serves(stateDirectory) === true ? service : undefined
+}
+
+/** Reports whether the boot service is installed for an agent with another state directory. */
+export function isServiceForeign(stateDirectory: string): boolean {
+  const service = bootService()
+  if (service?.isInstalled() !== true || service.serves(stateDirectory)) return false
+  // A custom unit may pass the directory through a variable or a wrapper.
+  const pid = visiblePid(stateDirectory)
+  return pid === undefined || !service.owns(pid)
 }
 
 /** Returns the socket path from the process's command line. */

@@ -16,7 +16,7 @@ import { type BootService, bootService, removeBootService } from '../daemon/boot
 import { logPathIn } from '../daemon/log-file.ts'
 import { stopMarkOf } from '../daemon/own-service.ts'
 import { saveStartFlags } from '../daemon/start-flags.ts'
-import { isAlive, stopDaemon } from '../daemon/stop-daemon.ts'
+import { isAlive, isServiceForeign, stopDaemon } from '../daemon/stop-daemon.ts'
 import { startInBackground } from '../daemon/unit-installer.ts'
 import { startableProgram } from './selinux.ts'
 
@@ -159,7 +159,11 @@ export async function undoEnsureDaemon(options: EnsureDaemonOptions): Promise<vo
 function serviceFor(options: EnsureDaemonOptions): BootService | string {
   if (!options.isServiceWanted) return '--no-service'
   if (process.getuid?.() !== 0) return 'only root can install a service'
-  return bootService() ?? 'no supported init system was found'
+  const service = bootService()
+  if (service === undefined) return 'no supported init system was found'
+  const stateDirectory = options.flags['state-dir'] ?? defaultStateDirectory
+  const isTaken = isServiceForeign(stateDirectory) && service.pid() !== 0
+  return isTaken ? 'the service runs another agent' : service
 }
 
 /** Returns the last 2 KiB of a file. */

@@ -218,7 +218,9 @@ const uninstallRow: CliCommand = {
     ...stateFlagRows,
   ],
   run: async (call) => {
-    const flags = await selectedAgentFlags(call)
+    // Without a directory, the command refers to the machine's agent, wherever its state is.
+    const acceptsDefault = daemonValues(call.flags)['state-dir'] === undefined
+    const flags = await selectedAgentFlags(call, { acceptsDefault })
     await askToUninstall(call)
     const { uninstall } = await import('./uninstall.ts')
     await uninstall({
@@ -532,15 +534,15 @@ function socketValues(call: CommandContext): DaemonFlagValues {
  * Works like `socketValues`, but is used by commands that stop an agent. This function also checks
  * that the state directory and the socket belong to the same agent.
  */
-async function selectedAgentFlags(call: CommandContext): Promise<DaemonFlagValues> {
+async function selectedAgentFlags(
+  call: CommandContext,
+  { acceptsDefault } = { acceptsDefault: false },
+): Promise<DaemonFlagValues> {
   const values = socketValues(call)
   const { socketOfAgent } = await import('../daemon/stop-daemon.ts')
   const named = values.socket?.replace(/^unix:\/\//, '')
-  const socket = await socketOfAgent(
-    values['state-dir'] ?? defaultStateDirectory,
-    named,
-    systemClock,
-  )
+  const stateDirectory = values['state-dir'] ?? defaultStateDirectory
+  const socket = await socketOfAgent({ stateDirectory, named, acceptsDefault }, systemClock)
   return socket === defaultSocket ? values : { ...values, socket }
 }
 

@@ -7,6 +7,7 @@ import { isListening } from '../base/sockets.ts'
 import { bootService } from '../daemon/boot-service.ts'
 import { logPathIn } from '../daemon/log-file.ts'
 import { loadStartFlags } from '../daemon/start-flags.ts'
+import { isServiceForeign } from '../daemon/stop-daemon.ts'
 import { startInBackground } from '../daemon/unit-installer.ts'
 import { hasIdentity } from '../keys/identity.ts'
 import {
@@ -47,7 +48,8 @@ export async function startAgent({
     return finish(`Started the agent in the background. It logs to ${logPath}.`)
   }
   const service = bootService()
-  if (service?.isInstalled() !== true) {
+  const isForeign = given['state-dir'] !== undefined && isServiceForeign(stateDirectory)
+  if (service?.isInstalled() !== true || isForeign) {
     const text = (await hasIdentity(stateDirectory))
       ? `the agent of ${stateDirectory} has no system service, and its flags are unknown: run "agent daemon" with the flags that it had before`
       : `no agent is set up in ${stateDirectory}: run "agent init" to create a cluster, or "agent join TOKEN" to join one`

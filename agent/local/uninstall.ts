@@ -16,7 +16,7 @@ import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
 import { removeSelinuxModule } from '../containers/runtime/security/selinux.ts'
 import { removeBootService } from '../daemon/boot-service.ts'
 import { removeLeftovers } from '../daemon/replace/leftovers.ts'
-import { stopDaemon } from '../daemon/stop-daemon.ts'
+import { isServiceForeign, stopDaemon } from '../daemon/stop-daemon.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { loadIdentity } from '../keys/identity.ts'
 import { createOverlayLinks } from '../network/overlay-links.ts'
@@ -36,17 +36,25 @@ export interface UninstallOptions {
   readonly say: (line: string) => void
 }
 
+/** Any of these paths identifies a state directory. */
+const statePaths = ['lock-holder', 'node.state', 'deferred-join.json', 'runtime/volumes']
+/** Other programs use these names too, so they count only if the directory has nothing else. */
+const commonNames = ['agent.pid', 'agent.log', 'node.key', 'lock', 'version', 'lost+found']
+
 /**
  * Removes the agent from this machine, and skips parts that do not exist. Throws `timeout` if the
- * daemon does not exit.
+ * daemon does not exit, and `invalid-argument` if the directory does not belong to an agent.
  */
 export async function uninstall(options: UninstallOptions): Promise<void> {
   const { flags, hasVolumes, clock, leave, say } = options
   const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
   const stateDirectory = flags['state-dir'] ?? defaultStateDirectory
+  if (stateDirectory !== defaultStateDirectory) checkStateDirectory(stateDirectory)
   const removed = [stateDirectory, socketPath].filter((path) => existsSync(path))
   if (await isListening(socketPath)) await leave()
-  if (removeBootService()) say('Removed the service.')
+  if (flags['state-dir'] !== undefined && isServiceForeign(stateDirectory)) {
+    say('Kept the service, because it belongs to an agent with another state directory.')
+  } else if (removeBootService()) say('Removed the service.')
   if (await stopDaemon(stateDirectory, clock)) say('Stopped the agent.')
   for (const path of await removeLeftovers(stateDirectory)) say(`Removed ${path}.`)
   await endAllTraffic({ socketPath, stateDirectory }, clock)
@@ -79,6 +87,14 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
     removed.length === 0 ? 'No agent state was found' : `Removed ${removed.join(' and ')}`
   const but = volumes.length === 0 ? '' : ', except for these volumes'
   say(`${what}${but}. You can now delete this executable.`)
+}
+
+/** Keeps a mistyped --state-dir from deleting an unrelated directory. */
+function checkStateDirectory(directory: string): void {
+  if (!existsSync(directory) || statePaths.some((path) => existsSync(join(directory, path)))) return
+  if (readdirSync(directory).every((name) => commonNames.includes(name))) return
+  const text = `${directory} contains no state of an agent, so nothing was removed: check --state-dir, or delete the directory yourself`
+  throw new CodedError('invalid-argument', text)
 }
 
 /** Removes a file or a directory tree, except for the paths in `kept`. */

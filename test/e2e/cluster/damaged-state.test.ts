@@ -3,7 +3,7 @@
 // must not vote. The last test checks which files `uninstall` keeps.
 
 import { existsSync, globSync, readFileSync, statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { startAgent } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
@@ -192,6 +192,11 @@ t.test('uninstall stops only its own agent and keeps named volumes', async (t) =
   t.match(said, '--remove-volumes')
   t.ok(other.isRunning, 'an unrelated process with the recorded PID keeps running')
   await other.kill()
+  const parent = ['--state-dir', dirname(state), '--socket', agent.socket]
+  t.match(await agent.cli('uninstall', '--force', ...parent), {
+    code: 1,
+    stderr: `${dirname(state)} contains no state of an agent, so nothing was removed`,
+  })
   t.same(globSync(join(state, '*/*')), [join(state, 'runtime/volumes')])
 
   await agent.start()

@@ -93,10 +93,20 @@ async function live(t: Test, root: string): Promise<void> {
     )
   const before = await keeperPid()
   // A second agent whose init fails must undo only its own changes.
-  const second =
-    '--no-service --state-dir /run/second --socket /run/second.sock --listen-addr 0.0.0.0:2400'
-  const refused = await must(host, `! ${agent} init ${second} --default-addr-pool 10.0.0.0/30 2>&1`)
+  const second = '--state-dir /run/second --socket /run/second.sock'
+  const init = `${agent} init ${second} --listen-addr 0.0.0.0:2400 --default-addr-pool 10.0.0.0/30`
+  const refused = await must(host, `! ${init} 2>&1`)
+  t.match(refused, 'in the background (the service runs another agent)')
   t.match(refused, 'Stopped the agent that this command started.')
+  for (const command of ['stop', 'restart', 'uninstall --force']) {
+    t.match(
+      await must(host, `! ${agent} ${command} --state-dir /run/mistyped 2>&1`),
+      'with state directory /run/mistyped, no agent is running at /run/skep/agent.sock',
+      `${command} with a mistyped directory leaves the running agent alone`,
+    )
+  }
+  t.match(await must(host, `${agent} uninstall --force ${second}`), 'Kept the service')
+  t.match(await must(host, `! ${agent} start ${second} 2>&1`), 'no agent is set up in /run/second')
   await must(host, 'service skep restart')
   await waitFor({ what: 'an agent', timeoutMs: waitMs }, () => must(host, `${agent} info`))
   t.equal(await keeperPid(), before, 'restarting the agent does not restart containers')
@@ -111,7 +121,7 @@ async function live(t: Test, root: string): Promise<void> {
       service skep restart; cp -p /run/original /etc/init.d/skep`,
     )
   await restartAfter('sleep 1; exit 1')
-  await must(host, `${agent} stop --state-dir /run/second --socket /run/second.sock`)
+  await must(host, `${agent} stop ${second}`)
   const pidFile = (): Promise<string> => must(host, 'find /run -maxdepth 1 -name skep.pid')
   t.not(await pidFile(), '', 'stopping another agent leaves the service alone')
   t.match(await must(host, `${agent} stop`), 'No agent is running')
