@@ -66,12 +66,13 @@ export type MetricsAddress = string | HostPort
 /** Parses the flags. Throws `invalid-argument` with the flag, its value and the expected form. */
 export function parseDaemonConfig(args: readonly string[]): DaemonConfig {
   const given = parseFlags(args)
+  if (given['state-dir'] === '') throw invalid('state-dir', '', 'must name a directory')
   const socketPath = unixPath(given.socket ?? defaultSocket, 'socket')
   const listenAddress = checked('listen-addr', given['listen-addr'] ?? '0.0.0.0:2377')
   const { port } = splitHostPort(listenAddress)
   const { runtime, 'metrics-addr': metrics } = given
   return {
-    stateDirectory: given['state-dir'] ?? defaultStateDirectory,
+    stateDirectory: resolve(given['state-dir'] ?? defaultStateDirectory),
     socketPath,
     engineSocket: unixPath(given['docker-host'] ?? defaultEngine, 'docker-host'),
     listenAddress,

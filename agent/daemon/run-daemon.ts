@@ -25,6 +25,7 @@ import { isSmallMachine, preferMemoryToSpeed } from '../base/small-machine.ts'
 import { existsSync, reportBlockingCalls, writeFileSync } from '../base/startup-files.ts'
 import { finishVolatileWrites, removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
 import { recordCrash } from '../storage/crash-record.ts'
+import { makeStateDirectory } from '../storage/foreign-files.ts'
 import { type DirectoryLock, lockDirectory, lockPathOf } from '../storage/lock.ts'
 import { endAllTraffic } from '../traffic/mailbox.ts'
 import type { Fate } from '../traffic/messages.ts'
@@ -139,7 +140,7 @@ async function serve(
   const handover = takeHandover(log)
   discountCpu(handover?.cpuMs ?? 0)
   const mayBeReadOnly = existsSync(lockPathOf(stateDirectory))
-  makeDirectory({ path: stateDirectory, flag: 'state-dir', mode: 0o700, mayBeReadOnly })
+  makeStateDirectory(stateDirectory, mayBeReadOnly)
   makeDirectory({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
   const isReadOnly = () => findReadOnly([stateDirectory]) !== undefined
   const wasReadOnly = isReadOnly()

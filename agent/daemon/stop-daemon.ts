@@ -1,6 +1,6 @@
 // Finds and stops the daemon that runs on this machine, on behalf of CLI commands.
 
-import { closeSync, openSync, readFileSync, rmSync } from 'node:fs'
+import { closeSync, existsSync, openSync, readFileSync, realpathSync, rmSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
@@ -13,7 +13,7 @@ import { isListening } from '../base/sockets.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
 import { isAbsent } from '../storage/disk.ts'
 import { lockPathOf } from '../storage/lock.ts'
-import { endAllTraffic } from '../traffic/mailbox.ts'
+import { endAllTraffic, trafficDirectories } from '../traffic/mailbox.ts'
 import { type BootService, bootService } from './boot-service.ts'
 import { stopMarkOf } from './own-service.ts'
 import { trialMarkOf } from './replace/executable-paths.ts'
@@ -74,32 +74,34 @@ function startWords({ stateDirectory, socketPath }: StopOptions): readonly strin
   ]
 }
 
-export interface AgentSelection {
-  readonly stateDirectory: string
-  /** The socket that the user has named. */
-  readonly named: string | undefined
-  /** Whether the agent on the default socket is accepted if the directory has no running agent. */
-  readonly acceptsDefault: boolean
-}
-
 /**
  * Returns the socket of the agent that uses the state directory. Throws `invalid-argument` if that
  * socket belongs to a different agent. This check keeps a command from stopping or removing the
  * wrong agent.
  */
 export async function socketOfAgent(
-  { stateDirectory, named, acceptsDefault }: AgentSelection,
+  stateDirectory: string,
+  named: string | undefined,
   clock: Clock,
 ): Promise<string> {
   const pid = visiblePid(stateDirectory) ?? (await awaitStartingAgent(stateDirectory, clock))
   const present = pid === undefined ? undefined : socketOfProcess(pid)
   const socket = named ?? present ?? defaultSocket
-  if (present === socket || (named === undefined && acceptsDefault)) return socket
-  if (present === undefined && !(await isListening(socket))) return socket
-  const found =
-    present === undefined ? 'no agent is running' : `the agent listens at ${present}, not`
-  const text = `with state directory ${stateDirectory}, ${found} at ${socket}: use --state-dir to specify the state directory of the agent on that socket`
+  if (present === socket) return socket
+  if (present !== undefined) {
+    const text = `the agent of ${stateDirectory} listens at ${present}, not at ${socket}: correct --socket or --state-dir`
+    throw new CodedError('invalid-argument', text)
+  }
+  // The traffic process of a killed agent still serves its ports.
+  const other = trafficDirectories(socket).find((each) => !isSameFile(each, stateDirectory))
+  if (other === undefined && !(await isListening(socket))) return socket
+  const text = `the agent at ${socket} uses ${other ?? 'another state directory'}, not ${stateDirectory}: name its directory with --state-dir`
   throw new CodedError('invalid-argument', text)
+}
+
+function isSameFile(first: string, second: string): boolean {
+  const realOf = (path: string): string => (existsSync(path) ? realpathSync(path) : path)
+  return realOf(first) === realOf(second)
 }
 
 /**

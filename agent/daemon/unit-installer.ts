@@ -15,7 +15,7 @@ import {
 } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { defaultStateDirectory } from '../base/daemon-flags.ts'
-import { makeDirectory } from '../base/directories.ts'
+import { makeStateDirectory } from '../storage/foreign-files.ts'
 import { hasSystemd } from './own-service.ts'
 import { daemonEnvironment, unitName, unitPath, unitResultPath, unitText } from './service-unit.ts'
 
@@ -126,7 +126,7 @@ export function removeUnit(): boolean {
  * process ID.
  */
 export function startInBackground(command: readonly string[], logPath: string): number {
-  makeDirectory({ path: dirname(logPath), flag: 'state-dir', mode: 0o700 })
+  makeStateDirectory(dirname(logPath))
   const log = openSync(logPath, 'a', 0o600)
   const [program = '', ...args] = command
   const env = { ...process.env, ...daemonEnvironment }

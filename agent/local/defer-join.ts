@@ -12,7 +12,6 @@ import { resolve } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { parseDeferredJoin } from '../../core/spec/cluster-json.ts'
 import { formatDaemonFlags, parseDaemonConfig } from '../base/config.ts'
-import { makeDirectory } from '../base/directories.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
 import { type CommandContext, exitError } from '../cli/command.ts'
@@ -27,6 +26,7 @@ import { stopMarkOf } from '../daemon/own-service.ts'
 import { unitName } from '../daemon/service-unit.ts'
 import { enableUnit } from '../daemon/unit-installer.ts'
 import { hasIdentity } from '../keys/identity.ts'
+import { makeStateDirectory } from '../storage/foreign-files.ts'
 import { type DaemonFlagValues, daemonCommand, startableCommand } from './ensure-daemon.ts'
 
 export interface DeferOptions {
@@ -56,7 +56,7 @@ export async function deferJoin(call: CommandContext, options: DeferOptions): Pr
     const text = `${stateDirectory} already belongs to a node, and all copies of this disk would be that node: run "agent leave" first, or build the image without starting the agent`
     throw new CodedError('failed-precondition', text)
   }
-  makeDirectory({ path: stateDirectory, flag: 'state-dir', mode: 0o700 })
+  makeStateDirectory(stateDirectory)
   await saveDeferredJoin(stateDirectory, request)
   say('Stored the join request. No agent was started and no key was created.')
   const plan = { logPath: logPathIn(stateDirectory), markPath: stopMarkOf(socketPath) }

@@ -2,7 +2,7 @@
 // used as it is. Otherwise the daemon is installed as a service, so that it starts again after a
 // reboot. Without a supported init system, it is started in the background.
 
-import { readFileSync } from 'node:fs'
+import { existsSync, readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { isExecutable } from '../../net/base/assets.ts'
@@ -76,7 +76,15 @@ export function startableCommand(
 export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolean> {
   const { flags, clock, say } = options
   const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
-  if (await isListening(socketPath)) return false
+  if (await isListening(socketPath)) {
+    const named = flags['state-dir']
+    if (named !== undefined && !existsSync(named)) {
+      say(
+        `WARNING: --state-dir ${named} has no effect, because an agent is running at ${socketPath}.`,
+      )
+    }
+    return false
+  }
   // Validate the flags first. Otherwise a mistyped flag would be written permanently into the
   // service definition.
   await options.check(parseDaemonConfig(formatDaemonFlags(flags)))

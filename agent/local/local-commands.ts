@@ -2,6 +2,7 @@
 // example, they start, check or remove its agent. The commands that only call the API are in
 // agent/cli.
 
+import { resolve } from 'node:path'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { systemClock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
@@ -218,9 +219,7 @@ const uninstallRow: CliCommand = {
     ...stateFlagRows,
   ],
   run: async (call) => {
-    // Without a directory, the command refers to the machine's agent, wherever its state is.
-    const acceptsDefault = daemonValues(call.flags)['state-dir'] === undefined
-    const flags = await selectedAgentFlags(call, { acceptsDefault })
+    const flags = await selectedAgentFlags(call)
     await askToUninstall(call)
     const { uninstall } = await import('./uninstall.ts')
     await uninstall({
@@ -387,7 +386,10 @@ function daemonValues(flags: FlagValues): DaemonFlagValues {
   const textOf = (name: DaemonFlag): string =>
     isListFlag(name) ? flags.all(name).join(',') : flags.text(name)
   const given = daemonFlagNames.filter((name) => flags.isSet(name))
-  return Object.fromEntries(given.map((name) => [name, textOf(name)]))
+  const values = Object.fromEntries(given.map((name) => [name, textOf(name)]))
+  // A boot service and a later `agent start` have other working directories.
+  const directory = values['state-dir']
+  return directory ? { ...values, 'state-dir': resolve(directory) } : values
 }
 
 interface StartingCommand {
@@ -534,15 +536,12 @@ function socketValues(call: CommandContext): DaemonFlagValues {
  * Works like `socketValues`, but is used by commands that stop an agent. This function also checks
  * that the state directory and the socket belong to the same agent.
  */
-async function selectedAgentFlags(
-  call: CommandContext,
-  { acceptsDefault } = { acceptsDefault: false },
-): Promise<DaemonFlagValues> {
+async function selectedAgentFlags(call: CommandContext): Promise<DaemonFlagValues> {
   const values = socketValues(call)
   const { socketOfAgent } = await import('../daemon/stop-daemon.ts')
   const named = values.socket?.replace(/^unix:\/\//, '')
   const stateDirectory = values['state-dir'] ?? defaultStateDirectory
-  const socket = await socketOfAgent({ stateDirectory, named, acceptsDefault }, systemClock)
+  const socket = await socketOfAgent(stateDirectory, named, systemClock)
   return socket === defaultSocket ? values : { ...values, socket }
 }
 

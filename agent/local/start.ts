@@ -52,7 +52,7 @@ export async function startAgent({
   if (service?.isInstalled() !== true || isForeign) {
     const text = (await hasIdentity(stateDirectory))
       ? `the agent of ${stateDirectory} has no system service, and its flags are unknown: run "agent daemon" with the flags that it had before`
-      : `no agent is set up in ${stateDirectory}: run "agent init" to create a cluster, or "agent join TOKEN" to join one`
+      : `no agent is set up in ${stateDirectory}: check --state-dir, or run "agent init" to create a cluster, or "agent join TOKEN" to join one`
     throw new CodedError('failed-precondition', text)
   }
   if (process.getuid?.() !== 0) {

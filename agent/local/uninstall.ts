@@ -2,7 +2,7 @@
 // containers, kernel settings and state. Named volumes are kept unless --remove-volumes is given. A
 // new agent with the same state directory can use the kept volumes again.
 
-import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
+import { existsSync, lstatSync, readdirSync, realpathSync, rmdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { ReturnRoutes } from '../../net/balance/return-routes.ts'
@@ -10,6 +10,7 @@ import { mountPoints } from '../../net/linux/mount-points.ts'
 import type { Clock } from '../base/clock.ts'
 import { defaultSocket, defaultStateDirectory } from '../base/daemon-flags.ts'
 import { eraseMemory } from '../base/memory-directory.ts'
+import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
 import { finishVolatileWrites } from '../base/volatile-file.ts'
 import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
@@ -23,6 +24,7 @@ import { createOverlayLinks } from '../network/overlay-links.ts'
 import { Damages } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
+import { foreignListName, foreignNames, isForeignDirectory } from '../storage/foreign-files.ts'
 import { endAllTraffic } from '../traffic/mailbox.ts'
 import type { DaemonFlagValues } from './ensure-daemon.ts'
 
@@ -36,11 +38,6 @@ export interface UninstallOptions {
   readonly say: (line: string) => void
 }
 
-/** Any of these paths identifies a state directory. */
-const statePaths = ['lock-holder', 'node.state', 'deferred-join.json', 'runtime/volumes']
-/** Other programs use these names too, so they count only if the directory has nothing else. */
-const commonNames = ['agent.pid', 'agent.log', 'node.key', 'lock', 'version', 'lost+found']
-
 /**
  * Removes the agent from this machine, and skips parts that do not exist. Throws `timeout` if the
  * daemon does not exit, and `invalid-argument` if the directory does not belong to an agent.
@@ -49,8 +46,14 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   const { flags, hasVolumes, clock, leave, say } = options
   const socketPath = (flags.socket ?? defaultSocket).replace(/^unix:\/\//, '')
   const stateDirectory = flags['state-dir'] ?? defaultStateDirectory
-  if (stateDirectory !== defaultStateDirectory) checkStateDirectory(stateDirectory)
-  const removed = [stateDirectory, socketPath].filter((path) => existsSync(path))
+  if (isForeignDirectory(stateDirectory)) {
+    const text = `${stateDirectory} contains no state of an agent, so nothing was removed: check --state-dir, or delete the directory yourself`
+    throw new CodedError('invalid-argument', text)
+  }
+  const removed = [
+    ...(existsSync(stateDirectory) ? [stateDirectory] : []),
+    ...(lstatSync(socketPath, { throwIfNoEntry: false })?.isSocket() === true ? [socketPath] : []),
+  ]
   if (await isListening(socketPath)) await leave()
   if (flags['state-dir'] !== undefined && isServiceForeign(stateDirectory)) {
     say('Kept the service, because it belongs to an agent with another state directory.')
@@ -66,35 +69,43 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   })
   const runtime = { directory: join(stateDirectory, 'runtime'), files, clock }
   const ended = await eraseRuntime(runtime)
-  if (ended > 0) say(`Stopped ${ended} containers.`)
+  if (ended > 0) say(`Stopped ${ended} ${ended === 1 ? 'container' : 'containers'}.`)
   eraseHostNetwork(stateDirectory, say)
   await finishVolatileWrites()
   await eraseTaskFiles(stateDirectory, dirname(socketPath))
   eraseMemory(`${socketPath}.kept`)
   await removeSelinuxModule({ ...runtime, say })
   const volumes = hasVolumes ? [] : namedVolumes(runtime)
-  for (const path of removed) {
-    removeExcept(path, new Set(volumes.map((name) => join(runtime.directory, 'volumes', name))))
+  const foreign = foreignNames(stateDirectory)
+  const kept = [...foreign, ...volumes.map((name) => join('runtime/volumes', name))]
+  // A later run, which removes the volumes, needs the list again.
+  if (volumes.length > 0) kept.push(foreignListName)
+  if (existsSync(stateDirectory)) {
+    const real = realpathSync(stateDirectory)
+    removeExcept(real, new Set(kept.map((name) => join(real, name))))
+    // Removes a symbolic link whose target has just been removed.
+    if (!existsSync(stateDirectory)) rmSync(stateDirectory, { force: true })
   }
+  if (removed.includes(socketPath)) rmSync(socketPath, { force: true })
   if (socketPath === defaultSocket) removeIfEmpty(dirname(socketPath))
   if (volumes.length > 0) {
     say(`Kept volumes in ${join(runtime.directory, 'volumes')}: ${volumes.join(', ')}.`)
+    const where = flags['state-dir'] === undefined ? [] : ['--state-dir', stateDirectory]
+    const command = formatShellWords(['agent', 'uninstall', '--remove-volumes', ...where])
     say(
-      'A new agent on this machine can use these volumes. To delete them and their data, run "agent uninstall --remove-volumes".',
+      `A new agent on this machine can use these volumes. To delete them and their data, run "${command}".`,
     )
   }
-  const what =
-    removed.length === 0 ? 'No agent state was found' : `Removed ${removed.join(' and ')}`
-  const but = volumes.length === 0 ? '' : ', except for these volumes'
-  say(`${what}${but}. You can now delete this executable.`)
-}
-
-/** Keeps a mistyped --state-dir from deleting an unrelated directory. */
-function checkStateDirectory(directory: string): void {
-  if (!existsSync(directory) || statePaths.some((path) => existsSync(join(directory, path)))) return
-  if (readdirSync(directory).every((name) => commonNames.includes(name))) return
-  const text = `${directory} contains no state of an agent, so nothing was removed: check --state-dir, or delete the directory yourself`
-  throw new CodedError('invalid-argument', text)
+  if (foreign.length > 0) {
+    say(`Kept the files that ${stateDirectory} had before the agent: ${foreign.join(', ')}.`)
+  }
+  if (removed.length === 0) {
+    return say(
+      `No agent state was found in ${stateDirectory}. If it is elsewhere, use --state-dir.`,
+    )
+  }
+  const but = kept.length === 0 ? '' : ', except for what was kept'
+  say(`Removed ${removed.join(' and ')}${but}. You can now delete this executable.`)
 }
 
 /** Removes a file or a directory tree, except for the paths in `kept`. */

@@ -14,6 +14,7 @@
 //   upgrade-files/     a manager's copies of the executables of an upgrade (agent/upgrade/files/file-store.ts)
 //   unfinished         exists while init, join or restore is in progress (agent/keys/identity.ts)
 //   damaged.json       the list of unreadable files that were renamed (damage.ts)
+//   foreign-files      the names that the directory had before its first agent (foreign-files.ts)
 //   last-crash         the error that crashed the previous run of the agent (crash-record.ts)
 //   upgrade.state      the last attempt to run a new executable; on-trial exists during the attempt
 //                      (agent/daemon/replace)

@@ -75,6 +75,11 @@ export function findProcesses(socketPath: string): readonly number[] {
   })
 }
 
+/** Returns the state directories of the traffic processes that belong to the socket. */
+export function trafficDirectories(socketPath: string): readonly string[] {
+  return findProcesses(socketPath).flatMap((pid) => ownerOf(pid)?.stateDirectory || [])
+}
+
 /** Offers a new channel to the process, and returns the agent's end. Throws with the errno. */
 export function attachTo(socketPath: string, pid: number): ChannelEnd {
   const mailbox = openPathSocket('connect', mailboxOf(socketPath, pid))

@@ -91,3 +91,10 @@ t.test('--metrics-addr accepts an address with a port, as in dockerd, or a socke
     t.throws(() => parse(value), { code: 'invalid-argument', message: why }, value)
   }
 })
+
+t.test('the state directory is an absolute path', async (t) => {
+  t.equal(parseDaemonConfig(['--state-dir', 'state/']).stateDirectory, `${process.cwd()}/state`)
+  t.throws(() => parseDaemonConfig(['--state-dir=']), {
+    message: 'invalid argument "" for --state-dir: must name a directory',
+  })
+})

@@ -257,7 +257,7 @@ t.test('init starts the agent if none is running, and only if its flags are vali
       refused,
       {
         code: 1,
-        stderr: /^with state directory .*other-state, no agent is running at .*--state-dir/,
+        stderr: /^the agent at .* uses .*, not .*other-state: name its directory with --state-dir/,
       },
       words[0],
     )

@@ -101,7 +101,7 @@ async function live(t: Test, root: string): Promise<void> {
   for (const command of ['stop', 'restart', 'uninstall --force']) {
     t.match(
       await must(host, `! ${agent} ${command} --state-dir /run/mistyped 2>&1`),
-      'with state directory /run/mistyped, no agent is running at /run/skep/agent.sock',
+      /the agent at \/run\/skep\/agent.sock uses .*, not \/run\/mistyped/,
       `${command} with a mistyped directory leaves the running agent alone`,
     )
   }
@@ -146,6 +146,22 @@ async function live(t: Test, root: string): Promise<void> {
   await must(host, `${agent} uninstall --force --remove-volumes`)
   const left = 'ls -d /etc/init.d/skep /etc/rc?.d/*skep /etc/runlevels/*/skep /run/skep*'
   t.equal(await must(host, `${left} 2>/dev/null || true`), '')
+
+  // The state directory is a relative link to a directory that has other files.
+  await must(host, 'mkdir /run/mine; echo precious >/run/mine/notes; ln -s mine /run/link')
+  await must(host, `cd /run; ${agent} init --no-service --state-dir link`)
+  t.match(await must(host, `${agent} init --state-dir /run/other 2>&1 || true`), 'has no effect')
+  t.match(await must(host, `! ${agent} uninstall --force 2>&1`), 'not /var/lib/skep: name its')
+  await must(host, `${agent} image load -i ${images}`)
+  await must(host, `${agent} service create --name web --publish 8080:8080 ${web}`)
+  await waitFor({ what: 'a traffic process', timeoutMs: waitMs }, () =>
+    must(host, 'ls /run/skep/agent.sock.traffic.[0-9]*'),
+  )
+  await must(host, 'kill -9 $(cat /run/mine/agent.pid)')
+  t.match(await must(host, `! ${agent} stop 2>&1`), 'uses /run/link, not /var/lib/skep')
+  await must(host, `${agent} uninstall --force --remove-volumes --state-dir /run/link/`)
+  await must(host, `${agent} uninstall --force --socket /run/mine/notes`)
+  t.equal(await must(host, 'ls -A /run/mine; cat /run/link/notes'), 'notes\nprecious')
 }
 
 /** Runs a shell command on the machine and returns its output. Throws if the command fails. */
