@@ -165,13 +165,22 @@ t.test(`creating and removing ${rounds} networks leaks nothing`, async (t) => {
     for (const what of ['neighbors', 'tables', 'namespaces'] as const) {
       t.equal(is[what], was[what], `${what} on n${place + 1}`)
     }
-    // An idle daemon releases unused memory.
+    // An idle daemon releases unused memory. If its collections are slow, it leaves the shrinking of
+    // the heap to V8, which takes minutes (agent/base/memory.ts).
     const most = was.memoryBytes + growthBytesMax
     const { pid = 0 } = cluster.agent(place)
-    await waitFor({ what: `less than ${most} bytes`, timeoutMs: 60_000, everyMs: 1_000 }, () => {
-      return memoryOf(pid).anonymousBytes < most
-    })
-    t.comment(`n${place + 1}: ${was.memoryBytes} bytes, now ${memoryOf(pid).anonymousBytes}`)
+    const sizes = [was.memoryBytes]
+    const describe = (): string =>
+      `n${place + 1}, MB: ${sizes.map((size) => Math.round(size / 1e6))}`
+    await waitFor(
+      { what: `less than ${most} bytes`, timeoutMs: 360_000, everyMs: 5_000, describe },
+      () => {
+        const size = memoryOf(pid).anonymousBytes
+        sizes.push(size)
+        return size < most
+      },
+    )
+    t.comment(describe())
     // The margin allows for short-lived connections to peers and clients.
     t.ok(is.descriptors <= was.descriptors + 8, `${was.descriptors} descriptors, ${is.descriptors}`)
   }
