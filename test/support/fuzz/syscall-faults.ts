@@ -39,7 +39,8 @@ export const syscallErrors: Readonly<Record<string, readonly string[]>> = {
   pread64: ['EIO'],
   readlink: ['EIO', 'ENOENT'],
   recvfrom: ['ECONNREFUSED', 'ENOMEM', 'ECONNRESET'],
-  recvmsg: ['ECONNREFUSED', 'ENOMEM', 'ECONNRESET'],
+  // On a netlink socket, glibc takes ECONNREFUSED for a reused descriptor and aborts the process.
+  recvmsg: ['ENOMEM', 'ECONNRESET'],
   rename: ['ENOSPC', 'EROFS', 'EIO', 'EXDEV'],
   rmdir: ['EBUSY', 'EIO', 'ENOTEMPTY'],
   sendmsg: [...noWay, 'ECONNREFUSED', 'EMSGSIZE', 'EPIPE'],
