@@ -5,6 +5,7 @@
 import { existsSync, lstatSync, readdirSync, realpathSync, rmdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
+import { formatCount } from '../../core/status/wording.ts'
 import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { mountPoints } from '../../net/linux/mount-points.ts'
 import type { Clock } from '../base/clock.ts'
@@ -69,7 +70,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   })
   const runtime = { directory: join(stateDirectory, 'runtime'), files, clock }
   const ended = await eraseRuntime(runtime)
-  if (ended > 0) say(`Stopped ${ended} ${ended === 1 ? 'container' : 'containers'}.`)
+  if (ended > 0) say(`Stopped ${formatCount(ended, 'container')}.`)
   eraseHostNetwork(stateDirectory, say)
   await finishVolatileWrites()
   await eraseTaskFiles(stateDirectory, dirname(socketPath))
@@ -104,7 +105,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
       `No agent state was found in ${stateDirectory}. If it is elsewhere, use --state-dir.`,
     )
   }
-  const but = kept.length === 0 ? '' : ', except for what was kept'
+  const but = kept.length === 0 ? '' : ', except for the data listed above'
   say(`Removed ${removed.join(' and ')}${but}. You can now delete this executable.`)
 }
 

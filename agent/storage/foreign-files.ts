@@ -1,5 +1,5 @@
 // Distinguishes the agent's state from the user's files in a directory that --state-dir names, so
-// that `agent uninstall` never deletes those files.
+// that `agent uninstall` keeps the files that were there before the agent.
 
 import { join } from 'node:path'
 import { defaultStateDirectory } from '../base/daemon-flags.ts'
