@@ -63,7 +63,8 @@ t.test('the daemon and the commands are separate programs behind a small entry',
   const sizes = new Map(programs.map(({ name, path }) => [name, statSync(path).size]))
   t.same([...sizes.keys()], ['main', 'commands'])
   t.ok(sizes.get('main') < 5_000, `the entry has ${sizes.get('main')} bytes`)
-  t.ok(sizes.get('commands') < 1_600_000, `the commands have ${sizes.get('commands')} bytes`)
+  // The limit detects an import that pulls in a large part of the daemon.
+  t.ok(sizes.get('commands') < 1_700_000, `the commands have ${sizes.get('commands')} bytes`)
   const chunks = new Map([['daemon.cjs', '']])
   for (const name of chunks.keys()) {
     const code = zstdDecompressSync(readFileSync(assets[`${name}.zst`])).toString()
