@@ -102,7 +102,10 @@ export async function withSyscallFaults(
 function end(strace: ChildProcess): Promise<void> {
   return new Promise((resolve) => {
     if (strace.exitCode !== null || strace.signalCode !== null) return resolve()
-    strace.once('exit', () => resolve())
+    // strace detaches from one process at a time, and deadlocks if that process is waiting for a
+    // child of vfork that strace still holds. The kernel releases both when strace is killed.
+    const timer = setTimeout(() => strace.kill('SIGKILL'), 5_000)
+    strace.once('exit', () => resolve(clearTimeout(timer)))
     strace.kill('SIGINT')
   })
 }
