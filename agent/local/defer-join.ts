@@ -20,6 +20,7 @@ import { joinRequest } from '../cli/swarm/swarm.ts'
 import { bootService } from '../daemon/boot-service.ts'
 import { checkDeferredJoin, readTokenFile } from '../daemon/deferred-join.ts'
 import { saveDeferredJoin } from '../daemon/deferred-join-file.ts'
+import { isServiceTaken } from '../daemon/find-daemon.ts'
 import { enableScript } from '../daemon/init-script.ts'
 import { logPathIn } from '../daemon/log-file.ts'
 import { stopMarkOf } from '../daemon/own-service.ts'
@@ -60,10 +61,11 @@ export async function deferJoin(call: CommandContext, options: DeferOptions): Pr
   await saveDeferredJoin(stateDirectory, request)
   say('Stored the join request. No agent was started and no key was created.')
   const plan = { logPath: logPathIn(stateDirectory), markPath: stopMarkOf(socketPath) }
-  const command = isServiceWanted ? startableCommand(flags, say) : daemonCommand(flags)
-  if (isServiceWanted && enableUnit(command)) {
+  const mayInstall = isServiceWanted && !isServiceTaken(stateDirectory)
+  const command = mayInstall ? startableCommand(flags, say) : daemonCommand(flags)
+  if (mayInstall && enableUnit(command)) {
     say(`Enabled ${unitName}. This machine, and each copy of its disk, joins at the next boot.`)
-  } else if (isServiceWanted && enableScript({ ...plan, command })) {
+  } else if (mayInstall && enableScript({ ...plan, command })) {
     say('Enabled the service. This machine, and each copy of its disk, joins at the next boot.')
   } else {
     say(`No service was installed. The machine joins when it runs "${formatShellWords(command)}".`)

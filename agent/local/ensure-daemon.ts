@@ -13,10 +13,11 @@ import { type DaemonFlag, defaultSocket, defaultStateDirectory } from '../base/d
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
 import { type BootService, bootService, removeBootService } from '../daemon/boot-service.ts'
+import { isAlive, isServiceTaken } from '../daemon/find-daemon.ts'
 import { logPathIn } from '../daemon/log-file.ts'
 import { stopMarkOf } from '../daemon/own-service.ts'
 import { saveStartFlags } from '../daemon/start-flags.ts'
-import { isAlive, isServiceForeign, stopDaemon } from '../daemon/stop-daemon.ts'
+import { stopDaemon } from '../daemon/stop-daemon.ts'
 import { startInBackground } from '../daemon/unit-installer.ts'
 import { startableProgram } from './selinux.ts'
 
@@ -170,8 +171,7 @@ function serviceFor(options: EnsureDaemonOptions): BootService | string {
   const service = bootService()
   if (service === undefined) return 'no supported init system was found'
   const stateDirectory = options.flags['state-dir'] ?? defaultStateDirectory
-  const isTaken = isServiceForeign(stateDirectory) && service.pid() !== 0
-  return isTaken ? 'the service runs another agent' : service
+  return isServiceTaken(stateDirectory) ? 'the service runs another agent' : service
 }
 
 /** Returns the last 2 KiB of a file. */

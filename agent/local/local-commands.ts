@@ -538,7 +538,7 @@ function socketValues(call: CommandContext): DaemonFlagValues {
  */
 async function selectedAgentFlags(call: CommandContext): Promise<DaemonFlagValues> {
   const values = socketValues(call)
-  const { socketOfAgent } = await import('../daemon/stop-daemon.ts')
+  const { socketOfAgent } = await import('../daemon/find-daemon.ts')
   const named = values.socket?.replace(/^unix:\/\//, '')
   const stateDirectory = values['state-dir'] ?? defaultStateDirectory
   const socket = await socketOfAgent(stateDirectory, named, systemClock)

@@ -17,8 +17,9 @@ import { finishVolatileWrites } from '../base/volatile-file.ts'
 import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
 import { removeSelinuxModule } from '../containers/runtime/security/selinux.ts'
 import { removeBootService } from '../daemon/boot-service.ts'
+import { isServiceForeign } from '../daemon/find-daemon.ts'
 import { removeLeftovers } from '../daemon/replace/leftovers.ts'
-import { isServiceForeign, stopDaemon } from '../daemon/stop-daemon.ts'
+import { stopDaemon } from '../daemon/stop-daemon.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { loadIdentity } from '../keys/identity.ts'
 import { createOverlayLinks } from '../network/overlay-links.ts'
@@ -51,16 +52,21 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
     const text = `${stateDirectory} contains no state of an agent, so nothing was removed: check --state-dir, or delete the directory yourself`
     throw new CodedError('invalid-argument', text)
   }
+  const [isNamed, hasState] = [flags['state-dir'] !== undefined, existsSync(stateDirectory)]
+  const hasOtherService = (isNamed || !hasState) && isServiceForeign(stateDirectory)
+  // All agents of a machine share its network settings and the files beside the executable.
+  const mayHaveOtherAgent = hasOtherService || (isNamed && !hasState)
   const removed = [
-    ...(existsSync(stateDirectory) ? [stateDirectory] : []),
+    ...(hasState ? [stateDirectory] : []),
     ...(lstatSync(socketPath, { throwIfNoEntry: false })?.isSocket() === true ? [socketPath] : []),
   ]
   if (await isListening(socketPath)) await leave()
-  if (flags['state-dir'] !== undefined && isServiceForeign(stateDirectory)) {
+  if (hasOtherService) {
     say('Kept the service, because it belongs to an agent with another state directory.')
   } else if (removeBootService()) say('Removed the service.')
   if (await stopDaemon(stateDirectory, clock)) say('Stopped the agent.')
-  for (const path of await removeLeftovers(stateDirectory)) say(`Removed ${path}.`)
+  const leftovers = mayHaveOtherAgent ? [] : await removeLeftovers(stateDirectory)
+  for (const path of leftovers) say(`Removed ${path}.`)
   await endAllTraffic({ socketPath, stateDirectory }, clock)
   const log = (): void => undefined
   const files = new DurableFiles({
@@ -71,7 +77,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   const runtime = { directory: join(stateDirectory, 'runtime'), files, clock }
   const ended = await eraseRuntime(runtime)
   if (ended > 0) say(`Stopped ${formatCount(ended, 'container')}.`)
-  eraseHostNetwork(stateDirectory, say)
+  if (!mayHaveOtherAgent) eraseHostNetwork(stateDirectory, say)
   await finishVolatileWrites()
   await eraseTaskFiles(stateDirectory, dirname(socketPath))
   eraseMemory(`${socketPath}.kept`)
@@ -91,7 +97,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   if (socketPath === defaultSocket) removeIfEmpty(dirname(socketPath))
   if (volumes.length > 0) {
     say(`Kept volumes in ${join(runtime.directory, 'volumes')}: ${volumes.join(', ')}.`)
-    const where = flags['state-dir'] === undefined ? [] : ['--state-dir', stateDirectory]
+    const where = isNamed ? ['--state-dir', stateDirectory] : []
     const command = formatShellWords(['agent', 'uninstall', '--remove-volumes', ...where])
     say(
       `A new agent on this machine can use these volumes. To delete them and their data, run "${command}".`,
@@ -106,7 +112,8 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
     )
   }
   const but = kept.length === 0 ? '' : ', except for the data listed above'
-  say(`Removed ${removed.join(' and ')}${but}. You can now delete this executable.`)
+  const next = mayHaveOtherAgent ? '' : ' You can now delete this executable.'
+  say(`Removed ${removed.join(' and ')}${but}.${next}`)
 }
 
 /** Removes a file or a directory tree, except for the paths in `kept`. */

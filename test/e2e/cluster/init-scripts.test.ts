@@ -105,6 +105,10 @@ async function live(t: Test, root: string): Promise<void> {
       `${command} with a mistyped directory leaves the running agent alone`,
     )
   }
+  t.match(
+    await must(host, `${agent} join --defer --no-start --token-file /run/token ${second}`),
+    'No service was installed',
+  )
   t.match(await must(host, `${agent} uninstall --force ${second}`), 'Kept the service')
   t.match(await must(host, `! ${agent} start ${second} 2>&1`), 'no agent is set up in /run/second')
   await must(host, 'service skep restart')
@@ -162,6 +166,21 @@ async function live(t: Test, root: string): Promise<void> {
   await must(host, `${agent} uninstall --force --remove-volumes --state-dir /run/link/`)
   await must(host, `${agent} uninstall --force --socket /run/mine/notes`)
   t.equal(await must(host, 'ls -A /run/mine; cat /run/link/notes'), 'notes\nprecious')
+
+  // The service belongs to a stopped agent with a custom directory, and no default directory exists.
+  await must(host, 'umount /var/lib/skep; rm -r /var/lib/skep')
+  await must(host, `${agent} init --state-dir /run/custom; ${agent} stop --state-dir /run/custom`)
+  await host.run('ip rule add iif lo fwmark 0x2000/0x2000 lookup 21323 pref 1000'.split(' '))
+  const rules = async (): Promise<string> => (await host.run(['ip', 'rule'])).stdout
+  for (const where of ['', '--state-dir /run/mistyped']) {
+    t.match(await must(host, `${agent} uninstall --force ${where}`), 'Kept the service')
+    t.match(await rules(), '21323', 'the return routes of the other agent are kept')
+  }
+  t.match(
+    await must(host, `${agent} uninstall --force --state-dir /run/custom`),
+    'Removed the service',
+  )
+  t.notMatch(await rules(), '21323')
 }
 
 /** Runs a shell command on the machine and returns its output. Throws if the command fails. */
