@@ -137,6 +137,11 @@ const planted = [
       'agent/api/, agent/containers/, agent/cli/, agent/ui/',
   },
   {
+    name: 'an end-to-end test that sets its own time limit',
+    files: { 'test/e2e/x.test.ts': '// X.\nt.setTimeout(5)\n' },
+    want: 'test/e2e/x.test.ts:2: t.setTimeout(: the runner limits the time of a file, and a lower limit fails on a slow machine',
+  },
+  {
     name: 'an import of node:crypto in the wrong file',
     files: { 'net/cluster/x.ts': "// X.\nimport { randomBytes } from 'node:crypto'\n" },
     want:

@@ -220,7 +220,8 @@ function describeExit(job: Job, ended: ProcessResult): string {
 function runNode(job: Job): Promise<ProcessResult> {
   const cache = { NODE_COMPILE_CACHE: compileCache }
   // By default, tap ends a file after 30 seconds, even while the file installs a package or opens a lab.
-  const tap = { TAP: '1', TAP_TIMEOUT: String(job.timeoutMs / secondMs) }
+  // Its limit comes shortly before the runner's, so that tap names the test that hangs.
+  const tap = { TAP: '1', TAP_TIMEOUT: String(job.timeoutMs / secondMs - 10) }
   const env = { ...process.env, ...cache, ...tap, NO_COLOR: '1' }
   return run(job.command, job.args, { timeoutMs: job.timeoutMs, cwd: root, env })
 }

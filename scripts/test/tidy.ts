@@ -655,6 +655,10 @@ function checkLines(path: string, text: SourceText): string[] {
       const why = 'import test/support/fast-check.ts, which fixes the seed'
       report(/^import .* from 'fast-check'/.exec(text.lines[index] ?? ''), why)
     }
+    if (/^test\/(e2e|long)\//.test(path)) {
+      const why = 'the runner limits the time of a file, and a lower limit fails on a slow machine'
+      report(/\bt\.setTimeout\(/.exec(code), why)
+    }
     if (pureTests.some((directory) => path.startsWith(directory))) {
       report(
         /(?<![.\w])(setTimeout|setInterval|sleep)\(/.exec(code),

@@ -17,8 +17,6 @@ import { prepareSsh } from '../support/ssh.ts'
 import { askPage, openPage, startUi } from '../support/ui.ts'
 import { selectVariants } from '../support/variants.ts'
 
-t.setTimeout(600_000)
-
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const agent = await startInstalled(lab.host(0))

@@ -42,12 +42,10 @@ const replicas: Readonly<Record<string, number>> = {
 const verifying = /^(curl|agent exec|agent volume ls) (?!.*--cluster create)/
 const timeoutMs = 120_000
 
-t.setTimeout(25 * 60_000)
 const applications = await applicationsOf(page)
 
 for (const runtime of selectVariants(runtimes, ['the built-in runtime'])) {
   t.test(`the examples keep their data on ${runtime}`, async (t) => {
-    t.setTimeout(10 * 60_000)
     const lab = await openLab({ hosts: 3 })
     t.teardown(() => lab.close())
     const cluster = await formCluster(lab, runtime)

@@ -27,8 +27,6 @@ trap 'exit 0' TERM
 httpd -f -p 80 -h $html & wait
 `
 
-// The limit must already apply while the executable is being built.
-t.setTimeout(600_000)
 const agentPath = await freshAgent()
 t.jobs = 2
 

@@ -9,7 +9,6 @@ import { openBareNode, openOneNode, web1 } from '../e2e/support/one-node.ts'
 
 await installMissing((line) => t.comment(line), ansibleNeeds)
 const docker = await openOneNode(t)
-t.setTimeout(0)
 const bare = await openBareNode(docker.lab, docker.client)
 await bare.must('swarm', 'init')
 const directory = join(import.meta.dirname, 'ansible')

@@ -3,7 +3,6 @@
 import t from 'tap'
 import { survivedDropout, transferOverNarrowLink } from '../support/bad-links.ts'
 
-t.setTimeout(900_000)
 t.jobs = 3
 
 t.test('open connections survive a dropout of a minute', async (t) => {

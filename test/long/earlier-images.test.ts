@@ -12,7 +12,6 @@ import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { switchAddress } from '../support/web/pebble.ts'
 
-t.setTimeout(20 * 60_000)
 const timeoutMs = 180_000
 const address = `${switchAddress}:5000`
 const publisher = join(import.meta.dirname, '../support/programs/publish-image.program.ts')

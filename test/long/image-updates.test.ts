@@ -9,7 +9,6 @@ import { agentCommand } from '../support/agent.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 
-t.setTimeout(1_200_000)
 const never = '0 0 29 2 *'
 
 for (const runtime of ['built-in', 'docker']) {

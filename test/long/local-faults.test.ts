@@ -6,7 +6,6 @@ import { openBareCluster } from '../e2e/support/bare-cluster.ts'
 import { hungMountCommand } from '../support/hung-mount.ts'
 import { waitFor } from '../support/wait.ts'
 
-t.setTimeout(900_000)
 const timeoutMs = 120_000
 const cluster = await openBareCluster(t, { managers: 1, workers: 2 })
 const [manager, worker] = [cluster.agent(0), cluster.agent(2)]

@@ -7,7 +7,6 @@ import { web1 } from '../e2e/support/one-node.ts'
 import { builtAgent } from '../support/executables.ts'
 import { waitFor } from '../support/wait.ts'
 
-t.setTimeout(600_000)
 const cluster = await openBareCluster(t, { managers: 3, workers: 0 })
 const { lab } = cluster
 const addresses = ['10.99.0.200', 'fd99::200']

@@ -26,7 +26,6 @@ const growthBytesMax = 8 * megabyte
 
 // n1 and n2 are on the same switch, and n3 is behind the router.
 const cluster = await openCluster(t, { managers: 1, workers: 2, farHosts: 1 })
-t.setTimeout(3_600_000)
 await cluster.must(0, 'swarm', 'update', '--dispatcher-heartbeat', '30s')
 await cluster.must(0, 'network', 'create', '--driver', 'overlay', network)
 await cluster.must(

@@ -33,7 +33,6 @@ const create = 'agent service create --detach --no-resolve-image --label skep.pu
 const timeout = 600_000
 
 await installMissing((line) => t.comment(line), recipeNeeds)
-t.setTimeout(0)
 
 t.test('a canary is rolled back alone, or is followed by the others', { timeout }, async (t) => {
   const site = await openSite(t, 1)

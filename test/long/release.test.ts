@@ -25,8 +25,6 @@ const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
 const names = { x64: 'amd64', arm64: 'arm64' }
 const timeoutMs = 20 * 60_000
 
-t.setTimeout(25 * 60_000)
-
 t.test('make release writes all files, and lists them in SHA256SUMS', async (t) => {
   const made = await run('make', ['release'], { timeoutMs, cwd: root })
   t.equal(made.code, 0, made.stdout + made.stderr)

@@ -6,8 +6,6 @@ import { awaitRunning, loadLayers, randomLayer } from '../support/images/transfe
 import { openLab } from '../support/lab.ts'
 import { releasedCommand, releasedCommits } from '../support/released.ts'
 
-t.setTimeout(600_000)
-
 for (const commit of releasedCommits) {
   await t.test(`release ${commit} sends and receives images`, async (t) => {
     const lab = await openLab({ hosts: 2 })

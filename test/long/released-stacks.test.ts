@@ -15,7 +15,6 @@ import { releasedExecutable } from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
 import { switchAddress } from '../support/web/pebble.ts'
 
-t.setTimeout(1_800_000)
 const slow = { timeout: 600_000 }
 const [released, current] = [await releasedExecutable('2ebe45ec'), builtAgent()]
 const lab = await openLab({ hosts: 2 })

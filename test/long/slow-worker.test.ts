@@ -9,8 +9,6 @@ import { startAgent } from '../support/agent.ts'
 import { type Lab, openLab } from '../support/lab.ts'
 import { openSlowWorkerSetup, reportLateHeartbeats } from '../support/machines/slow-worker.ts'
 
-t.setTimeout(600_000)
-
 /**
  * Limits a process and its children to a tenth of a CPU with cgroups v1 or v2. The lab removes the
  * cgroup.

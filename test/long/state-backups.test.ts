@@ -10,7 +10,6 @@ import { switchAddress } from '../support/web/pebble.ts'
 
 const agents = () => ({ env: { NO_PROXY: switchAddress } })
 const cluster = await openCluster(t, { managers: 3, workers: 1, agents })
-t.setTimeout(900_000)
 const { directory } = cluster.lab.host(3)
 const disk = join(directory, 'backups')
 const wait = { timeoutMs: 200_000, everyMs: 500 }
@@ -45,7 +44,6 @@ t.test('a failed backup raises an alert, and is a problem until a backup succeed
 })
 
 t.test('a new leader continues the schedule', async (t) => {
-  t.setTimeout(600_000)
   const changed = await cluster.must(0, 'backup', '--schedule', '* * * * *', '--keep', '100')
   t.notMatch(changed, /SWMKEY/, 'the key is kept')
   const leader = await cluster.leader()

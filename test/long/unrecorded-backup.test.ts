@@ -5,7 +5,6 @@ import t from 'tap'
 import { openBareCluster } from '../e2e/support/bare-cluster.ts'
 import { waitFor } from '../support/wait.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 120_000
 const cluster = await openBareCluster(t, { managers: 2, workers: 0 })
 

@@ -10,8 +10,6 @@ import { builtAgent, startInstalled, writeVariant } from '../support/executables
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 
-t.setTimeout(1_500_000)
-
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 const agents = await Promise.all(lab.hosts.map((host) => startInstalled(host)))

@@ -11,7 +11,6 @@ import { prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 
-t.setTimeout(600_000)
 const cluster = await openBareCluster(t, { managers: 3, workers: 0 })
 const client = cluster.lab.host(2)
 const agent = await agentCommandForAll(client)

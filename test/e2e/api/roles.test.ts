@@ -79,7 +79,6 @@ secrets: { password: { file: ./password }, licence: { external: true } }
 )
 
 t.test('a deploy key deploys its stack after the grants were given', async (t) => {
-  t.setTimeout(timeoutMs)
   const deploy = ['stack', 'deploy', '-c', file, 'shop']
   const grants = ['network:shared', 'port:8080/tcp', 'secret:licence']
   t.match((await ci.cli(...deploy)).stderr, `agent stack allow shop ${grants.join(' ')}`)
@@ -100,7 +99,6 @@ t.test('a deploy key deploys its stack after the grants were given', async (t) =
 })
 
 t.test('a read key shows the whole cluster, and changes nothing', async (t) => {
-  t.setTimeout(timeoutMs)
   t.match((await viewer.cli('status')).stdout, /^Cluster n1: /)
   t.match(await viewer.must('service', 'ls'), /bank.*shop_web/s)
   t.match(await viewer.must('logs', 'shop_web'), 'hello')
@@ -125,7 +123,6 @@ t.test('a read key shows the whole cluster, and changes nothing', async (t) => {
 })
 
 t.test('a deploy key updates, rolls back, scales and removes its services', async (t) => {
-  t.setTimeout(timeoutMs)
   await ci.must('service', 'update', '-d', '--env-add', 'COLOR=red', 'shop_web')
   t.match(await ci.must('service', 'inspect', '--pretty', 'shop_web'), 'COLOR=red')
   await ci.must('service', 'rollback', '-d', 'shop_web')
@@ -137,7 +134,6 @@ t.test('a deploy key updates, rolls back, scales and removes its services', asyn
 })
 
 t.test('docker stack deploy works with a deploy key', async (t) => {
-  t.setTimeout(timeoutMs)
   for (const line of ['Creating service shop_web', 'Updating service shop_web']) {
     t.match(await mustDocker({ host: ci.url }, 'stack', 'deploy', '-c', file, 'shop'), line)
   }

@@ -18,8 +18,6 @@ const steps = readTranscript(
 )
 
 const node = await openOneNode(t)
-// Every command runs three times.
-t.setTimeout(900_000)
 const swarm = await startEngine(node.client)
 await importTestImages(swarm)
 await mustDocker({ host: swarm.url }, 'swarm', 'init')

@@ -27,7 +27,6 @@ const only = process.env['SURFACES_ONLY'] ?? ''
 t.comment(
   `to repeat this run: SURFACES_SEED=${seed} make test FILES=test/e2e/api/wrong-input.test.ts`,
 )
-t.setTimeout((seconds * 4 + 240) * 1_000)
 
 // `examine` checks the logs for bugs after each part.
 const lab = await openLab({ hosts: 3, expectsBugs: true })

@@ -8,8 +8,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(400_000)
-
 const cluster = await openBareCluster(t, { managers: 3, workers: 2 })
 const [worker, witness] = [3, 4]
 const create = (name: string, ...flags: readonly string[]): Promise<string> =>

@@ -8,8 +8,6 @@ import { formatFailure } from '../../chaos/report.ts'
 import { chaosScenario } from '../../chaos/round.ts'
 import { runChaos } from '../../chaos/run.ts'
 
-t.setTimeout(20 * 60_000)
-
 const seed = 1
 /** Each round has its fault on the leader. The last round outlasts the node's grace period. */
 const rounds: readonly { readonly kind: FaultKind; readonly holdMs: number }[] = [
@@ -33,7 +31,6 @@ const plans = rounds.map(({ kind, holdMs }, index): Plan => {
 })
 
 t.test('a cluster recovers from power cuts, a clock step and a new lease', async (t) => {
-  t.setTimeout(20 * 60_000)
   const report = await runChaos({
     scenario: chaosScenario,
     nextPlan: ({ rounds, failures }) => (failures.length > 0 ? undefined : plans[rounds]),

@@ -23,7 +23,6 @@ interface Row extends Place {
   readonly isRefused?: true
 }
 
-t.setTimeout(900_000)
 const lab = await openLab({ hosts: 1, expectsBugs: true })
 t.teardown(() => lab.close())
 

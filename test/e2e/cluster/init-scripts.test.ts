@@ -42,8 +42,6 @@ pivot_root . old
 umount -l old
 exec /sbin/init`
 
-t.setTimeout(20 * 60_000) // The first run builds the root file systems.
-
 const first = await rootOf(sysvinit, await engineRoot('trixie'))
 const roots = { sysvinit: async () => first, OpenRC: () => rootOf(['openrc'], first) }
 for (const init of selectVariants(['sysvinit', 'OpenRC'] as const, ['sysvinit'])) {

@@ -8,7 +8,6 @@ import { startAgent } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(400_000)
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const flags = ['--runtime', 'embedded']

@@ -7,9 +7,6 @@ import { Agent, agentCommand, sourceCommand, startAgent } from '../../support/ag
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-const timeoutMs = 240_000
-t.setTimeout(2 * timeoutMs)
-
 const lab = await openLab({ hosts: 4 })
 t.teardown(() => lab.close())
 const [manager, spare] = await Promise.all([startAgent(lab.host(0)), startAgent(lab.host(3))])
@@ -39,7 +36,6 @@ exec unshare --net chroot . /agent "$@"`
 const token = await create('berlin', '--label', 'site=berlin', '--uses', '2', '--expires', '30d')
 
 t.test('two clones of an image with one host name become two labelled nodes', async (t) => {
-  t.setTimeout(timeoutMs)
   const builder = lab.host(1)
   const args = ['join', '--defer', '--availability', 'pause', token]
   const built = await builder.run(['sh', '-ec', chrootScript, ...agentCommand(), ...args])
@@ -70,7 +66,6 @@ t.test('two clones of an image with one host name become two labelled nodes', as
 })
 
 t.test('a rejected machine says why, and joins when its token file is replaced', async (t) => {
-  t.setTimeout(timeoutMs)
   const file = join(spare.host.directory, 'token.txt')
   const brief = await create('brief', '--expires', '1s')
   await awaitOutput(manager, ['token', 'inspect', '-f', '{{.State}}', 'brief'], /expired/)
@@ -97,7 +92,6 @@ t.test('a rejected machine says why, and joins when its token file is replaced',
 })
 
 t.test('a key rotation revokes named tokens, and init cancels a deferred join', async (t) => {
-  t.setTimeout(timeoutMs)
   const old = await create('old')
   const rotated = await manager.cli('ca', '--rotate', '--detach')
   t.match(rotated.stderr, 'revoked these join tokens, also in disk images: old and paris')
@@ -108,7 +102,6 @@ t.test('a key rotation revokes named tokens, and init cancels a deferred join', 
 })
 
 t.test('the built-in tokens accept their flags before and after the role', async (t) => {
-  t.setTimeout(timeoutMs)
   const before = await manager.mustCli('token', '-q', 'worker')
   t.equal(await manager.mustCli('token', 'worker', '-q'), before)
   t.not(await manager.mustCli('token', '--rotate', '-q', 'worker'), before)

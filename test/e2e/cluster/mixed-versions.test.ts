@@ -16,8 +16,6 @@ import { waitFor } from '../../support/wait.ts'
 import { type MixedCluster, openMixedCluster } from '../support/mixed-cluster.ts'
 import { shell, web1, web2 } from '../support/one-node.ts'
 
-t.setTimeout(560_000)
-
 /** Fields that change with time, with the machine or with each start of a container. */
 const passing = [
   ...['Version', 'UpdatedAt', 'NextExecution', 'Description'],

@@ -8,7 +8,6 @@ import { importImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
 const lab = await openLab({ hosts: 5, farHosts: 1 })
 t.teardown(() => lab.close())
 

@@ -13,7 +13,6 @@ import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
 
-t.setTimeout(600_000)
 const lab = await openLab({ hosts: 4 })
 t.teardown(() => lab.close())
 const agents: Agent[] = []

@@ -19,12 +19,9 @@ import { awaitEcho, awaitTrafficCount, echoService } from '../support/held-conne
 import { web1 } from '../support/one-node.ts'
 import { startTraffic } from '../support/traffic.ts'
 
-t.setTimeout(560_000)
-
 for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
   const skip = (await releasedSkipReason(release)) ?? false
   t.test(`${release} keeps its tasks through an upgrade and a rollback`, { skip }, async (t) => {
-    t.setTimeout(560_000)
     const [released, current] = [await releasedExecutable(release), builtAgent()]
     const lab = await openLab({ hosts: 3 })
     t.teardown(() => lab.close())

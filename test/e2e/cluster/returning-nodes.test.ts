@@ -8,7 +8,6 @@ import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 60_000
 const image = 'skep/shell:1'
 

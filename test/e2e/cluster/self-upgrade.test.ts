@@ -24,8 +24,6 @@ import {
 } from '../support/held-connections.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(1_500_000)
-
 const lab = await openLab({ hosts: 3, expectsBugs: true })
 t.teardown(() => lab.close())
 const agents = await Promise.all(lab.hosts.map((host) => startInstalled(host)))

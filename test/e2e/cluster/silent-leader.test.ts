@@ -8,8 +8,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 
-t.setTimeout(240_000)
-
 t.test('only the leader is marked down when it loses power', async (t) => {
   const lab = await openLab({ hosts: 5 })
   t.teardown(() => lab.close())

@@ -10,7 +10,6 @@ import { openLab } from '../../support/lab.ts'
 import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 120_000
 const decadeMs = 3_650 * dayMs
 const lab = await openLab({ hosts: 4 })

@@ -13,8 +13,6 @@ import { openLab } from '../../support/lab.ts'
 import { startTestWorker } from '../../support/test-worker.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(240_000)
-
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 const hosts = [lab.host(0), lab.host(1)] as const

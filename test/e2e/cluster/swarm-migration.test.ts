@@ -18,8 +18,6 @@ import { openLab } from '../../support/lab.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(900_000)
-
 const shell = 'skep/shell:1'
 const serve = `["sh", "-c", "trap 'exit 0' TERM; httpd -f -p 8080 -h /www & wait"]`
 const page = (command: string): string =>

@@ -6,7 +6,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 60_000
 const floating = '10.99.0.50'
 

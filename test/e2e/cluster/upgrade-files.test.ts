@@ -13,8 +13,6 @@ import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 
-t.setTimeout(600_000)
-
 const lab = await openLab({ hosts: 4 })
 t.teardown(() => lab.close())
 lab.host(3).putBehindNat()

@@ -9,8 +9,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(560_000)
-
 /** This is longer than the usual grace period of three heartbeats. */
 const awayMs = 5_000
 

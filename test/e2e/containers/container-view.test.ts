@@ -17,8 +17,6 @@ import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(0) // The first run builds the engine's root directory.
-
 const lab = await openLab({ hosts: 2, root: await engineRoot('trixie') })
 t.teardown(() => lab.close())
 const embedded = await startAgent(lab.host(0))

@@ -22,8 +22,6 @@ import { openLab } from '../../support/lab.ts'
 import { checkVolumePrune } from '../../support/volume-prune.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(240_000)
-
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 // Forbids executing programs from a memfd, as hardened machines do.

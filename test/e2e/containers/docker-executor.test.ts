@@ -26,8 +26,6 @@ import { waitFor } from '../../support/wait.ts'
 const shell = 'skep/shell:1'
 const web = 'nigelpoulton/ddd-web:1.0'
 
-t.setTimeout(150_000)
-
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const host = lab.host(0)

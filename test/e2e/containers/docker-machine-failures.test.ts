@@ -7,8 +7,6 @@ import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
-
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const host = lab.host(0)

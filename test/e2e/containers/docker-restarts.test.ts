@@ -11,8 +11,6 @@ import { importImage, shellImage } from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(150_000)
-
 interface Setup {
   readonly host: Host
   readonly engine: Engine

@@ -18,9 +18,6 @@ import { selectVariants } from '../../support/variants.ts'
 import { checkVolumePrune } from '../../support/volume-prune.ts'
 import { waitFor } from '../../support/wait.ts'
 
-// The first run takes longer because it builds the root file systems of the releases.
-t.setTimeout(840_000)
-
 const shell = 'skep/shell:1'
 const web = 'nigelpoulton/ddd-web:1.0'
 
@@ -271,7 +268,6 @@ async function checkContainers(t: Test, { manager, api }: Stage): Promise<void> 
 const usual = engines.filter(({ release }) => release === 'trixie')
 for (const engine of selectVariants(engines, usual)) {
   await t.test(`the agent works with the Docker Engine of Debian ${engine.release}`, async (t) => {
-    t.setTimeout(840_000)
     const stage = await openStage(t, engine)
     await t.test('overlay networks, secrets and published ports work', (t) =>
       checkOverlay(t, stage),

@@ -34,8 +34,6 @@ import {
 } from '../../support/images/image-store.ts'
 import { type TarMember, tarOf } from '../../support/images/tar.ts'
 
-t.setTimeout(120_000)
-
 const signal = AbortSignal.timeout(110_000)
 
 function importLayer(store: ImageStore, members: readonly TarMember[]): Promise<StoredImage> {

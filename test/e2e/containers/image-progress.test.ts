@@ -13,8 +13,6 @@ import { startRegistry } from '../../support/images/registry.ts'
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
-
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 const engine = await startEngine(lab.host(1))

@@ -15,8 +15,6 @@ import { tarOf } from '../../support/images/tar.ts'
 import { waitFor } from '../../support/wait.ts'
 import { freePort } from '../../support/web/web.ts'
 
-t.setTimeout(120_000)
-
 const signal = AbortSignal.timeout(110_000)
 
 function layerOf(path: string, content: string | Uint8Array): PushedLayer {

@@ -13,8 +13,6 @@ import { tarOf } from '../../support/images/tar.ts'
 import { openLab } from '../../support/lab.ts'
 import { prepareSsh } from '../../support/ssh.ts'
 
-t.setTimeout(300_000)
-
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const agents = {

@@ -18,7 +18,6 @@ import { scratchDirectory } from '../../support/scratch.ts'
 import { prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(400_000)
 const slow = { timeout: 120_000 }
 const withReleased = { ...slow, skip: (await releasedSkipReason()) ?? false }
 

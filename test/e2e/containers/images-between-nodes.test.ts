@@ -17,8 +17,6 @@ import { tarOf } from '../../support/images/tar.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
-
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 const engine = await startEngine(lab.host(0))

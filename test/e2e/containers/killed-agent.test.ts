@@ -13,8 +13,6 @@ import { imageArchive, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
-
 const killAfterMs = [0, 10, 20, 40, 60, 80, 120, 180, 250, 400]
 
 const lab = await openLab({ hosts: 1 })

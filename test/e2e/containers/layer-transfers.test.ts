@@ -13,8 +13,6 @@ import { awaitRunning, loadLayers, randomLayer, trafficOf } from '../../support/
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
-
 const layerBytes = 8_000_000
 const lab = await openLab({ hosts: 4, root: await engineRoot('trixie') })
 t.teardown(() => lab.close())

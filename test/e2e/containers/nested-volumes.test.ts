@@ -9,8 +9,6 @@ import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(20 * 60_000) // The first run builds the root file system.
-
 const data = '/var/lib/pg/data'
 
 async function check(t: Test, hasDocker: boolean): Promise<void> {

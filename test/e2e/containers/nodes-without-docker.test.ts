@@ -20,8 +20,6 @@ import {
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(240_000)
-
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 const bare = lab.hosts.slice(0, 2)

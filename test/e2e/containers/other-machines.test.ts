@@ -7,8 +7,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
 
-t.setTimeout(180_000)
-
 const root = join(import.meta.dirname, '../../..')
 
 /**

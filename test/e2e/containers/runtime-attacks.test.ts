@@ -39,7 +39,6 @@ import {
   type TestRuntime,
 } from '../../support/runtime.ts'
 
-t.setTimeout(120_000)
 enterNewNetworkNamespace()
 const outside = mkdtempSync(join(tmpdir(), 'skep-outside-'))
 t.teardown(() => rmSync(outside, { recursive: true, force: true }))

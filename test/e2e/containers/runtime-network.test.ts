@@ -25,7 +25,6 @@ import {
 } from '../../support/runtime.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(120_000)
 enterNewNetworkNamespace()
 const host = openTestRuntime()
 const { executor, runtime } = host

@@ -23,7 +23,6 @@ import {
 } from '../../support/runtime.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(120_000)
 enterNewNetworkNamespace()
 const host = openTestRuntime({ env: ['FROM=image', 'GONE=1'], volumes: ['/data'] })
 const { executor, runtime } = host

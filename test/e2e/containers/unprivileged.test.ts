@@ -30,8 +30,6 @@ kill $keeper`
 
 const web = 'nigelpoulton/ddd-web:1.0'
 
-t.setTimeout(timeoutMs)
-
 t.test('containers run when the agent is root only in a user namespace', async (t) => {
   const lab = await openLab({ hosts: 1 })
   t.teardown(() => lab.close())

@@ -8,8 +8,6 @@ import { startAgent } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
 import { httpTask, openWeb, RawClient, site, until, upstream } from '../../support/web/web.ts'
 
-t.setTimeout(300_000)
-
 t.test('each request of a logged route gets one line', async (t) => {
   const lines: string[] = []
   const web = await openWeb(t, {

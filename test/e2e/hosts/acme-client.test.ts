@@ -20,7 +20,6 @@ import { Daemon } from '../../support/daemon.ts'
 import { never, openClient, registerAccount } from '../../support/web/acme-client.ts'
 import { type Pebble, type PebbleOptions, startPebble } from '../../support/web/pebble.ts'
 
-t.setTimeout(300_000)
 useOwnPrograms()
 
 /** Returns a loopback address that is unique to this test process. */

@@ -6,8 +6,6 @@ import t from 'tap'
 import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 
-t.setTimeout(600_000)
-
 const image = 'nigelpoulton/ddd-web:1.0'
 const cluster = await openBareCluster(t, { managers: 1, workers: 1 })
 const { lab } = cluster

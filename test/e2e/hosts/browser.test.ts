@@ -14,7 +14,6 @@ import type { Visit } from '../support/browser.program.ts'
 import { formCluster } from '../support/cluster.ts'
 
 const name = 'shop.example'
-t.setTimeout(600_000)
 const lab = await openLab({ hosts: 5 })
 t.teardown(() => lab.close())
 const pebble = await startPebble(lab)

@@ -17,7 +17,6 @@ import { makeSite } from '../../support/web/site-certificate.ts'
 import { type Step, startSmallAuthorityIn } from '../../support/web/small-authority.ts'
 import { Cluster } from '../support/cluster.ts'
 
-t.setTimeout(900_000)
 const timeoutMs = 120_000
 const dayMs = 86_400_000
 

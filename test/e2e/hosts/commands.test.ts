@@ -14,7 +14,6 @@ import { startPebble } from '../../support/web/pebble.ts'
 import { formCluster } from '../support/cluster.ts'
 
 const image = 'nigelpoulton/ddd-web:1.0'
-t.setTimeout(600_000)
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const pebble = await startPebble(lab)

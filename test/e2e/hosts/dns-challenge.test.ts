@@ -12,7 +12,6 @@ import { waitFor } from '../../support/wait.ts'
 import { startKnot } from '../../support/web/knot.ts'
 import { startPebble, switchAddress } from '../../support/web/pebble.ts'
 
-t.setTimeout(300_000)
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const [knot, pebble] = await Promise.all([

@@ -20,7 +20,6 @@ import { cloudflareToken, hookPassword, startDnsApis } from '../../support/web/d
 import { knotHashes, startKnot } from '../../support/web/knot.ts'
 import { type PebblePlace, startPebble } from '../../support/web/pebble.ts'
 
-t.setTimeout(300_000)
 useOwnPrograms()
 
 /** A loopback address that is unique to this test process. */

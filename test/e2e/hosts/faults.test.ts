@@ -33,8 +33,6 @@ import {
   type Web,
 } from '../../support/web/web.ts'
 
-t.setTimeout(600_000)
-
 type Way = 'here' | 'tunnel' | 'stream'
 
 interface Shop extends Web {

@@ -7,7 +7,6 @@ import { importTestImages } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const [manager, worker] = await Promise.all([

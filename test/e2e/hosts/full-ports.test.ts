@@ -7,8 +7,6 @@ import { agentCommand, startAgent } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
 import { echoTask, freePorts, openWeb, RawClient, shop, until } from '../../support/web/web.ts'
 
-t.setTimeout(300_000)
-
 const get = (host: string): string => `GET / HTTP/1.1\r\nHost: ${host}\r\n\r\n`
 const options = { limits: { connectionsPerPortMax: 4 }, expected: 'ingress.full' }
 

@@ -13,8 +13,6 @@ import { windowTasksMax } from '../../../net/web/task-choice.ts'
 import { GrpcChannel, type GrpcServer, startGrpcServer } from '../../support/web/grpc.ts'
 import { asTask, noMesh, openWeb, site, testRoot, until, upstream } from '../../support/web/web.ts'
 
-t.setTimeout(600_000)
-
 const sites = [site('rpc.test', { protocol: 'h2c' })]
 const mesh: MeshDialer = {
   ...noMesh,

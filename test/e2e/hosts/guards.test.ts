@@ -27,7 +27,6 @@ import {
   type Web,
 } from '../../support/web/web.ts'
 
-t.setTimeout(300_000)
 const expected = 'hosts.authentication-failed'
 const trustedProxies = ['127.0.0.9/32']
 const copiedHeaders = ['remote-user', 'remote-groups', 'x-forwarded-user']

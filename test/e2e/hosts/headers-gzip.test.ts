@@ -22,8 +22,6 @@ import {
 } from '../../support/web/web.ts'
 import { openBareNode, shell } from '../support/one-node.ts'
 
-t.setTimeout(600_000)
-
 t.test('fixed request headers replace those of the client and of the proxy', async (t) => {
   const web = await openWeb(t)
   const requestHeaders = Object.entries({

@@ -31,8 +31,6 @@ import {
 } from '../../support/web/web.ts'
 import { lenientServer, outcomeOf, smugglingCases } from '../../support/web/web-smuggling.ts'
 
-t.setTimeout(600_000)
-
 const get = (path = '/', more = ''): string =>
   `GET ${path} HTTP/1.1\r\nHost: shop.test\r\n${more}\r\n`
 const post = (length: number): string =>

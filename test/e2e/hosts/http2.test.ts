@@ -26,8 +26,6 @@ import {
   type Web,
 } from '../../support/web/web.ts'
 
-t.setTimeout(600_000)
-
 function client(t: Test, { ports }: Web): ClientHttp2Session {
   const options = { servername: 'shop.test', ca: testRoot.certificate, maxSessionMemory: 200 }
   const session = connect(`https://127.0.0.1:${ports.https}`, options)

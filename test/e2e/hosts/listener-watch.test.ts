@@ -16,8 +16,6 @@ import {
 } from '../../../net/linux/netlink/listening-sockets.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
-t.setTimeout(120_000)
-
 /**
  * A program that reads "HOST PORT" lines. For each line, it listens on that address, connects to it
  * 100 times, and prints "done". The host "udp" opens a UDP port, and "send" sends a datagram to one.

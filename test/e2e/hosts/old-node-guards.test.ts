@@ -10,7 +10,6 @@ import { openLab } from '../../support/lab.ts'
 import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(400_000)
 const lack = await releasedSkipReason('5ce05ce3')
 if (lack !== undefined) {
   t.plan(0, lack)

@@ -11,7 +11,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { startPebble } from '../../support/web/pebble.ts'
 
-t.setTimeout(300_000)
 const timeoutMs = 60_000
 
 const lab = await openLab({ hosts: 1 })

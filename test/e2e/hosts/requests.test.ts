@@ -29,8 +29,6 @@ import {
   upstream,
 } from '../../support/web/web.ts'
 
-t.setTimeout(600_000)
-
 const get = (path = '/', more = ''): string =>
   `GET ${path} HTTP/1.1\r\nHost: shop.test\r\n${more}\r\n`
 const digest = (bytes: Buffer | string): string =>

@@ -11,7 +11,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openMixedCluster } from '../support/mixed-cluster.ts'
 import { shell } from '../support/one-node.ts'
 
-t.setTimeout(560_000)
 const lack = await releasedSkipReason()
 if (lack !== undefined) {
   t.plan(0, lack)

@@ -7,8 +7,6 @@ import t from 'tap'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { echoOf, echoTask, noMesh, openWeb, shop, until } from '../../support/web/web.ts'
 
-t.setTimeout(120_000)
-
 t.test('a client with an open connection leaves the task of a silent node', async (t) => {
   const silentIds = new Set<NodeId>()
   const web = await openWeb(t, {

@@ -9,7 +9,6 @@ import type { ProcessResult } from '../../../scripts/process.ts'
 import { startAgent } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
 
-t.setTimeout(300_000)
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const agent = await startAgent(lab.host(0), {})

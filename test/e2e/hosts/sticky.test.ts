@@ -20,8 +20,6 @@ import {
   type Web,
 } from '../../support/web/web.ts'
 
-t.setTimeout(600_000)
-
 const stickyCookie = { name: 'route', attributes: ['Path=/', 'HttpOnly'] }
 const sites = [site('shop.test', { stickyCookie })]
 

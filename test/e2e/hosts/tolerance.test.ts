@@ -17,8 +17,6 @@ import {
   upstream,
 } from '../../support/web/web.ts'
 
-t.setTimeout(600_000)
-
 /** Replaces each "|" with CRLF. */
 const wire = (text: string): string => text.replaceAll('|', '\r\n')
 const host = 'Host: shop.test|'

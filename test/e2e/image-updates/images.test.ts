@@ -8,7 +8,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { imageOf, openImageSite, registryHost, timeoutMs } from './image-site.ts'
 
-t.setTimeout(900_000)
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 const { cluster, registry, publish, dueSchedule, awaitService, alerts } = await openImageSite(

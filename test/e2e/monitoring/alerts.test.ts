@@ -10,7 +10,6 @@ import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const { manager, worker, url, received, awaitRequest } = await startAlertLab(lab)

@@ -22,8 +22,6 @@ import {
 } from '../../support/runtime.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
-
 const megabyte = 2 ** 20
 /**
  * A script that uses one second of CPU time, however busy the machine is, and 32 MB of memory. The

@@ -11,8 +11,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { type Cluster, openCluster } from '../support/cluster.ts'
 
-t.setTimeout(900_000)
-
 const image = shellImage()
 const web = (address: string): string => `httpd -f -p ${address} -h /bin`
 const service = (program: string, ports: readonly unknown[], labels = {}) => ({
@@ -55,7 +53,6 @@ async function open(t: Test, variant: string): Promise<Cluster> {
 
 for (const variant of selectVariants(['built-in', 'docker', 'mixed'], ['built-in'])) {
   t.test(`failing traffic is explained until its cause is fixed (${variant})`, async (t) => {
-    t.setTimeout(300_000)
     const cluster = await open(t, variant)
     const [n1, n2] = [cluster.lab.host(0), cluster.lab.host(1)]
     await importImage(cluster.engines[1] ?? cluster.agent(1), image)

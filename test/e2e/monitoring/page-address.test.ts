@@ -21,7 +21,6 @@ import { openBrowser } from '../support/devtools.ts'
 import { checkLegibility } from '../support/page.ts'
 import { openTab } from '../support/tab.ts'
 
-t.setTimeout(900_000)
 const [domain, floating, timeoutMs] = ['ui.example.lan', '10.99.0.200', 120_000]
 const origin = `https://${domain}`
 const lab = await openLab({ hosts: 4 })

@@ -13,7 +13,6 @@ import { findIllegible } from '../support/legibility.ts'
 import { checkLegibility, openBrowserSession } from '../support/page.ts'
 import { fakeNowMs, type Size, startFakeAgent } from '../support/played-agent.ts'
 
-t.setTimeout(1_200_000)
 const desk = await openBrowserSession(agentCommand())
 t.teardown(desk.close)
 let played = 0

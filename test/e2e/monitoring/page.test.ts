@@ -14,7 +14,6 @@ import { waitFor } from '../../support/wait.ts'
 import { checkLegibility, openBrowserSession } from '../support/page.ts'
 import { openTab, type Screen, type Tab } from '../support/tab.ts'
 
-t.setTimeout(1_500_000)
 const command = agentCommand()
 const lab = await openLab({ hosts: 4 })
 t.teardown(() => lab.close())

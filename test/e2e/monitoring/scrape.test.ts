@@ -10,7 +10,6 @@ import { documentedMetrics, lintMetrics, servedMetrics } from '../../support/met
 import { openPage, startUi } from '../../support/ui.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 180_000
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())

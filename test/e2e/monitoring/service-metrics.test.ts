@@ -15,7 +15,6 @@ import { openLab } from '../../support/lab.ts'
 import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 120_000
 const lack = await releasedSkipReason()
 const lab = await openLab({ hosts: lack === undefined ? 3 : 2 })

@@ -11,8 +11,6 @@ import { imageArchive, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(400_000)
-
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 const start = (index: number) => startAgent(lab.host(index), { startTimeoutMs: 120_000 })

@@ -7,7 +7,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(300_000)
 const cluster = await openBareCluster(t, { managers: 1, workers: 1 })
 const [manager, worker] = [cluster.lab.host(0), cluster.lab.host(1)]
 type Host = typeof manager

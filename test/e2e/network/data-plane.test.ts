@@ -17,8 +17,6 @@ import {
 } from '../../support/planes.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(170_000)
-
 const lab = await openLab({ hosts: 3, isolation: 'network' })
 t.teardown(() => lab.close())
 const planes = await startPlanes(lab, (number) => ({

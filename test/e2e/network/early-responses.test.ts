@@ -15,8 +15,6 @@ import { openMeshPath } from '../../support/mesh-path.ts'
 import { openTunnels } from '../../support/tunnel-pair.ts'
 import { asTask, freePorts, noMesh, openWeb, shop, testRoot, until } from '../../support/web/web.ts'
 
-t.setTimeout(120_000)
-
 const paths = ['this node', 'a tunnel', 'the multiplexer', 'a relaying manager'] as const
 const upload = Buffer.alloc(4 * 2 ** 20)
 /** This is more than a client's receive buffer holds, so a part of it waits in the proxy. */

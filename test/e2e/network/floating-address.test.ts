@@ -9,7 +9,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(400_000)
 const cluster = await openBareCluster(t, { managers: 1, workers: 2 })
 const { lab } = cluster
 const [n1, n2, n3] = [lab.host(0), lab.host(1), lab.host(2)]

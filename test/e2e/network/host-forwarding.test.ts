@@ -26,7 +26,6 @@ import {
 } from '../../support/runtime.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(120_000)
 enterNewNetworkNamespace()
 const [lan, plant] = [openNeighbor('eth0', 1), openNeighbor('eth1', 2)]
 t.teardown(() => {

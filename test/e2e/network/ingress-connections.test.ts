@@ -22,8 +22,6 @@ import { type ClusterKeys, makeClusterKeys } from '../../support/cluster-keys.ts
 import { type ManualClock, manualClock } from '../../support/memory-net.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(120_000)
-
 interface TestNode {
   readonly id: NodeId
   readonly peers: Peers

@@ -25,8 +25,6 @@ import { openTunnels, socketPair } from '../../support/tunnel-pair.ts'
 import { waitFor } from '../../support/wait.ts'
 import { freePorts } from '../../support/web/web.ts'
 
-t.setTimeout(120_000)
-
 const tools = relayTools()
 const farNode = asId<NodeId>('far')
 const farMs = 3_600_000

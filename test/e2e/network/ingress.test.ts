@@ -21,8 +21,6 @@ import type { BalanceClock, IngressLimits } from '../../../net/balance/published
 import { waitFor } from '../../support/wait.ts'
 import { freePort } from '../../support/web/web.ts'
 
-t.setTimeout(240_000)
-
 const clock = systemClock
 
 /** A clock that runs 50 times as fast, for timeouts that take minutes. */

@@ -14,7 +14,6 @@ import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 90_000
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())

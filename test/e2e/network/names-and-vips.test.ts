@@ -45,7 +45,6 @@ import { type Host, openLab } from '../../support/lab.ts'
 import { serveNames } from '../../support/names.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
 const timeoutMs = 60_000
 const port = 8080
 const vip = '10.99.0.200'

@@ -19,8 +19,6 @@ import { clusterDigest, isSameSecret, type JoinToken } from '../../../net/secure
 import { type ClusterKeys, makeClusterKeys, nodeIdOf } from '../../support/cluster-keys.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(240_000)
-
 const secret = 'a'.repeat(25)
 const timeoutMs = 20_000
 

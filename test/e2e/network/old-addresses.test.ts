@@ -13,7 +13,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { web1, web2 } from '../support/one-node.ts'
 
-t.setTimeout(300_000)
 const lab = await openLab({ hosts: 1 })
 const host = lab.host(0)
 const engine = await startEngine(host)

@@ -7,8 +7,6 @@ import t from 'tap'
 import { acceptForwarded, closedPorts } from '../../../agent/firewall/other-firewalls.ts'
 import { inNewNamespace } from '../../../net/linux/namespace.ts'
 
-t.setTimeout(120_000)
-
 const shell = (line: string): string => execFileSync('sh', ['-ec', line], { encoding: 'utf8' })
 const nft = (hook: string, rules: string): string =>
   `echo 'table inet filter { chain ${hook} { type filter hook ${hook} priority 0; ${rules}; }; }' | nft -f -`

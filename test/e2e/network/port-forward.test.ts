@@ -25,7 +25,6 @@ import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(900_000)
 const timeoutMs = 60_000
 const variants = selectVariants(['usual', 'postgres', 'stall', 'release'], ['usual'])
 const lab = await openLab({ hosts: 3 })

@@ -6,7 +6,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(300_000)
 const cluster = await openBareCluster(t, { managers: 1, workers: 1 })
 await cluster.must(0, 'network', 'create', '--driver', 'overlay', 'net')
 

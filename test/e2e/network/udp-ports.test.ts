@@ -8,8 +8,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareNode, shell } from '../support/one-node.ts'
 
-t.setTimeout(240_000)
-
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const node = await openBareNode(lab, lab.host(0))

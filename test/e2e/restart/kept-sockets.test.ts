@@ -20,8 +20,6 @@ import {
 } from '../support/held-connections.ts'
 import { startTraffic } from '../support/traffic.ts'
 
-t.setTimeout(400_000)
-
 const cluster = await openBareCluster(t, { managers: 1, workers: 1, expectsBugs: true })
 const [n1, n2] = [cluster.lab.host(0), cluster.lab.host(1)]
 const must = (...words: readonly string[]): Promise<string> => cluster.must(0, ...words)

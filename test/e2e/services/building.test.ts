@@ -17,8 +17,6 @@ import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(400_000)
-
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const client = lab.host(1)

@@ -22,8 +22,6 @@ import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 
-t.setTimeout(300_000)
-
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 

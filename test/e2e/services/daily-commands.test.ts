@@ -14,8 +14,6 @@ import { openLab } from '../../support/lab.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(900_000)
-
 const image = shellImage()
 const common = {
   image: `${image.name}:${image.tag}`,
@@ -49,7 +47,6 @@ const project = {
 
 for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
   t.test(`the daily commands work (${runtime})`, async (t) => {
-    t.setTimeout(400_000)
     const lab = await openLab({ hosts: 2 })
     t.teardown(() => lab.close())
     const host = lab.host(0)

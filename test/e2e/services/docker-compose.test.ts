@@ -12,8 +12,6 @@ import { prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openSitesLab, projectsDirectory, type Site, startSites } from '../support/compose-sites.ts'
 
-t.setTimeout(20 * 60_000) // The first run builds the root directory.
-
 /** The time that an observation may take to become true on a busy machine. */
 const settleTimeoutMs = 120_000
 /** The same limit after one observation has timed out, so that a broken agent fails quickly. */

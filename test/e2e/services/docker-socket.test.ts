@@ -18,8 +18,6 @@ const release = '2ebe45ec'
 const socket = '/var/run/docker.sock'
 const skip = (await releasedSkipReason(release)) ?? false
 
-t.setTimeout(400_000)
-
 /** Returns the process of the service's container on the agent's node, once it runs. */
 function pidOf(agent: Agent, service: string): Promise<string> {
   const client = { host: agent.url }

@@ -9,8 +9,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(400_000)
-
 const cluster = await openBareCluster(t, { managers: 1, workers: 1 })
 
 async function install(place: number, name: string, text: string): Promise<void> {

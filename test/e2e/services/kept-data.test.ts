@@ -10,8 +10,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 
-t.setTimeout(300_000)
-
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 

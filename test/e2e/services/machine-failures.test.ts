@@ -10,8 +10,6 @@ import { tarOf } from '../../support/images/tar.ts'
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(400_000)
-
 const megabyte = 2 ** 20
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())

@@ -7,8 +7,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(400_000)
-
 const cluster = await openBareCluster(t, { managers: 1, workers: 1 })
 const worker = cluster.lab.host(1)
 const onWorker = { placement: { constraints: ['node.role==worker'] } }

@@ -12,8 +12,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Site } from '../support/compose-sites.ts'
 
-t.setTimeout(20 * 60_000) // The first run builds the root directory.
-
 const lab = await openLab({ hosts: 2, root: await composeRoot() })
 t.teardown(() => lab.close())
 const engine = await startEngine(lab.host(0))

@@ -10,8 +10,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareNode } from '../support/one-node.ts'
 
-t.setTimeout(300_000)
-
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const { agent, host } = await openBareNode(lab, lab.host(0))

@@ -11,7 +11,6 @@ import { imageArchive, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(400_000)
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const host = lab.host(0)

@@ -10,8 +10,6 @@ import { openLab } from '../../support/lab.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
-
 const app = {
   image: 'plain:1',
   pull_policy: 'never',

@@ -8,8 +8,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(400_000)
-
 const cluster = await openBareCluster(t, { managers: 1, workers: 2 })
 const words = (line: string): readonly string[] => line.split(' ')
 const create = (name: string, flags: string) =>

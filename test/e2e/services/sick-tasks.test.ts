@@ -9,8 +9,6 @@ import { imageArchive, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
-
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const [manager, worker] = await Promise.all([startAgent(lab.host(0)), startAgent(lab.host(1))])

@@ -12,8 +12,6 @@ import { releasedCommand } from '../../support/released.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(900_000)
-
 const image = shellImage()
 const quick = {
   restart_policy: { delay: '10ms' },
@@ -37,7 +35,6 @@ const writer = (name: string, source: string) =>
 
 for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
   t.test(`stacks have revisions (${runtime})`, async (t) => {
-    t.setTimeout(600_000)
     const lab = await openLab({ hosts: 1 })
     t.teardown(() => lab.close())
     const host = lab.host(0)

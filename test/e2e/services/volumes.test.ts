@@ -15,8 +15,6 @@ import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
 
-t.setTimeout(560_000)
-
 // n1 is the manager, n2 has no engine, and n3 has Docker. n2 and n3 store their volumes on separate
 // disks.
 const lab = await openLab({ hosts: 3 })

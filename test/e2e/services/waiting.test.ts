@@ -12,8 +12,6 @@ import { releasedCommand } from '../../support/released.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(600_000)
-
 const image = shellImage()
 const deploy = { restart_policy: { delay: '10ms' }, update_config: { monitor: '1m' } }
 const shell = (program: string, rest = {}) => ({
@@ -28,7 +26,6 @@ const variants = ['built-in', 'docker', '2ebe45ec', '521d9f5'] as const
 
 for (const variant of selectVariants(variants, ['built-in'])) {
   t.test(`a wait explains its result (${variant})`, async (t) => {
-    t.setTimeout(300_000)
     const lab = await openLab({ hosts: 1 })
     t.teardown(() => lab.close())
     const host = lab.host(0)

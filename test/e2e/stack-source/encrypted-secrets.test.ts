@@ -13,7 +13,6 @@ import { waitFor } from '../../support/wait.ts'
 import { checkLegibility, openBrowserSession } from '../support/page.ts'
 
 const timeoutMs = 120_000
-t.setTimeout(5 * timeoutMs)
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const host = lab.host(0)

@@ -7,7 +7,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { composeFile, crash, openGitSite, timeoutMs, webService } from './git-site.ts'
 
-t.setTimeout(900_000)
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 const site = await openGitSite(lab)

@@ -8,7 +8,6 @@ import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 60_000
 const cluster = await openBareCluster(t, { managers: 1, workers: 0 })
 const { lab } = cluster

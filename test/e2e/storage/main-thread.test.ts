@@ -14,7 +14,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const timeoutMs = 120_000
-t.setTimeout(3 * timeoutMs)
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const engine = await startEngine(lab.host(1))

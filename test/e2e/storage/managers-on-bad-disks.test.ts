@@ -19,7 +19,6 @@ import {
 } from '../../support/member-client.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(180_000)
 const timeoutMs = 30_000
 /**
  * With the usual timeout of half a second, a pause of the leader's process causes an ordinary

@@ -22,7 +22,6 @@ import {
 } from '../../support/manager-member.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(120_000)
 const timeoutMs = 20_000
 /**
  * An election timeout of 2 to 4 s, for tests in which a busy machine must not cause an election.

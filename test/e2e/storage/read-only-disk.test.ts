@@ -10,7 +10,6 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const timeoutMs = 90_000
-t.setTimeout(5 * timeoutMs)
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 

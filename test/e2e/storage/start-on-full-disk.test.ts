@@ -7,8 +7,6 @@ import { startAgent } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(200_000)
-
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 

@@ -1,8 +1,8 @@
 // Simulates power loss at random moments. Every acknowledged write must survive, an unacknowledged
 // write must survive completely or not at all, and the log must accept new writes afterwards.
 //
-//   SEEDS=200 node test/e2e/storage/wal-power-loss.test.ts     tries more seeds
-//   SEED=17   node test/e2e/storage/wal-power-loss.test.ts     repeats one seed
+//   SEEDS=200 make test FILES=test/e2e/storage/wal-power-loss.test.ts     tries more seeds
+//   SEED=17   make test FILES=test/e2e/storage/wal-power-loss.test.ts     repeats one seed
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -16,9 +16,6 @@ import { below, numberedRandom, type Random } from '../../../core/base/random.ts
 import { createPowerDisk, type PowerDisk } from '../../agent/storage/power-disk.ts'
 import { applied, digestOf, entriesOf, randomOperation } from '../../agent/storage/wal-model.ts'
 import { seeds } from '../../support/seeds.ts'
-
-// The timeout is generous because the tests are slow on a busy machine.
-t.setTimeout(240_000)
 
 const keys = [makeDataKey()] as const
 const directory = '/state/wal'

@@ -13,10 +13,6 @@ import { openWal, type Wal, type WalOptions } from '../../../agent/storage/wal.t
 import { hasCode } from '../../../core/base/error.ts'
 import { digestOf, entriesOf, hardState, snapshotAt } from '../../agent/storage/wal-model.ts'
 
-// The timeout is generous because the tests start many processes and write large files, which is
-// slow on a busy machine.
-t.setTimeout(240_000)
-
 const keys = [makeDataKey()] as const
 
 function directoryOf(test: Test): string {

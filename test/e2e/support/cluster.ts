@@ -10,8 +10,6 @@ import { type Lab, type LabOptions, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import type { TaskJson } from './one-node.ts'
 
-const timeoutMs = 600_000
-
 export interface ClusterOptions {
   readonly managers: number
   readonly workers: number
@@ -51,7 +49,6 @@ export interface TaskContainer {
  * Opens a lab, joins all nodes and waits until they are Ready. The test's teardown closes the lab.
  */
 export async function openCluster(t: Test, options: ClusterOptions): Promise<Cluster> {
-  t.setTimeout(timeoutMs)
   const { managers, workers, spares = 0, farHosts = 0 } = options
   const lab = await openLab({ ...options.lab, hosts: managers + workers + spares, farHosts })
   t.teardown(() => lab.close())

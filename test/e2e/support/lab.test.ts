@@ -13,8 +13,6 @@ import { type Isolation, openLab } from '../../support/lab.ts'
 import { leftovers, removeStale } from '../../support/lab-cleanup.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(240_000)
-
 const isolations: readonly Isolation[] = ['machine', 'network']
 
 for (const isolation of isolations) {

@@ -14,12 +14,6 @@ export const web1 = 'nigelpoulton/ddd-web:1.0'
 export const web2 = 'nigelpoulton/ddd-web:2.0'
 export const shell = 'skep/shell:1'
 
-/**
- * The time limit for a test file. Tap's default of 30 s is too short for tests that use real
- * engines.
- */
-const timeoutMs = 300_000
-
 /** The fields of the Docker Engine API's Task object that the tests read. */
 export interface TaskJson {
   readonly ID: string
@@ -69,7 +63,6 @@ export async function openBareNode(
  * test's teardown closes the lab.
  */
 export async function openOneNode(t: Test, options: OneNodeOptions = {}): Promise<OneNode> {
-  t.setTimeout(timeoutMs)
   const lab = await openLab({ hosts: 2 })
   t.teardown(() => lab.close())
   const engine = await startEngine(lab.host(0), { flags: options.engineFlags ?? [] })

@@ -45,7 +45,6 @@ import { enterNewNetworkNamespace, openTestRuntime, script, soon } from '../../s
 import { waitFor } from '../../support/wait.ts'
 import { type RuntimeName, sqliteImage } from './support.ts'
 
-t.setTimeout(600_000)
 const permit = decideDestruction({ type: 'user-request' })
 const old = { suffix: 'old', cause: 'restored' } as const
 const timeoutMs = 60_000

@@ -11,7 +11,6 @@ import { openLab } from '../../support/lab.ts'
 import { releasedExecutable } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(900_000)
 const timeoutMs = 120_000
 const released = [await releasedExecutable('2ebe45ec')]
 const lab = await openLab({ hosts: 2 })

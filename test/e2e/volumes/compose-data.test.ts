@@ -19,7 +19,6 @@ if (skipReason !== undefined) {
   t.plan(0, skipReason)
   process.exit(0)
 }
-t.setTimeout(900_000)
 const parts = selectVariants(['deployed', 'docker', 'followed', 'power cut'], ['deployed'])
 const released = [await releasedExecutable('2ebe45ec')]
 const lab = await openLab({ hosts: 2 })

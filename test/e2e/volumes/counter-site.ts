@@ -26,7 +26,6 @@ while [ -z "$isStopping" ]; do n=$((n + 1)); echo "$n $NODE" >>/data/log; sleep 
 echo "$((n + 1)) $NODE stopped" >>/data/log`
 
 export async function openCounterSite(t: Test): Promise<CounterSite> {
-  t.setTimeout(600_000)
   const lab = await openLab({ hosts: 3 })
   t.teardown(() => lab.close())
   lab.host(n3).putBehindNat()

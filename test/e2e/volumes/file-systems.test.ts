@@ -12,8 +12,6 @@ import {
 } from '../../../core/object/volume/data-record.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 
-t.setTimeout(240_000)
-
 const source = join(import.meta.dirname, '../../../agent/base/observe-directory.ts')
 const program = `const { observeDirectory } = await import(${JSON.stringify(source)})
 console.log(JSON.stringify(await Promise.all(process.argv.slice(1).map(observeDirectory))))`

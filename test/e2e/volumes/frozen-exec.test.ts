@@ -17,7 +17,6 @@ const writer = 'yes | head -c 150000000 >/data/log; while :; do echo >>/data/log
 
 for (const [place, name] of runtimes.entries()) {
   t.test(`${name}: exec waits for the freeze of a backup`, async (t) => {
-    t.setTimeout(300_000)
     await cluster.must(
       0,
       ...['service', 'create', '--detach', '--no-resolve-image', '--name', name],

@@ -10,8 +10,6 @@ import { parseSteps, runCommand, type Terminal } from '../support/manual-page.ts
 
 const page = readFileSync(join(import.meta.dirname, '../../../docs/volume-copies.md'), 'utf8')
 
-t.setTimeout(5 * 60_000)
-
 t.test('the commands of the guide print what the guide shows', async (t) => {
   const cluster = await openBareCluster(t, { managers: 1, workers: 1 })
   for (const agent of cluster.agents) await importImage(agent, standInImage('example/db', '1'))

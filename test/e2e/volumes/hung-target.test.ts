@@ -8,7 +8,6 @@ import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 
-t.setTimeout(900_000)
 const timeoutMs = 120_000
 const cluster = await openBareCluster(t, { managers: 1, workers: 1 })
 const [agent, host] = [cluster.agent(0), cluster.lab.host(0)]

@@ -17,7 +17,6 @@ import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 import { formVolumeCluster, startDatabase } from './support.ts'
 
-t.setTimeout(900_000)
 const timeoutMs = 120_000
 /** How long a disk stays full, which is enough for several attempts to write to it. */
 const fullMs = 3_000

@@ -26,7 +26,6 @@ const ledger = `#!/bin/sh
 if [ "$1" = dump ]; then cat /data/id; else cat > /data/id; fi
 `
 
-t.setTimeout(600_000)
 const agentPath = await freshAgent()
 const lab = await openLab({ hosts: 4 })
 t.teardown(() => lab.close())
@@ -117,7 +116,6 @@ async function scheduleBackups(): Promise<void> {
 }
 
 t.test('a destroyed site is rebuilt from its backup target and its keys', async (t) => {
-  t.setTimeout(600_000)
   await deploySite()
   const before = await readSite(1)
   await follow(t, preparation, async (text) => {

@@ -13,7 +13,6 @@ import { hourMs } from '../../../core/base/time.ts'
 import { describeTree, openSite, writeAt } from '../../agent/volume/restic/support.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
 const program = process.env['RESTIC'] ?? 'restic'
 const isRecent = !/ 0\.1[0-7]\./.test(String(execFileSync(program, ['version'])))
 

@@ -20,7 +20,6 @@ import {
 } from '../../agent/volume/restic/support.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
 const program = process.env['RESTIC'] ?? 'restic'
 const keep = { ...keepNothing, last: 1 }
 

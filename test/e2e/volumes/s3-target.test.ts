@@ -13,7 +13,6 @@ import { checkStore, checkWithRestic, targetAt } from '../../support/backups/sto
 import { scratchDirectory } from '../../support/scratch.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(900_000)
 const directory = scratchDirectory(t)
 const keys = { keyId: 'skep', secretKey: 's3/cr+et' }
 const origin = await startServer()

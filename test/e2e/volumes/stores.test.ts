@@ -12,7 +12,6 @@ import { checkWithRestic, targetAt } from '../../support/backups/store-contract.
 import { scratchDirectory } from '../../support/scratch.ts'
 import { prepareSsh } from '../../support/ssh.ts'
 
-t.setTimeout(300_000)
 prepareSsh(t)
 
 t.test('restic shares a repository in a directory', (t) => checkWithRestic(t, scratchDirectory(t)))

@@ -29,7 +29,6 @@ export async function openVolumeCluster(
   t: Test,
   runtimes: readonly RuntimeName[],
 ): Promise<Cluster> {
-  t.setTimeout(900_000)
   const lab = await openLab({ hosts: runtimes.length })
   t.teardown(() => lab.close())
   return await formVolumeCluster(lab, runtimes)

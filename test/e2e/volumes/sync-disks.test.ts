@@ -16,8 +16,6 @@ import { changeTree, describeTrees } from '../../agent/volume/sync/trees.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(240_000)
-
 const megabyte = 2 ** 20
 
 /** Returns the path of a detached mount, which disappears with this process even after a crash. */

@@ -8,8 +8,6 @@ import { agentCommand } from '../../support/agent.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { releasedCommand } from '../../support/released.ts'
 
-t.setTimeout(900_000)
-
 const cluster = await openBareCluster(t, { managers: 1, workers: 1, release: '2ebe45ec' })
 const { lab, agents } = cluster
 const site = new CounterSite({ lab, agents, engines: [] })

@@ -18,8 +18,6 @@ import { recordOverlay } from './overlay.ts'
 import { recordPortainer } from './portainer.ts'
 import { importProbe, recordEngine } from './requests.ts'
 
-t.setTimeout(0) // The first run builds the engine's root directory.
-
 const lab = await openLab({ hosts: 3, root: await engineRoot('trixie') })
 t.teardown(() => lab.close())
 
