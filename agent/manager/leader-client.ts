@@ -361,8 +361,7 @@ export class LeaderClient {
 
   /** Throws `no-leader` unless this manager is the leader. */
   #checkLeads(): void {
-    if (this.#options.leader().type === 'self') return
-    const text = 'this manager is not the leader'
-    throw new CodedError('no-leader', text, { detail: { isUntried: true } })
+    // The user of another manager sees this error if the election outlasts the timeout.
+    if (this.#options.leader().type !== 'self') throw noLeader({ isUntried: true })
   }
 }

@@ -268,3 +268,15 @@ t.test('only the first of several commands on a fast network costs an extra requ
     t.same(stage.requests.slice(1), [...extra, 'command', 'command'], `isNear: ${isNear}`)
   }
 })
+
+t.test('a manager that is not ready to lead refuses with the documented error', async (t) => {
+  const stage = openStage()
+  stage.leader = { type: 'none' }
+  for (const { handle } of Object.values(stage.client.handlers.requests)) {
+    await t.rejects(async () => handle({} as MemberPeer, { command }), {
+      code: 'no-leader',
+      message: /^The swarm does not have a leader/,
+      detail: { isUntried: true },
+    })
+  }
+})
