@@ -192,11 +192,16 @@ function applyBatch(scope: RolloutScope, history: StackHistory): readonly string
     !unlisted.has(draft.get('service', id)?.spec.name ?? '')
   for (const service of servicesOfStack(draft, stack)) stopAwaiting(draft, service, isListed)
   const services = servicesOfStack(draft, stack)
+  // A rollback also restores unlisted services, which may be the reason why the revision is not good.
+  const isOnTrial = isBackward(rollout.intent) && revision.verdict !== 'good'
+  const isJudged = ({ id, specVersion }: Service): boolean =>
+    isListed(id) || (isOnTrial && specVersion === draft.index)
   const awaited = Object.fromEntries(
     services.flatMap((service) => {
       const { id, specVersion } = service
       const version = rollout.awaited[id]
-      if (version === undefined && !(isListed(id) && needsProof(service, before.get(id)))) return []
+      if (version === undefined && !(isJudged(service) && needsProof(service, before.get(id))))
+        return []
       return [[id, specVersion === draft.index ? specVersion : (version ?? specVersion)]]
     }),
   )

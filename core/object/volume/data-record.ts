@@ -64,7 +64,7 @@ export function checkData(
   if (observed.type === 'unreadable') return { ...record, loss: 'unreadable' }
   if (observed.type === 'seen' && isSameDirectory(record, observed, wasIntact)) {
     const wiped = record.hadFiles && !observed.hasFiles ? record.identity : undefined
-    const identity = wiped && { ...wiped, wipeCount: (wiped.wipeCount ?? 0) + 1 }
+    const identity = wiped && afterWipe(wiped)
     return { ...record, mark: observed.mark, hadFiles: observed.hasFiles, ...defined({ identity }) }
   }
   const loss = lossOf(record, observed)
@@ -72,6 +72,10 @@ export function checkData(
   if (observed.type !== 'seen') return record
   const note = record.hadFiles ? { wasReplaced: true, ageMs: 0 } : {}
   return { ...withoutData(record), mark: observed.mark, hadFiles: observed.hasFiles, ...note }
+}
+
+function afterWipe(identity: DataIdentity): DataIdentity {
+  return { ...identity, wipeCount: (identity.wipeCount ?? 0) + 1 }
 }
 
 function isSameDirectory({ mark, hadFiles }: DataRecord, seen: Seen, wasIntact: boolean): boolean {
@@ -159,14 +163,17 @@ interface OrderedVolume {
  * one that the managers know, or else its group's random ID, which also survives a released agent.
  */
 export function identityToWrite(
-  { identity, isNew }: DataRecord,
+  { identity, isNew, hadFiles }: DataRecord,
   { name, order, ownId }: OrderedVolume,
   randomId: string,
 ): DataIdentity {
   const known = order?.type === 'primary' ? groupIdentity(order, name) : undefined
-  if (identity !== undefined) return writtenBy(caughtUp(identity, known) ?? identity, ownId)
+  // A copy may be older than the first files. If it takes over, those files are gone as after a wipe.
+  const takeOver = (data: DataIdentity): DataIdentity =>
+    writtenBy(hadFiles || data.nodeId === ownId ? data : afterWipe(data), ownId)
+  if (identity !== undefined) return takeOver(caughtUp(identity, known) ?? identity)
   if (isNew === true || order === undefined) return { id: randomId, epoch: 1, nodeId: ownId }
-  return writtenBy(known ?? { id: order.id, epoch: order.epoch, nodeId: ownId }, ownId)
+  return takeOver(known ?? { id: order.id, epoch: order.epoch, nodeId: ownId })
 }
 
 /** Returns what the managers need to know about a record, if anything. */

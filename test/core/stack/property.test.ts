@@ -30,6 +30,10 @@ t.test('an update continues after its node has returned with both tasks of a slo
   t.strictSame(new Story(new Site(), 3062).play(stepCount).violations, [])
 })
 
+t.test('a rollback that restores a broken unlisted service does not become good', async (t) => {
+  t.strictSame(new Story(new Site(), 1_443_194_671).play(stepCount).violations, [])
+})
+
 /** For each kind of violation, a site with a defect that must cause it. */
 const planted: Readonly<Record<string, typeof Site>> = {
   restore: class extends Site {

@@ -63,6 +63,8 @@ const tolerated: readonly RegExp[] = [
   // A target with bytes beyond ASCII, with "#", or with an unusual authority.
   /[^\r\n ]+ (?:[^\r\n ]*[#\x80-\xff]|https?:\/\/[^\r\n /?]*[:_])[^\r\n ]* HTTP\//i,
   /HTTP\/1\.[2-9]/,
+  // A head whose lines all end with a bare line feed.
+  /HTTP\/1\.\d\n(?:[^\r\n]+\n)*\n/,
   // HTTP/1.0 with the host only in the target.
   /:\/\/[^\r\n ]+ HTTP\/1\.0\r\n(?!(?:[^\r\n]+\r\n)*host:)/i,
   // Identical lengths in one head.

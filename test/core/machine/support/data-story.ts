@@ -143,7 +143,8 @@ class DataStory {
         for (const each of nodes.map((host) => cluster.worker(host))) {
           if (each.isCut || !each.disk.hasLost([name])) continue
           each.disk.accept(name)
-          this.#impostors.delete(each.disk.content(name))
+          // The user gives up the data, so a directory on an unmounted disk replaces nothing either.
+          for (const content of each.disk.everything()) this.#impostors.delete(content)
           this.#site.identify(each, name)
           cluster.lookAtDisk(each.hostname)
         }

@@ -10,6 +10,10 @@ t.test('data that has reached a copy or a backup stays recoverable', async (t) =
   }
 })
 
+t.test('an empty copy that takes over does not displace the backups of the data', async (t) => {
+  t.equal(dataFault(2_113_296_518), undefined)
+})
+
 t.test('the scenarios notice a node that skips a check', async (t) => {
   const cases: readonly (readonly [PlantedDataFault, RegExp, firstSeed?: number])[] = [
     ['no-identity', /without its data|last instance|last backup/],
