@@ -84,6 +84,7 @@ export async function openEmbedded({
       find: (reference) => images.find(reference),
       hold: (id, holder) => images.hold(id, holder),
       release: (id, holder) => images.release(id, holder),
+      spare: (id) => images.spare(id),
       settleHolders: (holders) => images.settleHolders(holders),
       downloadOf: pulls.downloadOf,
       ensure: async (task, signal) => {

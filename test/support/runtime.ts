@@ -140,6 +140,7 @@ function directoryImages(directory: string, defaults: Partial<ImageDefaults>): R
     },
     hold: () => undefined,
     release: () => undefined,
+    spare: () => undefined,
     settleHolders: () => undefined,
   }
 }

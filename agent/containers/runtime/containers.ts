@@ -76,6 +76,8 @@ export interface ImageSource {
   readonly find: (reference: string) => RuntimeImage | undefined
   readonly hold: (imageId: string, holder: string) => void
   readonly release: (imageId: string, holder: string) => void
+  /** Protects the image from removal for its space until a container holds it. */
+  readonly spare: (imageId: string) => void
   /**
    * Replaces the records of which containers use which images. This function is called at startup
    * to restore any records that were lost in a power failure. `holders` maps each container to the
@@ -371,6 +373,8 @@ export class Containers {
       await this.#files.create(config, request)
     } catch (error) {
       await this.#discard(id)
+      // On a full disk the creation is repeated, so the search for space must not take this image.
+      images.spare(image.id)
       images.release(image.id, id)
       throw error
     } finally {

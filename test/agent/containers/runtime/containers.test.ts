@@ -35,9 +35,14 @@ t.teardown(() => rmSync(root, { recursive: true }))
 const silent: Log = () => undefined
 const soon = (): AbortSignal => AbortSignal.timeout(10_000)
 
-function open(directory: string, disk: Disk = realDisk, log: Log = silent): Containers {
+function open(
+  directory: string,
+  disk: Disk = realDisk,
+  log: Log = silent,
+  spare?: (id: string) => void,
+): Containers {
   const files = new DurableFiles({ disk, log, damages: new Damages({ disk, log }) })
-  return openContainers({ directory, files, memoryDirectory: `${directory}-memory`, log })
+  return openContainers({ directory, files, memoryDirectory: `${directory}-memory`, log, spare })
 }
 
 /**
@@ -155,10 +160,12 @@ t.test('a creation that fails on a full disk leaves nothing behind', async (t) =
     },
   }
   const directory = join(root, 'full')
-  const containers = open(directory, full)
+  const spared: string[] = []
+  const containers = open(directory, full, silent, (id) => spared.push(id))
   await t.rejects(containers.create(containerOf(1)), { code: 'disk-full' })
   t.same(containers.list(), [])
   t.same(realDisk.listNow(directory), [])
+  t.same(spared, [containerOf(1).image.id], 'the image is kept for the next attempt')
   containers.close()
 })
 

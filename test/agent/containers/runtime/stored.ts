@@ -59,15 +59,17 @@ export function openContainers(
   options: Given & {
     readonly after?: ContainersOptions['clock']['after']
     readonly hold?: ContainersOptions['images']['hold']
+    readonly spare?: ContainersOptions['images']['spare']
     readonly volumes?: Partial<ContainersOptions['volumes']>
   },
 ): Containers {
   const none = (): void => undefined
-  const { after = () => none, hold = none, ...given } = options
+  const { after = () => none, hold = none, spare = none, ...given } = options
   const parts = {
     images: {
       settleHolders: none,
       hold,
+      spare,
       release: none,
       find: () => ({ id: '', layers: [] }),
     },
