@@ -11,7 +11,8 @@ import {
   locationOf,
   parseTarget,
 } from '../../../core/object/volume/backup-target.ts'
-import { type DataIdentity, restoredIdentity } from '../../../core/object/volume/data-identity.ts'
+import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
+import { restoredIdentity } from '../../../core/object/volume/restored-identity.ts'
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { isWithin } from '../../../core/object/volume/task-storage.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
@@ -254,7 +255,7 @@ class Operation {
       const Warning = `The disk of ${describeVolume(name)} is not mounted, so the files go to the file system that contains its mount point. A disk that is mounted there later hides them.`
       await this.#send({ Warning })
     }
-    const identity = this.#identityAfter(catalog, snapshot, isIntact)
+    const identity = await this.#identityAfter(catalog, snapshot, isIntact)
     const fill = async (staged: string): Promise<void> => {
       await this.#fetch([snapshot], [staged])
       await this.#send({ Status: 'Replacing the files' })
@@ -271,19 +272,19 @@ class Operation {
   }
 
   /** A backup without a stamp counts as an earlier state of the volume's data. */
-  #identityAfter(
-    { name, snapshots, asker }: Catalog,
+  async #identityAfter(
+    { name, snapshots: backups, asker }: Catalog,
     { id: backupId, stamp }: Snapshot,
     isIntact: boolean,
-  ): DataIdentity {
+  ): Promise<DataIdentity> {
     const { access, ownId: nodeId } = this.#parts
     const id = stamp?.origin.id ?? asker.id ?? backupId.slice(0, 25)
-    const epoch = [this.#first.identity, ...snapshots.map((each) => each.stamp?.origin)].reduce(
-      (most, each) => (each?.id === id ? Math.max(most, each.epoch) : most),
-      0,
-    )
-    const current = access.identityOf(name)
-    return restoredIdentity({ backup: { id, epoch }, current, isIntact, nodeId })
+    // Files that cannot be read must not prevent their replacement.
+    const currentBytes = isIntact
+      ? await access.weigh(name, this.#signal).catch(() => undefined)
+      : undefined
+    const [known, current] = [this.#first.identity, access.identityOf(name)]
+    return restoredIdentity({ id, backups, known, current, currentBytes, nodeId })
   }
 
   async #verify(): Promise<void> {

@@ -10,7 +10,7 @@ export interface DataIdentity {
   readonly epoch: number
   /** The writer of this epoch. Two nodes that cannot reach each other may choose the same epoch. */
   readonly nodeId: NodeId
-  /** The epoch in which a backup replaced lost data. An earlier copy may be newer than that backup. */
+  /** The epoch in which a backup replaced lost or shrunken data. An earlier copy may be newer than that backup. */
   readonly restoredEpoch?: number
   /** How often the directory was found emptied. A database may refill it before any round sees that. */
   readonly wipeCount?: number
@@ -45,21 +45,4 @@ export function caughtUp(
 /** Returns the identity with which the node writes to data that it has received or already owns. */
 export function writtenBy(identity: DataIdentity, nodeId: NodeId): DataIdentity {
   return identity.nodeId === nodeId ? identity : { ...identity, nodeId, epoch: identity.epoch + 1 }
-}
-
-/** Returns the identity of data that a node restores from a backup. */
-export function restoredIdentity(restore: {
-  /** The backup's ID of the data, with the highest epoch that any backup or manager knows for it. */
-  readonly backup: Pick<DataIdentity, 'id' | 'epoch'>
-  /** The identity that the node has recorded for the volume. */
-  readonly current: DataIdentity | undefined
-  /** True if the node still has the current data, which the restore sets aside. */
-  readonly isIntact: boolean
-  readonly nodeId: NodeId
-}): DataIdentity {
-  const { backup, isIntact, nodeId } = restore
-  const current = restore.current?.id === backup.id ? restore.current : undefined
-  const epoch = Math.max(backup.epoch, current?.epoch ?? 0) + 1
-  if (current !== undefined && isIntact) return { ...current, epoch, nodeId }
-  return { id: backup.id, epoch, nodeId, restoredEpoch: epoch }
 }

@@ -14,7 +14,7 @@ import { dayMs } from '../../../../core/base/time.ts'
 import type { Command } from '../../../../core/command/command.ts'
 import { checkRestored } from '../../../../core/command/volume/move.ts'
 import type { ServiceSpec } from '../../../../core/object/service.ts'
-import { restoredIdentity } from '../../../../core/object/volume/data-identity.ts'
+import { restoredIdentity } from '../../../../core/object/volume/restored-identity.ts'
 import { type Backup, expiredOf, nextStamp } from '../../../../core/object/volume/retention.ts'
 import { parseRetention } from '../../../../core/object/volume/storage-labels.ts'
 import { knownIdentity } from '../../../../core/store/volume-data.ts'
@@ -240,17 +240,12 @@ class DataStory {
     const clusterId = stamp?.origin.clusterId
     if (stamp === undefined || clusterId !== 'a' || isCut || isCopy) return
     checkRestored(cluster.view, { name, nodeId })
-    const { id } = stamp.origin
-    const known = [
-      ...this.#backups.map((each) => each.stamp?.origin),
-      knownIdentity(cluster.view, nodeId, name),
-    ]
-    const epoch = Math.max(...known.map((each) => (each?.id === id ? each.epoch : 0)))
-    const isIntact = disk.check(name) === 'filled'
     const identity = restoredIdentity({
-      backup: { id, epoch },
+      id: stamp.origin.id,
+      backups: this.#backups,
+      known: knownIdentity(cluster.view, nodeId, name),
       current: disk.data.get(name)?.identity,
-      isIntact,
+      currentBytes: disk.check(name) === 'filled' ? weigh(disk.content(name)) : undefined,
       nodeId,
     })
     const aside = `${name}_restored-${++this.#serial}`

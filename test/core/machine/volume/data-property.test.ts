@@ -14,6 +14,14 @@ t.test('an empty copy that takes over does not displace the backups of the data'
   t.equal(dataFault(2_113_296_518), undefined)
 })
 
+t.test('a restore right after a wipe keeps the copy that has newer data', async (t) => {
+  t.equal(dataFault(700_000_646), undefined)
+})
+
+t.test('a wipe after a restore keeps the preceding backup', async (t) => {
+  t.equal(dataFault(700_000_241), undefined)
+})
+
 t.test('the scenarios notice a node that skips a check', async (t) => {
   const cases: readonly (readonly [PlantedDataFault, RegExp, firstSeed?: number])[] = [
     ['no-identity', /without its data|last instance|last backup/],

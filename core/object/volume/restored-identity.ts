@@ -1,0 +1,37 @@
+// Decides which identity restored data gets, and thus whether its copies may be overwritten.
+
+import { defined } from '../../base/defined.ts'
+import type { NodeId } from '../../base/id.ts'
+import type { DataIdentity } from './data-identity.ts'
+import { hasShrunk } from './destruction.ts'
+import { type Backup, compareBackups } from './retention.ts'
+
+export function restoredIdentity(restore: {
+  /** The ID of the data in the backup that is restored. */
+  readonly id: string
+  /** All backups of the repository. */
+  readonly backups: readonly Backup[]
+  /** The identities that the managers and the node have recorded for the volume. */
+  readonly known: DataIdentity | undefined
+  readonly current: DataIdentity | undefined
+  /** The weight of the current data, which the restore sets aside. Absent if the data is lost. */
+  readonly currentBytes: number | undefined
+  readonly nodeId: NodeId
+}): DataIdentity {
+  const { id, currentBytes, nodeId } = restore
+  const stamps = restore.backups
+    .toSorted(compareBackups)
+    .flatMap(({ stamp }) => (stamp?.origin.id === id ? stamp : []))
+  const latest = stamps.at(-1)?.origin
+  const [known, current] = [restore.known, restore.current].map((each) =>
+    each?.id === id ? each : undefined,
+  )
+  const epoch = Math.max(...[latest, known, current].map((each) => each?.epoch ?? 0)) + 1
+  // If no round has followed a wipe, the copies still have newer data than the backup.
+  const isIntact =
+    currentBytes !== undefined &&
+    !stamps.some(({ weightBytes }) => hasShrunk(weightBytes, currentBytes))
+  if (current !== undefined && isIntact) return { ...current, epoch, nodeId }
+  // The next wipe is noticed only if it raises the count above that of the latest backup.
+  return { id, epoch, nodeId, restoredEpoch: epoch, ...defined({ wipeCount: latest?.wipeCount }) }
+}
