@@ -192,6 +192,19 @@ t.test(
   },
 )
 
+t.test('a restore keeps a copy that has not seen the preceding wipe', async (t) => {
+  await startCopied('undone', n2, 'undone')
+  await site.must(n1, 'volume', 'backup', 'undone')
+  await site.agent(n3).stop()
+  await site.inVolume(n2, 'undone', 'rm rows')
+  const said = await site.must(n1, 'volume', 'restore', 'undone')
+  await site.must(n1, 'volume', 'discard', /undone_before-[\d-]+/.exec(said)?.[0] ?? '')
+  await site.agent(n3).start()
+  await discardKept(n3, 'was replaced')
+  t.ok(await hasRows(n2, 'undone'))
+  await site.must(n1, 'service', 'rm', 'undone')
+})
+
 t.test('a replaced directory without copies or backups is accepted with a note', async () => {
   const path = `${root}/checkout`
   await shell(n3, `mkdir ${path}; touch ${path}/old`)
