@@ -4,7 +4,7 @@ import { defined } from '../../base/defined.ts'
 import type { NodeId } from '../../base/id.ts'
 import type { DataIdentity } from './data-identity.ts'
 import { hasShrunk } from './destruction.ts'
-import { type Backup, compareBackups } from './retention.ts'
+import { type Backup, stampedOf } from './retention.ts'
 
 export function restoredIdentity(restore: {
   /** The ID of the data in the backup that is restored. */
@@ -19,9 +19,9 @@ export function restoredIdentity(restore: {
   readonly nodeId: NodeId
 }): DataIdentity {
   const { id, currentBytes, nodeId } = restore
-  const stamps = restore.backups
-    .toSorted(compareBackups)
-    .flatMap(({ stamp }) => (stamp?.origin.id === id ? stamp : []))
+  const stamps = stampedOf(restore.backups)
+    .map(({ stamp }) => stamp)
+    .filter(({ origin }) => origin.id === id)
   const latest = stamps.at(-1)?.origin
   const [known, current] = [restore.known, restore.current].map((each) =>
     each?.id === id ? each : undefined,

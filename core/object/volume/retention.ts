@@ -266,7 +266,8 @@ function headsOf<T extends Stamped<Backup>>(sorted: readonly T[]): T[] {
   return origins.flatMap((origin) => origin.slice(-1)).filter((head) => !isContinued(head))
 }
 
-function stampedOf<T extends Backup>(backups: readonly T[]): Stamped<T>[] {
+/** Returns the backups that have a stamp, oldest first. */
+export function stampedOf<T extends Backup>(backups: readonly T[]): Stamped<T>[] {
   return backups.filter((each): each is Stamped<T> => each.stamp !== undefined).sort(compareBackups)
 }
 
