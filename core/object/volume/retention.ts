@@ -80,6 +80,7 @@ export function expiredOf<T extends Backup>(
     ...(equal(keep, parseRetention(defaultRetention)) ? recentOf(history) : []),
     // The stamp of the smaller backup is the only record of a shrink.
     ...shrinks.map(({ after }) => after),
+    ...kinds.flatMap(divergedOf),
   ])
   return history.flatMap((backup) => {
     if (kept.has(backup)) return []
@@ -111,11 +112,18 @@ export function nextStamp(
     last?.stamp.bootId === bootId
       ? bootMs - last.stamp.bootMs
       : Math.min(timeMs - (last?.timeMs ?? timeMs), datedGapMsMax)
+  // A later writer's retention may have removed the recent backups of this writer.
+  const elapsedMs = stampedOf(backups)
+    .filter(({ stamp }) => keyOf(stamp) === keyOf(next))
+    .reduce(
+      (most, { stamp }) => Math.max(most, stamp.elapsedMs),
+      (last?.stamp.elapsedMs ?? 0) + Math.max(0, Math.round(gapMs)),
+    )
   return {
     origin,
     sequence,
     weightBytes,
-    elapsedMs: (last?.stamp.elapsedMs ?? 0) + Math.max(0, Math.round(gapMs)),
+    elapsedMs,
     bootId,
     bootMs: Math.round(bootMs),
     ...(alike &&
@@ -242,6 +250,28 @@ function shrinksOf<T extends Backup>(
     .slice(0, shrinksMax)
 }
 
+/**
+ * Returns each writer's last backup of the past week, if it may hold other data than the latest backup.
+ * A writer that was cut off continues after its successor has begun, so no stamp compares their data.
+ */
+function divergedOf<T extends Stamped<Backup>>(history: readonly T[]): T[] {
+  const now = history.at(-1)?.stamp
+  if (now === undefined) return []
+  const writers = Map.groupBy(
+    history,
+    ({ stamp: { origin } }) => `${origin.epoch} ${origin.nodeId}`,
+  )
+  return [...writers.values()]
+    .flatMap((backups) => backups.slice(-1))
+    .filter(
+      ({ stamp }) =>
+        now.elapsedMs - stamp.elapsedMs < shrinkKeepMs &&
+        // Two writers count their wipes separately, so equal counts prove nothing.
+        ([stamp, now].some(({ origin }) => origin.wipeCount !== undefined) ||
+          hasShrunk(stamp.weightBytes, now.weightBytes)),
+    )
+}
+
 /** Returns the last backups of much larger data whose place the data of `own` took this week. */
 function replacedBy<T extends Stamped<Backup>>(own: readonly T[], all: readonly T[]): T[] {
   return headsOf(all).filter((head) =>
@@ -275,6 +305,6 @@ function precedes(one: Stamped<Backup>, other: Stamped<Backup>): boolean {
   return one.stamp.sequence < other.stamp.sequence
 }
 
-function keyOf({ origin }: BackupStamp): string {
+function keyOf({ origin }: Pick<BackupStamp, 'origin'>): string {
   return `${origin.clusterId} ${origin.id}`
 }

@@ -22,6 +22,10 @@ t.test('a wipe after a restore keeps the preceding backup', async (t) => {
   t.equal(dataFault(700_000_241), undefined)
 })
 
+t.test('the last backup of a former primary that was cut off and wiped is kept', async (t) => {
+  t.equal(dataFault(253_796_478), undefined)
+})
+
 t.test('the scenarios notice a node that skips a check', async (t) => {
   const cases: readonly (readonly [PlantedDataFault, RegExp, firstSeed?: number])[] = [
     ['no-identity', /without its data|last instance|last backup/],

@@ -106,6 +106,25 @@ t.test('the backup before a shrink is kept for a week, and reported until accept
   t.equal(repositoryOf({}, { ...small, isStream: true }).shrink(), undefined, 'a dump is smaller')
 })
 
+t.test("a former writer's last backup stays for a week if it may hold other data", async (t) => {
+  const wiped = { origin: { ...own, wipeCount: 1 } }
+  const cases = [
+    ['the same data', {}, { origin: moved }, false],
+    ['a wipe on the former writer', wiped, { origin: moved }, true],
+    ['a wipe on each writer', wiped, { origin: { ...moved, wipeCount: 1 } }, true],
+    ['a shrink on the new writer', {}, { ...small, origin: moved }, true],
+  ] as const
+  for (const [name, former, present, isKept] of cases) {
+    const { add, expire } = repositoryOf(present)
+    add(present, 30 * dayMs)
+    add(former)
+    add(present, 6 * dayMs)
+    t.same(expire('1', moved), isKept ? [2, 3] : [3], name)
+    add(present, dayMs)
+    t.same(expire('1', moved), [4], `${name}, after a week`)
+  }
+})
+
 t.test('a volume that empties all the time keeps only its largest backups', async (t) => {
   const cycles = Array.from({ length: 100 }, () => [small, {}]).flat()
   t.match(repositoryOf({ weightBytes: 1e9 }, ...cycles).expire('1'), { 0: 0, length: 49 })
