@@ -159,6 +159,10 @@ export class OrderRun {
         return await this.#waitForUsers(step.names, signal)
       case 'release':
         return await access.reserve(step.names, undefined)
+      case 'identify':
+        // The rounds report data that is lost.
+        for (const name of step.names) await access.identify(name, signal).catch(() => undefined)
+        return
       case 'claim':
         return await this.#claim(step, signal)
       case 'set-aside': {

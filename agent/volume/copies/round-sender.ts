@@ -59,9 +59,6 @@ export class RoundSender {
   async run(): Promise<void> {
     const { order, directory, signal } = this.#run
     const destinations = destinationsOf(order)
-    // The epoch must increase even if no round follows. The rounds report data that is lost.
-    for (const name of order.names)
-      await this.#context.access.identify(name, signal).catch(() => undefined)
     for (const name of await readdir(directory).catch(() => [])) {
       if (destinations.some((id) => id === name)) continue
       await rm(join(directory, name), { recursive: true, force: true })

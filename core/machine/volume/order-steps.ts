@@ -69,6 +69,8 @@ export type StorageStep =
   /** Keeps tasks from starting with the volumes, and waits until no container uses them. */
   | { readonly type: 'reserve'; readonly names: readonly string[]; readonly reason: string }
   | { readonly type: 'release'; readonly names: readonly string[] }
+  /** Makes this node the writer in the data's identity, before a task can fill an empty volume. */
+  | { readonly type: 'identify'; readonly names: readonly string[] }
   /**
    * Reserves and creates new volumes, and fails if they are in use. The record is saved before the
    * volumes are created, so that a drop removes them even after an interruption.
@@ -168,7 +170,8 @@ export function planRestored(
         states.includes(record.state),
     )
   if (order.type === 'primary') {
-    return order.move?.isFlushing !== true && areAll('writing') ? [{ type: 'send' }] : []
+    if (order.move?.isFlushing === true || !areAll('writing')) return []
+    return [{ type: 'identify', names: order.names }, { type: 'send' }]
   }
   return order.type === 'copy' && areAll('partial', 'complete')
     ? planOrder({ ...order, isCounted: false }, volumes)
@@ -211,7 +214,8 @@ function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): read
     steps.push({ type: 'reset-rounds' })
   }
   steps.push({ type: 'save', names, record: recordOf(order, 'writing') })
-  if (move?.isFlushing !== true) return [...steps, { type: 'release', names }, { type: 'send' }]
+  if (move?.isFlushing !== true)
+    return [...steps, { type: 'identify', names }, { type: 'release', names }, { type: 'send' }]
   return [
     ...steps,
     { type: 'reserve', names, reason: moveReason },

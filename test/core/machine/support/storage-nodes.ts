@@ -181,7 +181,7 @@ export class StorageNodes {
       if (step.type === 'flush' && order.type === 'primary' && this.#planted !== 'no-last-round') {
         while (!(yield* this.#round(worker, order, step.toNodeId))) yield
       }
-      yield
+      if (step.type !== 'identify') yield
     }
   }
 
@@ -192,6 +192,7 @@ export class StorageNodes {
     if (!('names' in step)) return aside
     for (const name of step.names) {
       if (step.type === 'reserve' || step.type === 'claim') disk.reserved.add(name)
+      if (step.type === 'identify') this.identify(worker, name)
       if (step.type === 'claim' && disk.check(name) === 'absent') disk.accept(name)
       if (step.type === 'mark-moved')
         disk.data.set(name, { hadFiles: true, ...disk.data.get(name), loss: 'moved' })

@@ -123,7 +123,7 @@ const cases: readonly (readonly [string, GroupOrder, LocalVolume, string])[] = [
     'the record precedes the first write',
     primary,
     volume({ state: 'sealed' }),
-    'reset-rounds writing release send',
+    'reset-rounds writing identify release send',
   ],
   [
     'a flush follows the reservation',
@@ -206,14 +206,14 @@ t.test('an order of an older epoch is followed only if it keeps the role', async
   t.same(plans({ state: 'complete' }), refused.with(0, 'reserve complete receive'))
   t.same(
     plans({ state: 'writing' }),
-    refused.with(1, 'reserve finish-round report-sealed').with(3, 'writing release send'),
+    refused.with(1, 'reserve finish-round report-sealed').with(3, 'writing identify release send'),
   )
 })
 
 t.test('a stored order only resumes the rounds of the recorded role', async (t) => {
   const plan = (order: GroupOrder, state: VolumeRecord['state']): string =>
     outline(planRestored(order, [volume({ state, epoch: 2 })]))
-  t.equal(plan(primary, 'writing'), 'send')
+  t.equal(plan(primary, 'writing'), 'identify send')
   t.equal(plan(copy, 'complete'), 'reserve complete receive')
   t.equal(plan(primary, 'flushed'), '')
   t.equal(plan(copy, 'writing'), '')
