@@ -255,17 +255,17 @@ class Operation {
       const Warning = `The disk of ${describeVolume(name)} is not mounted, so the files go to the file system that contains its mount point. A disk that is mounted there later hides them.`
       await this.#send({ Warning })
     }
-    const identity = await this.#identityAfter(catalog, snapshot, isIntact)
+    const identify = (): Promise<DataIdentity> => this.#identityAfter(catalog, snapshot, isIntact)
     const fill = async (staged: string): Promise<void> => {
       await this.#fetch([snapshot], [staged])
       await this.#send({ Status: 'Replacing the files' })
     }
-    const aside = await staging.replace(name, { identity, isIntact, tasks, fill, signal })
+    const aside = await staging.replace(name, { identify, isIntact, tasks, fill, signal })
     await this.#remember()
     await this.#send({
       Message: `Restored ${describeBackup(snapshot)} into ${describeVolume(name)}.`,
     })
-    const asker = { ...identity, clusterId }
+    const asker = { ...access.identityOf(name), clusterId }
     await this.#send({ Survey: this.#repositories.survey({ ...catalog, asker }, snapshot) })
     if (aside === undefined) return
     await this.#send({ Message: `The previous files are now in ${describeVolume(aside)}.` })

@@ -32,7 +32,8 @@ export interface StagingOptions {
 }
 
 export interface Replacement {
-  readonly identity: DataIdentity
+  /** Returns the identity of the new files. Runs while the tasks are stopped, before the swap. */
+  readonly identify: () => Promise<DataIdentity>
   /** False if the volume is absent or has lost its data. */
   readonly isIntact: boolean
   readonly tasks: readonly Task[]
@@ -149,8 +150,9 @@ export class Staging {
   /** Restores onto an empty disk whose parent file system is too small for the temporary files. */
   async #fillWithin(
     { name, path }: { readonly name: string; readonly path: string },
-    { identity, tasks, fill, signal }: Replacement,
+    { identify, tasks, fill, signal }: Replacement,
   ): Promise<undefined> {
+    const identity = await identify()
     await this.#save({ names: [], within: name })
     await this.#options.access.reserve([name], reason, owner)
     const [staged = ''] = await this.create([`${path}/.skep`], signal)
@@ -162,13 +164,14 @@ export class Staging {
 
   async #swap(
     name: string,
-    { identity, isIntact, tasks, signal }: Replacement,
+    { identify, isIntact, tasks, signal }: Replacement,
   ): Promise<string | undefined> {
     const { access, clock, closing } = this.#options
     const suffix = datedSuffix(clock.nowMs())
     if ((await access.inspect(`${name}_${suffix}`, closing)) !== 'absent') {
       throw new CodedError('conflict', `${name}_${suffix} already exists; try again`)
     }
+    const identity = await identify()
     signal.throwIfAborted()
     try {
       return await this.#exchange({ name, suffix, isSetAside: false, identity }, tasks)

@@ -27,9 +27,11 @@ export function restoredIdentity(restore: {
     each?.id === id ? each : undefined,
   )
   const epoch = Math.max(...[latest, known, current].map((each) => each?.epoch ?? 0)) + 1
-  // If no round has followed a wipe, the copies still have newer data than the backup.
+  // If no round has followed a wipe, the copies still have newer data than the backup. Only the
+  // weights in the stamps can rule that out.
   const isIntact =
     currentBytes !== undefined &&
+    stamps.length > 0 &&
     !stamps.some(({ weightBytes }) => hasShrunk(weightBytes, currentBytes))
   if (current !== undefined && isIntact) return { ...current, epoch, nodeId }
   // The next wipe is noticed only if it raises the count above that of the latest backup.

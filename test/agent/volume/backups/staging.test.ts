@@ -69,7 +69,7 @@ function setUp(t: Test) {
     return new Staging({ access, files, path, clock: systemClock, removeUsers, closing: signal })
   }
   const restore = async (staging: Staging): Promise<void> => {
-    const common = { identity, isIntact: true, tasks: [], signal }
+    const common = { identify: async () => identity, isIntact: true, tasks: [], signal }
     await staging.replace(volume, { ...common, fill: async (staged) => fill(staged, newFiles) })
     await staging.settle()
   }
@@ -99,6 +99,22 @@ t.test('after a crash at any step, a task sees only the old or the restored file
     outcomes.add(all().length)
   }
   t.same([...outcomes], [1, 2])
+})
+
+t.test('the identity is chosen after the download, while the tasks are stopped', async (t) => {
+  const { volume, start } = setUp(t)
+  const steps: string[] = []
+  await start((name) => void steps.push(name)).replace(volume, {
+    isIntact: true,
+    tasks: [],
+    signal,
+    fill: async () => void steps.push('fill'),
+    identify: async () => {
+      steps.push('identify')
+      return identity
+    },
+  })
+  t.same(steps.slice(2, 5), ['fill', 'paused', 'identify'])
 })
 
 t.test('if the old files cannot be set aside, the tasks continue with them', async (t) => {
