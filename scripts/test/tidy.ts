@@ -657,7 +657,7 @@ function checkLines(path: string, text: SourceText): string[] {
     }
     if (/^test\/(e2e|long)\//.test(path)) {
       const why = 'the runner limits the time of a file, and a lower limit fails on a slow machine'
-      report(/\bt\.setTimeout\(/.exec(code), why)
+      report(/\bt\.setTimeout\(|\{ timeout: \d[\d_]* \}(?!\))/.exec(code), why)
     }
     if (pureTests.some((directory) => path.startsWith(directory))) {
       report(

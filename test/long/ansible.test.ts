@@ -17,30 +17,19 @@ for (const [runtime, { agent, host }] of Object.entries({
   Docker: docker,
   'the built-in runtime': bare,
 })) {
-  t.test(
-    `a second run of a playbook changes nothing, with ${runtime}`,
-    { timeout: 0 },
-    async (t) => {
-      const variables = JSON.stringify({ image: web1, node: host.name })
-      const args = [
-        '--inventory',
-        'localhost,',
-        '--diff',
-        '--extra-vars',
-        variables,
-        'playbook.yml',
-      ]
-      const home = { ANSIBLE_HOME: host.directory, ANSIBLE_REMOTE_TMP: host.directory }
-      const env = { ...process.env, ...home, DOCKER_HOST: agent.url, LC_ALL: 'C.UTF-8' }
-      for (const changed of [/changed=[1-9]/, /changed=0 /]) {
-        const { code, stdout, stderr } = await run('ansible-playbook', args, {
-          timeoutMs: 600_000,
-          cwd: directory,
-          env,
-        })
-        t.equal(code, 0, 'the playbook succeeds', { stdout, stderr })
-        t.match(stdout, changed)
-      }
-    },
-  )
+  t.test(`a second run of a playbook changes nothing, with ${runtime}`, async (t) => {
+    const variables = JSON.stringify({ image: web1, node: host.name })
+    const args = ['--inventory', 'localhost,', '--diff', '--extra-vars', variables, 'playbook.yml']
+    const home = { ANSIBLE_HOME: host.directory, ANSIBLE_REMOTE_TMP: host.directory }
+    const env = { ...process.env, ...home, DOCKER_HOST: agent.url, LC_ALL: 'C.UTF-8' }
+    for (const changed of [/changed=[1-9]/, /changed=0 /]) {
+      const { code, stdout, stderr } = await run('ansible-playbook', args, {
+        timeoutMs: 600_000,
+        cwd: directory,
+        env,
+      })
+      t.equal(code, 0, 'the playbook succeeds', { stdout, stderr })
+      t.match(stdout, changed)
+    }
+  })
 }

@@ -12,7 +12,7 @@ import { waitFor } from '../support/wait.ts'
 const never = '0 0 29 2 *'
 
 for (const runtime of ['built-in', 'docker']) {
-  t.test(`the ${runtime} runtime`, { timeout: 600_000 }, async (t) => {
+  t.test(`the ${runtime} runtime`, async (t) => {
     const lab = await openLab({ hosts: 1 })
     t.teardown(() => lab.close())
     const { cluster, publish, dueSchedule, awaitService, guardRegistry } = await openImageSite(

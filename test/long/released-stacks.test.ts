@@ -15,7 +15,6 @@ import { releasedExecutable } from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
 import { switchAddress } from '../support/web/pebble.ts'
 
-const slow = { timeout: 600_000 }
 const [released, current] = [await releasedExecutable('2ebe45ec'), builtAgent()]
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
@@ -132,7 +131,7 @@ await changeBoth(1, client(0, released))
 const firstTasks = await ofBoth(tasksOf)
 const firstSpecs = await ofBoth(specOf)
 
-t.test('the client deploys through either manager while the leader is old', slow, async (t) => {
+t.test('the client deploys through either manager while the leader is old', async (t) => {
   await upgrade('--node', 'n2', current)
   await waitFor({ what: 'the old manager as the leader', timeoutMs }, async () => {
     if ((await cluster.leader()) === 0) return true
@@ -151,7 +150,7 @@ t.test('the client deploys through either manager while the leader is old', slow
   await must(client(), 'stack', 'rm', 'mixed')
 })
 
-t.test('an upgrade, an unchanged deployment and a README replace no task', slow, async (t) => {
+t.test('an upgrade, an unchanged deployment and a README replace no task', async (t) => {
   await upgrade(current)
   t.strictSame(await ofBoth(tasksOf), firstTasks)
   await deploy('deployed', 1)
@@ -160,7 +159,7 @@ t.test('an upgrade, an unchanged deployment and a README replace no task', slow,
   t.match(await ofBoth(historyOf), [/^1 .*$/, /^1 .*$/], 'each stack has one revision')
 })
 
-t.test('the first revision has the specs that the release deployed', slow, async (t) => {
+t.test('the first revision has the specs that the release deployed', async (t) => {
   await changeBoth(2)
   t.strictSame(await ofBoth(settingsOf), ['version 2', 'version 2'])
   await ofBoth((stack) => rollBack(stack, '1'))
@@ -168,7 +167,7 @@ t.test('the first revision has the specs that the release deployed', slow, async
   t.strictSame(await ofBoth(settingsOf), ['version 1', 'version 1'])
 })
 
-t.test('the release works with stored revisions, and keeps them', slow, async (t) => {
+t.test('the release works with stored revisions, and keeps them', async (t) => {
   const histories = await ofBoth(historyOf)
   const before = await ofBoth(tasksOf)
   await upgrade('--rollback')
@@ -183,14 +182,10 @@ t.test('the release works with stored revisions, and keeps them', slow, async (t
   t.strictSame(await ofBoth(historyOf), histories)
 })
 
-t.test(
-  'after the second upgrade, a rollback restores what the release ran last',
-  slow,
-  async (t) => {
-    const before = await ofBoth(specOf)
-    await changeBoth(4)
-    await ofBoth((stack) => rollBack(stack))
-    t.strictSame(await ofBoth(specOf), before)
-    t.strictSame(await ofBoth(settingsOf), ['version 3', 'version 3'])
-  },
-)
+t.test('after the second upgrade, a rollback restores what the release ran last', async (t) => {
+  const before = await ofBoth(specOf)
+  await changeBoth(4)
+  await ofBoth((stack) => rollBack(stack))
+  t.strictSame(await ofBoth(specOf), before)
+  t.strictSame(await ofBoth(settingsOf), ['version 3', 'version 3'])
+})

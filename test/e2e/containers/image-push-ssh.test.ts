@@ -25,36 +25,32 @@ const ssh = prepareSsh(t)
 const base = tarOf([{ path: 'base', content: new Uint8Array(34_000_000) }])
 
 for (const [kind, agent] of Object.entries(agents)) {
-  await t.test(
-    `a push to a manager ${kind} Docker needs only one SSH login`,
-    { timeout: 140_000 },
-    async (t) => {
-      await agent.mustCli('init')
-      const path = join(lab.directory, 'web.tar')
-      const [program = '', ...rest] = agentCommand()
-      const words = [
-        ...rest,
-        '--host',
-        agent.url.replace('unix://', ssh.url),
-        'image',
-        'push',
-        '-i',
-        path,
-      ]
-      for (const [name, missingCount] of [
-        ['web:1', 2],
-        ['web:2', 1],
-      ] as const) {
-        const layers = [base, tarOf([{ path: 'version', content: name }])]
-        writeFileSync(path, savedImage({ layers, names: [name] }))
-        const before = ssh.countLogins()
-        const { code, stdout, stderr } = await run(program, words, { timeoutMs: 90_000 })
-        t.strictSame([code, stderr], [0, ''])
-        t.equal(stdout.match(/: Pushed$/gm)?.length, missingCount, 'layers that were sent')
-        t.equal(ssh.countLogins() - before, 1, 'logins')
-        const id = await agent.mustCli('image', 'inspect', '--format', '{{.Id}}', name)
-        t.equal(id, digestOf(configOf(layers)))
-      }
-    },
-  )
+  await t.test(`a push to a manager ${kind} Docker needs only one SSH login`, async (t) => {
+    await agent.mustCli('init')
+    const path = join(lab.directory, 'web.tar')
+    const [program = '', ...rest] = agentCommand()
+    const words = [
+      ...rest,
+      '--host',
+      agent.url.replace('unix://', ssh.url),
+      'image',
+      'push',
+      '-i',
+      path,
+    ]
+    for (const [name, missingCount] of [
+      ['web:1', 2],
+      ['web:2', 1],
+    ] as const) {
+      const layers = [base, tarOf([{ path: 'version', content: name }])]
+      writeFileSync(path, savedImage({ layers, names: [name] }))
+      const before = ssh.countLogins()
+      const { code, stdout, stderr } = await run(program, words, { timeoutMs: 90_000 })
+      t.strictSame([code, stderr], [0, ''])
+      t.equal(stdout.match(/: Pushed$/gm)?.length, missingCount, 'layers that were sent')
+      t.equal(ssh.countLogins() - before, 1, 'logins')
+      const id = await agent.mustCli('image', 'inspect', '--format', '{{.Id}}', name)
+      t.equal(id, digestOf(configOf(layers)))
+    }
+  })
 }

@@ -18,8 +18,7 @@ import { scratchDirectory } from '../../support/scratch.ts'
 import { prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
 
-const slow = { timeout: 120_000 }
-const withReleased = { ...slow, skip: (await releasedSkipReason()) ?? false }
+const withReleased = { skip: (await releasedSkipReason()) ?? false }
 
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
@@ -109,7 +108,7 @@ const cases = [
   { agent: withDocker, prefix: 'unix://', what: 'to a node with Docker' },
 ]
 for (const { agent, prefix, what } of cases) {
-  await t.test(`a push ${what} resumes within a layer`, slow, async (t) => {
+  await t.test(`a push ${what} resumes within a layer`, async (t) => {
     const layers = [randomLayer(8_000_000)]
     const path = writeImage('cut:1', layers)
     const { relay, ended } = await stallPush(t, agent, { prefix, path, keptBytes: 5_000_000 })
@@ -132,7 +131,7 @@ for (const { agent, prefix, what } of cases) {
   })
 }
 
-await t.test('a node keeps four interrupted pushes, and checks the offset', slow, async (t) => {
+await t.test('a node keeps four interrupted pushes, and checks the offset', async (t) => {
   const keys = ['1', '2', '3', '4', '5'].map((digit) => digit.repeat(64))
   const sizeOf = async (key = '') =>
     Object(await builtIn.json({ path: `/skep/pushes/${key}` })).Size
@@ -154,7 +153,7 @@ await t.test('a node keeps four interrupted pushes, and checks the offset', slow
   t.equal(await sizeOf(keys[1]), 0, 'a rejected archive is not kept')
 })
 
-await t.test('only the missing layers are read from Docker', slow, async (t) => {
+await t.test('only the missing layers are read from Docker', async (t) => {
   const base = tarOf([{ path: 'base', content: new Uint8Array(34_000_000) }])
   const relay = await startRelay(t, engine.url)
   const from = ['--from', `unix://${relay.path}`]
@@ -194,7 +193,7 @@ await t.test('only the missing layers are read from Docker', slow, async (t) => 
   t.equal(await idOf(builtIn, 'web:3'), third)
 })
 
-await t.test('Docker compresses the layers during the first push, not later', slow, async (t) => {
+await t.test('Docker compresses the layers during the first push, not later', async (t) => {
   const base = tarOf([{ path: 'unseen', content: new Uint8Array(34_000_000) }])
   const push = async (name: string, host: string) => {
     const input = savedImage({ layers: [base, randomLayer(1_000)], names: [name] })

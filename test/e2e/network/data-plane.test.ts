@@ -56,54 +56,46 @@ async function dropped(plane: TestPlane, reason: string): Promise<number> {
   return networks.find(({ vni }) => vni === planeVni)?.dropped[reason] ?? 0
 }
 
-t.test(
-  'containers reach each other over IPv4 and IPv6 through the UDP path',
-  { timeout: 60_000 },
-  async (t) => {
-    await waitForPaths(planes, 'udp')
-    t.match(ping(a, b.address), allArrive)
-    t.match(ping(a, c.address), allArrive)
-    t.match(ping(b, c.address6), allArrive)
-    const { peers } = await a.stats()
-    t.match(peers.find((peer) => peer.id === b.id)?.cipher, 'chacha20-poly1305')
-    t.match(peers.find((peer) => peer.id === c.id)?.cipher, 'aes-256-gcm')
-  },
-)
+t.test('containers reach each other over IPv4 and IPv6 through the UDP path', async (t) => {
+  await waitForPaths(planes, 'udp')
+  t.match(ping(a, b.address), allArrive)
+  t.match(ping(a, c.address), allArrive)
+  t.match(ping(b, c.address6), allArrive)
+  const { peers } = await a.stats()
+  t.match(peers.find((peer) => peer.id === b.id)?.cipher, 'chacha20-poly1305')
+  t.match(peers.find((peer) => peer.id === c.id)?.cipher, 'aes-256-gcm')
+})
 
-t.test(
-  'bulk flows use an additional TCP connection, and continue if it is blocked',
-  { timeout: 90_000 },
-  async (t) => {
-    const peer = async (): Promise<PeerStats | undefined> =>
-      (await a.stats()).peers.find(({ id }) => id === c.id)
-    // Simulates c being behind NAT. Host a cannot dial c, so c dials a when it sees the bulk
-    // traffic.
-    const dial = ['INPUT', '-p', 'tcp', '--syn', '-s', a.host.address, '-j', 'DROP']
-    iptables(c, '-I', ...dial)
-    await waitFor({ what: 'a connection from the receiver', timeoutMs: 40_000 }, async () => {
-      const [sent, received] = await transfer(a, c, 16)
-      t.same(received, sent)
-      return (await peer())?.hasBulkPath === true
-    })
-    const [sent, received] = await transfer(a, c, 32)
+t.test('bulk flows use an additional TCP connection, and continue if it is blocked', async (t) => {
+  const peer = async (): Promise<PeerStats | undefined> =>
+    (await a.stats()).peers.find(({ id }) => id === c.id)
+  // Simulates c being behind NAT. Host a cannot dial c, so c dials a when it sees the bulk
+  // traffic.
+  const dial = ['INPUT', '-p', 'tcp', '--syn', '-s', a.host.address, '-j', 'DROP']
+  iptables(c, '-I', ...dial)
+  await waitFor({ what: 'a connection from the receiver', timeoutMs: 40_000 }, async () => {
+    const [sent, received] = await transfer(a, c, 16)
     t.same(received, sent)
-    t.match(await peer(), { path: 'udp', hasBulkPath: true })
-    const all = ['INPUT', '-p', 'tcp', '-s', a.host.address, '-j', 'DROP']
-    iptables(c, '-I', ...all)
-    t.match(ping(a, c.address), allArrive, 'small frames are unaffected')
-    const [sentWithout, receivedWithout] = await transfer(a, c, 8)
-    t.same(receivedWithout, sentWithout)
-    t.match(await peer(), { path: 'udp', hasBulkPath: false })
-    for (const rule of [all, dial]) iptables(c, '-D', ...rule)
-  },
-)
+    return (await peer())?.hasBulkPath === true
+  })
+  const [sent, received] = await transfer(a, c, 32)
+  t.same(received, sent)
+  t.match(await peer(), { path: 'udp', hasBulkPath: true })
+  const all = ['INPUT', '-p', 'tcp', '-s', a.host.address, '-j', 'DROP']
+  iptables(c, '-I', ...all)
+  t.match(ping(a, c.address), allArrive, 'small frames are unaffected')
+  const [sentWithout, receivedWithout] = await transfer(a, c, 8)
+  t.same(receivedWithout, sentWithout)
+  t.match(await peer(), { path: 'udp', hasBulkPath: false })
+  for (const rule of [all, dial]) iptables(c, '-D', ...rule)
+})
 
-t.test('a transfer of 32 MB arrives intact', { timeout: 60_000 }, async (t) => {
+t.test('a transfer of 32 MB arrives intact', async (t) => {
   const [sent, received] = await transfer(a, c, 32)
   t.same(received, sent)
 })
 
-t.test('path MTU discovery finds an MTU of 1500 bytes', { timeout: 60_000 }, async (t) => {
+t.test('path MTU discovery finds an MTU of 1500 bytes', async (t) => {
   await waitFor(
     {
       what: 'path MTU',
@@ -115,7 +107,7 @@ t.test('path MTU discovery finds an MTU of 1500 bytes', { timeout: 60_000 }, asy
   t.pass()
 })
 
-t.test('a broadcast reaches the containers of all nodes', { timeout: 60_000 }, async (t) => {
+t.test('a broadcast reaches the containers of all nodes', async (t) => {
   const received = async (plane: TestPlane): Promise<number> =>
     (await plane.stats()).networks[0]?.receivedPackets ?? 0
   const before = [await received(b), await received(c)]
@@ -136,27 +128,15 @@ t.test('a broadcast reaches the containers of all nodes', { timeout: 60_000 }, a
   )
 })
 
-t.test(
-  'frames to a MAC address that is not in the table are dropped',
-  { timeout: 60_000 },
-  async (t) => {
-    const before = await dropped(a, 'unknown-destination')
-    const neighbor = [
-      'neigh',
-      'replace',
-      '10.0.5.200',
-      'lladdr',
-      '02:42:0a:00:05:c8',
-      'dev',
-      'eth0',
-    ]
-    a.run(['ip', ...neighbor])
-    t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '10.0.5.200']))
-    t.ok((await dropped(a, 'unknown-destination')) > before)
-  },
-)
+t.test('frames to a MAC address that is not in the table are dropped', async (t) => {
+  const before = await dropped(a, 'unknown-destination')
+  const neighbor = ['neigh', 'replace', '10.0.5.200', 'lladdr', '02:42:0a:00:05:c8', 'dev', 'eth0']
+  a.run(['ip', ...neighbor])
+  t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', '10.0.5.200']))
+  t.ok((await dropped(a, 'unknown-destination')) > before)
+})
 
-t.test('frames with a spoofed IP or MAC address are dropped', { timeout: 60_000 }, async (t) => {
+t.test('frames with a spoofed IP or MAC address are dropped', async (t) => {
   const spoofedAddress = await dropped(a, 'spoofed-address')
   const spoofedMac = await dropped(a, 'spoofed-mac')
   a.run(['ip', 'addr', 'add', '10.0.5.99/24', 'dev', 'eth0'])
@@ -170,7 +150,7 @@ t.test('frames with a spoofed IP or MAC address are dropped', { timeout: 60_000 
   t.match(ping(a, c.address), allArrive)
 })
 
-t.test('keys are renewed without packet loss', { timeout: 60_000 }, async (t) => {
+t.test('keys are renewed without packet loss', async (t) => {
   const before = (await a.stats()).peers.map((peer) => peer.handshakes)
   t.match(ping(a, b.address, 60), allArrive)
   const after = (await a.stats()).peers.map((peer) => peer.handshakes)
@@ -179,7 +159,6 @@ t.test('keys are renewed without packet loss', { timeout: 60_000 }, async (t) =>
 
 t.test(
   'traffic falls back to TCP while UDP is blocked, and returns to UDP afterwards',
-  { timeout: 60_000 },
   async (t) => {
     for (const way of ['INPUT', 'OUTPUT']) iptables(b, '-I', way, '-p', 'udp', '-j', 'DROP')
     await waitForPath(a, b, 'tcp')
@@ -193,23 +172,19 @@ t.test(
   },
 )
 
-t.test(
-  'a manager relays traffic between two nodes that cannot reach each other',
-  { timeout: 60_000 },
-  async (t) => {
-    iptables(b, '-I', 'INPUT', '-s', a.host.address, '-j', 'DROP')
-    await waitForPath(a, b, 'relay')
-    await waitForPath(b, a, 'relay')
-    t.match(ping(a, b.address), allArrive)
-    const [sent, received] = await transfer(a, b, 8)
-    t.same(received, sent)
-    iptables(b, '-D', 'INPUT', '-s', a.host.address, '-j', 'DROP')
-    await waitForPath(a, b, 'udp')
-    t.match(ping(b, a.address), allArrive)
-  },
-)
+t.test('a manager relays traffic between two nodes that cannot reach each other', async (t) => {
+  iptables(b, '-I', 'INPUT', '-s', a.host.address, '-j', 'DROP')
+  await waitForPath(a, b, 'relay')
+  await waitForPath(b, a, 'relay')
+  t.match(ping(a, b.address), allArrive)
+  const [sent, received] = await transfer(a, b, 8)
+  t.same(received, sent)
+  iptables(b, '-D', 'INPUT', '-s', a.host.address, '-j', 'DROP')
+  await waitForPath(a, b, 'udp')
+  t.match(ping(b, a.address), allArrive)
+})
 
-t.test('peers follow a node that changes its address', { timeout: 60_000 }, async (t) => {
+t.test('peers follow a node that changes its address', async (t) => {
   const { namespace } = b.host
   const ip = (...words: readonly string[]): void =>
     void spawnSync('ip', ['-n', namespace, ...words])
@@ -224,39 +199,33 @@ t.test('peers follow a node that changes its address', { timeout: 60_000 }, asyn
   t.equal(peers.find((peer) => peer.id === b.id)?.address, '10.99.0.77:4789')
 })
 
-t.test(
-  'a data plane that is killed and restarted reconnects quickly over IPv6',
-  { timeout: 60_000 },
-  async (t) => {
-    c.kill()
-    // The restarted plane knows only the IPv6 addresses of its peers, and they must switch to IPv6
-    // too. UDP over IPv4 is dropped, because a handshake that a peer sends during the restart would
-    // move the plane back to IPv4.
-    iptables(c, '-I', 'INPUT', '-p', 'udp', '-j', 'DROP')
-    t.teardown(() => iptables(c, '-D', 'INPUT', '-p', 'udp', '-j', 'DROP'))
-    await c.startPlane()
-    const started = performance.now()
-    const nodes = planes.map((plane) => ({ ...plane.node, addresses: [plane.host.address6] }))
-    const change = { set: planes.map((plane) => plane.endpoint), removed: [], isComplete: true }
-    await c.order({ type: 'nodes', nodes })
-    await c.order({ type: 'endpoints', vni: planeVni, change })
-    await waitFor({ what: 'ping after the restart', timeoutMs: 10_000, everyMs: 20 }, () =>
-      allArrive.test(c.run(['busybox', 'ping', '-c', '1', '-W', '1', a.address])),
-    )
-    t.comment(`after ${Math.round(performance.now() - started)} ms`)
-    // On a busy machine, the first ping may have used TCP.
-    await waitFor({ what: 'UDP path over IPv6', timeoutMs: 30_000 }, async () =>
-      (await c.stats()).peers.some(
-        ({ id, address }) => id === a.id && address === '[fd99::11]:4789',
-      ),
-    )
-    await waitFor({ what: 'IPv6 from the other side', timeoutMs: 30_000 }, async () =>
-      (await a.stats()).peers.some((peer) => peer.address === '[fd99::13]:4789'),
-    )
-  },
-)
+t.test('a data plane that is killed and restarted reconnects quickly over IPv6', async (t) => {
+  c.kill()
+  // The restarted plane knows only the IPv6 addresses of its peers, and they must switch to IPv6
+  // too. UDP over IPv4 is dropped, because a handshake that a peer sends during the restart would
+  // move the plane back to IPv4.
+  iptables(c, '-I', 'INPUT', '-p', 'udp', '-j', 'DROP')
+  t.teardown(() => iptables(c, '-D', 'INPUT', '-p', 'udp', '-j', 'DROP'))
+  await c.startPlane()
+  const started = performance.now()
+  const nodes = planes.map((plane) => ({ ...plane.node, addresses: [plane.host.address6] }))
+  const change = { set: planes.map((plane) => plane.endpoint), removed: [], isComplete: true }
+  await c.order({ type: 'nodes', nodes })
+  await c.order({ type: 'endpoints', vni: planeVni, change })
+  await waitFor({ what: 'ping after the restart', timeoutMs: 10_000, everyMs: 20 }, () =>
+    allArrive.test(c.run(['busybox', 'ping', '-c', '1', '-W', '1', a.address])),
+  )
+  t.comment(`after ${Math.round(performance.now() - started)} ms`)
+  // On a busy machine, the first ping may have used TCP.
+  await waitFor({ what: 'UDP path over IPv6', timeoutMs: 30_000 }, async () =>
+    (await c.stats()).peers.some(({ id, address }) => id === a.id && address === '[fd99::11]:4789'),
+  )
+  await waitFor({ what: 'IPv6 from the other side', timeoutMs: 30_000 }, async () =>
+    (await a.stats()).peers.some((peer) => peer.address === '[fd99::13]:4789'),
+  )
+})
 
-t.test('a removed node is disconnected immediately', { timeout: 60_000 }, async (t) => {
+t.test('a removed node is disconnected immediately', async (t) => {
   const nodes = planes.filter((plane) => plane !== b).map((plane) => plane.node)
   await a.order({ type: 'nodes', nodes })
   t.throws(() => a.run(['busybox', 'ping', '-c', '1', '-W', '1', b.address]))
@@ -267,7 +236,7 @@ t.test('a removed node is disconnected immediately', { timeout: 60_000 }, async 
   t.match(ping(a, b.address), allArrive)
 })
 
-t.test('closing a data plane removes its TAP device', { timeout: 60_000 }, async (t) => {
+t.test('closing a data plane removes its TAP device', async (t) => {
   await Promise.all(planes.map((plane) => plane.close()))
   const links = spawnSync('ip', ['-n', a.host.namespace, 'link'], { encoding: 'utf8' }).stdout
   t.notMatch(links, 'st0')

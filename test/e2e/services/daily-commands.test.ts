@@ -78,7 +78,6 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       if (code !== 0) throw new Error(`${args.join(' ')} exited with ${code}: ${stderr}`)
       return stdout
     }
-    const test = (name: string, run) => t.test(name, { timeout: 200_000 }, run)
     const until = (what: string, check: () => unknown) =>
       waitFor({ what, timeoutMs: 60_000 }, check)
     const names = async () =>
@@ -86,7 +85,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
     const awaitLog = (text: string) =>
       until(text, async () => (await cli('exec', 'db', 'cat', '/data/log')).stdout.includes(text))
 
-    await test('stack run starts the dependencies of a service in a profile', async (t) => {
+    await t.test('stack run starts the dependencies of a service in a profile', async (t) => {
       const script =
         'cat /run/secrets/key; until wget -qO- db/log; do sleep 0.1; done 2>/dev/null; exit 3'
       const { code, stdout, stderr } = await cli(
@@ -104,7 +103,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.match(await must('stack', 'up', '--detach=false', '-q'), 'Unchanged services: shop_db')
     })
 
-    await test('service run has the settings and the data of a running service', async (t) => {
+    await t.test('service run has the settings and the data of a running service', async (t) => {
       const before = await must('stack', 'ps', '-q')
       const script = 'echo $WORD $MORE; cat /run/secrets/key; head -1 /data/log; echo oops >&2'
       const { code, stdout, stderr } = await cli(
@@ -123,14 +122,14 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.match(await must('stack', 'logs'), /^db\.1 +\| start db\nweb\.1 \| start web\n$/)
     })
 
-    await test('a deploy key gets the output of a command', async (t) => {
+    await t.test('a deploy key gets the output of a command', async (t) => {
       const key = (await must('key', 'create', '-q', '--role=deploy', '--stack=shop', 'ci')).trim()
       const client = ['env', '-C', directory, `AGENT_KEY=${key}`, ...agentCommand()]
       const ran = await host.run([...client, 'service', 'run', 'web', 'echo', 'done'], 120_000)
       t.strictSame([ran.code, ran.stdout], [0, 'done\n'], ran.stderr)
     })
 
-    await test('a terminal reaches the command, even if the command ends immediately', async (t) => {
+    await t.test('a terminal reaches the command, even if the command ends immediately', async (t) => {
       /** Types the input when the command first prints "ready". */
       const inTerminal = async (input: string, ...args: string[]) => {
         const line = [...host.enter, ...words(...args)].map(shellWord).join(' ')
@@ -160,7 +159,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       })
     })
 
-    await test('Ctrl-C ends a job, whereas the job of a lost client finishes', async (t) => {
+    await t.test('Ctrl-C ends a job, whereas the job of a lost client finishes', async (t) => {
       const signalled = (signal: string, script: string) => {
         const line = words('service', 'run', 'web', 'sh', '-c', script).map(shellWord).join(' ')
         const fifo = shellWord(join(directory, signal))
@@ -188,7 +187,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.strictSame(await names(), ['shop_db', 'shop_web'])
     })
 
-    await test('services stop in reverse order, and start with their replicas', async (t) => {
+    await t.test('services stop in reverse order, and start with their replicas', async (t) => {
       t.equal(await must('stack', 'stop'), 'Stopping service shop_web\nStopping service shop_db\n')
       t.equal((await cli('status')).code, 0)
       t.equal(await must('service', 'run', 'db', 'cat', '/data/log'), 'stop web\nstop db\n')
@@ -200,13 +199,13 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.equal(await must('stack', 'history', '--format={{.Revision}}'), '1\n2\n')
     })
 
-    await test('a restart fails if no node can run the service', async (t) => {
+    await t.test('a restart fails if no node can run the service', async (t) => {
       t.match(await must('node', 'update', '--availability=drain', '--wait', 'n2'), 'n2')
       t.match(await cli('stack', 'restart', '-q', 'db'), { code: 1, stderr: /does not run.*drain/ })
       await must('node', 'update', '--availability=active', 'n2')
     })
 
-    await test('stack down -v deletes the data only after a confirmation', async (t) => {
+    await t.test('stack down -v deletes the data only after a confirmation', async (t) => {
       t.match(await cli('stack', 'down', '-v'), { code: 1, stderr: 'shop_data on n2' })
       t.match(await must('stack', 'down'), /shop_web\n.*shop_db\n/)
       t.match(await must('stack', 'down', '-v', '--force'), 'Removing volume shop_data')

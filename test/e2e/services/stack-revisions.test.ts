@@ -42,7 +42,6 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
     const agent = await startAgent(host, engine ? { engine } : {})
     await importImage(agent, image)
     await agent.mustCli('init', '--acme', 'off')
-    const test = (name: string, run) => t.test(name, { timeout: 300_000 }, run)
     const write = (content: object, directory = host.directory): string => {
       mkdirSync(directory, { recursive: true })
       writeFileSync(`${directory}/compose.yaml`, JSON.stringify({ version: '3.9', ...content }))
@@ -84,7 +83,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
         .join(' ')
         .trim()
 
-    await test('a failed revision is undone as a whole, with its configs', async (t) => {
+    await t.test('a failed revision is undone as a whole, with its configs', async (t) => {
       const version = (motd: string, program: string, more = {}) => ({
         services: { db: shell('sleep 999', { configs: ['motd'] }), web: shell(program), ...more },
         configs: { motd: { content: motd } },
@@ -123,7 +122,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.match(await agent.cli('stack', 'history', 'a'), { code: 1, stderr: /nothing found/ })
     })
 
-    await test('a rollback restores an image that was rebuilt under its name', async (t) => {
+    await t.test('a rollback restores an image that was rebuilt under its name', async (t) => {
       const files = { services: { web: shell('sleep 999', { image: 'localhost/built:1' }) } }
       for (const build of ['one', 'two']) {
         await importImage(agent, {
@@ -152,7 +151,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       await agent.mustCli('stack', 'rm', 'f')
     })
 
-    await test('a renamed writer starts only after its predecessor has stopped', async (t) => {
+    await t.test('a renamed writer starts only after its predecessor has stopped', async (t) => {
       const data = `${host.directory}/b`
       mkdirSync(data)
       const named = (name: string) => ({
@@ -166,7 +165,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       await agent.mustCli('stack', 'rm', 'b')
     })
 
-    await test("a protection that ends in a rename by Docker's CLI is noted", async (t) => {
+    await t.test("a protection that ends in a rename by Docker's CLI is noted", async (t) => {
       const deploy = async (name: string, labels: object): Promise<void> => {
         const service = shell('sleep 999', {}, { 'skep.host': 'r.test:80', ...labels })
         const args = [
@@ -187,7 +186,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       await agent.mustCli('stack', 'rm', 'r')
     })
 
-    await test("the preview of a rollback shows the leader's refusal", async (t) => {
+    await t.test("the preview of a rollback shows the leader's refusal", async (t) => {
       const onPort = (port: number) => ({
         services: { web: shell('sleep 999', { ports: [`${port}:80`] }) },
       })
@@ -200,7 +199,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
     })
 
     for (const client of selectVariants(['docker', '2ebe45ec'], ['docker'])) {
-      await test(`a writer that ${client} renames waits, but declared sharing does not`, async (t) => {
+      await t.test(`a writer that ${client} renames waits, but declared sharing does not`, async (t) => {
         const data = `${host.directory}/${client}`
         mkdirSync(data)
         const command =
@@ -245,7 +244,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       })
     }
 
-    await test('a project directory gets no writer from another stack or project', async (t) => {
+    await t.test('a project directory gets no writer from another stack or project', async (t) => {
       const deploy = (directory: string, name: string, ...args: string[]) => {
         const path = write(
           { services: { db: writer(name, './data') } },
@@ -270,7 +269,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       await agent.mustCli('stack', 'rm', 'site')
     })
 
-    await test('a guard that was added by hand survives, and a changed network is replaced', async (t) => {
+    await t.test('a guard that was added by hand survives, and a changed network is replaced', async (t) => {
       const site = (labels = {}, internal = false) => ({
         services: {
           web: shell(
@@ -325,7 +324,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       await agent.mustCli('stack', 'rm', 'd')
     })
 
-    await test('a large stack is refused as a whole, and is completed without its client', async (t) => {
+    await t.test('a large stack is refused as a whole, and is completed without its client', async (t) => {
       const large = (word: string, lastLabels = {}) => {
         const service = (labels: object) =>
           shell(word.repeat(400), { deploy: { replicas: 0, labels }, network_mode: 'none' })
