@@ -80,7 +80,7 @@ export function expiredOf<T extends Backup>(
     ...(equal(keep, parseRetention(defaultRetention)) ? recentOf(history) : []),
     // The stamp of the smaller backup is the only record of a shrink.
     ...shrinks.map(({ after }) => after),
-    ...kinds.flatMap(divergedOf),
+    ...kinds.flatMap((kind) => divergedOf(kind, history.at(-1)?.stamp.elapsedMs ?? 0)),
   ])
   return history.flatMap((backup) => {
     if (kept.has(backup)) return []
@@ -114,7 +114,7 @@ export function nextStamp(
       : Math.min(timeMs - (last?.timeMs ?? timeMs), datedGapMsMax)
   // A later writer's retention may have removed the recent backups of this writer.
   const elapsedMs = stampedOf(backups)
-    .filter(({ stamp }) => keyOf(stamp) === keyOf(next))
+    .filter(({ stamp }) => keyOf(stamp) === keyOf(next) && stamp.origin.epoch > origin.epoch)
     .reduce(
       (most, { stamp }) => Math.max(most, stamp.elapsedMs),
       (last?.stamp.elapsedMs ?? 0) + Math.max(0, Math.round(gapMs)),
@@ -254,7 +254,7 @@ function shrinksOf<T extends Backup>(
  * Returns each writer's last backup of the past week, if it may hold other data than the latest backup.
  * A writer that was cut off continues after its successor has begun, so no stamp compares their data.
  */
-function divergedOf<T extends Stamped<Backup>>(history: readonly T[]): T[] {
+function divergedOf<T extends Stamped<Backup>>(history: readonly T[], elapsedMs: number): T[] {
   const now = history.at(-1)?.stamp
   if (now === undefined) return []
   const writers = Map.groupBy(
@@ -265,7 +265,7 @@ function divergedOf<T extends Stamped<Backup>>(history: readonly T[]): T[] {
     .flatMap((backups) => backups.slice(-1))
     .filter(
       ({ stamp }) =>
-        now.elapsedMs - stamp.elapsedMs < shrinkKeepMs &&
+        elapsedMs - stamp.elapsedMs < shrinkKeepMs &&
         // Two writers count their wipes separately, so equal counts prove nothing.
         ([stamp, now].some(({ origin }) => origin.wipeCount !== undefined) ||
           hasShrunk(stamp.weightBytes, now.weightBytes)),

@@ -125,6 +125,23 @@ t.test("a former writer's last backup stays for a week if it may hold other data
   }
 })
 
+t.test("a former writer's clock does not end its successor's protections", async (t) => {
+  const { add, expire } = repositoryOf({})
+  const successor = { origin: moved, bootId: 'other' }
+  add(successor, 8 * dayMs)
+  add({ ...successor, ...small })
+  add({})
+  add({ ...successor, ...small })
+  t.ok(expire('1', moved).includes(1))
+})
+
+t.test("a former writer's file backup ages while only dumps follow", async (t) => {
+  const origin = { ...moved, wipeCount: 1 }
+  const { add, expire } = repositoryOf({ origin: { ...own, wipeCount: 1 } }, { origin })
+  add({ origin, isStream: true }, 8 * dayMs)
+  t.same(expire('1', moved), [1, 2])
+})
+
 t.test('a volume that empties all the time keeps only its largest backups', async (t) => {
   const cycles = Array.from({ length: 100 }, () => [small, {}]).flat()
   t.match(repositoryOf({ weightBytes: 1e9 }, ...cycles).expire('1'), { 0: 0, length: 49 })
