@@ -3,6 +3,7 @@
 
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { equal } from '../../../core/base/equal.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { PrimaryOrder } from '../../../core/object/volume/storage-order.ts'
@@ -159,10 +160,15 @@ export class RoundSender {
   async #send(nodeId: NodeId, kind: 'routine' | 'precopy' | 'last'): Promise<RoundResult> {
     const { access } = this.#context
     const { order, directory, progress, signal } = this.#run
-    const paused = <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> =>
-      access.paused({ names: order.names, policy: order.pause }, work, signal)
+    const { names } = order
     const send = async (directories: readonly string[]): Promise<RoundResult> => {
-      const identities = await Promise.all(order.names.map((name) => access.identify(name, signal)))
+      const identities = await Promise.all(names.map((name) => access.identify(name, signal)))
+      const paused = async <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> => {
+        const result = await access.paused({ names, policy: order.pause }, work, signal)
+        // The pause may have waited for a restore, and the copy has judged the earlier identity.
+        if (equal(identities, names.map(access.identityOf))) return result
+        throw new CodedError('unavailable', 'the data was restored or emptied during the update')
+      }
       const stream = await this.#open(nodeId, { purpose: 'round', identities })
       try {
         return await sendRound({
@@ -179,10 +185,10 @@ export class RoundSender {
         stream.reset()
       }
     }
-    const result = await access.open(order.names, send, signal).catch((error: unknown) => {
+    const result = await access.open(names, send, signal).catch((error: unknown) => {
       // The destination has set its copy aside, and a move is abandoned if its last round fails.
       if (kind === 'last' && hasCode(error, 'failed-precondition'))
-        return access.open(order.names, send, signal)
+        return access.open(names, send, signal)
       throw error
     })
     // The copy counts only after its node has recorded that it is complete.

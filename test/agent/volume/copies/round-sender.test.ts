@@ -1,0 +1,50 @@
+// Tests that a round never carries files under an identity that they no longer have.
+
+import t from 'tap'
+import { systemClock as clock } from '../../../../agent/base/clock.ts'
+import { asDuplex } from '../../../../agent/peers/stream-duplex.ts'
+import { RoundSender } from '../../../../agent/volume/copies/round-sender.ts'
+import { receiveRound } from '../../../../agent/volume/sync/rounds.ts'
+import { createSemaphore } from '../../../../net/base/semaphore.ts'
+import { twoNodes } from '../../../support/mux-pair.ts'
+
+t.test('a round fails if its pause has waited for a restore', async (t) => {
+  const root = t.testdir({ primary: { rows: 'restored' }, copy: {} })
+  const ending = new AbortController()
+  const { signal } = ending
+  const received = Promise.withResolvers()
+  const mux = await twoNodes(t, (incoming) => {
+    const stream = asDuplex(incoming, new Uint8Array(0))
+    const overwrites = [{ type: 'overwrite-copy', copy: {}, primary: {}, keptBytes: [] }]
+    const place = { directories: [`${root}/copy`], stateDirectory: `${root}/received` }
+    receiveRound({ ...place, overwrites, stream, signal: AbortSignal.any([]) })
+      .catch(() => ({ isComplete: false }))
+      .then(received.resolve)
+  })
+  let identity = { id: 'data', epoch: 1, nodeId: 'n1' }
+  const access = {
+    open: (names, work) => work(names),
+    identify: async () => identity,
+    identityOf: () => identity,
+    paused: (_, work) => {
+      identity = { ...identity, epoch: 2 }
+      return work(signal)
+    },
+  }
+  const report = Promise.withResolvers()
+  const context = {
+    access,
+    clock,
+    log: () => undefined,
+    queues: { copies: createSemaphore(1) },
+    reports: { report: report.resolve },
+    streams: { open: async (_, { kind }) => mux.openStream(kind, null) },
+  }
+  const order = { names: [`${root}/primary`], copyIds: ['n2'], intervalMs: 60_000 }
+  const run = { order, directory: `${root}/sent`, progress: new Map(), signal }
+  const running = new RoundSender(context, run).run()
+  t.match(await report.promise, { type: 'copy-failed', error: /was restored/, isRefused: false })
+  ending.abort()
+  await t.rejects(running)
+  t.same(await received.promise, { isComplete: false })
+})
