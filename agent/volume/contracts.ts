@@ -5,7 +5,7 @@ import type { Task } from '../../core/object/task.ts'
 import type { DataIdentity } from '../../core/object/volume/data-identity.ts'
 import type { VolumeContent } from '../../core/object/volume/data-record.ts'
 import type { DataLoss, SetAsideData } from '../../core/object/volume/data-report.ts'
-import type { Permit } from '../../core/object/volume/destruction.ts'
+import type { DataFacts, Permit } from '../../core/object/volume/destruction.ts'
 import type { PausePolicy } from '../../core/object/volume/storage-labels.ts'
 
 /** This node's volumes and pinned directories, on either runtime. A path names a directory. */
@@ -26,6 +26,7 @@ export interface VolumeAccess {
   readonly lossOf: (name: string) => DataLoss | undefined
   /** Returns the recorded identity, even if the data is lost. */
   readonly identityOf: (name: string) => DataIdentity | undefined
+  readonly factsOf: (name: string) => DataFacts
   /** Records the identity of the files that a round or a restore brings. */
   readonly adopt: (
     name: string,

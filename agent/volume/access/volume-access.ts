@@ -5,6 +5,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { factsOf } from '../../../core/object/volume/data-record.ts'
 import { isSourceOf } from '../../../core/object/volume/reservation.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -66,6 +67,8 @@ class NodeVolumeAccess implements VolumeAccess {
 
   readonly identityOf: VolumeAccess['identityOf'] = (name) =>
     this.#keeper.data.records.get(name)?.identity
+
+  readonly factsOf: VolumeAccess['factsOf'] = (name) => factsOf(this.#keeper.data.records.get(name))
 
   readonly adopt: VolumeAccess['adopt'] = async (name, identity, signal) => {
     await requireDirectory(this.#keeper, name, signal)

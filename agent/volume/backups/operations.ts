@@ -284,7 +284,8 @@ class Operation {
       ? await access.weigh(name, this.#signal).catch(() => undefined)
       : undefined
     const [known, current] = [this.#first.identity, access.identityOf(name)]
-    return restoredIdentity({ id, backups, known, current, currentBytes, nodeId })
+    const isStamped = stamp !== undefined
+    return restoredIdentity({ id, isStamped, backups, known, current, currentBytes, nodeId })
   }
 
   async #verify(): Promise<void> {

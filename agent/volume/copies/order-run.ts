@@ -5,7 +5,6 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { incidentMs, isBug } from '../../../core/base/bugs.ts'
-import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -303,7 +302,7 @@ export class OrderRun {
       if (order.type !== 'drop' || this.#isRestored || !needsPrimaryCheck(order, volume))
         return volume
       const weightBytes = await access.weigh(name, signal)
-      const copy = { weightBytes, ...defined({ identity: access.identityOf(name) }) }
+      const copy = { weightBytes, ...access.factsOf(name) }
       const suffix = await unusedSuffix(this.#context, name, signal)
       const primaryId = order.primaryId ?? volume.record?.peerId
       const isOther = primaryId !== undefined && primaryId !== this.#context.ownId

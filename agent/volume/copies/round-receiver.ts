@@ -38,7 +38,7 @@ export async function receiveIntoCopy(
       await access.adopt(name, identities[at], signal)
     overwrites.push({
       type: 'overwrite-copy',
-      copy: defined({ identity: access.identityOf(name) }),
+      copy: access.factsOf(name),
       primary: defined({ identity: identities[at] }),
       keptBytes: access
         .keptOf(name)

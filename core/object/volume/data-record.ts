@@ -8,6 +8,7 @@ import { defined } from '../../base/defined.ts'
 import type { NodeId } from '../../base/id.ts'
 import { caughtUp, type DataIdentity, groupIdentity, writtenBy } from './data-identity.ts'
 import type { DataLoss, DataReport } from './data-report.ts'
+import type { DataFacts } from './destruction.ts'
 import type { GroupOrder } from './storage-order.ts'
 
 export interface DataRecord extends Omit<DataReport, 'name'> {
@@ -174,6 +175,12 @@ export function identityToWrite(
   if (identity !== undefined) return takeOver(caughtUp(identity, known) ?? identity)
   if (isNew === true || order === undefined) return { id: randomId, epoch: 1, nodeId: ownId }
   return takeOver(known ?? { id: order.id, epoch: order.epoch, nodeId: ownId })
+}
+
+/** Returns what a record contributes to the decision whether a copy may be destroyed. */
+export function factsOf(record: DataRecord | undefined): DataFacts {
+  if (record?.identity !== undefined) return { identity: record.identity }
+  return record?.isNew === true && record.hadFiles ? { isUnknown: true } : {}
 }
 
 /** Returns what the managers need to know about a record, if anything. */

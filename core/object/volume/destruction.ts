@@ -5,9 +5,11 @@ import { unreachable } from '../../base/assert.ts'
 import { dayMs, formatTime } from '../../base/time.ts'
 import type { BackupOrigin, DataIdentity } from './data-identity.ts'
 
-/** What a node knows about a volume's files. A released agent provides neither field. */
+/** What a node knows about a volume's files. A released agent provides none of the fields. */
 export interface DataFacts {
   readonly identity?: DataIdentity
+  /** True if the files took the place of other data and have no identity yet. */
+  readonly isUnknown?: boolean
   /** The sum of `weightOf` for all files. */
   readonly weightBytes?: number
 }
@@ -151,6 +153,7 @@ function causeToKeep(
   primary: DataFacts,
   keptBytes: readonly number[],
 ): SetAsideCause | undefined {
+  if (copy.isUnknown === true) return 'replaced'
   if (copy.identity && primary.identity && !continues(primary.identity, copy.identity)) {
     return 'replaced'
   }

@@ -9,6 +9,8 @@ import { type Backup, stampedOf } from './retention.ts'
 export function restoredIdentity(restore: {
   /** The ID of the data in the backup that is restored. */
   readonly id: string
+  /** False if a released agent made that backup, which therefore records no weight. */
+  readonly isStamped: boolean
   /** All backups of the repository. */
   readonly backups: readonly Backup[]
   /** The identities that the managers and the node have recorded for the volume. */
@@ -27,11 +29,10 @@ export function restoredIdentity(restore: {
     each?.id === id ? each : undefined,
   )
   const epoch = Math.max(...[latest, known, current].map((each) => each?.epoch ?? 0)) + 1
-  // If no round has followed a wipe, the copies still have newer data than the backup. Only the
-  // weights in the stamps can rule that out.
+  // If no round has followed a wipe, the copies still have newer data than the backup.
   const isIntact =
     currentBytes !== undefined &&
-    stamps.length > 0 &&
+    restore.isStamped &&
     !stamps.some(({ weightBytes }) => hasShrunk(weightBytes, currentBytes))
   if (current !== undefined && isIntact) return { ...current, epoch, nodeId }
   // The next wipe is noticed only if it raises the count above that of the latest backup.

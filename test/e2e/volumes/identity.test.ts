@@ -205,6 +205,17 @@ t.test('a restore keeps a copy that has not seen the preceding wipe', async (t) 
   await site.must(n1, 'service', 'rm', 'undone')
 })
 
+t.test('files that take the place of an empty copy are set aside', async () => {
+  const mounts = ['src=pair,dst=/data', 'src=blank,dst=/blank'].flatMap((each) => ['--mount', each])
+  await startCopied('pair', n2, 'pair', mounts)
+  await site.agent(n3).stop()
+  await site.inVolume(n3, 'blank', 'mv "$0" "$0.old"; mkdir "$0"; seq 200000 >"$0/rows"')
+  await site.agent(n3).start()
+  await site.awaitStatus(/blank_before-.*pair_before-|pair_before-.*blank_before-/s)
+  for (const _ of ['blank', 'pair']) await discardKept(n3, 'was replaced')
+  await site.must(n1, 'service', 'rm', 'pair')
+})
+
 t.test('a replaced directory without copies or backups is accepted with a note', async () => {
   const path = `${root}/checkout`
   await shell(n3, `mkdir ${path}; touch ${path}/old`)

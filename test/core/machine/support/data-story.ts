@@ -62,6 +62,7 @@ class DataStory {
     this.#site = new StorageNodes(nodes, planted === 'no-cluster' ? undefined : planted)
     this.#site.areHostDirectories = this.#pick(true, false)
     this.#site.onCopied = (content) => this.#reach(content)
+    this.#site.onDropping = (content) => this.#excuseDropped(content)
     this.#site.cluster.submit({ type: 'service.create', spec: specOf(this.#pick(2, 3)) })
     this.#otherSite.cluster.submit({ type: 'service.create', spec: specOf(1) })
     for (const site of [this.#site, this.#otherSite]) site.advance(4_000, () => this.#write(site))
@@ -242,6 +243,7 @@ class DataStory {
     checkRestored(cluster.view, { name, nodeId })
     const identity = restoredIdentity({
       id: stamp.origin.id,
+      isStamped: true,
       backups: this.#backups,
       known: knownIdentity(cluster.view, nodeId, name),
       current: disk.data.get(name)?.identity,
@@ -268,6 +270,15 @@ class DataStory {
     const disks = nodes.flatMap((node) => this.#site.cluster.worker(node).disk.everything())
     const all = [...disks, ...this.#backups.map(({ content }) => content)]
     return [...this.#reached].filter((row) => !all.some((content) => content.has(row)))
+  }
+
+  /** No node can foresee a fault between its last check of the primary and the deletion of its copy. */
+  #excuseDropped(dropped: VolumeContent | undefined): void {
+    const disks = nodes.flatMap((node) => this.#site.cluster.worker(node).disk.everything())
+    for (const row of dropped?.keys() ?? []) {
+      if (disks.some((content) => content !== dropped && content.has(row)))
+        this.#reached.delete(row)
+    }
   }
 
   #excuseMissing(): void {

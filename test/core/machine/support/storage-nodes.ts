@@ -16,7 +16,7 @@ import {
   type VolumeRecord,
 } from '../../../../core/machine/volume/order-steps.ts'
 import type { DataIdentity } from '../../../../core/object/volume/data-identity.ts'
-import { identityToWrite } from '../../../../core/object/volume/data-record.ts'
+import { factsOf, identityToWrite } from '../../../../core/object/volume/data-record.ts'
 import { type DataFacts, decideRound } from '../../../../core/object/volume/destruction.ts'
 import type {
   CopyOrder,
@@ -60,6 +60,8 @@ export class StorageNodes {
   areHostDirectories = false
   /** Receives the content of each volume that has reached a copy. */
   onCopied: (content: VolumeContent) => void = () => {}
+  /** Is called when a node has decided to delete a copy, which takes a moment. */
+  onDropping: (content: VolumeContent | undefined) => void = () => {}
   #serial = 0
   readonly #names: readonly string[]
   readonly #planted: PlantedFault | undefined
@@ -118,7 +120,7 @@ export class StorageNodes {
 
   #factsOf({ disk }: Worker, name: string): DataFacts {
     const weightBytes = this.#planted === 'no-weight' ? 0 : weigh(disk.content(name))
-    return { identity: disk.data.get(name)?.identity, weightBytes }
+    return { ...factsOf(disk.data.get(name)), weightBytes }
   }
 
   #askPrimary(worker: Worker, { primaryId }: DropOrder, name: string): DataFacts | undefined {
@@ -169,7 +171,10 @@ export class StorageNodes {
 
   *#carryOut(worker: Worker, order: GroupOrder, isRestored: boolean): Steps {
     const { id, epoch } = order
-    for (const step of this.#plan(worker, order, isRestored)) {
+    const steps = this.#plan(worker, order, isRestored)
+    for (const name of steps.flatMap((step) => (step.type === 'remove' ? step.names : [])))
+      this.onDropping(worker.disk.content(name))
+    for (const step of steps) {
       if ('names' in step && step.names.length === 0) continue
       const aside = this.#apply(worker, step)
       if (step.type === 'reserve' || step.type === 'claim')

@@ -26,6 +26,10 @@ t.test('the last backup of a former primary that was cut off and wiped is kept',
   t.equal(dataFault(253_796_478), undefined)
 })
 
+t.test('a disk that is mounted over an empty copy is not overwritten', async (t) => {
+  t.equal(dataFault(900_000_886), undefined)
+})
+
 t.test('the scenarios notice a node that skips a check', async (t) => {
   const cases: readonly (readonly [PlantedDataFault, RegExp, firstSeed?: number])[] = [
     ['no-identity', /without its data|last instance|last backup/],

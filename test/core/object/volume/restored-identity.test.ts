@@ -9,14 +9,14 @@ const stamped = { stamp: { origin: { ...current, clusterId: 'a' }, sequence: 1, 
 
 t.test('a copy is overwritten only if the files that are set aside are intact', async (t) => {
   const cases = [
-    ['intact files', stamped, 1e6, 'destroy'],
-    ['wiped files', stamped, 4096, 'set-aside'],
-    ['lost files', stamped, undefined, 'set-aside'],
-    ['a backup of a release, whose weight is unknown', {}, 4096, 'set-aside'],
+    ['intact files', true, 1e6, 'destroy'],
+    ['wiped files', true, 4096, 'set-aside'],
+    ['lost files', true, undefined, 'set-aside'],
+    ['a backup of a release, whose weight is unknown', false, 1e6, 'set-aside'],
   ] as const
-  for (const [name, backup, currentBytes, verdict] of cases) {
-    const restore = { id: 'data', backups: [backup], known: current, current, nodeId: 'n1' }
-    const primary = { identity: restoredIdentity({ ...restore, currentBytes }) }
+  for (const [name, isStamped, currentBytes, verdict] of cases) {
+    const restore = { id: 'data', backups: [stamped], known: current, current, nodeId: 'n1' }
+    const primary = { identity: restoredIdentity({ ...restore, isStamped, currentBytes }) }
     const step = { type: 'overwrite-copy', copy: { identity: current }, primary, keptBytes: [] }
     t.equal(decideDestruction(step).type, verdict, name)
   }
