@@ -62,6 +62,18 @@ for (const name of ['debian', 'sysvinit', 'selinux', 'docker'] as const) {
       t.equal(await machine.must(`cat /proc/${pid}/comm`), 'agent')
     })
 
+    for (const [index, { fault, what, reason }] of brokenFiles.entries()) {
+      await test(`a file that ${what} is rolled back`, async (t) => {
+        await site.start(await writeExecutable(lab, 3 + index, { fault }))
+        t.match(await site.awaitResult(), { State: 'failed', Message: reason })
+        t.strictSame(await executablesOn(machine), files)
+        t.match((await manager.cli('status')).stdout, 'is paused')
+        await manager.mustCli('upgrade', '--cancel')
+      })
+    }
+
+    // A crash is not announced, and an emulated agent needs much longer than three heartbeats to start.
+    const slowHeartbeat = ['swarm', 'update', '--dispatcher-heartbeat', '1m']
     const restarts =
       name === 'sysvinit'
         ? ['agent restart', 'service skep restart']
@@ -71,6 +83,7 @@ for (const name of ['debian', 'sysvinit', 'selinux', 'docker'] as const) {
             'kill -9 $(cat /var/lib/skep/agent.pid)',
           ]
     for (const line of restarts) {
+      if (line.startsWith('kill')) await manager.mustCli(...slowHeartbeat)
       await test(`the traffic process serves on during "${line}"`, async (t) => {
         const traffic = (): Promise<string> =>
           machine.must('pgrep --newest -u 65529 -x skep-traffic')
@@ -84,16 +97,6 @@ for (const name of ['debian', 'sysvinit', 'selinux', 'docker'] as const) {
           async () => !['', before].includes(await started()),
         )
         t.equal(await traffic(), pid)
-      })
-    }
-
-    for (const [index, { fault, what, reason }] of brokenFiles.entries()) {
-      await test(`a file that ${what} is rolled back`, async (t) => {
-        await site.start(await writeExecutable(lab, 3 + index, { fault }))
-        t.match(await site.awaitResult(), { State: 'failed', Message: reason })
-        t.strictSame(await executablesOn(machine), files)
-        t.match((await manager.cli('status')).stdout, 'is paused')
-        await manager.mustCli('upgrade', '--cancel')
       })
     }
   })
