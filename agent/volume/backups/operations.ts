@@ -265,7 +265,7 @@ class Operation {
     await this.#send({
       Message: `Restored ${describeBackup(snapshot)} into ${describeVolume(name)}.`,
     })
-    const asker = { ...access.identityOf(name), clusterId }
+    const asker = { ...present(access.identityOf(name), 'the restored identity'), clusterId }
     await this.#send({ Survey: this.#repositories.survey({ ...catalog, asker }, snapshot) })
     if (aside === undefined) return
     await this.#send({ Message: `The previous files are now in ${describeVolume(aside)}.` })

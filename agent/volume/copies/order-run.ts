@@ -297,7 +297,9 @@ export class OrderRun {
       const content = await access.inspect(name, signal)
       const isHostDirectory = access.hostPathOf(name) !== undefined
       const isUnmounted = access.lossOf(name) === 'unmounted'
-      const volume = { name, content, isHostDirectory, isUnmounted, record: records.all.get(name) }
+      const isOwnData = access.identityOf(name)?.nodeId === this.#context.ownId
+      const record = records.all.get(name)
+      const volume = { name, content, isHostDirectory, isUnmounted, isOwnData, record }
       const order = this.#order
       if (order.type !== 'drop' || this.#isRestored || !needsPrimaryCheck(order, volume))
         return volume

@@ -23,7 +23,7 @@ interface Question {
 }
 
 const readQuestion = struct<Question>('header', { name: dataName, id: text(64) })
-const readFacts = struct<DataFacts>('facts', {
+const readFacts = struct<Omit<DataFacts, 'isUnknown'>>('facts', {
   identity: optional(readDataIdentity),
   weightBytes: optional(count()),
 })

@@ -56,6 +56,8 @@ export interface LocalVolume {
   /** True for a pinned directory, and for a volume that is bound to a directory. */
   readonly isHostDirectory?: boolean
   readonly isUnmounted?: boolean
+  /** True if the data's identity names this node as its writer, as after a restore. */
+  readonly isOwnData?: boolean
   readonly record: VolumeRecord | undefined
   /** For a drop: what the node has found out about its copy and the primary, and an unused suffix. */
   readonly drop?: {
@@ -209,7 +211,12 @@ function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): read
   const isFlushed = ({ record }: LocalVolume): boolean =>
     record?.groupId === id && record.epoch === epoch && record.state === 'flushed'
   if (volumes.every(isFlushed)) return [flushed]
-  const steps: StorageStep[] = []
+  // A restored cluster state may name a node that has since begun to receive a copy.
+  const partial = namesOf(
+    volumes,
+    (volume) => volume.record?.state === 'partial' && hasData(volume) && volume.isOwnData !== true,
+  )
+  const steps: StorageStep[] = [{ type: 'mark-moved', names: partial }]
   if (volumes.some(({ record }) => record?.groupId !== id || isCopy(record))) {
     steps.push({ type: 'reset-rounds' })
   }

@@ -129,7 +129,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.strictSame([ran.code, ran.stdout], [0, 'done\n'], ran.stderr)
     })
 
-    await t.test('a terminal reaches the command, even if the command ends immediately', async (t) => {
+    await t.test('a terminal reaches the command, even if that ends immediately', async (t) => {
       /** Types the input when the command first prints "ready". */
       const inTerminal = async (input: string, ...args: string[]) => {
         const line = [...host.enter, ...words(...args)].map(shellWord).join(' ')

@@ -199,49 +199,52 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
     })
 
     for (const client of selectVariants(['docker', '2ebe45ec'], ['docker'])) {
-      await t.test(`a writer that ${client} renames waits, but declared sharing does not`, async (t) => {
-        const data = `${host.directory}/${client}`
-        mkdirSync(data)
-        const command =
-          client === 'docker'
-            ? ['docker']
-            : await releasedCommand(`${lab.directory}/released`, client)
-        const files = (...names: string[]) => ({
-          services: Object.fromEntries(names.map((name) => [name, writer(name, data)])),
-        })
-        const deploy = async (content: object, ...flags: string[]) => {
-          const args = [
-            '-H',
-            agent.url,
-            'stack',
-            'deploy',
-            '--resolve-image=never',
-            '-c',
-            write(content),
-            ...flags,
-            'c',
-          ]
-          t.match(await host.run([...command, ...args], 120_000), { code: 0 })
-        }
-        await deploy(files('db'))
-        await until('the first writer', () => turns(data) === 'db')
-        await deploy(files('pg'))
-        await until('the wait', async () =>
-          /waits for c_db to be removed/.test(
-            await agent.mustCli('service', 'ps', '--no-trunc', 'c_pg'),
-          ),
-        )
-        await deploy(files('pg'), '--prune')
-        await until('the second writer', () => turns(data).endsWith('pg'))
-        t.equal(turns(data), 'db pg')
-        await deploy(files('aux', 'pg', 'zip'))
-        await until('all writers', () => /aux/.test(turns(data)) && /zip/.test(turns(data)))
-        const before = await specs('c')
-        await mustUp('c', files('pg'), '--prune')
-        await agent.mustCli('stack', 'rollback', '-d', 'c')
-        t.strictSame(await specs('c'), before, 'the running specs became the first revision')
-        await agent.mustCli('stack', 'rm', '--detach=false', 'c')
-      })
+      await t.test(
+        `a writer that ${client} renames waits, but declared sharing does not`,
+        async (t) => {
+          const data = `${host.directory}/${client}`
+          mkdirSync(data)
+          const command =
+            client === 'docker'
+              ? ['docker']
+              : await releasedCommand(`${lab.directory}/released`, client)
+          const files = (...names: string[]) => ({
+            services: Object.fromEntries(names.map((name) => [name, writer(name, data)])),
+          })
+          const deploy = async (content: object, ...flags: string[]) => {
+            const args = [
+              '-H',
+              agent.url,
+              'stack',
+              'deploy',
+              '--resolve-image=never',
+              '-c',
+              write(content),
+              ...flags,
+              'c',
+            ]
+            t.match(await host.run([...command, ...args], 120_000), { code: 0 })
+          }
+          await deploy(files('db'))
+          await until('the first writer', () => turns(data) === 'db')
+          await deploy(files('pg'))
+          await until('the wait', async () =>
+            /waits for c_db to be removed/.test(
+              await agent.mustCli('service', 'ps', '--no-trunc', 'c_pg'),
+            ),
+          )
+          await deploy(files('pg'), '--prune')
+          await until('the second writer', () => turns(data).endsWith('pg'))
+          t.equal(turns(data), 'db pg')
+          await deploy(files('aux', 'pg', 'zip'))
+          await until('all writers', () => /aux/.test(turns(data)) && /zip/.test(turns(data)))
+          const before = await specs('c')
+          await mustUp('c', files('pg'), '--prune')
+          await agent.mustCli('stack', 'rollback', '-d', 'c')
+          t.strictSame(await specs('c'), before, 'the running specs became the first revision')
+          await agent.mustCli('stack', 'rm', '--detach=false', 'c')
+        },
+      )
     }
 
     await t.test('a project directory gets no writer from another stack or project', async (t) => {
@@ -269,103 +272,109 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       await agent.mustCli('stack', 'rm', 'site')
     })
 
-    await t.test('a guard that was added by hand survives, and a changed network is replaced', async (t) => {
-      const site = (labels = {}, internal = false) => ({
-        services: {
-          web: shell(
-            'echo hello > /index.html; httpd -f -h /',
-            {},
-            { 'skep.host': 'd.lan:80', 'skep.host.https': 'off', ...labels },
-          ),
-          client: shell('sleep 999'),
-        },
-        networks: { default: { internal, ipam: { config: [{ subnet: '10.77.0.0/24' }] } } },
-      })
-      const answers = (status: string) =>
-        until(`status ${status}`, async () => {
-          const curl = [
-            'curl',
-            '-so',
-            '/dev/null',
-            '-w',
-            '%{http_code}',
-            '-H',
-            'Host: d.lan',
-            'http://127.0.0.1/',
-          ]
-          return (await host.run(curl)).stdout === status
-        })
-      const guard = { 'skep.host.allow': '192.0.2.1' }
-      await mustUp('d', site())
-      await agent.mustCli(
-        'service',
-        'update',
-        '-d',
-        '--label-add=skep.host.allow=192.0.2.1',
-        'd_web',
-      )
-      t.match((await mustUp('d', site())).stderr, /keeps skep\.host\.allow/)
-      await answers('403')
-      t.equal(await history('d'), '1 good (current)')
-      await mustUp('d', site(guard))
-      t.match((await mustUp('d', site())).stderr, /loses the label skep\.host\.allow/)
-      await answers('200')
-      await mustUp('d', site({}, true))
-      // Docker isolates a network in its firewall, and may still give containers a default route.
-      const isInternal = async (): Promise<boolean> =>
-        engine
-          ? (await engine.json({ path: '/networks' })).some(({ Internal }) => Internal)
-          : !(await agent.mustCli('exec', 'd_client', 'ip', 'route')).includes('default')
-      t.equal(await agent.mustCli('exec', 'd_client', 'wget', '-qO-', 'web'), 'hello')
-      t.ok(await isInternal())
-      await agent.mustCli('stack', 'rollback', '-q', 'd')
-      // The node removes the engine's earlier network only after its last container.
-      await until('an open network', async () => !(await isInternal()))
-      await agent.mustCli('stack', 'rm', 'd')
-    })
-
-    await t.test('a large stack is refused as a whole, and is completed without its client', async (t) => {
-      const large = (word: string, lastLabels = {}) => {
-        const service = (labels: object) =>
-          shell(word.repeat(400), { deploy: { replicas: 0, labels }, network_mode: 'none' })
-        const keys = Array.from({ length: 330 }, (_, at) => `s${1000 + at}`)
-        return {
-          'x-skep-rules': 'compose',
+    await t.test(
+      'a guard that was added by hand survives, and a changed network is replaced',
+      async (t) => {
+        const site = (labels = {}, internal = false) => ({
           services: {
-            ...Object.fromEntries(keys.map((key) => [key, service({})])),
-            zz: service(lastLabels),
+            web: shell(
+              'echo hello > /index.html; httpd -f -h /',
+              {},
+              { 'skep.host': 'd.lan:80', 'skep.host.https': 'off', ...labels },
+            ),
+            client: shell('sleep 999'),
           },
+          networks: { default: { internal, ipam: { config: [{ subnet: '10.77.0.0/24' }] } } },
+        })
+        const answers = (status: string) =>
+          until(`status ${status}`, async () => {
+            const curl = [
+              'curl',
+              '-so',
+              '/dev/null',
+              '-w',
+              '%{http_code}',
+              '-H',
+              'Host: d.lan',
+              'http://127.0.0.1/',
+            ]
+            return (await host.run(curl)).stdout === status
+          })
+        const guard = { 'skep.host.allow': '192.0.2.1' }
+        await mustUp('d', site())
+        await agent.mustCli(
+          'service',
+          'update',
+          '-d',
+          '--label-add=skep.host.allow=192.0.2.1',
+          'd_web',
+        )
+        t.match((await mustUp('d', site())).stderr, /keeps skep\.host\.allow/)
+        await answers('403')
+        t.equal(await history('d'), '1 good (current)')
+        await mustUp('d', site(guard))
+        t.match((await mustUp('d', site())).stderr, /loses the label skep\.host\.allow/)
+        await answers('200')
+        await mustUp('d', site({}, true))
+        // Docker isolates a network in its firewall, and may still give containers a default route.
+        const isInternal = async (): Promise<boolean> =>
+          engine
+            ? (await engine.json({ path: '/networks' })).some(({ Internal }) => Internal)
+            : !(await agent.mustCli('exec', 'd_client', 'ip', 'route')).includes('default')
+        t.equal(await agent.mustCli('exec', 'd_client', 'wget', '-qO-', 'web'), 'hello')
+        t.ok(await isInternal())
+        await agent.mustCli('stack', 'rollback', '-q', 'd')
+        // The node removes the engine's earlier network only after its last container.
+        await until('an open network', async () => !(await isInternal()))
+        await agent.mustCli('stack', 'rm', 'd')
+      },
+    )
+
+    await t.test(
+      'a large stack is refused as a whole, and is completed without its client',
+      async (t) => {
+        const large = (word: string, lastLabels = {}) => {
+          const service = (labels: object) =>
+            shell(word.repeat(400), { deploy: { replicas: 0, labels }, network_mode: 'none' })
+          const keys = Array.from({ length: 330 }, (_, at) => `s${1000 + at}`)
+          return {
+            'x-skep-rules': 'compose',
+            services: {
+              ...Object.fromEntries(keys.map((key) => [key, service({})])),
+              zz: service(lastLabels),
+            },
+          }
         }
-      }
-      const refused = await up(
-        'e',
-        large('one', {
-          'skep.depends-on': 'e_s1000',
-          'skep.update': 'tag',
-          'skep.update.schedule': 'TZ=No/Where * * * * *',
-        }),
-      )
-      t.match(refused, { code: 1, stderr: /failed to create service e_zz/ }, refused.stderr)
-      t.strictSame(await specs('e'), {})
-      const args = [
-        '-H',
-        agent.url,
-        'stack',
-        'deploy',
-        '--resolve-image=never',
-        '-c',
-        write(large('two')),
-        'e',
-      ]
-      const [program, ...rest] = [...agentCommand(), ...args]
-      const client = spawn(program, rest, { stdio: 'ignore' })
-      t.teardown(() => void client.kill('SIGKILL'))
-      await until(
-        'the first service',
-        async () => (await agent.request({ path: '/services/e_s1000' })).status === 200,
-      )
-      client.kill('SIGKILL')
-      await until('the last service', async () => Object.keys(await specs('e')).length === 331)
-    })
+        const refused = await up(
+          'e',
+          large('one', {
+            'skep.depends-on': 'e_s1000',
+            'skep.update': 'tag',
+            'skep.update.schedule': 'TZ=No/Where * * * * *',
+          }),
+        )
+        t.match(refused, { code: 1, stderr: /failed to create service e_zz/ }, refused.stderr)
+        t.strictSame(await specs('e'), {})
+        const args = [
+          '-H',
+          agent.url,
+          'stack',
+          'deploy',
+          '--resolve-image=never',
+          '-c',
+          write(large('two')),
+          'e',
+        ]
+        const [program, ...rest] = [...agentCommand(), ...args]
+        const client = spawn(program, rest, { stdio: 'ignore' })
+        t.teardown(() => void client.kill('SIGKILL'))
+        await until(
+          'the first service',
+          async () => (await agent.request({ path: '/services/e_s1000' })).status === 200,
+        )
+        client.kill('SIGKILL')
+        await until('the last service', async () => Object.keys(await specs('e')).length === 331)
+      },
+    )
   })
 }

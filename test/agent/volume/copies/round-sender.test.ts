@@ -1,5 +1,6 @@
 // Tests that a round never carries files under an identity that they no longer have.
 
+import { mkdirSync, writeFileSync } from 'node:fs'
 import t from 'tap'
 import { systemClock as clock } from '../../../../agent/base/clock.ts'
 import { asDuplex } from '../../../../agent/peers/stream-duplex.ts'
@@ -7,9 +8,12 @@ import { RoundSender } from '../../../../agent/volume/copies/round-sender.ts'
 import { receiveRound } from '../../../../agent/volume/sync/rounds.ts'
 import { createSemaphore } from '../../../../net/base/semaphore.ts'
 import { twoNodes } from '../../../support/mux-pair.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 
 t.test('a round fails if its pause has waited for a restore', async (t) => {
-  const root = t.testdir({ primary: { rows: 'restored' }, copy: {} })
+  const root = scratchDirectory(t)
+  for (const name of ['primary', 'copy']) mkdirSync(`${root}/${name}`)
+  writeFileSync(`${root}/primary/rows`, 'restored')
   const ending = new AbortController()
   const { signal } = ending
   const received = Promise.withResolvers()

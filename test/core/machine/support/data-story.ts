@@ -139,7 +139,10 @@ class DataStory {
       'step the clock of': () =>
         this.#clocksAheadMs.set(node, this.#pick(-400, 0, 9, 3_650) * dayMs),
       'move to': submit({ type: 'volume.move', name, toNodeId, isForced: false }),
-      'force to': submit({ type: 'volume.move', name, toNodeId, isForced: true }),
+      'force to': () => {
+        cluster.submit({ type: 'volume.move', name, toNodeId, isForced: true })
+        this.#excuseUnreported(toNodeId)
+      },
       accept: () => {
         for (const each of nodes.map((host) => cluster.worker(host))) {
           if (each.isCut || !each.disk.hasLost([name])) continue
@@ -278,6 +281,20 @@ class DataStory {
     for (const row of dropped?.keys() ?? []) {
       if (disks.some((content) => content !== dropped && content.has(row)))
         this.#reached.delete(row)
+    }
+  }
+
+  /** A forced move gives up later changes. Only a copy that the managers know to be newer is kept. */
+  #excuseUnreported(toNodeId: string): void {
+    const { cluster } = this.#site
+    const group = cluster.view.all('volume-group').find(({ move }) => move !== undefined)
+    const rowsOn = (id = ''): VolumeContent => cluster.worker(id).disk.content(name) ?? new Map()
+    const chosenMs = group?.copies.find(({ nodeId }) => nodeId === toNodeId)?.cutAtMs ?? 0
+    const isKept = (row: string): boolean =>
+      [toNodeId, group?.primaryId].some((id) => rowsOn(id).has(row))
+    for (const { nodeId, cutAtMs = 0 } of group?.copies ?? []) {
+      if (cutAtMs > chosenMs) continue
+      for (const row of rowsOn(nodeId).keys()) if (!isKept(row)) this.#reached.delete(row)
     }
   }
 

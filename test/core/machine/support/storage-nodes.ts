@@ -105,6 +105,7 @@ export class StorageNodes {
       record,
       isHostDirectory: this.areHostDirectories,
       isUnmounted: worker.disk.data.get(name)?.loss === 'unmounted',
+      isOwnData: worker.disk.data.get(name)?.identity?.nodeId === worker.id,
     }
   }
 

@@ -30,6 +30,10 @@ t.test('a disk that is mounted over an empty copy is not overwritten', async (t)
   t.equal(dataFault(900_000_886), undefined)
 })
 
+t.test('a restored cluster state starts no task with a partial copy', async (t) => {
+  t.equal(dataFault(900_001_605), undefined)
+})
+
 t.test('the scenarios notice a node that skips a check', async (t) => {
   const cases: readonly (readonly [PlantedDataFault, RegExp, firstSeed?: number])[] = [
     ['no-identity', /without its data|last instance|last backup/],

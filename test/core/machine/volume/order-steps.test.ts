@@ -126,6 +126,18 @@ const cases: readonly (readonly [string, GroupOrder, LocalVolume, string])[] = [
     'reset-rounds writing identify release send',
   ],
   [
+    'no task starts with a partial copy',
+    primary,
+    volume({ state: 'partial', groupId: otherId }),
+    'mark-moved reset-rounds writing identify release send',
+  ],
+  [
+    'a backup that was restored in place of a partial copy is used',
+    primary,
+    { ...volume({ state: 'partial', groupId: otherId }), isOwnData: true },
+    'reset-rounds writing identify release send',
+  ],
+  [
     'a flush follows the reservation',
     flush,
     volume({ state: 'writing' }),
