@@ -42,6 +42,9 @@ export class Story {
   /** Also has the claims that a service's own rollback has dropped until the stack returns. */
   #protected = new Map<string, readonly string[]>()
   #updates: { readonly key: string; readonly from: string; readonly to: string }[] = []
+  /** The services that the latest deployment has listed, and that each good deployment has listed. */
+  #listed: readonly string[] = []
+  readonly #proven = new Map<number, readonly string[]>()
   #rolloutIndex = 0
   #imageCount = 0
   /** A node without a connection cannot be told to stop writing to a network file system. */
@@ -183,6 +186,7 @@ export class Story {
     this.#act(`deploy ${JSON.stringify([options, services])}`, () => {
       const warnings = site.deploy(services, options)
       const { current, revisions } = site.history
+      this.#listed = Object.keys(services).map((key) => `shop_${key}`)
       this.#snapshots.set(current, this.#snapshot())
       for (const { number } of revisions)
         if (!this.#snapshots.has(number)) this.#snapshots.set(number, before)
@@ -273,14 +277,18 @@ export class Story {
   }
 
   #checkRollout(): void {
-    const { current, rollout } = this.#site.history
+    const { current, good, rollout } = this.#site.history
+    if (rollout.intent === 'deploy' && good === current) this.#proven.set(current, this.#listed)
     this.#expect(rollout.returnProblem === undefined, `obstacle: ${rollout.returnProblem}`)
     if (rollout.sinceIndex === this.#rolloutIndex) return
     this.#rolloutIndex = rollout.sinceIndex
     this.log.push(`applied: ${rollout.intent} ${current}`)
     const [found, wanted] = [this.#snapshot(), this.#snapshots.get(current)]
     this.#expect(isDeepStrictEqual(found, wanted), `restore: ${JSON.stringify({ found, wanted })}`)
-    const isBroken = Object.values(found).some(({ image }) => isBad(image))
+    // A deployment neither changes nor judges a service that its files do not list.
+    const isBroken = Object.entries(found).some(
+      ([name, { image }]) => isBad(image) && (this.#proven.get(current)?.includes(name) ?? true),
+    )
     this.#expect(
       rollout.intent !== 'return' || !isBroken,
       `verdict: revision ${current} never worked`,
