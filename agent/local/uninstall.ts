@@ -77,7 +77,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   const runtime = { directory: join(stateDirectory, 'runtime'), files, clock }
   const ended = await eraseRuntime(runtime)
   if (ended > 0) say(`Stopped ${formatCount(ended, 'container')}.`)
-  if (!mayHaveOtherAgent) eraseHostNetwork(stateDirectory, say)
+  if (hasState && !hasOtherService) eraseHostNetwork(stateDirectory, say)
   await finishVolatileWrites()
   await eraseTaskFiles(stateDirectory, dirname(socketPath))
   eraseMemory(`${socketPath}.kept`)
