@@ -161,12 +161,14 @@ export class RoundSender {
     const { access } = this.#context
     const { order, directory, progress, signal } = this.#run
     const { names } = order
+    let isOutdated = false
     const send = async (directories: readonly string[]): Promise<RoundResult> => {
       const identities = await Promise.all(names.map((name) => access.identify(name, signal)))
       const paused = async <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> => {
         const result = await access.paused({ names, policy: order.pause }, work, signal)
         // The pause may have waited for a restore, and the copy has judged the earlier identity.
-        if (equal(identities, names.map(access.identityOf))) return result
+        isOutdated = !equal(identities, names.map(access.identityOf))
+        if (!isOutdated) return result
         throw new CodedError('unavailable', 'the data was restored or emptied during the update')
       }
       const stream = await this.#open(nodeId, { purpose: 'round', identities })
@@ -187,8 +189,8 @@ export class RoundSender {
     }
     const result = await access.open(names, send, signal).catch((error: unknown) => {
       // The destination has set its copy aside, and a move is abandoned if its last round fails.
-      if (kind === 'last' && hasCode(error, 'failed-precondition'))
-        return access.open(names, send, signal)
+      const isSettingAside = kind === 'last' && hasCode(error, 'failed-precondition')
+      if (isSettingAside || isOutdated) return access.open(names, send, signal)
       throw error
     })
     // The copy counts only after its node has recorded that it is complete.

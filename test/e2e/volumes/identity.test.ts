@@ -205,6 +205,21 @@ t.test('a restore keeps a copy that has not seen the preceding wipe', async (t) 
   await site.must(n1, 'service', 'rm', 'undone')
 })
 
+t.test('a restore of intact data is not taken for a wipe', async (t) => {
+  await startCopied('again', n3, 'again')
+  await site.must(n1, 'volume', 'backup', 'again')
+  for (let count = 0; count < 3; count++) {
+    await site.inVolume(n3, 'again', 'touch later')
+    const hasLater = async () => /later/.test(await site.inVolume(n2, 'again', 'ls'))
+    await site.until('the later file in the copy', hasLater)
+    const said = await site.must(n1, 'volume', 'restore', 'again')
+    await site.until('the restored files in the copy', async () => !(await hasLater()))
+    await site.must(n1, 'volume', 'discard', /again_before-[\d-]+/.exec(said)?.[0] ?? '')
+  }
+  t.notMatch(await site.must(n1, 'volume', 'ls', '--node', 'n2'), 'again_before')
+  await site.must(n1, 'service', 'rm', 'again')
+})
+
 t.test('files that take the place of an empty copy are set aside', async () => {
   const mounts = ['src=pair,dst=/data', 'src=blank,dst=/blank'].flatMap((each) => ['--mount', each])
   await startCopied('pair', n2, 'pair', mounts)

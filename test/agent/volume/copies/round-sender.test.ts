@@ -10,20 +10,25 @@ import { createSemaphore } from '../../../../net/base/semaphore.ts'
 import { twoNodes } from '../../../support/mux-pair.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
-t.test('a round fails if its pause has waited for a restore', async (t) => {
+t.test('a round starts again if its pause has waited for a restore', async (t) => {
   const root = scratchDirectory(t)
   for (const name of ['primary', 'copy']) mkdirSync(`${root}/${name}`)
   writeFileSync(`${root}/primary/rows`, 'restored')
   const ending = new AbortController()
   const { signal } = ending
-  const received = Promise.withResolvers()
+  const rounds: Promise<unknown[]>[] = []
   const mux = await twoNodes(t, (incoming) => {
+    const { purpose, identities } = incoming.header
+    if (purpose === 'state') return void incoming.write(Uint8Array.of(1))
     const stream = asDuplex(incoming, new Uint8Array(0))
     const overwrites = [{ type: 'overwrite-copy', copy: {}, primary: {}, keptBytes: [] }]
     const place = { directories: [`${root}/copy`], stateDirectory: `${root}/received` }
-    receiveRound({ ...place, overwrites, stream, signal: AbortSignal.any([]) })
+    const receive = () => receiveRound({ ...place, overwrites, stream, signal })
+    const round = Promise.resolve(rounds.at(-1))
+      .then(receive)
       .catch(() => ({ isComplete: false }))
-      .then(received.resolve)
+      .finally(() => stream.end())
+    rounds.push(round.then(({ isComplete }) => [identities[0].epoch, isComplete]))
   })
   let identity = { id: 'data', epoch: 1, nodeId: 'n1' }
   const access = {
@@ -39,16 +44,26 @@ t.test('a round fails if its pause has waited for a restore', async (t) => {
   const context = {
     access,
     clock,
+    ownId: 'n1',
     log: () => undefined,
     queues: { copies: createSemaphore(1) },
     reports: { report: report.resolve },
-    streams: { open: async (_, { kind }) => mux.openStream(kind, null) },
+    streams: { open: async (_, { kind, header }) => mux.openStream(kind, header) },
   }
-  const order = { names: [`${root}/primary`], copyIds: ['n2'], intervalMs: 60_000 }
+  const order = {
+    id: 'g',
+    epoch: 1,
+    names: [`${root}/primary`],
+    copyIds: ['n2'],
+    intervalMs: 60_000,
+  }
   const run = { order, directory: `${root}/sent`, progress: new Map(), signal }
   const running = new RoundSender(context, run).run()
-  t.match(await report.promise, { type: 'copy-failed', error: /was restored/, isRefused: false })
+  t.match(await report.promise, { type: 'copied' })
+  t.same(await Promise.all(rounds), [
+    [1, false],
+    [2, true],
+  ])
   ending.abort()
   await t.rejects(running)
-  t.same(await received.promise, { isComplete: false })
 })
