@@ -34,11 +34,13 @@ export function knownIdentity(
 
 /**
  * Returns the node that has written the same data in a later epoch than the given node. The managers
- * have then forgotten a move or a restore, because their state was restored from a backup.
+ * have then forgotten a move or a restore, because their state was restored from a backup. If the
+ * given node may hold only a copy, the writer of that copy's epoch counts too.
  */
 export function newerHolder(
   view: View,
   { nodeId, name }: { readonly nodeId: NodeId; readonly name: string },
+  mayBeCopy: boolean = dataOn(view, nodeId, name)?.loss === 'moved',
 ): Node | undefined {
   const own = knownIdentity(view, nodeId, name)
   if (own === undefined) return undefined
@@ -51,9 +53,12 @@ export function newerHolder(
   const isUsed = ({ id }: Node): boolean =>
     view.get('volume', name)?.places.some((each) => each.nodeId === id && !each.isUnclaimed) ===
     true
+  const isNewer = (node: Node): boolean =>
+    epochOn(node) > own.epoch ||
+    (mayBeCopy && own.nodeId === node.id && epochOn(node) === own.epoch)
   return view
     .all('node')
-    .filter((node) => epochOn(node) > own.epoch && !isUsed(node))
+    .filter((node) => isNewer(node) && !isUsed(node))
     .sort((a, b) => epochOn(b) - epochOn(a))[0]
 }
 

@@ -297,7 +297,8 @@ export class OrderRun {
       const content = await access.inspect(name, signal)
       const isHostDirectory = access.hostPathOf(name) !== undefined
       const isUnmounted = access.lossOf(name) === 'unmounted'
-      const isOwnData = access.identityOf(name)?.nodeId === this.#context.ownId
+      const identity = access.identityOf(name)
+      const isOwnData = identity && identity.nodeId === this.#context.ownId
       const record = records.all.get(name)
       const volume = { name, content, isHostDirectory, isUnmounted, isOwnData, record }
       const order = this.#order

@@ -57,7 +57,8 @@ export function moveVolume(
   const old = groupOn(draft, primaryId, [name])
   const hasCopy = old?.copies.some((copy) => copy.nodeId === toNodeId && copy.cutAtMs !== undefined)
   const all = volumeUses(draft)
-  if (isForced && !hasCopy && newerHolder(draft, { nodeId: primaryId, name })?.id === toNodeId) {
+  const holder = newerHolder(draft, { nodeId: primaryId, name }, true)
+  if (isForced && !hasCopy && holder?.id === toNodeId) {
     // The data is already there, so only the managers' records change.
     const names = linkedNames(all, { primaryId, names: [name] })
     for (const each of names)

@@ -198,7 +198,9 @@ export function completeMove(draft: Draft, group: VolumeGroup, ageMs = Infinity)
   for (const name of names) movePlace(draft, name, { fromNodeId, toNodeId })
   if (copyAgeMs !== undefined) noteCopyAge(draft, { names, toNodeId, copyAgeMs })
   const source = { nodeId: fromNodeId, ...(isLossy(move) ? {} : { cutAtMs: nowMs }) }
-  const ahead = isLossy(move) ? group.copies.filter((copy) => (copy.cutAtMs ?? 0) > cutAtMs) : []
+  const newer = group.copies.filter((copy) => (copy.cutAtMs ?? 0) > cutAtMs)
+  // After a restore of the cluster state, the source may hold a copy instead of its own writes.
+  const ahead = isLossy(move) ? [source, ...newer] : []
   const aheadIds = [...new Set([...(group.aheadIds ?? []), ...ahead.map(({ nodeId }) => nodeId)])]
   return {
     ...rest,

@@ -56,8 +56,8 @@ export interface LocalVolume {
   /** True for a pinned directory, and for a volume that is bound to a directory. */
   readonly isHostDirectory?: boolean
   readonly isUnmounted?: boolean
-  /** True if the data's identity names this node as its writer, as after a restore. */
-  readonly isOwnData?: boolean
+  /** Whether the data's identity names this node as its writer. Undefined if there is no identity. */
+  readonly isOwnData?: boolean | undefined
   readonly record: VolumeRecord | undefined
   /** For a drop: what the node has found out about its copy and the primary, and an unused suffix. */
   readonly drop?: {
@@ -212,11 +212,7 @@ function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): read
     record?.groupId === id && record.epoch === epoch && record.state === 'flushed'
   if (volumes.every(isFlushed)) return [flushed]
   // A restored cluster state may name a node that has since begun to receive a copy.
-  const partial = namesOf(
-    volumes,
-    (volume) => volume.record?.state === 'partial' && hasData(volume) && volume.isOwnData !== true,
-  )
-  const steps: StorageStep[] = [{ type: 'mark-moved', names: partial }]
+  const steps: StorageStep[] = [{ type: 'mark-moved', names: namesOf(volumes, isPartialCopy) }]
   if (volumes.some(({ record }) => record?.groupId !== id || isCopy(record))) {
     steps.push({ type: 'reset-rounds' })
   }
@@ -233,6 +229,12 @@ function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): read
     }),
     flushed,
   ]
+}
+
+/** The record alone proves nothing, because a restore or a new volume may have replaced the copy. */
+function isPartialCopy({ record, content, isOwnData }: LocalVolume): boolean {
+  if (record?.state !== 'partial' || content === 'absent' || isOwnData === undefined) return false
+  return !isOwnData || content === 'empty'
 }
 
 function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {

@@ -99,13 +99,14 @@ export class StorageNodes {
 
   #inspect(worker: Worker, name: string): LocalVolume {
     const record = this.#recordsOf(worker).get(name)
+    const { identity } = worker.disk.data.get(name) ?? {}
     return {
       name,
       content: worker.disk.check(name),
       record,
       isHostDirectory: this.areHostDirectories,
       isUnmounted: worker.disk.data.get(name)?.loss === 'unmounted',
-      isOwnData: worker.disk.data.get(name)?.identity?.nodeId === worker.id,
+      isOwnData: identity && identity.nodeId === worker.id,
     }
   }
 

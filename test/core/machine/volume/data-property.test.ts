@@ -34,6 +34,10 @@ t.test('a restored cluster state starts no task with a partial copy', async (t) 
   t.equal(dataFault(900_001_605), undefined)
 })
 
+t.test('a forced move after a restore of the cluster state keeps a newer copy', async (t) => {
+  t.equal(dataFault(920_004_415), undefined)
+})
+
 t.test('the scenarios notice a node that skips a check', async (t) => {
   const cases: readonly (readonly [PlantedDataFault, RegExp, firstSeed?: number])[] = [
     ['no-identity', /without its data|last instance|last backup/],

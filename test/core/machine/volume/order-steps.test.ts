@@ -128,8 +128,20 @@ const cases: readonly (readonly [string, GroupOrder, LocalVolume, string])[] = [
   [
     'no task starts with a partial copy',
     primary,
-    volume({ state: 'partial', groupId: otherId }),
+    { ...volume({ state: 'partial', groupId: otherId }), isOwnData: false },
     'mark-moved reset-rounds writing identify release send',
+  ],
+  [
+    'no task starts with the emptied directory of a former primary',
+    primary,
+    { ...volume({ state: 'partial', groupId: otherId }, 'empty'), isOwnData: true },
+    'mark-moved reset-rounds writing identify release send',
+  ],
+  [
+    'a new volume that has taken the name of a partial copy is used',
+    primary,
+    volume({ state: 'partial', groupId: otherId }),
+    'reset-rounds writing identify release send',
   ],
   [
     'a backup that was restored in place of a partial copy is used',

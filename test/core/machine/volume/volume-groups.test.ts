@@ -790,3 +790,19 @@ t.test('the last copy of a lost primary keeps its node from automatic removal', 
     ['n2', holder],
   )
 })
+
+t.test('after a restore of the state, a forced move finds the writer of a copy', async (t) => {
+  const site = new Site({ labels: copies })
+  const restoreState = site.cluster.backUpState()
+  const unlisted = ['n3', 'n4'].find((name) => !site.complete.includes(name)) ?? ''
+  site.move(unlisted)
+  site.until(() => site.state === `${unlisted} running`)
+  site.cluster.worker(unlisted).disk.content('data')?.set('pg.1', 2)
+  site.advance(15_000)
+  restoreState()
+  site.advance(15_000)
+  site.move(unlisted, { isForced: true })
+  site.advance(30_000)
+  t.equal(site.state, `${unlisted} running`)
+  t.equal(site.cluster.worker(unlisted).disk.content('data')?.get('pg.1'), 2)
+})
