@@ -208,7 +208,7 @@ t.test('a restore keeps a copy that has not seen the preceding wipe', async (t) 
 t.test('a restore of intact data is not taken for a wipe', async (t) => {
   await startCopied('again', n3, 'again')
   await site.must(n1, 'volume', 'backup', 'again')
-  for (let count = 0; count < 3; count++) {
+  for (const _ of selectVariants([1, 2, 3], [1])) {
     await site.inVolume(n3, 'again', 'touch later')
     const hasLater = async () => /later/.test(await site.inVolume(n2, 'again', 'ls'))
     await site.until('the later file in the copy', hasLater)
@@ -223,8 +223,9 @@ t.test('a restore of intact data is not taken for a wipe', async (t) => {
 t.test('files that take the place of an empty copy are set aside', async () => {
   const mounts = ['src=pair,dst=/data', 'src=blank,dst=/blank'].flatMap((each) => ['--mount', each])
   await startCopied('pair', n2, 'pair', mounts)
+  const path = await site.inVolume(n3, 'blank', 'echo "$0"')
   await site.agent(n3).stop()
-  await site.inVolume(n3, 'blank', 'mv "$0" "$0.old"; mkdir "$0"; seq 200000 >"$0/rows"')
+  await site.inVolume(n3, path, 'mv "$0" "$0.old"; mkdir "$0"; seq 200000 >"$0/rows"')
   await site.agent(n3).start()
   await site.awaitStatus(/blank_before-.*pair_before-|pair_before-.*blank_before-/s)
   for (const _ of ['blank', 'pair']) await discardKept(n3, 'was replaced')

@@ -196,7 +196,7 @@ export class Story {
 
   #act(name: string, action: () => readonly string[]): void {
     const { cluster } = this.#site
-    const { entryCount } = cluster
+    const [{ entryCount }, before] = [cluster, this.#snapshot()]
     this.log.push(name)
     try {
       this.#check(action())
@@ -207,6 +207,8 @@ export class Story {
       const isFounded =
         !/^(deploy|rollback)/.test(name) ||
         name.includes('[9000,9000]') ||
+        // A service's own rollback was under way. The API repeats such a request.
+        (error.code === 'out-of-sequence' && !isDeepStrictEqual(before, this.#snapshot())) ||
         /--prune|no earlier revision/.test(error.message)
       this.#expect(isFounded, `obstacle: ${error.message}`)
     }
