@@ -8,6 +8,7 @@ import {
   awaitCopy,
   awaitScheduledBackup,
   backUp,
+  expireLocks,
   readDisk,
   readLatest,
   restore,
@@ -47,6 +48,7 @@ async function bootWithoutDisk(shop: Shop): Promise<void> {
   await awaitCopy(shop, db, db.copied)
   shop.site.say(`  ${diskWorker.name} boots without its data disk`)
   await diskWorker.cutPower()
+  expireLocks(shop, db)
   diskWorker.dataDisks.clear()
   await diskWorker.boot()
   await requireWaiting(shop, db, diskWorker)
@@ -104,6 +106,7 @@ export async function loseNode({ shop }: RoundContext): Promise<void> {
   const victim = await shop.primaryOf(notes)
   const rows = new Set(notes.rows)
   await victim.cutPower()
+  expireLocks(shop, notes)
   await shop.awaitProblem(new RegExp(`${victim.name} .*down`))
   await restore(shop, notes, '--node', shop.otherWorker(victim).name)
   await awaitScheduledBackup(shop, notes)

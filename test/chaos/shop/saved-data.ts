@@ -1,7 +1,15 @@
 // Makes backups, and reads the rows in backups and copies. The test looks at the target and the
 // disks itself, because the agent's own lists could be wrong.
 
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  utimesSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import { repositoryName } from '../../../core/object/volume/storage-labels.ts'
 import { mustRun } from '../disk.ts'
@@ -17,6 +25,14 @@ export function listSnapshots(shop: Shop, store: Store): readonly string[] {
   const ids = names.filter((name) => /^[0-9a-f]{64}$/.test(name)).map((name) => name.slice(0, 8))
   for (const id of ids) store.snapshots.add(id)
   return ids
+}
+
+/** Lets the 30 minutes pass for which the lock of a job outlasts a power cut of the store's node. */
+export function expireLocks(shop: Shop, store: Store): void {
+  const path = join(repositoryOf(shop, store), 'locks')
+  const earlier = new Date(Date.now() - 31 * 60_000)
+  for (const name of existsSync(path) ? readdirSync(path) : [])
+    utimesSync(join(path, name), earlier, earlier)
 }
 
 export async function backUp(shop: Shop, store: Store): Promise<void> {
