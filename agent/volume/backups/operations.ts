@@ -31,6 +31,7 @@ import {
   isCurrent,
   listedBackups,
   type Subject,
+  surveyOf,
 } from './catalog.ts'
 import type { KnownRepositories } from './known-repositories.ts'
 import {
@@ -266,7 +267,12 @@ class Operation {
       Message: `Restored ${describeBackup(snapshot)} into ${describeVolume(name)}.`,
     })
     const asker = { ...present(access.identityOf(name), 'the restored identity'), clusterId }
-    await this.#send({ Survey: this.#repositories.survey({ ...catalog, asker }, snapshot) })
+    const Survey = this.#repositories.survey({ ...catalog, asker }, snapshot)
+    await this.#send({ Survey })
+    if (Survey.beforeShrink === undefined && surveyOf(catalog).beforeShrink !== undefined) {
+      const Warning = `The latest backup was made after the data shrank, and a restore without an ID would use that backup. Check the restored data, and then run "agent volume backup ${shellWord(name)}".`
+      await this.#send({ Warning })
+    }
     if (aside === undefined) return
     await this.#send({ Message: `The previous files are now in ${describeVolume(aside)}.` })
   }

@@ -131,12 +131,16 @@ t.test('a shrink is a problem until the data is restored or the shrink is accept
   t.match(await a.cli('volume', 'restore', '-o', '-', 'notes'), {
     stderr: `larger data is in backup ${good}`,
   })
-  await restore(a, good)
+  t.match(await a.cli('volume', 'restore', 'notes', good), {
+    code: 0,
+    stderr: /WARNING: The latest backup .*"agent volume backup notes"/,
+  })
   await awaitStatus(a, /no problems/)
   await backUp(a, 'rm /d/rows')
   await awaitStatus(a, /shrunk drastically/)
   await backUp(a, 'true', '--accept-shrink')
   await awaitStatus(a, /no problems/)
+  t.notMatch(await a.cli('volume', 'restore', 'notes'), { stderr: 'WARNING' })
 })
 
 t.test(
