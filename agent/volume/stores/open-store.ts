@@ -35,9 +35,9 @@ function openByType(
 ): Store {
   switch (location.type) {
     case 'directory':
-      return stream === undefined
+      return stream === undefined || location.node === undefined
         ? openDirectoryStore(location.path, repository)
-        : openRemoteStore(stream, repository, clock)
+        : openRemoteStore({ stream, node: location.node }, repository, clock)
     case 'sftp':
       return openSftpStore(location, repository, clock)
     case 's3':

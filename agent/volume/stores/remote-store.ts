@@ -50,15 +50,20 @@ const readFiles = list(
 const channels = new WeakMap<Duplex, RequestChannel>()
 
 /** Closing the store leaves the stream open, because other stores may share it. */
-export function openRemoteStore(stream: Duplex, repository: string, clock: Clock): Store {
+export function openRemoteStore(
+  { stream, node }: { readonly stream: Duplex; readonly node: string },
+  repository: string,
+  clock: Clock,
+): Store {
   const channel =
     channels.get(stream) ?? new RequestChannel(stream, { bytesMax, firstId: 0, clock })
   channels.set(stream, channel)
   const call = async (request: Omit<Request, 'repository'>, contents: Uint8Array = nothing) => {
     const header = encodeString(encode({ ...request, repository }))
     const { type, body } = await channel.request(types.request, [header, contents])
-    if (type !== types.result) throw decodeError(body)
-    return body
+    if (type === types.result) return body
+    const { code, message, detail } = decodeError(body)
+    throw new CodedError(code, `on ${node}, ${message}`, { detail })
   }
   return {
     read: (name, range) => call({ type: 'read', name, range }),

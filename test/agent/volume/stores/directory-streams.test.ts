@@ -44,6 +44,16 @@ t.test('several repositories on another node share one stream', async (t) => {
   t.equal(await connect(server), undefined, 'the node itself needs no stream')
 })
 
+t.test('an error names the node that has the directory', async (t) => {
+  const { manager, connect } = await start(t)
+  const target = targetAt(`${scratchDirectory(t)}/missing`, 'SKEP_NODE=n4')
+  const store = openStore(target, 'db', { stream: await connect(manager, manager.id, target) })
+  await t.rejects(store.write('config', Uint8Array.of(1)), {
+    code: 'failed-precondition',
+    message: /^on n4, the backup directory .* does not exist/,
+  })
+})
+
 t.test('a worker may use only the directories for which it is listed', async (t) => {
   const { manager, listed, other, orders, target, connect } = await start(t)
   await t.rejects(connect(other), refusal)
