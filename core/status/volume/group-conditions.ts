@@ -7,7 +7,7 @@ import { copyObstacle } from '../../control/volume/destinations.ts'
 import { planFailover } from '../../control/volume/failover.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { volumeUses } from '../../control/volume/volume-uses.ts'
-import { nodeName } from '../../object/node.ts'
+import { hasLeft, nodeName } from '../../object/node.ts'
 import { lossTexts } from '../../object/volume/data-report.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
@@ -76,6 +76,12 @@ function copyConditions(
         ...nodeCauses(group.primaryId, nodeId),
         ...group.names.map((name) => lossId(group.primaryId, name)),
       ],
+    }
+    const holder = view.get('node', nodeId)
+    if (holder !== undefined && hasLeft(holder)) {
+      const message = `${subject} has no usable copy on ${node}, because that node has left the cluster.`
+      const help = 'Unless the node joins again, Skep will make a copy on another suitable node.'
+      return { ...common, message, help }
     }
     const age = cutAtMs === undefined ? 'incomplete' : `${formatAge(nowMs - cutAtMs)} old`
     if (error !== undefined && !isNodeLost(view, nodeId)) {

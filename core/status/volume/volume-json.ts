@@ -185,9 +185,9 @@ export function moveJson(view: View, name: string, toNodeId: NodeId): MoveJson {
   const arrived = [
     `The ${describeVolume(name)} is now on ${To.Hostname}`,
     others.length === 0 ? '.' : `, together with ${formatNames(others)}.`,
-    copyAgeMs === undefined
+    copyAgeMs === undefined || fromNodeId === undefined
       ? ''
-      : ` It was started from a copy that was ${formatAge(copyAgeMs)} old.`,
+      : ` It was started from a copy that was ${formatAge(copyAgeMs)} old when ${nameOfNode(view, fromNodeId)} was lost or the move began. Later changes on that node are missing too.`,
     isLeft && fromNodeId
       ? ` Skep does not delete your own directories, so old files may remain on ${nameOfNode(view, fromNodeId)}.`
       : '',

@@ -98,6 +98,13 @@ const problems: readonly (readonly [string, Plan, ...(string | RegExp)[]])[] = [
     '  data has no copy on n3, because that node is down.',
   ],
   [
+    'a node that has left holds no usable copy',
+    { labels: two, group: copy(3), n3: downFor(2, 'node left') },
+    /n3 has left the cluster/,
+    /--availability drain n3/,
+    '- data has no usable copy on n3, because that node has left the cluster.',
+  ],
+  [
     'a copy on a node that is down is a consequence of that node',
     { labels: two, group: copy(3), n3: downFor(2) },
     /n3 has been down/,
@@ -261,6 +268,6 @@ t.test('a move has ended well only if the volume is on its destination', async (
   const arrived = ended({ fromNodeId: 'n3', toNodeId: 'n2', copyAgeMs: 5_000 })
   t.match(moveJson(site({ group: arrived }), 'data', 'n2'), {
     State: 'done',
-    Message: /now on n2.*copy that was 5 s old/,
+    Message: /now on n2.*copy that was 5 s old when n3 was lost or the move began/,
   })
 })
