@@ -40,6 +40,12 @@ const hints: readonly Hint[] = [
   },
   {
     commands: joinCommands,
+    pattern: /valid join token is necessary/,
+    text: () =>
+      'The token is mistyped or no longer valid. Run "agent token worker" on a manager to print the current token.',
+  },
+  {
+    commands: joinCommands,
     pattern: /already part of a swarm/,
     text: () =>
       'If this node has only lost contact with its managers, run "agent reconnect ADDRESS" with the address of a manager or with the join token. The node then keeps its tasks and volumes.',

@@ -53,9 +53,12 @@ export function formatJoinToken(token: JoinToken, prefix: Prefix = 'SWMTKN'): st
 export function parseJoinToken(text: string): JoinToken {
   const token = readToken(text, 'SWMTKN')
   if (token !== undefined) return token
+  const reason = text.trim().startsWith('SWMTKN-1-')
+    ? 'the token is incomplete or mistyped'
+    : 'a token begins with SWMTKN-1-'
   throw new CodedError(
     'bad-request',
-    'invalid join token: a token begins with SWMTKN-1-; run "agent token worker" on a manager to print the complete token',
+    `invalid join token: ${reason}; run "agent token worker" on a manager to print the complete token`,
   )
 }
 

@@ -52,9 +52,9 @@ t.test('malformed tokens and tokens of another cluster are rejected', async (t) 
     await refused(t, foreign, `${address}:2377`),
     /^Error response from daemon: remote CA does not match fingerprint. Expected: 268f1daac122d1d1/,
   )
-  t.equal(
+  t.match(
     await refused(t, `${bare(worker).slice(0, -4)}aaaa`, `${address}:2377`),
-    'Error response from daemon: rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster',
+    /^Error response from daemon: rpc error: code = InvalidArgument desc = A valid join token is necessary to join this cluster\n.*"agent token worker"/,
   )
 })
 

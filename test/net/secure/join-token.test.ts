@@ -95,6 +95,11 @@ for (const text of wrong) {
   })
 }
 
+t.test('the error blames the prefix only if the prefix is wrong', async (t) => {
+  t.throws(() => parseJoinToken(swarmToken.slice(0, 60)), /incomplete or mistyped/)
+  t.throws(() => parseJoinToken(swarmToken.slice(1)), /begins with SWMTKN-1-/)
+})
+
 t.test('secrets have 25 random characters and are compared in full', async (t) => {
   const [one, two] = [makeJoinSecret(), makeJoinSecret()]
   t.match(one, /^[0-9a-z]{25}$/)
