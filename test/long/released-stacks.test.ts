@@ -24,7 +24,11 @@ const repository = createRepository(lab.directory, 'site.git')
 const options = { from: released, env: { NO_PROXY: switchAddress } }
 const agents = await Promise.all(lab.hosts.map((host) => startInstalled(host, options)))
 const cluster = new Cluster({ lab, agents, engines: [] })
-for (const agent of agents) await importImage(agent, webImage('1.0', 'shop'))
+// A second import would get another ID, and a deployment through that manager would replace the tasks.
+const archive = join(lab.directory, 'shop.tar')
+await importImage(cluster.agent(0), webImage('1.0', 'shop'))
+await cluster.must(0, 'image', 'save', '-o', archive, 'shop:1.0')
+await cluster.must(1, 'image', 'load', '-i', archive)
 await cluster.must(0, 'swarm', 'init', '--acme', 'off')
 await cluster.must(1, 'join', await cluster.must(0, 'token', 'manager', '-q'))
 await waitFor({ what: 'the git server', timeoutMs }, () => server.log().includes('listening'))
@@ -94,6 +98,15 @@ function upgrade(...args: readonly string[]): Promise<string> {
   return must(client(), 'upgrade', '--monitor', '0s', ...args)
 }
 
+/** Restarts the other manager until this one wins the election. */
+async function elect(index: number): Promise<void> {
+  await waitFor({ what: `n${index + 1} as the leader`, timeoutMs }, async () => {
+    if ((await cluster.leader()) === index) return true
+    await cluster.agent(1 - index).restart()
+    return false
+  })
+}
+
 function ofBoth<T>(read: (stack: string) => Promise<T>): Promise<readonly T[]> {
   return Promise.all(stacks.map(read))
 }
@@ -131,22 +144,23 @@ await changeBoth(1, client(0, released))
 const firstTasks = await ofBoth(tasksOf)
 const firstSpecs = await ofBoth(specOf)
 
-t.test('the client deploys through either manager while the leader is old', async (t) => {
+t.test('the client deploys through either manager, whichever version leads', async (t) => {
   await upgrade('--node', 'n2', current)
-  await waitFor({ what: 'the old manager as the leader', timeoutMs }, async () => {
-    if ((await cluster.leader()) === 0) return true
-    // A leader that stops hands the leadership over.
-    await cluster.agent(1).restart()
-    return false
-  })
   const databases = new Set<unknown>()
-  for (const [version, command] of [client(0), keyClient(0), client(1), keyClient(1)].entries()) {
-    await deploy('mixed', version, command)
-    t.equal(await settingsOf('mixed'), `version ${version}`)
-    databases.add(await taskOf('mixed_db'))
+  let version = 0
+  const deployUnder = async (leader: number, command: readonly string[]): Promise<void> => {
+    // An election during the deployment must do no harm, but the case then has to be repeated.
+    do {
+      await elect(leader)
+      await deploy('mixed', ++version, command)
+      t.equal(await settingsOf('mixed'), `version ${version}`)
+      databases.add(await taskOf('mixed_db'))
+    } while ((await cluster.leader()) !== leader)
   }
+  for (const command of [client(0), keyClient(0), client(1), keyClient(1)])
+    await deployUnder(0, command)
+  for (const command of [client(0), keyClient(1)]) await deployUnder(1, command)
   t.equal(databases.size, 1, 'the unchanged service keeps its task')
-  t.equal(await cluster.leader(), 0)
   await must(client(), 'stack', 'rm', 'mixed')
 })
 
