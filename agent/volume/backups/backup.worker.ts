@@ -13,7 +13,8 @@ import { DockerClient } from '../../containers/docker/docker-client.ts'
 import { type Job, serveJob } from '../job-thread.ts'
 import { backUp, backUpStream } from '../restic/backup.ts'
 import { forget, type Removal } from '../restic/forget.ts'
-import type { RepositoryAccess } from '../restic/repository.ts'
+import { Lock } from '../restic/lock.ts'
+import { findRepository, type RepositoryAccess } from '../restic/repository.ts'
 import { dump, restore } from '../restic/restore.ts'
 import { type Listing, listBackups, type Snapshot } from '../restic/snapshots.ts'
 import { openStore } from '../stores/open-store.ts'
@@ -24,6 +25,7 @@ import { commandOutput } from './task-containers.ts'
 /** Directories and snapshots are in the order of the subjects. */
 export type JobStep =
   | { readonly type: 'list' }
+  | { readonly type: 'unlock' }
   | { readonly type: 'expire'; readonly keep: Retention; readonly isConfirmed: boolean }
   | { readonly type: 'forget'; readonly removals: readonly Removal[] }
   | { readonly type: 'files'; readonly directories: readonly string[]; readonly spool: string }
@@ -118,6 +120,11 @@ async function runStep(
   switch (step.type) {
     case 'list':
       return { listing: await listBackups(access) }
+    case 'unlock': {
+      const repository = await findRepository(access)
+      if (repository !== undefined) await new Lock(repository, 'read').removeEarlier()
+      return {}
+    }
     case 'expire': {
       const policy = { ...step, own: ownOrigin(source) }
       // A damaged snapshot may be the record of a shrink.

@@ -137,7 +137,7 @@ class Operation {
     this.#target = target
     this.#repositories = new Repositories({
       input: { target, nodeId, subjects, known, isShrinkAccepted },
-      connect: () => directories.connect(target, first.targetNodeId, signal),
+      connect: (limit) => directories.connect(target, first.targetNodeId, limit),
       onSlow: () => this.#noteSlowTarget(),
       send,
       signal,

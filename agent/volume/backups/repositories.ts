@@ -10,6 +10,7 @@ import { locationOf } from '../../../core/object/volume/backup-target.ts'
 import { decideDestruction } from '../../../core/object/volume/destruction.ts'
 import type { Retention } from '../../../core/object/volume/storage-labels.ts'
 import { formatCount } from '../../../core/status/wording.ts'
+import { withDeadline } from '../../../net/base/abort.ts'
 import { systemClock } from '../../base/clock.ts'
 import { type JobOptions, runJob } from '../job.ts'
 import type { Snapshot } from '../restic/snapshots.ts'
@@ -20,7 +21,7 @@ import type { BackupClient } from './messages.ts'
 export interface RepositoriesOptions extends BackupClient {
   readonly input: Omit<JobInput, 'step' | 'isRemote'>
   /** Opens a stream to the node that has the target's directory, if that is another node. */
-  readonly connect?: () => Promise<Duplex | undefined>
+  readonly connect?: (signal: AbortSignal) => Promise<Duplex | undefined>
   /** Is called when a request to the target has waited for several seconds. */
   readonly onSlow?: () => void
 }
@@ -33,7 +34,9 @@ export interface StoredBackups {
   readonly error?: string
 }
 
-const statuses: Readonly<Record<JobStep['type'], string>> = {
+type ShownStep = Exclude<JobStep, { readonly type: 'unlock' }>
+
+const statuses: Readonly<Record<ShownStep['type'], string>> = {
   list: 'Listing',
   expire: 'Removing old backups',
   forget: 'Removing backups',
@@ -45,6 +48,8 @@ const statuses: Readonly<Record<JobStep['type'], string>> = {
 }
 
 const lockWaitsMs = [4_000, 8_000, 16_000]
+/** A target that hangs delays the node's next job, or the agent's exit, by this much. */
+const unlockMsMax = 10_000
 
 export class Repositories {
   readonly #options: RepositoriesOptions
@@ -137,25 +142,43 @@ export class Repositories {
   }
 
   async run(
-    step: JobStep,
+    step: ShownStep,
     hooks: Pick<JobOptions, 'paused' | 'readOutput'> = {},
   ): Promise<readonly StepResult[]> {
-    const { connect, onSlow, send, signal } = this.#options
+    const { onSlow, send, signal } = this.#options
     const Status = statuses[step.type]
     await send({ Status })
-    const stream = await connect?.()
-    const input: JobInput = { ...this.#options.input, step, isRemote: stream !== undefined }
-    const job = runJob<JobResult>('agent/volume/backups/backup.worker.ts', input, {
+    const { results, warnings } = await this.#runThread(step, {
       ...hooks,
       signal,
-      stream,
       onSlow,
       onProgress: ({ readBytes: Current, totalBytes: Total }) =>
         void send({ Status, Current, Total }).catch(() => undefined),
+    }).catch(async (error: unknown) => {
+      // A listing takes no lock, and may run beside another job of this node that holds one.
+      const mayBeTerminated = signal.aborted || hooks.readOutput !== undefined
+      if (mayBeTerminated && step.type !== 'list') await this.#unlock()
+      throw error
     })
-    const { results, warnings } = await job.finally(() => stream?.destroy())
     for (const { name, message } of warnings) await this.#warn(name, message)
     return results
+  }
+
+  async #runThread(step: JobStep, options: Omit<JobOptions, 'stream'>): Promise<JobResult> {
+    const stream = await this.#options.connect?.(options.signal)
+    const input: JobInput = { ...this.#options.input, step, isRemote: stream !== undefined }
+    const job = runJob<JobResult>('agent/volume/backups/backup.worker.ts', input, {
+      ...options,
+      stream,
+    })
+    return await job.finally(() => stream?.destroy())
+  }
+
+  /** Removes the locks of a terminated thread. If this fails, other nodes wait until they are stale. */
+  async #unlock(): Promise<void> {
+    await withDeadline({ clock: systemClock, timeoutMs: unlockMsMax }, (signal) =>
+      this.#runThread({ type: 'unlock' }, { signal }),
+    ).catch(() => undefined)
   }
 
   /** Two sites with the same schedule and target meet each other's locks at every backup. */

@@ -208,8 +208,8 @@ export class StateBackups {
       const signal = AbortSignal.any([this.#options.signal, deadline])
       const repositories = new Repositories({
         input: { target, nodeId, subjects: [subject], isShrinkAccepted },
-        connect: async () =>
-          (await directories()).connect(target, directoryNodeOf(view, target), signal),
+        connect: async (limit) =>
+          (await directories()).connect(target, directoryNodeOf(view, target), limit),
         send: async ({ Message, Warning }) => {
           if (Message !== undefined) json.Messages.push(Message)
           if (Warning !== undefined) json.Warnings.push(Warning)

@@ -88,6 +88,16 @@ export class Lock {
     if (this.#name !== undefined) await this.#release(this.#name).catch(() => {})
   }
 
+  /** Removes the locks that the earlier jobs of this node have left. */
+  async removeEarlier(): Promise<void> {
+    for (const { name, sizeBytes } of await listFiles(this.repository.store, 'locks')) {
+      if (name === this.#name || sizeBytes === 0) continue
+      // Another holder may have removed its lock since the listing.
+      const holder = await readJsonFile(this.repository, name, readHolder).catch(() => undefined)
+      if (holder?.username === this.#username) await this.#release(name)
+    }
+  }
+
   get #username(): string {
     return `skep-${this.repository.nodeId}`
   }

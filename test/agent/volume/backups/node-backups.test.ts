@@ -102,6 +102,7 @@ t.test('no snapshot is written if the data or the order is lost during the backu
   const target = Buffer.from(`RESTIC_REPOSITORY=${root}/absent\nRESTIC_PASSWORD=pw`)
   t.match(await run({ target }), { error: /does not exist/ })
   t.equal(count(), 1)
+  t.same(readdirSync(`${root}/target/db/locks`), [], 'the withdrawn job has left no lock')
 })
 
 t.test('a repository that the node or the managers know must not be missing', async (t) => {

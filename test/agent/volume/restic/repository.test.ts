@@ -137,6 +137,16 @@ t.test('locks', async (t) => {
     t.same(await ours.store.list('locks'), [])
   })
 
+  await t.test("the cleanup after a cancelled job keeps other nodes' locks", async (t) => {
+    const { ours, theirs } = await open(t)
+    await withLock(theirs, 'append', async (lock) => {
+      await new Lock(ours, 'append').acquire()
+      await new Lock(ours, 'read').removeEarlier()
+      await t.resolves(lock.confirm())
+    })
+    t.same(await ours.store.list('locks'), [])
+  })
+
   await t.test('a damaged lock counts as held, and the error says how to remove it', async (t) => {
     const { ours } = await open(t)
     await ours.store.write(`locks/${'0'.repeat(64)}`, Buffer.from('damaged'))
