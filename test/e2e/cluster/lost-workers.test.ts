@@ -51,6 +51,8 @@ async function settled(count = 6): Promise<readonly TaskContainer[]> {
 
 t.before(async () => {
   const flags = ['--detach', '--name', 'web', '--replicas', '6', '--stop-grace-period', '2s']
+  // Otherwise, the replicas that one case has displaced return to their node during a later case.
+  flags.push('--label', 'skep.rebalance=false')
   await cluster.must(0, 'service', 'create', ...flags, shell, ...patient)
   await settled()
 })
