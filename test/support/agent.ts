@@ -73,6 +73,7 @@ export class Agent {
   readonly #options: AgentOptions
   readonly #command: readonly string[]
   #daemon: Daemon | undefined
+  #earlierLogLength = 0
 
   constructor(host: Host, options: AgentOptions) {
     this.host = host
@@ -99,6 +100,7 @@ export class Agent {
     const { address } = this.host
     const { engine, flags, env } = this.#options
     mkdirSync(this.stateDirectory, { recursive: true })
+    this.#earlierLogLength = this.log().length
     const daemon = this.host.start(
       'agent',
       [
@@ -155,6 +157,11 @@ export class Agent {
 
   log(): string {
     return this.#daemon?.log() ?? ''
+  }
+
+  /** Returns the log since the last `start`, including the events before `agent.started`. */
+  currentLog(): string {
+    return this.log().slice(this.#earlierLogLength)
   }
 
   /** Runs `agent ARGS` as a client of this daemon, on its host. */

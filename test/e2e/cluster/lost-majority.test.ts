@@ -107,7 +107,7 @@ t.test(
     cpSync(one.stateDirectory, two.stateDirectory, { recursive: true })
     await one.start()
     await waitFor({ what: 'session', timeoutMs: 30_000 }, () =>
-      /session\.open/.test(one.log().split('agent.started').at(-1) ?? ''),
+      /session\.open/.test(one.currentLog()),
     )
     await two.start()
     await awaitError(4, /this machine is a copy of node .*agent leave --force/)

@@ -63,9 +63,8 @@ function awaitNodes(manager: Agent, ...lines: readonly string[]): Promise<string
 /** Waits until the current run of the agent has logged the pattern. */
 function awaitLog(agent: Agent, pattern: RegExp): Promise<unknown> {
   const what = `${pattern} in the log of ${agent.host.name}`
-  return waitFor({ what, timeoutMs }, () =>
-    pattern.test(agent.log().split('agent.started').at(-1) ?? ''),
-  )
+  const describe = (): string => agent.currentLog()
+  return waitFor({ what, timeoutMs, describe }, () => pattern.test(describe()))
 }
 
 /** Waits until the number of running containers is `count`, and returns their IDs. */
