@@ -48,6 +48,9 @@ export function becomeLeader(state: RaftState): void {
   state.role = 'leader'
   state.leaderId = state.id
   state.campaignsLost = 0
+  // A leader that loses its quorum cannot announce its longer timeout. If the last leader committed
+  // nothing, its successor therefore doubles the timeout too, or each leader would fail in turn.
+  if (termOf(state, state.commit) < termOf(state, lastIndex(state.log))) doubleTimeout(state)
   const firstIndex = lastIndex(state.log) + 1
   state.leader = {
     progress: new Map(),
@@ -90,7 +93,7 @@ export function tickLeader(state: RaftState): void {
     logEvent(state, 'raft.quorum-lost')
     // The followers may only be slow. A leader that always steps down before the first response
     // would never measure a round trip.
-    state.electionTicks = timeoutFor(state.config, 2 * state.electionTicks)
+    doubleTimeout(state)
     becomeFollower(state, state.term, undefined)
     return
   }
@@ -103,6 +106,10 @@ export function tickLeader(state: RaftState): void {
   adaptElectionTicks(state)
   for (const progress of leader.progress.values()) tickSnapshot(state, progress)
   broadcastHeartbeat(state)
+}
+
+function doubleTimeout(state: RaftState): void {
+  state.electionTicks = timeoutFor(state.config, 2 * state.electionTicks)
 }
 
 /**
