@@ -51,7 +51,7 @@ export async function openStage(agentPath: string, plan: StagePlan): Promise<Sta
 async function prepareHost(host: Host): Promise<void> {
   const ownVarLib = join(host.directory, 'var-lib')
   mkdirSync(ownVarLib)
-  await mustRun(host, ['mount', '--bind', ownVarLib, '/var/lib'])
+  await mountOver(host, ownVarLib, '/var/lib')
   if (!hasEngine) return
   const engine = await startEngine(host)
   await mustRun(host, ['ln', '-s', engine.socket, '/run/docker.sock'])
@@ -69,7 +69,18 @@ async function writeImages(host: Host): Promise<void> {
     const archive = savedImage({ layers, names, config: { Cmd: plan.command } })
     writeFileSync(join(directory, `ddd-web-${version}.tar`), archive)
   }
-  await mustRun(host, ['mount', '--bind', directory, '/srv'])
+  await mountOver(host, directory, '/srv')
+}
+
+/** Mounts a directory at `path`, without hiding a checkout below that path. */
+async function mountOver(host: Host, directory: string, path: string): Promise<void> {
+  const checkout = join(import.meta.dirname, '../..')
+  if (checkout.startsWith(`${path}/`)) {
+    const inner = join(directory, checkout.slice(path.length))
+    mkdirSync(inner, { recursive: true })
+    await mustRun(host, ['mount', '-o', 'bind,ro', checkout, inner])
+  }
+  await mustRun(host, ['mount', '--rbind', directory, path])
 }
 
 export class Stage {
