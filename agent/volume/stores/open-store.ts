@@ -35,9 +35,9 @@ function openByType(
 ): Store {
   switch (location.type) {
     case 'directory':
-      return stream === undefined || location.node === undefined
+      return stream === undefined
         ? openDirectoryStore(location.path, repository)
-        : openRemoteStore({ stream, node: location.node }, repository, clock)
+        : openRemoteStore({ stream, node: location.node ?? 'the other node' }, repository, clock)
     case 'sftp':
       return openSftpStore(location, repository, clock)
     case 's3':
