@@ -57,7 +57,11 @@ export function moveVolume(
   const old = groupOn(draft, primaryId, [name])
   const hasCopy = old?.copies.some((copy) => copy.nodeId === toNodeId && copy.cutAtMs !== undefined)
   const all = volumeUses(draft)
-  const holder = newerHolder(draft, { nodeId: primaryId, name }, true)
+  // A former primary looks like the last writer until the nodes report again, even though it
+  // has been ordered to set its data aside or to delete it.
+  const isGivingUp = [old?.aheadIds, old?.dropIds].some((ids) => ids?.includes(toNodeId))
+  const source = { nodeId: primaryId, name }
+  const holder = isGivingUp ? newerHolder(draft, source) : newerHolder(draft, source, true)
   if (isForced && !hasCopy && holder?.id === toNodeId) {
     // The data is already there, so only the managers' records change.
     const names = linkedNames(all, { primaryId, names: [name] })

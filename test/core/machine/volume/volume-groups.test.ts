@@ -806,3 +806,21 @@ t.test('after a restore of the state, a forced move finds the writer of a copy',
   t.equal(site.state, `${unlisted} running`)
   t.equal(site.cluster.worker(unlisted).disk.content('data')?.get('pg.1'), 2)
 })
+
+t.test('a forced move does not return to a node that is giving up its data', async (t) => {
+  for (const isForced of [true, false]) {
+    const site = new Site({ labels: copies })
+    const labels = isForced ? copies : schedule
+    const [to = ''] = site.complete
+    site.update({ labels, mode: { type: 'replicated', replicas: 0 } })
+    site.advance(8_000)
+    site.move(to, { isForced })
+    site.until(() => site.group.primaryId === to)
+    // Neither node has reported the change yet.
+    t.throws(() => site.move('n2', { isForced: true }), /needs a complete copy/)
+    site.update({ labels })
+    site.advance(30_000)
+    t.equal(site.state, `${to} running`)
+    t.equal(site.cluster.worker(to).disk.content('data')?.get('pg.1'), 1)
+  }
+})
