@@ -29,8 +29,9 @@ import { claimsOf, describeVolume, isDirectoryName } from '../../../core/object/
 import { trialTask } from '../../../core/schedule/placement-check.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
 import type { View } from '../../../core/store/view.ts'
-import { isVolumeLost } from '../../../core/store/volume-data.ts'
+import { isVolumeLost, setAsideOn } from '../../../core/store/volume-data.ts'
 import { groupOn, nameOfNode } from '../../../core/store/volume-groups.ts'
+import { systemClock } from '../../base/clock.ts'
 import { drained } from '../../base/drained.ts'
 import type {
   Acceptance,
@@ -44,6 +45,8 @@ import { param, readFlag, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
 const jobs = ['backup', 'download', 'restore', 'verify', 'forget'] as const
+const pollMs = 100
+const reportMsMax = 10_000
 
 export async function listBackups(call: ClusterRequestContext): Promise<void> {
   const { nodeId, request } = plan(call, await readView(call), 'list')
@@ -75,8 +78,10 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
   const job = { job: type, volume: name, ...defined({ backup: request.backupId }) }
   const Warning = await auditJob(call, job)
   let survey: BackupMessage['Survey']
+  let aside: string | undefined
   const send = async (message: BackupMessage & { readonly Error?: string }): Promise<void> => {
     survey ??= message.Survey
+    aside ??= message.SetAside
     if (response.writableEnded || message.Survey !== undefined) return
     if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/x-ndjson' })
     if (!response.write(`${JSON.stringify(message)}\n`)) await drained(response)
@@ -85,6 +90,7 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     await api.backend.runBackupRequest(nodeId, request, { send, signal })
     if (Warning !== undefined) await send({ Warning })
     if (type === 'restore') await api.backend.submit(restored)
+    if (aside !== undefined) await untilReported(call, nodeId, aside)
     const group = groupOn(view, nodeId, [name])
     if (survey !== undefined && group !== undefined) {
       const report = { type: 'surveyed', id: group.id, epoch: group.epoch, name, survey } as const
@@ -95,6 +101,21 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     await send({ Error: `the job on ${nameOfNode(view, nodeId)} failed: ${reasonOf(error)}` })
   }
   response.end()
+}
+
+/**
+ * Waits until the node has reported the data that it set aside, so that the user's next command finds
+ * that data. The restore has succeeded even if the report does not arrive.
+ */
+async function untilReported(
+  { api, signal }: ClusterRequestContext,
+  nodeId: NodeId,
+  name: string,
+): Promise<void> {
+  for (let waitedMs = 0; waitedMs < reportMsMax; waitedMs += pollMs) {
+    if (setAsideOn(api.backend.stale().view, nodeId).some((each) => each.name === name)) return
+    await systemClock.sleep(pollMs, signal)
+  }
 }
 
 export function readAcceptance(call: ClusterRequestContext): Acceptance {

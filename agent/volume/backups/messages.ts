@@ -50,6 +50,8 @@ export interface BackupMessage {
   readonly Message?: string
   /** A sentence about a problem that does not fail the job. */
   readonly Warning?: string
+  /** The volume in which a restore has kept the previous files. */
+  readonly SetAside?: string
   /** The manager records this, and does not pass it on. */
   readonly Survey?: BackupSurvey
   /** One entry of a list. */
@@ -98,6 +100,7 @@ export const readBackupMessage = struct<BackupMessage>('message', {
   Total: optional(count()),
   Message: optional(shown(16_384)),
   Warning: optional(shown(16_384)),
+  SetAside: optional(shown(16_384)),
   Survey: optional(readSurvey),
   Backup: optional(
     struct<BackupJson>('backup', {

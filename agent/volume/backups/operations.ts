@@ -274,7 +274,10 @@ class Operation {
       await this.#send({ Warning })
     }
     if (aside === undefined) return
-    await this.#send({ Message: `The previous files are now in ${describeVolume(aside)}.` })
+    await this.#send({
+      Message: `The previous files are now in ${describeVolume(aside)}.`,
+      SetAside: aside,
+    })
   }
 
   /** A backup without a stamp counts as an earlier state of the volume's data. */
