@@ -9,10 +9,16 @@ const cluster = await openCluster(t, { managers: 3, workers: 1 })
 
 t.test('all managers list the same nodes', async (t) => {
   for (const index of [0, 1, 2]) {
-    const lines = await cluster.nodes(index)
-    t.equal(lines.length, 4)
-    t.equal(lines.filter(({ manager }) => manager === 'Leader').length, 1)
-    t.equal(lines.filter(({ manager }) => manager === 'Reachable').length, 2)
+    // A node is ready before it is a Raft member, and a manager that stalls is briefly unreachable.
+    const lines = await cluster.awaitNodes(
+      (all) =>
+        all
+          .flatMap(({ manager }) => manager || [])
+          .sort()
+          .join() === 'Leader,Reachable,Reachable',
+      { index },
+    )
+    t.same(lines.map(({ hostname }) => hostname).sort(), ['n1', 'n2', 'n3', 'n4'])
   }
 })
 
