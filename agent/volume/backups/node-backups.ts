@@ -224,11 +224,16 @@ export class NodeBackups {
     if (error === undefined) log('info', 'backup.job-done', { type, volumes })
     else log('warn', 'backup.job-failed', { type, volumes, reason: error })
     if ((type !== 'backup' && type !== 'verify') || backupId !== undefined) return
+    // A backup that skips the retention must neither hide its failure nor cancel its next attempt.
+    const job = { type, backups }
+    const unsolved = request.isPruning ? undefined : this.#schedule.retentionErrorOf(job)
     for (const order of this.#groups.filter((each) => each.type === 'primary')) {
       const own = order.backups.filter(({ name, policy }) =>
         backups.some((each) => each.name === name && each.policy.targetName === policy.targetName),
       )
-      if (own.length > 0) this.#schedule.finish({ type, backups }, error === undefined)
+      if (own.length > 0 && unsolved === undefined) {
+        this.#schedule.finish(job, error === undefined, snapshots === undefined ? undefined : error)
+      }
       for (const { name } of own) {
         const at = backups.findIndex((each) => each.name === name)
         const found = {
@@ -236,7 +241,7 @@ export class NodeBackups {
           survey: surveys?.[at],
           warnings: warnings?.[at],
         }
-        const result = { name, ageMs: 0, ...defined({ ...found, error }) }
+        const result = { name, ageMs: 0, ...defined({ ...found, error: error ?? unsolved }) }
         const kind = type === 'backup' ? 'backed-up' : 'verified'
         reports.report(
           { id: order.id, epoch: order.epoch, type: kind, ...result },

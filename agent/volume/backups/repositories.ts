@@ -5,7 +5,11 @@ import type { Duplex } from 'node:stream'
 import { present } from '../../../core/base/assert.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { forgetCommand } from '../../../core/object/volume/backup-commands.ts'
-import { type BackupSurvey, warningsMax } from '../../../core/object/volume/backup-survey.ts'
+import {
+  type BackupSurvey,
+  retentionFailure,
+  warningsMax,
+} from '../../../core/object/volume/backup-survey.ts'
 import { locationOf } from '../../../core/object/volume/backup-target.ts'
 import { decideDestruction } from '../../../core/object/volume/destruction.ts'
 import type { Retention } from '../../../core/object/volume/storage-labels.ts'
@@ -94,7 +98,7 @@ export class Repositories {
       snapshots: stored.flatMap(({ created }) => created ?? []),
       surveys: surveys.map((each) => ({ ...each, isDeletionForbidden })),
       ...(expired.status === 'rejected' && {
-        error: `the backup was stored, but old backups could not be removed: ${reasonOf(expired.reason)}`,
+        error: `${retentionFailure}: ${reasonOf(expired.reason)}`,
       }),
     }
   }

@@ -36,6 +36,7 @@ interface Failure {
   readonly backups: readonly BackupOrder[]
   readonly dateMs: number
   readonly steadyMs: number
+  readonly retentionError: string | undefined
 }
 
 const retryMsMin = minuteMs
@@ -95,15 +96,25 @@ export class BackupSchedule {
     return this.#jobs.some((each) => keyOf(each) === keyOf(job))
   }
 
+  /** Returns the error of the latest run, if only its retention has failed. */
+  retentionErrorOf(job: Pick<ScheduledJob, 'type' | 'backups'>): string | undefined {
+    return this.#failures.get(keyOf(job))?.retentionError
+  }
+
   /** Records the end of a run, which may also have been requested by a user. */
-  finish(job: Pick<ScheduledJob, 'type' | 'backups'>, hasSucceeded: boolean): void {
+  finish(
+    job: Pick<ScheduledJob, 'type' | 'backups'>,
+    hasSucceeded: boolean,
+    retentionError?: string,
+  ): void {
     const [key, dateMs] = [keyOf(job), this.#clock.nowMs()]
     const count = (this.#failures.get(key)?.count ?? 0) + 1
     const steadyMs = this.#clock.steadyMs()
     if (hasSucceeded) {
       this.#failures.delete(key)
       this.#save(new Map(this.#marks).set(key, { servedMs: dateMs, hasSucceeded }))
-    } else this.#failures.set(key, { count, backups: job.backups, dateMs, steadyMs })
+    } else
+      this.#failures.set(key, { count, backups: job.backups, dateMs, steadyMs, retentionError })
   }
 
   #waitMs(job: ScheduledJob, dateMs: number): number {

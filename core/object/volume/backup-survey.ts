@@ -17,3 +17,6 @@ export interface BackupSurvey {
 /** These limits keep the cluster state and the output of `agent status` small. */
 export const originsMax = 16
 export const warningsMax = 4
+
+/** The error of a job whose retention has failed begins with this text. */
+export const retentionFailure = 'the backup was stored, but old backups could not be removed'

@@ -6,6 +6,7 @@ import { CodedError } from '../../base/error.ts'
 import { hourMs } from '../../base/time.ts'
 import { endedBackupDays } from '../../control/volume/backup-statuses.ts'
 import { volumeCommand } from '../../object/volume/backup-commands.ts'
+import { retentionFailure } from '../../object/volume/backup-survey.ts'
 import { parseTarget } from '../../object/volume/backup-target.ts'
 import {
   type BackupPolicy,
@@ -80,7 +81,7 @@ function endedSchedules(view: View, group: VolumeGroup, context: StatusContext):
     kind: 'volume-backup',
     subject: name,
     title: `${name} is no longer backed up`,
-    message: `${name} on ${nameOfNode(view, group.primaryId)} is no longer backed up, because no service mounts it with a backup schedule. ${describeLast('backup', backup?.succeededAtMs, context)}`,
+    message: `${name} on ${nameOfNode(view, group.primaryId)} is no longer backed up, because no service mounts it with a backup schedule. ${describeLast('backup', backup?.succeededAtMs, context)} Manual backups after the end of the schedule are not counted.`,
     sinceMs,
     isUrgent: false,
     isNote: true,
@@ -154,6 +155,13 @@ function failedJob(
   // These errors can quote the output of the user's program, which must stay out of alerts.
   const isQuoted = policy.command !== undefined || job.key === 'verify'
   const reason = error === undefined || isQuoted ? '.' : `: ${asSentence(error)}`
+  // A manual backup does not apply the retention.
+  const remedy = error?.startsWith(retentionFailure)
+    ? { help: 'Correct the cause. Skep retries automatically, at least every six hours.' }
+    : {
+        help: 'Correct the cause, and then try again:',
+        command: volumeCommand(job.command, name, selectorOf(view, group, name)),
+      }
   return {
     id: `volume-backup:${job.key}:${group.primaryId}:${name}`,
     kind: 'volume-backup',
@@ -164,8 +172,7 @@ function failedJob(
     sinceMs: dueMs ?? group.updatedAtMs,
     isUrgent: false,
     follows: [],
-    help: 'Correct the cause, and then try again:',
-    command: volumeCommand(job.command, name, selectorOf(view, group, name)),
+    ...remedy,
     causeIds: [
       `volume-backup:target:${policy.targetName}`,
       ...nodeCauses(group.primaryId),

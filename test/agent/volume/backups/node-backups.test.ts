@@ -66,7 +66,7 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
   }
   const count = (repository = name): number =>
     readdirSync(`${root}/target/${repository}/snapshots`).length
-  return { root, node, policy, state, order, run, count }
+  return { root, node, policy, target, reports, state, order, run, count }
 }
 
 t.test('an earlier epoch expires only under a fresh order from a reachable manager', async (t) => {
@@ -103,6 +103,26 @@ t.test('no snapshot is written if the data or the order is lost during the backu
   t.match(await run({ target }), { error: /does not exist/ })
   t.equal(count(), 1)
   t.same(readdirSync(`${root}/target/db/locks`), [], 'the withdrawn job has left no lock')
+})
+
+t.test('a failed retention is reported until a retention succeeds', async (t) => {
+  const { root, node, policy, target, reports, run } = openNode(t)
+  const backups = [{ name: 'db', repository: 'db', serviceName: 'db', policy, target }]
+  const runManually = async (): Promise<GroupReport | undefined> => {
+    const client = { send: async () => undefined, signal: new AbortController().signal }
+    await node.serve({ type: 'backup', backups, pause: {}, isPruning: false, tasks: [] }, client)
+    return reports.shift()
+  }
+  await run()
+  // Only the retention deletes this path, which it cannot do if the path is a directory.
+  const obstacle = `${root}/target/db/locks/probe`
+  mkdirSync(obstacle)
+  const failure = { error: /old backups could not be removed/, survey: Object }
+  t.match(await run(), failure)
+  t.match(await runManually(), failure)
+  rmSync(obstacle, { recursive: true })
+  t.notOk('error' in (await run()))
+  t.notOk('error' in (await runManually()))
 })
 
 t.test('a repository that the node or the managers know must not be missing', async (t) => {
