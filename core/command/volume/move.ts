@@ -22,7 +22,7 @@ import {
 } from '../../control/volume/volume-uses.ts'
 import { putPlaces } from '../../control/volume/volumes.ts'
 import { describeVolume, type Volume, type VolumePlace } from '../../object/volume/volume.ts'
-import type { StorageCommand, VolumeGroup } from '../../object/volume/volume-group.ts'
+import type { StorageCommand, VolumeGroup, VolumeMove } from '../../object/volume/volume-group.ts'
 import type { Draft } from '../../store/draft.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
@@ -30,6 +30,7 @@ import { dataOn, isPrimaryLost, isVolumeLost, newerHolder } from '../../store/vo
 import {
   groupOn,
   groupsOf,
+  holdsCopy,
   isNodeLost,
   nameOfNode,
   usableCopies,
@@ -53,8 +54,10 @@ export function moveVolume(
       'failed-precondition',
       `${describeVolume(name)} cannot be moved to ${to}: ${why}`,
     )
-  if (primaryId === toNodeId) throw refuse('it is already on that node')
   const old = groupOn(draft, primaryId, [name])
+  if (primaryId === toNodeId) {
+    throw refuse(old?.move ? moveAdvice(draft, name, old.move) : 'it is already on that node')
+  }
   const hasCopy = old?.copies.some((copy) => copy.nodeId === toNodeId && copy.cutAtMs !== undefined)
   const all = volumeUses(draft)
   // A former primary looks like the last writer until the nodes report again, even though it
@@ -78,9 +81,7 @@ export function moveVolume(
   const { move } = group
   if (move?.toNodeId === toNodeId && (isLossy(move) || !isForced)) return { id: group.id, warnings }
   if (move !== undefined && !(isForced && move.phase === 'copying')) {
-    throw refuse(
-      `it is being moved to ${nameOfNode(draft, move.toNodeId)}; wait for that move, or run "agent volume mv --cancel ${shellWord(name)}"`,
-    )
+    throw refuse(moveAdvice(draft, name, move))
   }
   const fault =
     (isNodeLost(draft, toNodeId) ? `${to} is down` : undefined) ??
@@ -98,6 +99,10 @@ export function moveVolume(
   }
   draft.put<VolumeGroup>(startMove(draft, group, { toNodeId, cause: isForced ? 'forced' : 'user' }))
   return { id: group.id, warnings }
+}
+
+function moveAdvice(view: View, name: string, { toNodeId }: VolumeMove): string {
+  return `it is being moved to ${nameOfNode(view, toNodeId)}; wait for that move, or run "agent volume mv --cancel ${shellWord(name)}"`
 }
 
 function claimed({ isUnclaimed: _unused, ...place }: VolumePlace): VolumePlace {
@@ -118,7 +123,11 @@ function sourceOf(view: View, { name, fromNodeId }: Of<'volume.move'>): NodeId {
   const [source] = sources
   if (source === undefined) {
     const where = fromNodeId === undefined ? '' : ` on ${nameOfNode(view, fromNodeId)}`
-    throw new CodedError('not-found', `${describeVolume(name)} not found${where}`)
+    const isCopy = fromNodeId !== undefined && holdsCopy(view, fromNodeId, name)
+    const hint = isCopy
+      ? ', which has only a copy; name the primary in --from, or omit that flag'
+      : ''
+    throw new CodedError('not-found', `${describeVolume(name)} not found${where}${hint}`)
   }
   if (sources.length === 1) return source
   const names = sources
@@ -237,8 +246,8 @@ export function checkRestored(
     )
   if (view.get('node', nodeId) === undefined) throw refuse('that node was removed')
   if (view.get('volume', name)?.isRemote === true) throw refuse('it is not on a local disk')
-  if (groupsOf(view, name).some(({ move }) => move !== undefined))
-    throw refuse('it is being moved; wait until the move has ended')
+  const [move] = groupsOf(view, name).flatMap((group) => group.move ?? [])
+  if (move !== undefined) throw refuse(moveAdvice(view, name, move))
   const places = usedPlaces(view, name)
   if (places.some((place) => place.nodeId === nodeId)) return []
   // The slot of a global service belongs to its node.

@@ -53,8 +53,11 @@ function fromPrimary(draft: Draft, group: VolumeGroup, report: GroupReport): Vol
       const isFatal = move?.toNodeId === nodeId && (isRefused || move.phase === 'flushing')
       return isFatal ? abandonMove(draft, failed, { error }) : failed
     }
-    case 'caught-up':
-      return move?.phase === 'copying' ? { ...group, move: { ...move, phase: 'stopping' } } : group
+    case 'caught-up': {
+      if (move?.phase !== 'copying') return group
+      const reached = withCopy(group, move.toNodeId, ({ error: _past, ...copy }) => copy)
+      return { ...reached, move: { ...move, phase: 'stopping' } }
+    }
     case 'flushed':
       if (move?.phase !== 'flushing') return group
       return promote(

@@ -12,7 +12,7 @@ import type { GroupReport } from '../../../../core/object/volume/storage-order.t
 import type { VolumeGroup } from '../../../../core/object/volume/volume-group.ts'
 import { formatTask } from '../../../../core/spec/task-json.ts'
 import { findGroupConditions } from '../../../../core/status/volume/group-conditions.ts'
-import { storageJson } from '../../../../core/status/volume/volume-json.ts'
+import { moveJson, storageJson } from '../../../../core/status/volume/volume-json.ts'
 import { storesData } from '../../../../core/store/volume-groups.ts'
 import { StorageNodes } from '../support/storage-nodes.ts'
 
@@ -220,6 +220,41 @@ t.test('the volumes of a service without tasks move together', async (t) => {
   site.move('n3')
   site.advance(6_000)
   t.same([site.holders(), site.holders('log')], [['n3'], ['n3']])
+})
+
+t.test('a command that conflicts with a move says how to cancel the move', async (t) => {
+  const site = new Site({ labels: copies })
+  const fromCopy = { fromNodeId: node(site.complete[0]), toNodeId: node('n4'), isForced: false }
+  t.throws(
+    () => site.cluster.submit({ type: 'volume.move', name: 'data', ...fromCopy }),
+    /has only a copy/,
+  )
+  site.move('n3')
+  const advice = /being moved to n3; .*mv --cancel data/
+  for (const to of ['n2', 'n4']) t.throws(() => site.move(to), advice)
+  t.throws(
+    () => site.cluster.submit({ type: 'volume.restored', name: 'data', nodeId: node('n2') }),
+    advice,
+  )
+})
+
+t.test('a move that has caught up no longer shows an earlier error', async (t) => {
+  const site = new Site()
+  site.move('n3')
+  const phaseAfter = (report: object): string => {
+    const { id, epoch } = site.group
+    site.cluster.submit({
+      type: 'storage.report',
+      nodeId: node('n2'),
+      reports: [{ id, epoch, ...report }],
+    })
+    return moveJson(site.cluster.view, 'data', node('n3')).Phase
+  }
+  t.match(
+    phaseAfter({ type: 'copy-failed', nodeId: 'n3', error: 'no route', isRefused: false }),
+    'no route',
+  )
+  t.equal(phaseAfter({ type: 'caught-up' }), 'stopping the tasks')
 })
 
 t.test('a move is refused if the destination cannot take the data or the tasks', async (t) => {
