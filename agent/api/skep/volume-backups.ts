@@ -29,9 +29,8 @@ import { claimsOf, describeVolume, isDirectoryName } from '../../../core/object/
 import { trialTask } from '../../../core/schedule/placement-check.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
 import type { View } from '../../../core/store/view.ts'
-import { isVolumeLost, setAsideOn } from '../../../core/store/volume-data.ts'
+import { dataOn, isVolumeLost } from '../../../core/store/volume-data.ts'
 import { groupOn, nameOfNode } from '../../../core/store/volume-groups.ts'
-import { systemClock } from '../../base/clock.ts'
 import { drained } from '../../base/drained.ts'
 import type {
   Acceptance,
@@ -43,13 +42,13 @@ import { auditJob } from '../access/job-audit.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, readFlag, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
+import { untilReported } from './node-report.ts'
 
 const jobs = ['backup', 'download', 'restore', 'verify', 'forget'] as const
-const pollMs = 100
-const reportMsMax = 10_000
 
 export async function listBackups(call: ClusterRequestContext): Promise<void> {
-  const { nodeId, request } = plan(call, await readView(call), 'list')
+  const view = await readView(call)
+  const { name, nodeId, request } = plan(call, view, 'list')
   const backups: BackupJson[] = []
   const warnings = new URLSearchParams()
   await call.api.backend.runBackupRequest(nodeId, request, {
@@ -59,6 +58,10 @@ export async function listBackups(call: ClusterRequestContext): Promise<void> {
     },
     signal: call.signal,
   })
+  if (backups.length === 0 && view.get('volume', name) === undefined) {
+    const text = `Neither the cluster nor the target has ${describeVolume(name)}. Check the name with "agent volume ls".`
+    warnings.append('warning', text)
+  }
   if (warnings.size > 0) call.response.setHeader('Skep-Warnings', warnings.toString())
   sendJson(call, 200, backups)
 }
@@ -90,7 +93,10 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     await api.backend.runBackupRequest(nodeId, request, { send, signal })
     if (Warning !== undefined) await send({ Warning })
     if (type === 'restore') await api.backend.submit(restored)
-    if (aside !== undefined) await untilReported(call, nodeId, aside)
+    await untilReported(
+      call,
+      (latest) => aside === undefined || dataOn(latest, nodeId, aside)?.setAside !== undefined,
+    )
     const group = groupOn(view, nodeId, [name])
     if (survey !== undefined && group !== undefined) {
       const report = { type: 'surveyed', id: group.id, epoch: group.epoch, name, survey } as const
@@ -101,21 +107,6 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     await send({ Error: `the job on ${nameOfNode(view, nodeId)} failed: ${reasonOf(error)}` })
   }
   response.end()
-}
-
-/**
- * Waits until the node has reported the data that it set aside, so that the user's next command finds
- * that data. The restore has succeeded even if the report does not arrive.
- */
-async function untilReported(
-  { api, signal }: ClusterRequestContext,
-  nodeId: NodeId,
-  name: string,
-): Promise<void> {
-  for (let waitedMs = 0; waitedMs < reportMsMax; waitedMs += pollMs) {
-    if (setAsideOn(api.backend.stale().view, nodeId).some((each) => each.name === name)) return
-    await systemClock.sleep(pollMs, signal)
-  }
 }
 
 export function readAcceptance(call: ClusterRequestContext): Acceptance {
@@ -233,7 +224,7 @@ function withBackupLabels(tasks: readonly Task[]): Task | undefined {
 function refusalOf(view: View, nodeId: NodeId): CodedError | undefined {
   const [node, name] = [view.get('node', nodeId), nameOfNode(view, nodeId)]
   if (node?.status.state !== 'ready') {
-    const text = `node ${name} is ${node?.status.state ?? 'not in the cluster'}; wait until it is ready, or restore the backup on another node with "agent volume restore --node NODE"`
+    const text = `node ${name} is ${node?.status.state ?? 'not in the cluster'}; wait until it is ready, or continue on another node WITHOUT THE LATEST CHANGES, with "agent volume mv --force" if that node has a copy, or else with "agent volume restore --node NODE"`
     return new CodedError('unavailable', text)
   }
   if (supports(node, 'volume-copies')) return undefined

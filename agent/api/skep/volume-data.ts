@@ -12,12 +12,13 @@ import type { DataAction } from '../../../core/object/volume/data-report.ts'
 import { isSetAsideName } from '../../../core/object/volume/destruction.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
 import type { View } from '../../../core/store/view.ts'
-import { isVolumeLost, setAsideOn } from '../../../core/store/volume-data.ts'
+import { dataOn, isVolumeLost, setAsideOn } from '../../../core/store/volume-data.ts'
 import { groupOn, holdsCopy, nameOfNode } from '../../../core/store/volume-groups.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, sendJson, sendNothing } from '../http/request-context.ts'
 import { engineErrorOf } from '../proxy/engine.ts'
 import { volumeTimeoutMs } from '../proxy/volumes.ts'
+import { untilReported } from './node-report.ts'
 import { volumeName } from './volume-moves.ts'
 
 export async function acceptData(call: ClusterRequestContext): Promise<void> {
@@ -42,6 +43,7 @@ export async function acceptData(call: ClusterRequestContext): Promise<void> {
     throw new CodedError('failed-precondition', text)
   }
   await askNode(call, view, { nodeId, action: 'accept' })
+  await untilReported(call, (latest) => dataOn(latest, nodeId, name)?.loss === undefined)
   sendNothing(call, 204)
 }
 
@@ -59,6 +61,7 @@ export async function discardData(call: ClusterRequestContext): Promise<void> {
     // The node's own report may have arrived first.
     if (!hasCode(error, 'not-found')) throw error
   })
+  await untilReported(call, (latest) => dataOn(latest, nodeId, name)?.setAside === undefined)
   sendNothing(call, 204)
 }
 
