@@ -15,6 +15,7 @@ import {
   planRestored,
   type StorageStep,
 } from '../../../core/machine/volume/order-steps.ts'
+import { groupIdentity, isExchanged } from '../../../core/object/volume/data-identity.ts'
 import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
@@ -72,6 +73,8 @@ export class OrderRun {
     const ignored = { tasks: [], backups: [], identities: [], isCounted: false, isAhead: false }
     const isSame = equal({ ...order, ...ignored }, { ...this.#order, ...ignored })
     if (!isSame || isRestored !== this.#isRestored) return false
+    // A new run begins with a round. Until that round, a failover would undo a restore.
+    if (hasExchangedData(this.#order, order)) return false
     const hasNewImages = !equal(imagesOf(order), imagesOf(this.#order))
     this.#order = order
     if (hasNewImages) this.#prefetch()
@@ -330,6 +333,13 @@ export class OrderRun {
       if (!signal.aborted) log('warn', 'volume.image-not-pulled', { reason: reasonOf(error) })
     })
   }
+}
+
+function hasExchangedData(before: GroupOrder, after: GroupOrder): boolean {
+  if (before.type !== 'primary' || after.type !== 'primary') return false
+  return after.names.some((name) =>
+    isExchanged(groupIdentity(before, name), groupIdentity(after, name)),
+  )
 }
 
 function imagesOf(order: GroupOrder): readonly string[] {

@@ -42,6 +42,15 @@ export function caughtUp(
   return own === undefined || (known?.id === own.id && known.epoch > own.epoch) ? known : own
 }
 
+/** Reports whether one writer has exchanged the files between the two identities, as a restore does. */
+export function isExchanged(
+  before: DataIdentity | undefined,
+  after: DataIdentity | undefined,
+): boolean {
+  if (before === undefined || before.nodeId !== after?.nodeId) return false
+  return after.id !== before.id || after.epoch > before.epoch
+}
+
 /** Returns the identity with which the node writes to data that it has received or already owns. */
 export function writtenBy(identity: DataIdentity, nodeId: NodeId): DataIdentity {
   return identity.nodeId === nodeId ? identity : { ...identity, nodeId, epoch: identity.epoch + 1 }

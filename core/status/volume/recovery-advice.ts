@@ -3,8 +3,9 @@
 import type { NodeId } from '../../base/id.ts'
 import { shellWord } from '../../base/shell-word.ts'
 import { nodeName } from '../../object/node.ts'
+import { isExchanged } from '../../object/volume/data-identity.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn, newerHolder } from '../../store/volume-data.ts'
+import { dataOn, knownIdentity, newerHolder } from '../../store/volume-data.ts'
 import {
   completeCopies,
   groupOn,
@@ -39,7 +40,7 @@ export function recoveryAdvice(view: View, volume: LostVolume): string {
   if (copy !== undefined && copy.nodeId !== newer?.id) {
     const wait = isNodeLost(view, copy.nodeId) ? ` when ${copy.node} is up again` : ''
     choices.push(
-      `Otherwise, start from the copy on ${copy.node}, which is ${copy.age} old, WITHOUT THE CHANGES since then, by running "agent volume mv --force ${word} ${shellWord(copy.node)}"${wait}.`,
+      `Otherwise, start from the copy on ${copy.node}, which ${copy.state}, WITHOUT THE CHANGES since then, by running "agent volume mv --force ${word} ${shellWord(copy.node)}"${wait}.`,
     )
   }
   const restore = `WITHOUT THE CHANGES since then, by running "agent volume restore --node ${shellWord(node)} ${word}".`
@@ -61,9 +62,7 @@ export function recoveryAdvice(view: View, volume: LostVolume): string {
 export function sourceAges(view: View, volume: LostVolume): readonly string[] {
   const { copy, backupAge } = sourcesOf(view, volume)
   return [
-    ...(copy === undefined
-      ? []
-      : [`The copy of ${volume.name} on ${copy.node} is ${copy.age} old.`]),
+    ...(copy === undefined ? [] : [`The copy of ${volume.name} on ${copy.node} ${copy.state}.`]),
     ...(backupAge === undefined
       ? []
       : [`The latest backup of ${volume.name} is ${backupAge} old.`]),
@@ -75,18 +74,22 @@ function sourcesOf(
   { nodeId, name, nowMs }: LostVolume,
 ): {
   readonly copy:
-    | { readonly nodeId: NodeId; readonly node: string; readonly age: string }
+    | { readonly nodeId: NodeId; readonly node: string; readonly state: string }
     | undefined
   readonly backupAge: string | undefined
 } {
   const group = groupOn(view, nodeId, [name])
   const copy = group && [...usableCopies(view, group), ...completeCopies(view, group)][0]
   const backupAtMs = group?.backups.find((each) => each.name === name)?.backup?.succeededAtMs
+  const held = dataOn(view, copy?.nodeId, name)?.identity
+  const caveat = isExchanged(held, knownIdentity(view, nodeId, name))
+    ? ' and predates a restore or replacement of the data'
+    : ''
   return {
     copy: copy && {
       nodeId: copy.nodeId,
       node: nameOfNode(view, copy.nodeId),
-      age: formatAge(nowMs - (copy.cutAtMs ?? 0)),
+      state: `is ${formatAge(nowMs - (copy.cutAtMs ?? 0))} old${caveat}`,
     },
     backupAge: backupAtMs === undefined ? undefined : formatAge(nowMs - backupAtMs),
   }

@@ -203,11 +203,41 @@ t.test('a restore keeps a copy that has not seen the preceding wipe', async (t) 
   const { body } = await post('undone/restore')
   t.notMatch(body, '"Error"')
   t.match(await post(`${/"SetAside":"(.+?)"/.exec(body)?.[1]}/discard`), { status: 204 })
+  const overview = await site.agent(n1).json({ path: '/skep/overview' })
+  t.notMatch(JSON.stringify(overview), 'discard --node n2 undone_before')
   await site.agent(n3).start()
   await discardKept(n3, 'was replaced')
   t.ok(await hasRows(n2, 'undone'))
   await site.must(n1, 'service', 'rm', 'undone')
 })
+
+for (const place of selectVariants([n2, n3], [n2])) {
+  t.test(`a copy gets restored data at once, or is known to lack it (n${place + 1})`, async (t) => {
+    const [name, other] = [`prompt${place}`, n2 + n3 - place]
+    await startCopied(name, place, name)
+    await site.must(n1, 'volume', 'backup', name)
+    t.match((await site.cli(n1, 'volume', 'backups', 'promt')).stderr, 'Check the name')
+    await site.inVolume(place, name, 'touch later')
+    const hasLater = async () => /later/.test(await site.inVolume(other, name, 'ls'))
+    await site.until('the later file in the copy', hasLater)
+    await update(name, '--label-add', 'skep.volume.interval=1h')
+    const restore = async (): Promise<void> => {
+      const said = await site.must(n1, 'volume', 'restore', name)
+      await site.must(n1, 'volume', 'discard', /\w+_before-[\d-]+/.exec(said)?.[0] ?? '')
+    }
+    await restore()
+    await site.until('the restored files in the copy', async () => !(await hasLater()))
+
+    await site.agent(other).stop()
+    await restore()
+    await site.agent(place).kill()
+    await site.agent(other).start()
+    await site.awaitStatus(new RegExp(`The copy of ${name} [^.]* old and predates a restore`))
+    await site.agent(place).start()
+    await site.awaitRunning(name, 1)
+    await site.must(n1, 'service', 'rm', name)
+  })
+}
 
 t.test('a restore of intact data is not taken for a wipe', async (t) => {
   await startCopied('again', n3, 'again')
