@@ -88,6 +88,9 @@ t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t
     }
     return kills
   }
+  const noteLogs = async (): Promise<void> => {
+    for (const machine of machines) note(await machine.must('journalctl -n 150 -o short-monotonic'))
+  }
   const awaitServices = async (): Promise<void> => {
     const list = "agent service ls --format '{{.Name}} {{.Replicas}}' | grep -E '^(site|web)'"
     await waitFor({ what: 'running services', ...patience, everyMs: 5_000 }, async () => {
@@ -161,7 +164,7 @@ t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t
   for (const failure of await churn(lanes, atOnceMs)) note(failure)
   note(`${await reportMemory()} OOM kills\n${(await first.run('agent status')).stdout}`)
   if (!t.strictSame(await agents(), agentsBefore, 'no agent died during concurrent churn')) {
-    for (const machine of machines) note(await machine.must('journalctl -n 150 -o short-monotonic'))
+    await noteLogs()
   }
   await awaitServices()
 
@@ -174,10 +177,8 @@ t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t
     async () =>
       /The upgrade is (complete|paused).*/.exec((await first.run('agent upgrade')).stdout)?.[0],
   )
-  t.match(
-    upgrade,
-    new RegExp(`complete: ${machineCount} of ${machineCount} (node is|nodes are) done`),
-  )
+  const done = new RegExp(`complete: ${machineCount} of ${machineCount} (node is|nodes are) done`)
+  if (!t.match(upgrade, done)) await noteLogs()
   await awaitServices()
   t.equal(await reportMemory(), killsBefore, 'the upgrade caused no OOM kill')
 
