@@ -212,7 +212,7 @@ t.test('a restore keeps a copy that has not seen the preceding wipe', async (t) 
 })
 
 for (const place of selectVariants([n2, n3], [n2])) {
-  t.test(`a copy gets restored data at once, or is known to lack it (n${place + 1})`, async (t) => {
+  t.test(`a restore updates a reachable copy immediately (n${place + 1})`, async (t) => {
     const [name, other] = [`prompt${place}`, n2 + n3 - place]
     await startCopied(name, place, name)
     await site.must(n1, 'volume', 'backup', name)
