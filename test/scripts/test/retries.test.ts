@@ -137,16 +137,27 @@ const endings = [
 
 for (const { rest, totals, code } of endings) {
   t.test(`.ci/run ends with "${totals}" if test-rest runs "${rest}"`, async (t) => {
-    const checkout = scratchDirectory(t)
-    cpSync(join(root, '.ci'), join(checkout, '.ci'), { recursive: true })
-    // These programs replace the real ones, so that the script has nothing to install.
-    const make = `if [ "$1" = test ]; then echo 2 passed, 0 failed; else ${rest}; fi`
-    write(join(checkout, 'bin/make'), `#!/bin/sh\n${make}\n`)
-    write(join(checkout, 'bin/git'), '#!/bin/sh\n')
-    const env = { PATH: `${join(checkout, 'bin')}:${process.env['PATH']}` }
-    const ended = await run('bash', [join(checkout, '.ci/run')], { env, timeoutMs })
+    const ended = await runCi(t, 'echo 2 passed, 0 failed', rest)
     t.strictSame(ended.stdout.match(/^\d+ passed.*/gm), [totals])
     t.ok(ended.stdout.endsWith(`\n${totals}\n`))
     t.equal(ended.code, code)
   })
+}
+
+t.test('.ci/run repeats the failures of `make test` at its end', async (t) => {
+  const first = 'echo ok; echo FAILED a.test.ts; echo reason; echo 2 passed, 1 failed; false'
+  const { stdout } = await runCi(t, first, 'echo 3 passed, 0 failed')
+  t.match(stdout, /test-rest: .*\nFAILED a.test.ts\nreason\n5 passed, 1 failed\n$/)
+})
+
+/** Runs .ci/run with two shell commands in place of its targets. */
+function runCi(t: Test, first: string, rest: string) {
+  const checkout = scratchDirectory(t)
+  cpSync(join(root, '.ci'), join(checkout, '.ci'), { recursive: true })
+  // These programs replace the real ones, so that the script has nothing to install.
+  const make = `if [ "$1" = test ]; then ${first}; else ${rest}; fi`
+  write(join(checkout, 'bin/make'), `#!/bin/sh\n${make}\n`)
+  write(join(checkout, 'bin/git'), '#!/bin/sh\n')
+  const env = { PATH: `${join(checkout, 'bin')}:${process.env['PATH']}` }
+  return run('bash', [join(checkout, '.ci/run')], { env, timeoutMs })
 }
