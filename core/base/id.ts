@@ -21,6 +21,7 @@ export type AuditId = Branded<'audit'>
 export type LoginId = Branded<'login'>
 export type CredentialId = Branded<'credential'>
 export type CertificateId = Branded<'certificate'>
+export type ContainerId = Branded<'container'>
 
 const digits = '0123456789abcdefghijklmnopqrstuvwxyz'
 
@@ -32,6 +33,15 @@ export function makeId<Id extends string>(random: Random): Id {
   let text = ''
   for (let at = 0; at < idLength; at++) text += digits[below(random, 36)]
   return text as Id
+}
+
+/**
+ * Returns 64 random hex digits. The first 12 become the container's hostname, so they include a letter,
+ * as in Docker. Resolvers take a name that has only digits for an IPv4 address.
+ */
+export function makeContainerId(random: Random): ContainerId {
+  const text = Array.from({ length: 64 }, () => digits[below(random, 16)]).join('')
+  return /^\d{12}/.test(text) ? makeContainerId(random) : asId(text)
 }
 
 /** Reports whether the text has the format of an ID. */

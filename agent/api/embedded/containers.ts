@@ -2,7 +2,9 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { makeContainerId } from '../../../core/base/id.ts'
 import { record, text } from '../../../core/base/loose-json.ts'
+import { seededRandom } from '../../../core/base/random.ts'
 import { parseFilters } from '../../../core/store/query.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
 import {
@@ -46,7 +48,7 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
   const platform = call.query.get('platform') ?? undefined
   const built = platformOf({ platform: image.document.json })
   if (platform !== undefined) checkPlatform(reference, built, parsePlatform(platform))
-  const id = Buffer.from(clock.randomBytes(32)).toString('hex')
+  const id = makeContainerId(seededRandom(clock.randomBytes(16)))
   const name = call.query.get('name')?.replace(/^\//, '') || `container-${id.slice(0, 8)}`
   checkName(name)
   const others = (): readonly Container['config'][] =>

@@ -6,9 +6,16 @@
 import { arch, availableParallelism, cpus, hostname, machine, totalmem } from 'node:os'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
-import { asId, type NetworkId, type NodeId, type TaskId } from '../../../core/base/id.ts'
+import {
+  asId,
+  makeContainerId,
+  type NetworkId,
+  type NodeId,
+  type TaskId,
+} from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { record } from '../../../core/base/loose-json.ts'
+import { seededRandom } from '../../../core/base/random.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
 import type { Task } from '../../../core/object/task.ts'
@@ -185,7 +192,7 @@ class EmbeddedExecutor {
     const resolved = resolveConfig(edits === undefined ? asked : withEdits(asked, edits), {
       image: withoutNested(image, nested),
       nowMs: clock.nowMs(),
-      id: Buffer.from(clock.randomBytes(32)).toString('hex'),
+      id: makeContainerId(seededRandom(clock.randomBytes(16))),
       hostnameOf: (id) => containers.find(id)?.config.hostname,
       ownAddress: () => networks.claim(containers.list().map((each) => each.config)),
     })

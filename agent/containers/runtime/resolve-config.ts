@@ -5,6 +5,7 @@ import { hostname } from 'node:os'
 import { derivedMac } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import type { ContainerId } from '../../../core/base/id.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { defaultStopGraceNs } from '../../../core/object/defaults.ts'
 import type { HealthConfig, Mount } from '../../../core/object/service.ts'
@@ -26,8 +27,7 @@ export interface ImageDefaults {
 }
 
 export interface ResolveContext {
-  /** The container ID, which has 64 hex digits. */
-  readonly id: string
+  readonly id: ContainerId
   readonly nowMs: number
   readonly image: { readonly id: string; readonly config: ImageDefaults }
   /** Allocates an address on the default network, for a container that specifies no network. */
