@@ -1,6 +1,9 @@
 // The entry point. The daemon and the commands are loaded separately, so that the daemon does not keep the code of the
 // commands in memory.
 
+import { findRefusal } from './base/command-admission.ts'
+import { isSmallMachine } from './base/small-machine.ts'
+
 async function main(args: readonly string[]): Promise<number> {
   const [word, ...rest] = args
   if (word === 'daemon' && !rest.includes('--help') && !rest.includes('-h')) {
@@ -14,6 +17,11 @@ async function main(args: readonly string[]): Promise<number> {
   if (word === '__traffic') {
     const { runTraffic } = await import('./traffic/process/run-traffic.ts')
     return runTraffic(rest)
+  }
+  const refusal = isSmallMachine() ? findRefusal(args) : undefined
+  if (refusal !== undefined) {
+    process.stderr.write(`${refusal}\n`)
+    return 1
   }
   const { runCommand } = await import('./run-command.ts')
   return runCommand(args)

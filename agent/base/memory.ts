@@ -14,6 +14,7 @@
 import { freemem } from 'node:os'
 import { CodedError } from '../../core/base/error.ts'
 import { readFileSync, readlinkSync } from '../../net/linux/kernel-files.ts'
+import { readAnonymousBytes } from '../../net/linux/process-facts.ts'
 import { checked, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
 import type { Clock } from './clock.ts'
@@ -157,8 +158,7 @@ export function isShortOfMemory(): boolean {
 }
 
 function readOwnMemory(): { availableBytes: number; ownBytes: number } {
-  const kilobytes = /^RssAnon:\s+(\d+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1]
-  return { availableBytes: freemem(), ownBytes: Number(kilobytes ?? 0) * 1024 }
+  return { availableBytes: freemem(), ownBytes: readAnonymousBytes('self') }
 }
 
 /**

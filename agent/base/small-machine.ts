@@ -8,7 +8,7 @@ import type { Clock } from './clock.ts'
 const smallBytesMax = 320 * 2 ** 20
 
 /** Below this much available memory, the code of the agent no longer fits into the file cache. */
-const exhaustedBytes = 25e6
+export const exhaustedBytes = 25e6
 /** A command ends after this many checks in a row. Concurrent commands differ, so that one may remain. */
 const checks = { min: 10, spread: 10, everyMs: 2_000 } as const
 

@@ -10,6 +10,7 @@ import type { AccessBatch } from '../../net/balance/web/access-batch.ts'
 import { type AskOutside, OutsideCalls } from '../../net/balance/web/outside-calls.ts'
 import { emptyDnsTable } from '../../net/dns/dns-table.ts'
 import { readTextIfAny, writeFileSync } from '../../net/linux/kernel-files.ts'
+import { readStatFields } from '../../net/linux/process-facts.ts'
 import type { NamedSocket } from '../../net/linux/sockets/kept-sockets.ts'
 import { closeFd } from '../../net/native/ffi.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
@@ -172,9 +173,7 @@ export class TrafficProcess {
       this.#isPolled = true
       return void this.ask({ type: 'poll' })
     }
-    const [state, ...fields] = readTextIfAny(`/proc/${this.pid}/stat`)
-      .replace(/^.*\) /s, '')
-      .split(' ')
+    const [state, ...fields] = readStatFields(this.pid)
     const cpuMs = ((Number(fields[10]) + Number(fields[11])) * 1_000) / ticksPerSecond
     const hungMs = state === 'D' ? 0 : state === 'R' ? cpuMs - (this.#cpuMs ?? cpuMs) : elapsedMs
     this.#cpuMs = cpuMs

@@ -74,6 +74,8 @@ async function warm(): Promise<void> {
     response.end(text)
   })
   await new Promise<void>((resolve) => server.listen(socket, resolve))
+  // If the main program fails before it runs a command, the server must not keep the build waiting.
+  server.unref()
   try {
     for (const { words, expected } of commands) {
       const printed = await runCommand(['-H', `unix://${socket}`, ...words])
@@ -108,7 +110,7 @@ async function runCommand(words: readonly string[]): Promise<string> {
       return bytes.length
     }
     process.argv.splice(2, Infinity, ...words)
-    run('main', () => watched)
+    run('main', (name) => process.getBuiltinModule(name) ?? watched)
     if ((await promise) !== 0) throw new Error(`code-cache: ${words.join(' ')} failed: ${printed}`)
     return printed
   } finally {

@@ -8,6 +8,7 @@
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
 import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
+import { readStatFields } from '../../../net/linux/process-facts.ts'
 
 /** Limits the search if the family starts new processes as fast as they are stopped. */
 const roundsMax = 16
@@ -47,8 +48,6 @@ function listProcesses([path]: readonly string[]): readonly number[] {
 }
 
 function isRelated(pid: number, family: ReadonlySet<number>): boolean {
-  // The format is "pid (name) state ppid pgrp session ...", and the name may contain any character.
-  const text = readTextIfAny(`/proc/${pid}/stat`)
-  const [, parent, , session] = text.slice(text.lastIndexOf(')') + 2).split(' ')
+  const [, parent, , session] = readStatFields(pid)
   return family.has(Number(parent)) || family.has(Number(session))
 }
