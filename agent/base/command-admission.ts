@@ -22,7 +22,7 @@ export function findRefusal(
     exhaustedBytes,
   )
   if (availableBytes >= neededBytes) return undefined
-  return `This machine has only ${Math.floor(availableBytes / 1e6)} MB of available memory, and a further command needs ${Math.ceil(neededBytes / 1e6)} MB. The command was not run. Repeat it when the other "agent" commands (PID ${earlier.join(', ')}) have ended, or run it on another machine.`
+  return `This machine has only ${Math.floor(availableBytes / 1e6)} MB of available memory, and a further command needs ${Math.ceil(neededBytes / 1e6)} MB, so it was not run. End the other "agent" commands (PID ${earlier.join(', ')}) or wait for them. Instead of a pipe between two commands, use a file.`
 }
 
 /** The agent's own programs begin with two underscores, and installers rely on `--version`. */
