@@ -9,6 +9,7 @@ import { equal } from '../../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import {
+  dropReportMs,
   type LocalVolume,
   needsPrimaryCheck,
   planOrder,
@@ -203,7 +204,11 @@ export class OrderRun {
       case 'report': {
         const atMs = step.report.type === 'sealed' ? roundsAtMs.get(order.id) : undefined
         const age = atMs === undefined ? {} : { ageMs: clock.bootMs() - atMs }
-        return await reports.deliver({ ...step.report, ...age }, signal)
+        for (;;) {
+          await reports.deliver({ ...step.report, ...age }, signal)
+          if (order.type !== 'drop') return
+          await clock.sleep(dropReportMs, signal)
+        }
       }
       case 'flush':
       case 'send': {

@@ -104,6 +104,12 @@ export type StorageStep =
   /** Answers every round with the error. */
   | { readonly type: 'refuse'; readonly error: string }
 
+/**
+ * A node repeats its report at this interval for as long as a drop order lasts. The managers can accept
+ * the report, choose the node for a new copy and drop that too, before the node sees any other order.
+ */
+export const dropReportMs = 30_000
+
 const copyReason = 'it is a copy of a volume on another node'
 const moveReason = 'it is being moved to another node'
 

@@ -4,6 +4,7 @@
 import { equal } from '../../../../core/base/equal.ts'
 import type { NodeId } from '../../../../core/base/id.ts'
 import {
+  dropReportMs,
   isPrimaryRecord,
   type LocalVolume,
   nextRecord,
@@ -183,7 +184,7 @@ export class StorageNodes {
         while (isInUse(worker, step.names)) yield
       if (step.type === 'set-aside' && step.cause === 'diverged')
         yield* this.#deliver(worker, { type: 'set-aside', id, epoch, names: aside })
-      if (step.type === 'report') yield* this.#deliver(worker, step.report)
+      if (step.type === 'report') yield* this.#report(worker, order, step.report)
       if (step.type === 'send' && order.type === 'primary') yield* this.#send(worker, order)
       if (step.type === 'flush' && order.type === 'primary' && this.#planted !== 'no-last-round') {
         while (!(yield* this.#round(worker, order, step.toNodeId))) yield
@@ -222,6 +223,15 @@ export class StorageNodes {
     }
     this.cluster.lookAtDisk(worker.hostname)
     return aside
+  }
+
+  *#report(worker: Worker, order: GroupOrder, report: GroupReport): Steps {
+    for (;;) {
+      yield* this.#deliver(worker, report)
+      if (order.type !== 'drop') return
+      const dueMs = this.cluster.nowMs + dropReportMs
+      while (this.cluster.nowMs < dueMs) yield
+    }
   }
 
   /** A report takes a moment, so it can arrive after the group has changed. */

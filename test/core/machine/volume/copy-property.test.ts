@@ -11,6 +11,10 @@ t.test('no fault makes a move lose a write, or a failover start a second writer'
   }
 })
 
+t.test('a node that is dropped twice in one batch is released', async (t) => {
+  t.equal(copyFault(52506716), undefined)
+})
+
 t.test('the scenarios notice a node that breaks a rule', async (t) => {
   const cases: readonly (readonly [PlantedFault, RegExp])[] = [
     ['no-lease', /is written on|does not find its last write/],
