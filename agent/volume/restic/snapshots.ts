@@ -58,7 +58,10 @@ export function findSnapshot<T extends Pick<Snapshot, 'id'>>(
   const matches = snapshots.filter(({ id }) => id.startsWith(prefix))
   const [match] = matches
   if (match === undefined) {
-    const problem = snapshots.length === 0 ? 'there are no backups' : `no such backup: ${prefix}`
+    const problem =
+      snapshots.length === 0
+        ? 'there are no backups'
+        : `no such backup: ${prefix}; for a volume, "agent volume backups VOLUME" lists the IDs`
     throw new CodedError('not-found', problem)
   }
   if (matches.length === 1) return match
