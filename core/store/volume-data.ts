@@ -3,7 +3,7 @@
 import type { NodeId } from '../base/id.ts'
 import type { Node } from '../object/node.ts'
 import { isEnded } from '../object/task.ts'
-import { type DataIdentity, groupIdentity } from '../object/volume/data-identity.ts'
+import { type DataIdentity, groupIdentity, isExchanged } from '../object/volume/data-identity.ts'
 import type { DataReport, SetAsideData } from '../object/volume/data-report.ts'
 import { claimsOf, missingVolumeError } from '../object/volume/volume.ts'
 import type { VolumeGroup } from '../object/volume/volume-group.ts'
@@ -29,6 +29,17 @@ export function knownIdentity(
   return (
     dataOn(view, place?.nodeId, name)?.identity ??
     groupIdentity(groupOn(view, place?.nodeId, [name]), name)
+  )
+}
+
+/** Reports whether the node's copy still has files that a restore has replaced on the primary. */
+export function predatesRestore(
+  view: View,
+  { primaryId, names }: Pick<VolumeGroup, 'primaryId' | 'names'>,
+  nodeId: NodeId | undefined,
+): boolean {
+  return names.some((name) =>
+    isExchanged(dataOn(view, nodeId, name)?.identity, knownIdentity(view, primaryId, name)),
   )
 }
 

@@ -32,14 +32,14 @@ export async function startMove(call: ClusterRequestContext): Promise<void> {
   const view = await backend.read()
   const toNodeId = findNode(view, text(Node)).id
   const fromNodeId = From === '' ? undefined : sourceId(view, name, From)
-  await backend.submit({
+  const { warnings: Warnings } = await backend.submit({
     type: 'volume.move',
     name,
     toNodeId,
     ...defined({ fromNodeId }),
     isForced: Force,
   })
-  sendJson(call, 200, moveJson(await backend.read(), name, toNodeId))
+  sendJson(call, 200, { ...moveJson(await backend.read(), name, toNodeId), Warnings })
 }
 
 /** The source may have been removed from the cluster, and then only its ID identifies it. */

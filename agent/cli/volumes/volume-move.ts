@@ -8,7 +8,7 @@ import type { MoveJson } from '../../../core/status/volume/volume-json.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { interruptible, pollPatiently } from '../interruptible.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { type WarningsJson, writeLine, writeWarning } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
 import { type ProgressWriter, progressWriter, writeContinuing } from '../output/progress-lines.ts'
 import { nodeQuery } from './volumes.ts'
@@ -36,7 +36,8 @@ export async function moveVolume(context: CommandContext): Promise<number> {
     From: (await nodeQuery(context, 'from'))['node'],
     Force: flags.isOn('force'),
   }
-  const first = await api.post<MoveJson>(path, { body })
+  const first = await api.post<MoveJson & WarningsJson>(path, { body })
+  for (const warning of first.Warnings ?? []) writeWarning(io, plain(warning))
   if (flags.isOn('detach')) {
     writeLine(io.stdout, name)
     return 0

@@ -26,7 +26,13 @@ import type { StorageCommand, VolumeGroup, VolumeMove } from '../../object/volum
 import type { Draft } from '../../store/draft.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn, isPrimaryLost, isVolumeLost, newerHolder } from '../../store/volume-data.ts'
+import {
+  dataOn,
+  isPrimaryLost,
+  isVolumeLost,
+  newerHolder,
+  predatesRestore,
+} from '../../store/volume-data.ts'
 import {
   groupOn,
   groupsOf,
@@ -78,6 +84,11 @@ export function moveVolume(
     others.length === 0
       ? []
       : [`These volumes move too, because the same tasks use them: ${others.join(', ')}.`]
+  if (isForced && predatesRestore(draft, group, toNodeId)) {
+    warnings.push(
+      `The copy on ${to} predates a restore or replacement of the data, so this move brings back the earlier files. Repeat the restore after the move.`,
+    )
+  }
   const { move } = group
   if (move?.toNodeId === toNodeId && (isLossy(move) || !isForced)) return { id: group.id, warnings }
   if (move !== undefined && !(isForced && move.phase === 'copying')) {

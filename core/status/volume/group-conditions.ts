@@ -11,7 +11,7 @@ import { hasLeft, nodeName } from '../../object/node.ts'
 import { lossTexts } from '../../object/volume/data-report.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn } from '../../store/volume-data.ts'
+import { dataOn, predatesRestore } from '../../store/volume-data.ts'
 import { holdersOf, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import { checkEach } from '../check.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
@@ -102,7 +102,13 @@ function copyConditions(
       const message = `${subject} is being copied from ${primary} to ${node} for the first time.`
       return { ...common, message, help, expectedUntilMs: group.updatedAtMs + firstCopyMsMax }
     }
-    if (!isNodeLost(view, nodeId) && nowMs - cutAtMs < 2 * intervalMs + copySlackMs) return []
+    const dueMs = cutAtMs + 2 * intervalMs + copySlackMs
+    if (!isNodeLost(view, nodeId) && nowMs < dueMs) {
+      const message = `${subject} was restored or replaced on ${primary}, and its copy on ${node} still has the earlier files. They come back if that copy takes over before its update.`
+      return predatesRestore(view, group, nodeId)
+        ? { ...common, message, help, expectedUntilMs: dueMs }
+        : []
+    }
     const message = `${subject} has a copy on ${node} that is ${age} and is not being updated. Newer changes are lost if ${primary} fails.`
     return { ...common, message, help }
   }
@@ -168,7 +174,7 @@ function runningMove(view: View, group: VolumeGroup): FoundCondition[] {
       message: `${moving} (${phaseWords[phase]})${error === undefined ? '' : `, but the last attempt failed: ${withNodeNames(view, group, error)}`}`,
       sinceMs: startedAtMs,
       isUrgent: !isCopying,
-      help: `Skep retries automatically, and the data on the old node is intact. To abandon the move, run "agent ${cancel}".`,
+      help: `The data on the old node is intact, and Skep repeats any attempt that fails. To abandon the move, run "agent ${cancel}".`,
       causeIds: nodeCauses(primaryId, toNodeId),
       ...(error === undefined ? { expectedUntilMs: untilMs } : {}),
     },

@@ -3,9 +3,8 @@
 import type { NodeId } from '../../base/id.ts'
 import { shellWord } from '../../base/shell-word.ts'
 import { nodeName } from '../../object/node.ts'
-import { isExchanged } from '../../object/volume/data-identity.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn, knownIdentity, newerHolder } from '../../store/volume-data.ts'
+import { dataOn, newerHolder, predatesRestore } from '../../store/volume-data.ts'
 import {
   completeCopies,
   groupOn,
@@ -81,8 +80,7 @@ function sourcesOf(
   const group = groupOn(view, nodeId, [name])
   const copy = group && [...usableCopies(view, group), ...completeCopies(view, group)][0]
   const backupAtMs = group?.backups.find((each) => each.name === name)?.backup?.succeededAtMs
-  const held = dataOn(view, copy?.nodeId, name)?.identity
-  const caveat = isExchanged(held, knownIdentity(view, nodeId, name))
+  const caveat = predatesRestore(view, { primaryId: nodeId, names: [name] }, copy?.nodeId)
     ? ' and predates a restore or replacement of the data'
     : ''
   return {

@@ -206,6 +206,17 @@ t.test('a first copy and a move are changes in progress', async (t) => {
   }
 })
 
+t.test('a copy that predates a restore is listed until it is updated', async (t) => {
+  const at = (epoch: number) => ({
+    data: [{ name: 'data', identity: { id: 'd', epoch, nodeId: 'n2' } }],
+  })
+  const statusWith = (n3: NodePlan) =>
+    conditionsOf(site({ labels: two, group: copy(1), n2: at(2), n3 }), { nowMs })
+  t.strictSame(statusWith(at(1)).conditions, [])
+  t.match(statusWith(at(1)).transitions, [{ message: 'copy on n3 still has the earlier files' }])
+  t.strictSame(statusWith(at(2)).transitions, [])
+})
+
 t.test("a backup is overdue according to its schedule's time zone", async (t) => {
   const labels = { 'skep.backup.schedule': 'TZ=Asia/Tokyo 0 3 * * *' }
   const view = site({ labels, group: backups({ backup: lastNight }) })
