@@ -40,7 +40,7 @@ import {
   type TrialRecord,
 } from './trial-record.ts'
 
-/** A new agent must reach a manager within this time plus five times the last start time. */
+/** The time in which a new agent must reach a manager on a machine that starts it instantly. */
 const reachSeconds = 20
 /** The time from the first session until the trial must have been confirmed. */
 const confirmSeconds = 120
@@ -49,6 +49,15 @@ const confirmSeconds = 120
  * sockets and its unlock key.
  */
 const alarmMarginSeconds = 3
+
+/**
+ * Returns the time in which a new agent must reach a manager. A slow machine gets up to 20 times its last
+ * start time, because that start may have had no cluster, no containers and no other work.
+ */
+export function reachSecondsAfter(startMs: number): number {
+  const start = startMs / 1_000
+  return Math.ceil(Math.max(reachSeconds + 5 * start, Math.min(20 * start, 240)))
+}
 
 export interface InstallationOptions {
   readonly stateDirectory: string
@@ -115,7 +124,7 @@ export class LocalInstallation implements Installation {
   }
 
   get #reachSeconds(): number {
-    return reachSeconds + Math.ceil((5 * this.noteStarted()) / 1_000)
+    return reachSecondsAfter(this.noteStarted())
   }
 
   /**
@@ -277,10 +286,13 @@ export class LocalInstallation implements Installation {
   }
 
   #limitTrial(deadlineBootMs: number, problem: string): void {
-    const { clock, log } = this.#options
+    const { stopSecondsMax: seconds, clock, log } = this.#options
     this.#cancelLimit?.()
     const ms = deadlineBootMs - alarmMarginSeconds * 1_000 - clock.bootMs()
     this.#cancelLimit = clock.after(Math.max(0, ms), () => {
+      // On a slow machine, the alarm would end the process before it has recorded the reason.
+      terminateAfter(seconds)
+      allowSilence(process.env['NOTIFY_SOCKET'], { seconds, log })
       this.abandon(`the new agent ${problem}`).catch((error: unknown) =>
         log('debug', 'upgrade.not-abandoned', { error: reasonOf(error) }),
       )

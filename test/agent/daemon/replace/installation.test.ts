@@ -7,7 +7,10 @@ import t, { type Test } from 'tap'
 import { bootId } from '../../../../agent/base/boot-id.ts'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { executablePaths, trialMarkOf } from '../../../../agent/daemon/replace/executable-paths.ts'
-import { LocalInstallation } from '../../../../agent/daemon/replace/installation.ts'
+import {
+  LocalInstallation,
+  reachSecondsAfter,
+} from '../../../../agent/daemon/replace/installation.ts'
 import {
   installNewFile,
   prepareNewFile,
@@ -18,6 +21,7 @@ import { saveRecord, type TrialRecord } from '../../../../agent/daemon/replace/t
 import { recordCrash } from '../../../../agent/storage/crash-record.ts'
 import { type Disk, realDisk } from '../../../../agent/storage/disk.ts'
 import type { AgentFile } from '../../../../core/object/agent-file.ts'
+import { libc } from '../../../../net/native/ffi.ts'
 import { sha256 } from '../../../../net/secure/crypto.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
@@ -146,6 +150,10 @@ t.test('an agent on trial reports the state level of the installed file', async 
   t.ok(installation.stateLevel() > 3)
 })
 
+t.test('a slow machine gets much longer than its last start to reach a manager', async (t) => {
+  t.same([400, 9_000, 30_000, 60_000].map(reachSecondsAfter), [22, 180, 240, 320])
+})
+
 t.test('an agent that reaches no manager returns to the installed file by itself', async (t) => {
   const { paths, start, replaced } = await onTrial(t, { deadlineBootMs: 0, wasUnconnected: true })
   const installation = await start(true)
@@ -154,6 +162,7 @@ t.test('an agent that reaches no manager returns to the installed file by itself
   t.has(await Promise.race([replaced, systemClock.sleep(20_000, timeout.signal)]), {
     path: paths.installedPath,
   })
+  t.not(libc().alarm(0), 0, 'the rollback has its own time limit')
   t.match(installation.trial(), { reason: /did not reach a manager/, wasUnconnected: true })
 })
 
