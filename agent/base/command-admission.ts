@@ -7,8 +7,8 @@ import { readdirSync, readlinkSync, readTextIfAny } from '../../net/linux/kernel
 import { readAnonymousBytes, readStatFields } from '../../net/linux/process-facts.ts'
 import { exhaustedBytes } from './small-machine.ts'
 
-/** The anonymous memory of a command that has been loaded. It has half as much before that. */
-const commandBytes = 16e6
+/** The memory of a command that waits, with its page tables. It has 8 MB before it is loaded. */
+const commandBytes = 20e6
 
 /** Returns the reason why this process must not run the command, or undefined if it may. */
 export function findRefusal(
