@@ -26,6 +26,10 @@ t.test(
   },
 )
 
+t.test('a return keeps later changes beside a broken service that no files listed', async (t) => {
+  t.strictSame(new Story(new Site(), 1702172082).play(stepCount).violations, [])
+})
+
 t.test('an update continues after its node has returned with both tasks of a slot', async (t) => {
   t.strictSame(new Story(new Site(), 3062).play(stepCount).violations, [])
 })

@@ -287,9 +287,16 @@ export class Story {
     this.log.push(`applied: ${rollout.intent} ${current}`)
     const [found, wanted] = [this.#snapshot(), this.#snapshots.get(current)]
     this.#expect(isDeepStrictEqual(found, wanted), `restore: ${JSON.stringify({ found, wanted })}`)
-    // A deployment neither changes nor judges a service that its files do not list.
+    // A deployment neither changes nor judges a service that its files do not list. The record of
+    // later manual changes inherits such a service from the good deployment.
+    const isJudged = (name: string, image: string): boolean =>
+      this.#proven.get(current)?.includes(name) ??
+      [...this.#proven].every(
+        ([number, listed]) =>
+          listed.includes(name) || this.#snapshots.get(number)?.[name]?.image !== image,
+      )
     const isBroken = Object.entries(found).some(
-      ([name, { image }]) => isBad(image) && (this.#proven.get(current)?.includes(name) ?? true),
+      ([name, { image }]) => isBad(image) && isJudged(name, image),
     )
     this.#expect(
       rollout.intent !== 'return' || !isBroken,
