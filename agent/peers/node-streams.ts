@@ -83,6 +83,8 @@ const kinds = {
 }
 const kindTextMax = 64
 const answerMsMax = 3_000
+/** A node that dials back has 3 s to connect and 5 s for its handshake, and must then answer. */
+const dialBackMsMax = 8_000 + answerMsMax
 /** After a direct connection fails, the node is not dialed again for this long. */
 const indirectMs = 15_000
 
@@ -191,7 +193,7 @@ class StreamOpener {
       // Only a manager can ask a node to dial back, because only managers are certain to have a
       // reachable address.
       if (isManager()) {
-        await peers.request(nodeId, kinds.reach, {}, { timeoutMs: answerMsMax, signal })
+        await peers.request(nodeId, kinds.reach, {}, { timeoutMs: dialBackMsMax, signal })
       }
     }
     return await peers.openStream(nodeId, kind, header, { signal })

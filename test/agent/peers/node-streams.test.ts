@@ -4,6 +4,7 @@
 import t, { type Test } from 'tap'
 import { createNodeStreams, type NodeStreams } from '../../../agent/peers/node-streams.ts'
 import { present } from '../../../core/base/assert.ts'
+import { handshakeTimeoutMs } from '../../../net/secure/secure-stream.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { connectNodes, type MemoryNode, makeMemoryNode } from './memory-cluster.ts'
@@ -95,6 +96,15 @@ t.test('a manager relays for a worker only the streams that a worker may open', 
   const [one, , three, four] = await makeCluster(t)
   t.equal(await say(one, three, onlyManagers), 'hello')
   await t.rejects(say(four, three, onlyManagers), { code: 'permission-denied' })
+})
+
+t.test('a manager waits for the handshake of a slow node that dials back', async (t) => {
+  const [one, , , four] = await makeCluster(t)
+  const limitsMs: number[] = []
+  one.peers.isStreamable = () => false
+  one.peers.request = async (_id, _kind, _body, { timeoutMs }) => limitsMs.push(timeoutMs)
+  t.equal(await say(one, four, echo), 'hello')
+  t.ok(limitsMs[0] > handshakeTimeoutMs)
 })
 
 t.test('a node that is not connected to any manager is unavailable', async (t) => {
