@@ -5,7 +5,7 @@
 //                  '-- after a pause -'
 //
 // Clients wait for a tunnel that was asked for. They do not wait for a node that has already failed to
-// provide one, unless that node was unreachable altogether.
+// provide one, unless that node was unreachable altogether or has only just lost its tunnel.
 
 import type { NodeId } from '../../../core/base/id.ts'
 import { webUiId } from '../../../core/object/domains/web-ui.ts'
@@ -28,6 +28,11 @@ export interface MeshOptions {
 const pauseMs = 3_000
 /** The delay before redialing a node that rejected the tunnel, as older agents do. */
 const refusedPauseMs = 60_000
+/**
+ * The failures of a node that had a tunnel cause no pause for this long. A change of its role or key makes
+ * dials fail briefly, and a client that the agent relays would not survive the agent's next restart.
+ */
+const graceMs = 5_000
 /** If the other node was to dial and no tunnel has arrived by then, it is asked again. */
 const askedMsMax = 20_000
 const pingCheckMs = 20
@@ -43,6 +48,8 @@ export class Mesh {
   readonly dialer: MeshDialer
   readonly #options: MeshOptions
   readonly #wishes = new Map<NodeId, Wish>()
+  /** Has the nodes that had a tunnel. The value is infinite until their next failure. */
+  readonly #graceEndsMs = new Map<NodeId, number>()
 
   constructor(options: MeshOptions) {
     const { tunnels, clock } = options
@@ -74,6 +81,11 @@ export class Mesh {
   }
 
   noteTunnel(nodeId: NodeId): void {
+    this.#graceEndsMs.set(nodeId, Infinity)
+    this.#forget(nodeId)
+  }
+
+  #forget(nodeId: NodeId): void {
     const wish = this.#wishes.get(nodeId)
     this.#wishes.delete(nodeId)
     if (wish !== undefined) release(wish)
@@ -82,14 +94,21 @@ export class Mesh {
   noteNoTunnel(nodeId: NodeId, isRefused: boolean): void {
     const wish = this.#wishes.get(nodeId)
     if (wish === undefined) return
-    wish.retryAtMs = this.#options.clock.steadyMs() + (isRefused ? refusedPauseMs : pauseMs)
+    const nowMs = this.#options.clock.steadyMs()
+    const graceEndMs = Math.min(this.#graceEndsMs.get(nodeId) ?? -Infinity, nowMs + graceMs)
+    if (nowMs < graceEndMs) {
+      this.#graceEndsMs.set(nodeId, graceEndMs)
+      return this.#forget(nodeId)
+    }
+    this.#graceEndsMs.delete(nodeId)
+    wish.retryAtMs = nowMs + (isRefused ? refusedPauseMs : pauseMs)
     wish.isRefused = isRefused
     release(wish)
   }
 
   /** Discards the tunnel requests that were sent to an agent that has disconnected. */
   reset(): void {
-    for (const nodeId of [...this.#wishes.keys()]) this.noteTunnel(nodeId)
+    for (const nodeId of [...this.#wishes.keys()]) this.#forget(nodeId)
   }
 
   #want(nodeId: NodeId): void {
@@ -118,7 +137,7 @@ export class Mesh {
     nodeId: NodeId,
     responds: (nodeId: NodeId) => Promise<boolean>,
   ): Promise<void> {
-    if (!(await responds(nodeId))) this.noteTunnel(nodeId)
+    if (!(await responds(nodeId))) this.#forget(nodeId)
   }
 
   /** A tunnel also responds while the agent of either node is away. */

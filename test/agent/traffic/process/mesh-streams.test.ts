@@ -122,3 +122,22 @@ t.test('a silent node gets no clients until it answers a ping', async (t) => {
   t.same(picks(), new Set(['alive']))
   await until('a rejection by an older agent, which counts as a response', () => picks().size === 2)
 })
+
+t.test('clients keep waiting for a tunnel that has only just been lost', async (t) => {
+  let nowMs = 0
+  const clock = { steadyMs: () => nowMs, after: () => () => undefined }
+  const mesh = new Mesh({ tunnels: { tunnelTo: () => undefined }, want: () => true, clock })
+  const waitsAfterFailure = (): boolean => {
+    mesh.dialer.tunnelTo(nodeId)
+    mesh.noteNoTunnel(nodeId, true)
+    mesh.dialer.tunnelTo(nodeId)
+    return mesh.dialer.awaitTunnel(nodeId, 1_000, () => undefined)
+  }
+  t.equal(waitsAfterFailure(), false, 'the node has never had a tunnel')
+  mesh.noteTunnel(nodeId)
+  const waits = [60_000, 64_000, 65_000].map((atMs) => {
+    nowMs = atMs
+    return waitsAfterFailure()
+  })
+  t.same(waits, [true, true, false])
+})
