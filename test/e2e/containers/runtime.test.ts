@@ -360,7 +360,9 @@ t.test('exec runs a program with pipes, as another user, or on a terminal', asyn
     return `${text}${exitCode}${error === undefined ? '' : ` ${error}`}`
   }
   t.equal(await run(['sh', '-c', 'echo $A; echo x >&2; exit 4']), 'b\n!x\n4')
-  const [first] = runtime.containers.processes(id ?? '')
+  // PIDs wrap around, so the first process need not have the lowest one.
+  const firstPid = runtime.containers.find(id ?? '')?.state.pid
+  const first = runtime.containers.processes(id ?? '').find(({ pid }) => pid === firstPid)
   t.match(first, { user: 'root', terminal: '?', command: /^sh -c trap exit/ })
   t.match(runtime.containers.usage(id ?? ''), {
     cpuNs: Number,
