@@ -205,6 +205,8 @@ t.test(
       web1,
     )
     const [old] = await node.awaitRunning('only', { count: 1 })
+    // A task waits only for the traffic process of its own node, and n1 may still be starting one.
+    await waitFor({ what: `page at ${url}`, timeoutMs: 60_000 }, () => node.client.fetch(url))
     await underTraffic(t, async () => {
       // The exit must be reported within the monitoring period, also on a slow machine.
       const crash = ['--args', 'sleep 2', '--update-monitor', '50s']
