@@ -33,6 +33,7 @@ export class UptimeRules {
   readonly #room: Room
   #before: ReadonlyMap<TaskId, Task> = new Map()
   #stopFirstAtMs = 0
+  #wasRollingBack = false
   /** The task that served most recently. */
   #last: Task | undefined
   #servedAtMs: number
@@ -68,6 +69,7 @@ export class UptimeRules {
       if (served.some(isLeftTo) || this.#mayEnd(now, task, order)) continue
       return `${nameOf(task)} was serving and was asked to stop (${order})\n${describe(tasks)}`
     }
+    this.#wasRollingBack = now.updateStatus?.state === 'rollback_started'
     this.#before = new Map(tasks.map((task) => [task.id, task]))
     if (servedBefore > 1 && servedBefore === ended.length && !tasks.some(isServing)) {
       const isAsked = this.#isDraining() || !this.#hasRoom(now)
@@ -126,7 +128,10 @@ export class UptimeRules {
   }
 
   #isBetter(now: Service, mate: Task, task: Task): boolean {
-    const monitorMs = fullUpdate(configOf(now)).monitorNs / 1e6
+    // A rollback can stop its last old task and complete in the same step.
+    const hasJustEnded = this.#wasRollingBack && now.updateStatus?.state === 'rollback_completed'
+    const configs = [configOf(now), ...(hasJustEnded ? [now.spec.rollback] : [])]
+    const monitorMs = Math.min(...configs.map((config) => fullUpdate(config).monitorNs)) / 1e6
     const hasProved = (each: Task): boolean => this.#cluster.nowMs - sinceMsOf(each) >= monitorMs
     if (sinceMsOf(mate) < sinceMsOf(task) || hasProved(mate)) return true
     // The tasks that showed this version to be stable may have been asked to stop at the same
