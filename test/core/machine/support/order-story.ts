@@ -91,15 +91,18 @@ class Story {
     if (nowMs - this.#servedAtMs > gapMsMax) return `web has not served for ${gapMsMax} ms`
     for (const { spec, status, createdAtMs } of web) {
       const version = `${spec.container.image} ${spec.forceUpdate}`
-      if (status.runningSinceMs === undefined || this.#seen.has(version)) continue
+      // A version has also run if a fault ends its container before the first health check.
+      const startedMs = status.state === 'starting' ? status.atMs : status.runningSinceMs
+      if (startedMs === undefined || this.#seen.has(version)) continue
       this.#seen.add(version)
       const { db, migrate } = this.#thereMs
-      // The container started earlier by the duration of its health check.
-      const startedMs = status.runningSinceMs - (spec.container.image === 'well:2000' ? 2_000 : 0)
+      // If the state `starting` was not reported, the container started before its health check.
+      const checkMs =
+        status.state !== 'starting' && spec.container.image === 'well:2000' ? 2_000 : 0
       // Dependencies are checked when a task is created, so they may stop while the task is being
       // scheduled.
-      if (Math.min(db, migrate) < Math.min(startedMs - lateMs, createdAtMs)) {
-        return `${version} first ran at ${status.runningSinceMs}, but db was last healthy at ${db} and the migration was last complete at ${migrate}`
+      if (Math.min(db, migrate) < Math.min(startedMs - checkMs - lateMs, createdAtMs)) {
+        return `${version} first ran at ${startedMs}, but db was last healthy at ${db} and the migration was last complete at ${migrate}`
       }
     }
     return undefined
