@@ -13,7 +13,8 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { MemberPeer, RequestHandler, StreamHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import type { Address } from '../../net/cluster/tcp.ts'
+import { type Address, connectTimeoutMs } from '../../net/cluster/tcp.ts'
+import { handshakeTimeoutMs } from '../../net/secure/secure-stream.ts'
 import { anything, id, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { joinStreams } from '../../net/wire/stream-failure.ts'
@@ -83,8 +84,8 @@ const kinds = {
 }
 const kindTextMax = 64
 const answerMsMax = 3_000
-/** A node that dials back has 3 s to connect and 5 s for its handshake, and must then answer. */
-const dialBackMsMax = 8_000 + answerMsMax
+/** A node that dials back must connect, complete its handshake and then answer. */
+const dialBackMsMax = connectTimeoutMs + handshakeTimeoutMs + answerMsMax
 /** After a direct connection fails, the node is not dialed again for this long. */
 const indirectMs = 15_000
 

@@ -26,7 +26,7 @@ export function formatAddress({ host, port }: Address): string {
 }
 
 /** The timeout for the TCP handshake, which excludes the Noise handshake. */
-const connectTimeoutMs = 3_000
+export const connectTimeoutMs = 3_000
 /** This is longer than the pauses between the pings of keepalive.ts, so it adds no traffic. */
 const keepAliveMs = 30_000
 /** The value of TCP_USER_TIMEOUT. It equals the timeout in keepalive.ts. dropout-guard.ts overrides it. */
