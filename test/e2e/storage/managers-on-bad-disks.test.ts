@@ -22,7 +22,7 @@ import { waitFor } from '../../support/wait.ts'
 const timeoutMs = 30_000
 /**
  * With the usual timeout of half a second, a pause of the leader's process causes an ordinary
- * election. The tests that count elections therefore use a timeout that outlasts such pauses.
+ * election. The tests that count elections or need one leader use a timeout that outlasts pauses.
  */
 const steady = { tickMs: 100, electionTicks: 30 }
 const electionMs = steady.tickMs * steady.electionTicks
@@ -226,7 +226,7 @@ t.test(
 
 t.test('the leader still serves reads when all disks are full', async (t) => {
   const root = smallDisks(t)
-  const client = await open(t, root)
+  const client = await open(t, root, steady)
   await client.submit(await client.leader(), configCommand('before'))
   const data = new Uint8Array(200_000).fill(1)
   const asked: Promise<number>[] = []
