@@ -5,10 +5,9 @@
 //   client --> manager --command-----> leader      responds after the commit
 //          --> manager --read index--> leader      then the manager reads locally
 //
-// While there is no leader, commands and reads wait briefly, because an election takes less than a
-// second. A command that the leader may have received is never sent twice. A read fails without
-// waiting if there has been no leader for a long time. The caller can then use `stale` to get the
-// local state and its age.
+// While there is no leader, commands and reads wait long enough for an election. A command that the
+// leader may have received is never sent twice. A read fails without waiting if there has been no
+// leader for a long time. The caller can then use `stale` to get the local state and its age.
 //
 // A leader that loses power or its link closes no connections. A read is therefore repeated as soon
 // as the leader changes. A command cannot be repeated, so on a fast network it is sent only to a
@@ -61,6 +60,8 @@ export interface LeaderClientOptions {
   readonly reachable: () => readonly string[]
   /** The time that this machine adds to its election timeout because it is slow. */
   readonly slowMs: number
+  /** Returns the current election timeout, which is longer on metered links and busy managers. */
+  readonly electionMs: () => number
   readonly clock: Clock
 }
 
@@ -73,6 +74,8 @@ const indexMsMax = 3_000
  * the election timeout, and a split vote needs a second election.
  */
 const slowFactor = 4
+/** Limits the wait for a long election, because `agent status` expects a response within 20 s. */
+const longElectionMsMax = 12_000
 const pauseMs = 20
 /** How long a response shows that the leader is alive. Back-to-back commands rely on it. */
 const aliveMs = 50
@@ -183,7 +186,7 @@ export class LeaderClient {
         await host.applied(reply.index)
         return this.#view
       },
-      () => (isPatient ? beganMs : (this.#lostAtMs ?? beganMs)),
+      () => (isPatient ? beganMs : Math.min(beganMs, this.#lostAtMs ?? beganMs)),
     )
   }
 
@@ -301,7 +304,7 @@ export class LeaderClient {
     there: (leaderId: NodeId) => Promise<T>,
     waitsFromMs: () => number,
   ): Promise<T> {
-    const { leader, clock } = this.#options
+    const { leader, electionMs, clock } = this.#options
     for (;;) {
       const current = leader()
       let refusal: CodedError | undefined
@@ -312,8 +315,9 @@ export class LeaderClient {
         if (!(error instanceof CodedError) || error.detail['isUntried'] !== true) throw error
         refusal = error
       }
-      const isOverdue = clock.steadyMs() - waitsFromMs() > this.#allow(leaderMsMax)
-      if (isOverdue) throw refusal ?? noLeader()
+      const longElectionMs = Math.min(slowFactor * electionMs(), longElectionMsMax)
+      const limitMs = Math.max(this.#allow(leaderMsMax), longElectionMs)
+      if (clock.steadyMs() - waitsFromMs() > limitMs) throw refusal ?? noLeader()
       await clock.sleep(pauseMs)
     }
   }

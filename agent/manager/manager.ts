@@ -225,6 +225,7 @@ export class Manager {
       clock,
       peers,
       slowMs: slowMsOf(options.startCpuMs ?? 0),
+      electionMs: () => machine.raft.electionTicks * timingOf(machine.view.cluster()).tickMs,
       reachable: () => {
         const { members } = machine.raft.membership
         return members.map(({ id }) => id).filter((id) => machine.isReachable(id))

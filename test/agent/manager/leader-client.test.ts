@@ -41,7 +41,7 @@ interface Stage {
   readonly pass: (ms: number) => void
 }
 
-function openStage(slowMs = 0): Stage {
+function openStage(slowMs = 0, electionMs = 500 + slowMs): Stage {
   const clock = manualClock()
   const client = new LeaderClient({
     host: {
@@ -70,6 +70,7 @@ function openStage(slowMs = 0): Stage {
     leader: () => stage.leader,
     reachable: () => [],
     slowMs,
+    electionMs: () => electionMs,
     clock: {
       ...clock,
       nowMs: clock.steadyMs,
@@ -163,6 +164,32 @@ t.test('on a slow machine, a command waits for two of its longer elections', asy
   const { ms, error } = await stage.outcome(stage.client.submit(command))
   t.match(error, { code: 'no-leader' })
   t.ok(ms >= 17_000 && ms < 17_100, `${ms} ms`)
+})
+
+t.test('the wait for a leader grows with the election timeout, up to a limit', async (t) => {
+  for (const [electionMs, waitMs] of [
+    [1_000, 5_000],
+    [2_000, 8_000],
+    [50_000, 12_000],
+  ] as const) {
+    const stage = openStage(0, electionMs)
+    stage.leader = { type: 'none' }
+    const { ms } = await stage.outcome(stage.client.submit(command))
+    t.ok(ms >= waitMs && ms < waitMs + 100, `${ms} ms for a timeout of ${electionMs} ms`)
+  }
+})
+
+t.test('a read does not restart its wait when the manager gives up on the leader', async (t) => {
+  const stage = openStage(0, 5_000)
+  stage.answer = new CodedError('unavailable', 'nobody answers')
+  stage.client.leaderChanged()
+  const reading = stage.client.read()
+  stage.pass(10_000)
+  stage.leader = { type: 'none' }
+  stage.client.leaderChanged()
+  const { ms, error } = await stage.outcome(reading)
+  t.match(error, { code: 'no-leader' })
+  t.ok(ms >= 2_000 && ms < 2_100, `${ms} ms`)
 })
 
 t.test(
