@@ -84,8 +84,14 @@ function copyConditions(
       return { ...common, message, help }
     }
     const age = cutAtMs === undefined ? 'incomplete' : `${formatAge(nowMs - cutAtMs)} old`
+    const isBeforeRestore = cutAtMs !== undefined && predatesRestore(view, group, nodeId)
+    const caveat = isBeforeRestore
+      ? ' If that copy takes over, it undoes a restore or replacement of the data.'
+      : ''
     if (error !== undefined && !isNodeLost(view, nodeId)) {
-      const message = `${subject} cannot be copied from ${primary} to ${node}: ${asSentence(withNodeNames(view, group, error))} The copy is ${age}.`
+      // The last error of a primary that is down may no longer apply.
+      const reason = isNodeLost(view, group.primaryId) ? `${primary} is down` : error
+      const message = `${subject} cannot be copied from ${primary} to ${node}: ${asSentence(withNodeNames(view, group, reason))} The copy is ${age}.${caveat}`
       return { ...common, message, help: 'Correct the cause. Skep retries automatically.' }
     }
     const [loss] = group.names.flatMap((name) => dataOn(view, nodeId, name)?.loss ?? [])
@@ -105,11 +111,9 @@ function copyConditions(
     const dueMs = cutAtMs + 2 * intervalMs + copySlackMs
     if (!isNodeLost(view, nodeId) && nowMs < dueMs) {
       const message = `${subject} was restored or replaced on ${primary}, and its copy on ${node} still has the earlier files. They come back if that copy takes over before its update.`
-      return predatesRestore(view, group, nodeId)
-        ? { ...common, message, help, expectedUntilMs: dueMs }
-        : []
+      return isBeforeRestore ? { ...common, message, help, expectedUntilMs: dueMs } : []
     }
-    const message = `${subject} has a copy on ${node} that is ${age} and is not being updated. Newer changes are lost if ${primary} fails.`
+    const message = `${subject} has a copy on ${node} that is ${age} and is not being updated. Newer changes are lost if ${primary} fails.${caveat}`
     return { ...common, message, help }
   }
   const found = group.copies.flatMap(check)

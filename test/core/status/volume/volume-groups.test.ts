@@ -210,11 +210,26 @@ t.test('a copy that predates a restore is listed until it is updated', async (t)
   const at = (epoch: number) => ({
     data: [{ name: 'data', identity: { id: 'd', epoch, nodeId: 'n2' } }],
   })
-  const statusWith = (n3: NodePlan) =>
-    conditionsOf(site({ labels: two, group: copy(1), n2: at(2), n3 }), { nowMs })
+  const statusWith = (n3: NodePlan, group = copy(1)) =>
+    conditionsOf(site({ labels: two, group, n2: at(2), n3 }), { nowMs })
   t.strictSame(statusWith(at(1)).conditions, [])
   t.match(statusWith(at(1)).transitions, [{ message: 'copy on n3 still has the earlier files' }])
   t.strictSame(statusWith(at(2)).transitions, [])
+  for (const [what, n3, group] of [
+    ['a node that is down', downFor(2), copy(1)],
+    ['a failing update', {}, copy(1, { error: 'the disk is full' })],
+    ['an overdue update', {}, copy(90)],
+  ] as const) {
+    const report = (epoch: number) => JSON.stringify(statusWith({ ...n3, ...at(epoch) }, group))
+    t.match(report(1), 'undoes a restore', what)
+    t.notMatch(report(2), 'undoes a restore', what)
+  }
+})
+
+t.test('the last error of a primary that is down is not shown as current', async (t) => {
+  const group = copy(1, { error: 'node n3 is unreachable' })
+  const lines = linesOf(site({ labels: two, group, n2: downFor(2) }), { nowMs })
+  t.match(lines.join('\n'), 'cannot be copied from n2 to n3: n2 is down.')
 })
 
 t.test("a backup is overdue according to its schedule's time zone", async (t) => {
