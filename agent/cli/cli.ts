@@ -244,7 +244,7 @@ async function runCommand(
       const ago = formatHumanDuration(api.staleMs).toLowerCase()
       writeWarning(
         invocation.io,
-        `The cluster has no reachable leader, so this output shows the state of ${ago} ago.`,
+        `The cluster has no reachable leader, so this output shows the state of ${ago} ago or earlier.`,
       )
     }
   }

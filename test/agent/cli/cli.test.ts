@@ -240,7 +240,7 @@ t.test('a response from a manager without a leader causes a warning on stderr', 
   t.strictSame(await run(['-H', server.host, 'service', 'ls', '-q']), {
     exitCode: 0,
     out: '',
-    err: 'WARNING: The cluster has no reachable leader, so this output shows the state of 12 seconds ago.\n',
+    err: 'WARNING: The cluster has no reachable leader, so this output shows the state of 12 seconds ago or earlier.\n',
   })
 })
 
