@@ -91,6 +91,8 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.match((await mustUp('a', version('one', 'sleep 999'))).stderr, /state version 4/)
       const good = await specs('a')
       const broken = version('two', 'echo no database; exit 3', { extra: shell('sleep 999') })
+      // A busy Docker can take seconds to report an exit, and a later failure does not count.
+      broken.services.web.deploy.update_config = { monitor: '30s' }
       const failed = await up('a', broken, '--rollback-on-failure')
       t.match(
         failed,
