@@ -189,10 +189,14 @@ async function updateServices(t: Test, site: ExampleSite): Promise<void> {
   const what = 'commit of the busy client'
   await waitFor({ what, timeoutMs, describe: () => busy.log() }, () => confirmed().length > 0)
 
+  const { host, url } = cluster.agent(0)
+  const update = ['env', `AGENT_HOST=${url}`, ...agentCommand(), 'service', 'update', '--force']
   await Promise.all(
-    Object.keys(replicas).map((name) =>
-      cluster.must(0, 'service', 'update', '-q', '--force', name),
-    ),
+    Object.entries(replicas).map(async ([name, count]) => {
+      // The replicas are replaced one after the other, and all services share the processors.
+      const { code, stderr } = await host.run([...update, '-q', name], (1 + count) * timeoutMs)
+      if (code !== 0) throw new Error(`the update of ${name} exited with ${code}: ${stderr}`)
+    }),
   )
   const kept = (await runningTasks(cluster)).filter((id) => before.includes(id))
   t.same(kept, [], 'the update replaces every task')
