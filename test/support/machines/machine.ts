@@ -214,7 +214,8 @@ export class Machine {
     if (this.#session?.isRunning !== true) {
       // A killed session leaves its socket behind, which would block a new session.
       rmSync(this.#sessionPath, { force: true })
-      const alive = ['-o', 'ServerAliveInterval=10', '-o', 'ServerAliveCountMax=6']
+      // While the agent starts, sshd gets a tenth of the emulated CPU, and can be silent for minutes.
+      const alive = ['-o', 'ServerAliveInterval=10', '-o', 'ServerAliveCountMax=30']
       const words = [
         'ssh',
         ...this.#sshOptions(),
