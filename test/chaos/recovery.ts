@@ -2,7 +2,9 @@
 // expensive, and all of them must pass in one attempt.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { incidentMs } from '../../core/base/bugs.ts'
 import { reasonOf } from '../../core/base/error.ts'
+import { errorEvents } from '../../core/base/error-events.ts'
 import type { Machine } from './machine.ts'
 import { pick, type Site } from './site.ts'
 import {
@@ -42,17 +44,29 @@ const checks: readonly Check[] = [
  */
 export async function awaitRecovery(site: Site): Promise<void> {
   const deadlineMs = performance.now() + recoverySecondsMax * 1000
+  let extensionMs: number | undefined
   for (;;) {
     const [violation] = site.problems
     if (violation !== undefined) throw new Error(violation)
     const problems = await findProblems(site).catch((error) => [reasonOf(error)])
     if (problems.length === 0) return
-    if (performance.now() > deadlineMs) {
+    const lateMs = performance.now() - deadlineMs
+    if (lateMs > 0) extensionMs ??= (await isUnstable(site)) ? incidentMs : 0
+    if (lateMs > (extensionMs ?? 0)) {
       const heading = `the cluster has not recovered within ${recoverySecondsMax} seconds:`
       throw new Error([heading, ...problems].join('\n'))
     }
     await sleep(500)
   }
+}
+
+/**
+ * Faults in successive rounds can depose the same leader, which the status reports for `incidentMs`.
+ * That report must still end, so a cluster that keeps changing its leader fails the round.
+ */
+async function isUnstable(site: Site): Promise<boolean> {
+  const { stdout } = await pick(site.managers, 0).cli(['status'])
+  return stdout.includes(errorEvents['raft.leadership-unstable'].text)
 }
 
 async function findProblems(site: Site): Promise<readonly string[]> {
