@@ -181,7 +181,7 @@ t.test('the wait for a leader grows with the election timeout, up to a limit', a
 
 t.test('a read does not restart its wait when the manager gives up on the leader', async (t) => {
   const stage = openStage(0, 5_000)
-  stage.answer = new CodedError('unavailable', 'nobody answers')
+  stage.answer = new CodedError('unavailable', 'the leader does not respond')
   stage.client.leaderChanged()
   const reading = stage.client.read()
   stage.pass(10_000)
@@ -208,7 +208,7 @@ t.test('a command that was never sent is retried', async (t) => {
   const unsent = new CodedError('unavailable', 'it ends', { detail: { isUnsent: true } })
   for (const { isConnected, error } of [
     { isConnected: true, error: unsent },
-    { isConnected: false, error: new CodedError('unavailable', 'nobody answers') },
+    { isConnected: false, error: new CodedError('unavailable', 'the leader does not respond') },
   ]) {
     const stage = openStage()
     const { answer } = stage
