@@ -58,7 +58,7 @@ soak: setup ## run the long cluster and virtual machine tests, the variants that
 	@SEED=$(SEED) MINUTES=20 $(NODE) scripts/test/chaos.ts site
 
 mutants: setup ## inject classic Raft bugs one at a time, and check that the simulator finds each
-	@$(NODE) scripts/test/mutants.ts
+	@$(NODE) scripts/test/mutants/raft.ts
 
 bench: setup ## run the benchmarks and compare the results with their budgets (needs root; FILES=... selects files)
 	@$(NODE) scripts/test/bench.ts $(FILES)

@@ -1,5 +1,5 @@
 // Defines deliberate bugs (mutants), grouped into classes of publicly reported bugs. Each mutant is
-// a source edit that scripts/test/mutants.ts applies to a copy of the tree, so Skep needs no
+// a source edit that scripts/test/mutants/raft.ts applies to a copy of the tree, so Skep needs no
 // switches for them. The text to replace must occur exactly once in its file, so that an outdated
 // mutant causes an error.
 //

@@ -19,7 +19,7 @@ t.test('the text that each mutant replaces occurs exactly once in its file', asy
 })
 
 t.test('the simulator and the scenarios run in the copy of the tree', { timeout: 0 }, async (t) => {
-  const args = ['scripts/test/mutants.ts', '--only', 'commit-old-term', '--seeds', '1']
+  const args = ['scripts/test/mutants/raft.ts', '--only', 'commit-old-term', '--seeds', '1']
   const ended = await run(process.execPath, args, { timeoutMs: 300_000, cwd: root })
   t.match(ended, { code: 0, stdout: /1 of 1 bugs killed \(1 by a scenario\)/ })
 })

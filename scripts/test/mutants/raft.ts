@@ -1,7 +1,7 @@
 // Applies each deliberate bug (mutant) of test/sim/mutants.ts to a copy of the source tree, and
 // checks that the simulator detects the bug.
 //
-//   node scripts/test/mutants.ts [--only NAME,NAME] [--seeds N] [--first SEED]
+//   node scripts/test/mutants/raft.ts [--only NAME,NAME] [--seeds N] [--first SEED]
 //
 // A mutant counts as detected ("killed") only if it fails with a seed that the unmodified tree
 // passes. The output shows the seed, the number of seeds tried and the violated invariant. A seed takes
@@ -14,7 +14,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync }
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
-import { classes, type Mutant, mutants } from '../../test/sim/mutants.ts'
+import { classes, type Mutant, mutants } from '../../../test/sim/mutants.ts'
 
 const { values } = parseArgs({
   options: {
@@ -25,7 +25,7 @@ const { values } = parseArgs({
 })
 
 const quickSeedsMax = 60
-const root = join(import.meta.dirname, '../..')
+const root = join(import.meta.dirname, '../../..')
 const tree = mkdtempSync(join(tmpdir(), 'skep-mutants-'))
 process.on('exit', () => rmSync(tree, { recursive: true }))
 for (const path of ['agent', 'core', 'net', 'scripts', 'test', 'package.json'])
