@@ -30,10 +30,11 @@ export interface RunOptions {
 const graceMs = 10_000
 
 const groups = new Set<number>()
+let isStopping = false
 
 /**
  * Runs `command` and waits for it to exit. Rejects only if the command cannot start, never because
- * of its exit code.
+ * of its exit code. After a signal to this process (`stopGroupsOnSignal`), it never returns.
  */
 export function run(
   command: string,
@@ -41,6 +42,7 @@ export function run(
   options: RunOptions,
 ): Promise<ProcessResult> {
   return new Promise((resolve, reject) => {
+    if (isStopping) return
     const started = performance.now()
     const child = spawn(command, args, {
       cwd: options.cwd,
@@ -90,6 +92,7 @@ export function run(
     })
     child.on('close', (code, signal) => {
       settle()
+      if (isStopping) return void (groups.size === 0 && process.exit(130))
       resolve({
         code,
         signal,
@@ -102,12 +105,31 @@ export function run(
   })
 }
 
+/** Calls `work` for each item in order, with at most `concurrency` calls at a time. */
+export async function mapConcurrently<T, R>(
+  items: readonly T[],
+  concurrency: number,
+  work: (item: T) => Promise<R>,
+): Promise<R[]> {
+  const waiting = items.entries()
+  const results: R[] = []
+  async function worker(): Promise<void> {
+    for (const [index, item] of waiting) results[index] = await work(item)
+  }
+  await Promise.all(Array.from({ length: concurrency }, worker))
+  return results
+}
+
 /**
- * Installs signal handlers that stop all running process groups when this process is asked to stop.
+ * Installs signal handlers that stop all running process groups when this process is asked to stop,
+ * and then exit. The caller never sees the results of those programs, so it cannot take them for
+ * failures or start the next program.
  */
 export function stopGroupsOnSignal(): void {
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
     process.once(signal, () => {
+      isStopping = true
+      if (groups.size === 0) process.exit(130)
       for (const pid of groups) signalGroup(pid, 'SIGTERM')
       setTimeout(() => {
         for (const pid of groups) signalGroup(pid, 'SIGKILL')
