@@ -8,6 +8,7 @@ SEED ?=
 MINUTES ?= 1
 SECONDS ?= 300
 FILES ?=
+ONLY ?=
 KINDS ?= all
 VERSION ?=
 
@@ -57,8 +58,8 @@ soak: setup ## run the long cluster and virtual machine tests, the variants that
 	@SEED=$(SEED) MINUTES=20 $(NODE) scripts/test/chaos.ts
 	@SEED=$(SEED) MINUTES=20 $(NODE) scripts/test/chaos.ts site
 
-mutants: setup ## inject classic Raft bugs one at a time, and check that the simulator finds each
-	@$(NODE) scripts/test/mutants/raft.ts
+mutants: setup ## plant bugs in Raft and in the code that guards data, and check that the tests find each (ONLY=... selects subjects)
+	@$(NODE) scripts/test/mutants.ts $(ONLY)
 
 bench: setup ## run the benchmarks and compare the results with their budgets (needs root; FILES=... selects files)
 	@$(NODE) scripts/test/bench.ts $(FILES)
