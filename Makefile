@@ -9,10 +9,11 @@ MINUTES ?= 1
 SECONDS ?= 300
 FILES ?=
 ONLY ?=
+RESTART ?=
 KINDS ?= all
 VERSION ?=
 
-.PHONY: help setup check unit test test-rest test-full sim chaos site soak e2e machines mutants bench build package release docs demo node clean
+.PHONY: help setup check verify unit test test-rest test-full sim chaos site soak e2e machines mutants bench build package release docs demo node clean
 .DEFAULT_GOAL := help
 
 help: ## list these tasks
@@ -23,6 +24,9 @@ setup: ## install the npm dependencies (as root on Debian, also npm itself if it
 
 check: setup ## check types, lint rules, formatting and the architecture rules
 	@$(NODE) scripts/test/test.ts check
+
+verify: setup ## check a change: run the checks and the unit tests that have not passed with the same inputs (FILES=... adds files)
+	@$(NODE) scripts/test/test.ts --reuse check unit sim $(FILES)
 
 unit: setup ## run the unit tests, which need no root and take a few minutes
 	@$(NODE) scripts/test/test.ts unit
@@ -51,12 +55,8 @@ site: setup ## let disks, nodes and backup targets fail under a real database, a
 machines: setup ## test deployment, reboot, power failure and upgrade on virtual machines (needs root; KINDS=... selects machines)
 	@MACHINES="$(KINDS)" $(NODE) scripts/test/test.ts machines
 
-soak: setup ## run the long cluster and virtual machine tests, the variants that CI leaves out, a complete release, the simulator and fuzzers for SECONDS=n, and 20 minutes each of the chaos and site tests
-	@MACHINES=all VARIANTS=all $(NODE) scripts/test/test.ts long machines
-	@SURFACES_SEED=$$(date +%s) SURFACES_SECONDS=60 $(NODE) scripts/test/test.ts test/e2e/api/wrong-input.test.ts
-	@$(NODE) scripts/test/soak.ts --seconds $(SECONDS)
-	@SEED=$(SEED) MINUTES=20 $(NODE) scripts/test/chaos.ts
-	@SEED=$(SEED) MINUTES=20 $(NODE) scripts/test/chaos.ts site
+soak: setup ## run or resume the list of long tests, and print a table of its parts (needs root; ONLY=... selects parts, RESTART=1 starts again)
+	@$(NODE) scripts/test/soak.ts --seconds $(SECONDS) $(if $(SEED),--seed $(SEED)) $(if $(RESTART),--restart) $(ONLY)
 
 mutants: setup ## plant bugs in Raft and in the code that guards data, and check that the tests find each (ONLY=... selects subjects)
 	@$(NODE) scripts/test/mutants.ts $(ONLY)

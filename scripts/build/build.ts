@@ -16,6 +16,7 @@ import { sealExecutable } from '../../agent/upgrade/files/stamp.ts'
 import { packArchive } from './archive.ts'
 import { type Bundle, bundle } from './bundle.ts'
 import { keepWrites } from './elf.ts'
+import { noteOwnBuild } from './fresh-agent.ts'
 import { licenseFile } from './licenses.ts'
 import {
   type Architecture,
@@ -64,6 +65,7 @@ export async function build(arch: Architecture, hasArchive: boolean): Promise<st
     renameSync(client, join(dist, 'agent-client.mjs'))
     const output = join(dist, name)
     await makeExecutable({ arch, built, work, output })
+    noteOwnBuild(output)
     report(output, performance.now() - started)
     const license = readFileSync(built.assets[licenseFile] ?? '', 'utf8')
     writeFileSync(join(dist, licenseFile), license)

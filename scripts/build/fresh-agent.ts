@@ -1,7 +1,8 @@
 // Provides an up-to-date agent executable, and rebuilds it when a source file is newer.
 
-import { existsSync, readdirSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+import { hash } from 'node:crypto'
+import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { run } from '../process.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -21,13 +22,29 @@ export async function freshAgent(arch: string = process.arch): Promise<string> {
   return path
 }
 
+/** Records that the build has made this executable from the checkout. */
+export function noteOwnBuild(path: string): void {
+  writeFileSync(digestPathOf(path), hash('sha256', readFileSync(path)))
+}
+
+/** Returns the digest of an executable, unless it is the unchanged and current result of the build. */
+export function foreignDigest(path: string): string | undefined {
+  const [digest, record] = [hash('sha256', readFileSync(path)), digestPathOf(path)]
+  const isCurrent = existsSync(record) && statSync(record).mtimeMs > newestSourceMs()
+  return isCurrent && readFileSync(record, 'utf8') === digest ? undefined : digest
+}
+
+function digestPathOf(path: string): string {
+  return join(root, 'dist', `.${basename(path)}.sha256`)
+}
+
 function newestSourceMs(): number {
   const times = sources.flatMap((source) => {
     const path = join(root, source)
     const inside = statSync(path).isDirectory()
       ? readdirSync(path, { recursive: true, encoding: 'utf8' })
       : []
-    return [path, ...inside.map((name) => join(path, name))].map((each) => statSync(each).mtimeMs)
+    return [path, ...inside.map((name) => join(path, name))].map((each) => statSync(each).ctimeMs)
   })
   return Math.max(...times)
 }

@@ -18,10 +18,11 @@ import { dirname, join, normalize } from 'node:path'
  * its literals. Without a row, every test that imports such a file would run after every edit.
  */
 export const locationUses: Readonly<Record<string, readonly string[]>> = {
-  // The callers name each asset or script.
+  // The callers name each asset, script or test.
   'net/base/assets.ts': [],
   'agent/npm/strip-types.mjs': [],
   'scripts/lab/packages.ts': [],
+  'scripts/test/test-batch.ts': [],
   // These files mount the checkout on a host, or read commits from git.
   'test/support/agent.ts': [],
   'test/support/lab.ts': [],

@@ -1,69 +1,117 @@
-// Runs the simulator with new seeds, and then every file of test/soak, for a given total time:
-// `node scripts/test/soak.ts --seconds 3600`.
+// Runs the parts of `make soak` (soak-parts.ts), and ends with a table of all of them.
 //
-// The time is divided evenly. Each file of test/soak reads its share from SOAK_SECONDS and runs for
-// that long. A file that finds a failure prints how to reproduce the failure and exits with 1. The
-// simulator prints the seed that failed.
+//   node scripts/test/soak.ts [--seconds N] [--seed N] [--restart] [--list] [WORD...]
 //
-// Afterwards, the random tests that `make test` runs with fixed seeds run once with new seeds. Their
-// time is not part of the total.
+// With WORDs, only the parts whose names contain one of them run. A run continues after a failure.
+// It keeps its seed and its passes until every part has passed, so the next command resumes it: only
+// the parts that failed, were interrupted, did not start, or have changed inputs run again.
 
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { reasonOf } from '../../core/base/error.ts'
 import { freshSeed } from '../../test/support/seeds.ts'
-import { run, stopGroupsOnSignal } from '../process.ts'
-import { findTestFiles } from './suites.ts'
+import { stopGroupsOnSignal } from '../process.ts'
+import { hasFailed, type Job, runnerCache } from './jobs.ts'
+import { formatCounts, formatSeconds, printFiles } from './report.ts'
+import { Runner, type Step } from './runner.ts'
+import { soakSteps } from './soak-parts.ts'
 
-const root = join(import.meta.dirname, '../..')
-const directory = 'test/soak'
-const simulator = 'scripts/test/sim.ts'
-/** The extra time that a program gets for starting up and finishing its last iteration. */
-const slackMs = 5 * 60_000
-/** The random tests take a few minutes together. */
-const randomTestsMsMax = 60 * 60_000
+interface Row {
+  readonly state: 'passed' | 'passed earlier' | 'FAILED' | 'skipped' | 'not run'
+  readonly ms: number | undefined
+}
 
-async function main(seconds: number): Promise<void> {
-  stopGroupsOnSignal()
-  const files = existsSync(join(root, directory)) ? readdirSync(join(root, directory)) : []
-  const programs = [
-    ...(existsSync(join(root, simulator)) ? [simulator] : []),
-    ...files.filter((name) => name.endsWith('.soak.ts')).map((name) => join(directory, name)),
-  ]
-  if (programs.length === 0)
-    throw new Error('soak: found neither the simulator nor any file in test/soak')
-  const share = Math.ceil(seconds / programs.length)
-  const failed: string[] = []
-  for (const program of programs) {
-    console.log(`# ${program} for ${share} s`)
-    const more = program === simulator ? ['--minutes', String(share / 60)] : []
-    const args = ['--disable-warning=ExperimentalWarning', program, ...more]
-    const env = { ...process.env, SOAK_SECONDS: String(share) }
-    const timeoutMs = share * 1000 + slackMs
-    const ended = await run(process.execPath, args, { timeoutMs, cwd: root, env, echo: true })
-    if (ended.code !== 0) failed.push(program)
+const directory = join(runnerCache, 'soak')
+const seedPath = join(directory, 'seed')
+
+function rowOf(runner: Runner, job: Job): Row {
+  const result = runner.results.find((each) => each.job === job)
+  if (result === undefined) {
+    const ms = runner.reused.get(job)
+    return { state: ms === undefined ? 'not run' : 'passed earlier', ms }
   }
-  if (!(await runRandomTests())) failed.push('random tests')
-  console.log(`${programs.length + 1 - failed.length} passed, ${failed.length} failed`)
-  if (failed.length > 0) process.exitCode = 1
+  const state = hasFailed(result) ? 'FAILED' : result.skipped > 0 ? 'skipped' : 'passed'
+  return { state, ms: result.end.ms }
 }
 
-/** Runs every test file that takes its seeds from seeds.ts, and reports whether all passed. */
-async function runRandomTests(): Promise<boolean> {
-  const files = findTestFiles('test').filter((file) =>
-    /\/support\/(seeds|fast-check)\.ts'/.test(readFileSync(join(root, file), 'utf8')),
+/** Prints the table and the totals, and reports whether every part has passed. */
+function printTable(runner: Runner, jobs: readonly Job[], seed: number): boolean {
+  printFiles('FAILED', runner.results.filter(hasFailed))
+  console.log(`\n${'RESULT'.padEnd(14)} ${'TIME'.padStart(8)}  PART`)
+  const rows = jobs.map((job) => ({ ...rowOf(runner, job), name: job.name }))
+  for (const { state, ms, name } of rows) {
+    console.log(
+      `${state.padEnd(14)} ${(ms === undefined ? '' : formatSeconds(ms)).padStart(8)}  ${name}`,
+    )
+  }
+  const count = (...states: readonly Row['state'][]): number =>
+    rows.filter(({ state }) => states.includes(state)).length
+  const [passed, failed] = [count('passed', 'passed earlier'), count('FAILED')]
+  console.log(
+    passed === rows.length
+      ? `All parts have passed with seed ${seed}. The next "make soak" starts a new run.`
+      : `${rows.length - passed} of ${rows.length} parts have not passed. "make soak" resumes with them.`,
   )
-  const seed = String(freshSeed())
-  console.log(`# random tests; to repeat a file: FIRST_SEED=${seed} make test FILES=...`)
-  const args = ['--disable-warning=ExperimentalWarning', 'scripts/test/test.ts', ...files]
-  const env = { ...process.env, FIRST_SEED: seed }
-  const options = { timeoutMs: randomTestsMsMax, cwd: root, env, echo: true }
-  return (await run(process.execPath, args, options)).code === 0
+  console.log(formatCounts({ passed, failed, skipped: rows.length - passed - failed }))
+  return passed === rows.length
 }
 
-const { values } = parseArgs({ options: { seconds: { type: 'string', default: '300' } } })
-const seconds = Number(values.seconds)
-if (!Number.isFinite(seconds) || seconds <= 0) {
-  throw new Error(`soak: SECONDS=${values.seconds} is not a positive number`)
+async function soak(all: readonly Step[], selected: readonly Step[], seed: number): Promise<void> {
+  mkdirSync(directory, { recursive: true })
+  writeFileSync(seedPath, String(seed))
+  stopGroupsOnSignal()
+  const runner = new Runner({
+    passesDirectory: directory,
+    isReusing: true,
+    isSelected: (job) => selected.some(({ jobs }) => jobs.includes(job)),
+    onStart: ({ name }) => console.log(`     starting ${name}`),
+  })
+  // This also runs after a signal, so that an interrupted run shows how far it has come.
+  process.on('exit', () => {
+    const jobs = all.flatMap((step) => step.jobs)
+    if (printTable(runner, jobs, seed)) rmSync(directory, { recursive: true })
+  })
+  const lacking = await runner.run(all)
+  if (lacking !== undefined) console.log(lacking)
+  if (runner.results.some(({ failed, skipped }) => failed + skipped > 0)) process.exitCode = 1
 }
-await main(seconds)
+
+function wholeNumber(name: string, text: string): number {
+  if (/^\d+$/.test(text) && Number(text) < 2 ** 31) return Number(text)
+  throw new Error(`${name} is "${text}", but it must be a whole number below ${2 ** 31}`)
+}
+
+try {
+  const { values, positionals: words } = parseArgs({
+    options: {
+      seconds: { type: 'string', default: '300' },
+      seed: { type: 'string' },
+      restart: { type: 'boolean', default: false },
+      list: { type: 'boolean', default: false },
+    },
+    allowPositionals: true,
+  })
+  // `make` exports its SEED, which would limit every random test to that one seed.
+  delete process.env['SEED']
+  const isResumed = !values.restart && existsSync(seedPath)
+  const earlier = isResumed ? readFileSync(seedPath, 'utf8') : ''
+  const seed = wholeNumber('SEED', values.seed ?? (earlier || String(freshSeed())))
+  const all = soakSteps({ seed, seconds: wholeNumber('SECONDS', values.seconds) })
+  const unknown = words.find((word) => !all.some(({ name }) => name.includes(word)))
+  if (unknown !== undefined) {
+    throw new Error(`no part has "${unknown}" in its name; ONLY=--list prints the names`)
+  }
+  const selected = all.filter(
+    ({ name }) => words.length === 0 || words.some((word) => name.includes(word)),
+  )
+  if (values.list) console.log(selected.map(({ name }) => name).join('\n'))
+  else {
+    if (!isResumed) rmSync(directory, { recursive: true, force: true })
+    console.log(`${isResumed ? 'Resuming the' : 'Starting a'} run with seed ${seed}.`)
+    await soak(all, selected, seed)
+  }
+} catch (error) {
+  console.error(`soak: ${reasonOf(error)}`)
+  process.exitCode = 2
+}

@@ -1,26 +1,25 @@
 // Defines the phases of a test run and divides their files into two suites.
 //
-// The short suite (`make test`) must finish within 10 minutes on a fresh machine with two cores, and
-// needs only `shortNeeds` of scripts/lab/packages.ts. The remaining files (`make test-rest`) are slow
-// or need more programs. Both suites together must finish within 45 minutes, and `make test-full`
-// runs both. The files in `soakTests`, test/long and test/machines run only in `make soak`.
+// The short suite (`make test`) needs only `shortNeeds` of scripts/lab/packages.ts. The remaining
+// files (`make test-rest`) are slow or need more programs, and `make test-full` runs both suites.
+// CONTRIBUTING.md gives their time budgets. The files in `soakTests`, test/long and test/machines run only in `make soak`.
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
+import type { Limits } from './pool.ts'
 
 export type Suite = 'short' | 'rest'
 
-export interface Phase {
+export interface Phase extends Limits {
   /** Test files, or directories that are searched for them. */
   readonly paths: readonly string[]
-  readonly concurrency: number
   readonly timeoutMs: number
   readonly needsRoot: boolean
   /** The phase is skipped if this program is missing. */
   readonly program?: string
   /**
-   * The number of processes among which the files are divided. They all run at the same time. By
-   * default, each file has its own process.
+   * The number of processes among which the files are divided. By default, each file has its own
+   * process.
    */
   readonly batches?: number
   /** Checks that are not test files. They belong to the short suite. */
@@ -31,10 +30,15 @@ export interface Tool {
   readonly name: string
   /** The path of its script in node_modules, followed by its arguments. */
   readonly command: readonly [string, ...string[]]
+  /** Further arguments with which the tool reuses its own earlier work, for `make verify`. */
+  readonly reuseArgs?: readonly string[]
 }
 
 const root = join(import.meta.dirname, '../..')
 const minuteMs = 60_000
+
+/** This test replaces dist/agent. */
+export const buildTest = 'test/build/build.test.ts'
 
 /**
  * Slow files whose features other files already test in CI. The comments name those files. Only
@@ -96,7 +100,11 @@ export const phases: Readonly<Record<string, Phase>> = {
     timeoutMs: 5 * minuteMs,
     needsRoot: false,
     tools: [
-      { name: 'tsc --noEmit', command: ['typescript/bin/tsc', '--noEmit'] },
+      {
+        name: 'tsc --noEmit',
+        command: ['typescript/bin/tsc', '--noEmit'],
+        reuseArgs: ['--incremental', '--tsBuildInfoFile', 'dist/.tsbuildinfo'],
+      },
       { name: 'tsc -p agent/ui', command: ['typescript/bin/tsc', '-p', 'agent/ui'] },
       {
         name: 'biome check',
@@ -106,17 +114,24 @@ export const phases: Readonly<Record<string, Phase>> = {
   },
   unit: {
     paths: ['test/core', 'test/net', 'test/agent', 'test/scripts'],
-    concurrency: 2,
-    timeoutMs: 20 * minuteMs,
-    needsRoot: false,
     // There are more batches than the two CPU cores, because some tests spend time waiting for a
     // socket or a child process.
     batches: 4,
+    concurrency: 4,
+    timeoutMs: 20 * minuteMs,
+    needsRoot: false,
   },
-  sim: { paths: ['test/sim'], concurrency: 2, timeoutMs: 5 * minuteMs, needsRoot: false },
+  sim: { paths: ['test/sim'], concurrency: 3, timeoutMs: 5 * minuteMs, needsRoot: false },
   build: {
-    paths: ['test/build'],
-    concurrency: 1,
+    paths: [buildTest],
+    concurrency: 2,
+    timeoutMs: 15 * minuteMs,
+    needsRoot: false,
+    program: 'strip',
+  },
+  packages: {
+    paths: findTestFiles('test/build').filter((file) => file !== buildTest),
+    concurrency: 3,
     timeoutMs: 15 * minuteMs,
     needsRoot: false,
     program: 'strip',
@@ -125,6 +140,7 @@ export const phases: Readonly<Record<string, Phase>> = {
     paths: ['test/e2e'],
     // There are more files at a time than CPU cores, because these tests spend much time waiting.
     concurrency: 3,
+    concurrencyMax: 6,
     timeoutMs: 25 * minuteMs, // The first run builds root file systems.
     needsRoot: true,
   },
@@ -146,7 +162,7 @@ export const phases: Readonly<Record<string, Phase>> = {
 }
 
 /** The phases that `make test-full` runs, in order. */
-export const suitePhases: readonly string[] = ['check', 'unit', 'sim', 'build', 'e2e']
+export const suitePhases: readonly string[] = ['check', 'build', 'unit', 'sim', 'packages', 'e2e']
 
 /** Unit tests that check Skep against a program that the short suite does not install. */
 export const unitTestsWithPrograms: readonly string[] = [
@@ -217,6 +233,12 @@ export function suiteOf(file: string): Suite {
     return coreTests.includes(file) ? 'short' : 'rest'
   }
   return [...unitTestsWithPrograms, ...slowUnitTests].includes(file) ? 'rest' : 'short'
+}
+
+/** Reports whether a test file or script runs the built executable. */
+export function needsAgent(file: string): boolean {
+  const pattern = /^test\/(build|e2e|long|machines)\/|^scripts\/test\/chaos\.ts$/
+  return pattern.test(file) && file !== buildTest
 }
 
 /** Lists the test files at a path that is relative to the repository's root. */

@@ -1,12 +1,13 @@
 // Tests when the runner starts a file twice, and what the runner and .ci/run print at the end. Each
 // test copies them into a scratch checkout that contains a few small test files.
 
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { cpSync } from 'node:fs'
+import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { type ProcessResult, run } from '../../../scripts/process.ts'
+import { run } from '../../../scripts/process.ts'
 import { slowUnitTests } from '../../../scripts/test/suites.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
+import { type Ended, openCheckout, write } from './scratch-checkout.ts'
 
 const root = join(import.meta.dirname, '../../..')
 const timeoutMs = 120_000
@@ -17,47 +18,14 @@ const passing = "t.pass('it passes')"
 const flaky = "t.notOk(isFirst, 'it passes the second time')"
 const broken = "t.fail('it never passes')"
 
-interface Ended extends ProcessResult {
-  /** How often each file was started. */
-  readonly starts: readonly number[]
-  readonly lastLine: string | undefined
-}
-
-function write(path: string, text: string): void {
-  mkdirSync(dirname(path), { recursive: true })
-  writeFileSync(path, text, { mode: 0o755 })
-}
-
 /** Runs the unit phase of a suite, with CI=true, in a checkout that has only these test files. */
-async function runSuite(
-  t: Test,
-  suite: 'short' | 'rest',
-  bodies: readonly string[],
-): Promise<Ended> {
-  const checkout = scratchDirectory(t)
-  cpSync(join(root, 'scripts/test'), join(checkout, 'scripts/test'), { recursive: true })
-  const shared = ['core', 'scripts/build', 'scripts/lab', 'scripts/process.ts', 'node_modules']
-  for (const path of [...shared, 'package.json'])
-    symlinkSync(join(root, path), join(checkout, path))
-  const logs = bodies.map((body, index) => {
+function runSuite(t: Test, suite: 'short' | 'rest', bodies: readonly string[]): Promise<Ended> {
+  const checkout = openCheckout(t)
+  for (const [index, body] of bodies.entries()) {
     const file = suite === 'rest' ? slowUnitTests[index] : `test/core/${10 + index}.test.ts`
-    const log = join(checkout, `${index}.starts`)
-    write(log, '')
-    write(
-      join(checkout, file ?? ''),
-      `import { appendFileSync, readFileSync } from 'node:fs'
-       import t from 'tap'
-       const isFirst = readFileSync('${log}', 'utf8') === ''
-       appendFileSync('${log}', '.')
-       ${body}`,
-    )
-    return log
-  })
-  const args = ['scripts/test/test.ts', '--suite', suite, 'unit']
-  const env = { PATH: process.env['PATH'], CI: 'true' }
-  const ended = await run(process.execPath, args, { cwd: checkout, env, timeoutMs })
-  const starts = logs.map((log) => readFileSync(log).length)
-  return { ...ended, starts, lastLine: ended.stdout.trimEnd().split('\n').at(-1) }
+    checkout.addTest(file ?? '', body)
+  }
+  return checkout.run(['scripts/test/test.ts', '--suite', suite, 'unit'], { CI: 'true' })
 }
 
 function filesMarked(mark: string, { stdout }: Ended): string[] {

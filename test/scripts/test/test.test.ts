@@ -4,6 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { soakSteps } from '../../../scripts/test/soak-parts.ts'
 import {
   coreTests,
   findTestFiles,
@@ -52,9 +53,10 @@ t.test('the two suites together run every test exactly once', async (t) => {
 })
 
 t.test('make soak runs every file and every variant that the suites leave out', async (t) => {
-  const recipe = spawnSync('make', ['--dry-run', 'soak'], { cwd: root, encoding: 'utf8' }).stdout
-  const [, names = ''] = /VARIANTS=all .*scripts\/test\/test\.ts (.+)/.exec(recipe) ?? []
-  const [inSoak, inSuites] = [list(...names.split(' ')), list()]
+  const inSoak = soakSteps({ seed: 1, seconds: 1 })
+    .flatMap(({ jobs }) => jobs)
+    .flatMap(({ file, env }) => (env['VARIANTS'] === 'all' ? [file] : []))
+  const inSuites = list()
   const hasVariants = (file: string): boolean =>
     /^import .*\/variants\.ts'$/m.test(readFileSync(join(root, file), 'utf8'))
   const wanted = findTestFiles('test').filter(
@@ -76,4 +78,13 @@ t.test('every file that a suite lists by name exists', async (t) => {
     ...variantTests,
   ]
   t.same(named.flatMap(findTestFiles), named)
+})
+
+t.test('only `make verify` lets the runner reuse results', async (t) => {
+  const recipes = readFileSync(join(root, 'Makefile'), 'utf8').matchAll(/^([\w-]+):.*\n\t(.*)/gm)
+  const reusing = [...recipes].filter(([, , command]) => command.includes('--reuse'))
+  t.strictSame(
+    reusing.map(([, target]) => target),
+    ['verify'],
+  )
 })
