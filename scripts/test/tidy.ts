@@ -14,8 +14,8 @@ export type Sources = ReadonlyMap<string, string>
 
 /**
  * Maps each directory to the other directories that it may import. `x/*` means all directories in
- * x. A subdirectory follows the rule of its listed parent. Every new directory needs a row in this
- * table.
+ * x. A subdirectory without a row follows the rule of its parent. Every new directory in a layer
+ * needs a row.
  */
 export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'core/base': [],
@@ -745,11 +745,13 @@ function checkImport(path: string, { path: target, isType, names }: Import): str
 }
 
 /**
- * Returns the directory whose import rule applies: core/store for core/store/x/y.ts, and agent for
- * agent/main.ts.
+ * Returns the directory whose import rule applies: core/store for core/store/x/y.ts, unless
+ * core/store/x has its own row, and agent for agent/main.ts.
  */
 function directoryOf(path: string): string {
-  return dirname(path).split('/').slice(0, 2).join('/')
+  const names = dirname(path).split('/')
+  const own = names.slice(0, 3).join('/')
+  return own in mayImport ? own : names.slice(0, 2).join('/')
 }
 
 /** Returns the package of an import path, such as @scope/name for @scope/name/part. */
