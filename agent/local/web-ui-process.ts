@@ -1,4 +1,4 @@
-// The entry point of the process that agent/web-ui/gateway.ts starts. It talks to the agent through its standard
+// The entry point of the process that agent/web-ui/gateway/gateway.ts starts. It talks to the agent through its standard
 // input and output, and reports a crash on descriptor 4.
 
 import { reasonOf } from '../../core/base/error.ts'

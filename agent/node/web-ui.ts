@@ -4,7 +4,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { createKeyService } from '../access/key-service.ts'
 import { Feature } from '../base/feature.ts'
-import type { Gateway, GatewayOptions } from '../web-ui/gateway.ts'
+import type { Gateway, GatewayOptions } from '../web-ui/gateway/gateway.ts'
 import type { NodeOptions } from './node-options.ts'
 
 /** Returns the function that serves a client. It throws if this node is not an unlocked manager. */
@@ -17,7 +17,7 @@ export function createWebUi(
     clock,
     bugs,
     open: async (scope) => {
-      const { Gateway } = await import('../web-ui/gateway.ts')
+      const { Gateway } = await import('../web-ui/gateway/gateway.ts')
       const { admit } = createKeyService({ node, serveScoped, clock })
       return new Gateway({ ...scope, node, admit, serveScoped, log })
     },

@@ -1,12 +1,12 @@
 // Tests the tokens of web UI sessions, and the limit on login attempts.
 
 import t from 'tap'
-import { limitLogins } from '../../../agent/cli/ui/login-limit.ts'
-import { checkSession, makeSession } from '../../../agent/web-ui/session.ts'
-import { asId, type CredentialId } from '../../../core/base/id.ts'
-import { limits } from '../../../core/base/limits.ts'
-import { reportedFeatures } from '../../../core/schedule/features.ts'
-import { open } from '../../core/machine/support/one-service.ts'
+import { limitLogins } from '../../../../agent/cli/ui/login-limit.ts'
+import { checkSession, makeSession } from '../../../../agent/web-ui/gateway/session.ts'
+import { asId, type CredentialId } from '../../../../core/base/id.ts'
+import { limits } from '../../../../core/base/limits.ts'
+import { reportedFeatures } from '../../../../core/schedule/features.ts'
+import { open } from '../../../core/machine/support/one-service.ts'
 
 function openSession(lifetimeMs?: number) {
   const cluster = open()

@@ -3,14 +3,14 @@
 //
 //   KEY_ID.END_MS.SIGNATURE
 
-import { CodedError } from '../../core/base/error.ts'
-import { asId, type CredentialId } from '../../core/base/id.ts'
-import { limits } from '../../core/base/limits.ts'
-import { encodeText } from '../../core/base/text.ts'
-import { usableKey } from '../../core/command/access/usable-key.ts'
-import type { View } from '../../core/store/view.ts'
-import { hmacSha256 } from '../../net/secure/crypto.ts'
-import { isSameSecret } from '../../net/secure/join-token.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { asId, type CredentialId } from '../../../core/base/id.ts'
+import { limits } from '../../../core/base/limits.ts'
+import { encodeText } from '../../../core/base/text.ts'
+import { usableKey } from '../../../core/command/access/usable-key.ts'
+import type { View } from '../../../core/store/view.ts'
+import { hmacSha256 } from '../../../net/secure/crypto.ts'
+import { isSameSecret } from '../../../net/secure/join-token.ts'
 
 /** `nowMs` is the leader's time of day. Throws `unavailable` if the address is disabled. */
 export function makeSession(view: View, id: CredentialId, nowMs: number): string {
