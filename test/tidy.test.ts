@@ -54,8 +54,8 @@ const planted = [
   },
   {
     name: 'HTML that the web UI builds from a string',
-    files: { 'agent/ui/x.ts': "// X.\nh('p', { 'innerHTML': name })\n" },
-    want: 'agent/ui/x.ts:2: innerHTML: do not build HTML from strings; use h()',
+    files: { 'agent/web-ui/browser/x.ts': "// X.\nh('p', { 'innerHTML': name })\n" },
+    want: 'agent/web-ui/browser/x.ts:2: innerHTML: do not build HTML from strings; use h()',
   },
   {
     name: 'an import of net in core',
@@ -127,14 +127,14 @@ const planted = [
   {
     name: 'a call of Date.now in the wrong file',
     files: { 'net/cluster/peers.ts': '// Peers.\nconst at = Date.now()\n' },
-    want: 'net/cluster/peers.ts:2: Date.now: reading the date is allowed only in agent/base/clock.ts, agent/ui/page.ts, net/web/local-responses.ts',
+    want: 'net/cluster/peers.ts:2: Date.now: reading the date is allowed only in agent/base/clock.ts, agent/web-ui/browser/page.ts, net/web/local-responses.ts',
   },
   {
     name: 'a timer in the wrong directory',
     files: { 'agent/node/x.ts': '// X.\nsetTimeout(f, 5)\n' },
     want:
       'agent/node/x.ts:2: setTimeout: a timer is allowed only in agent/base/clock.ts, net/, ' +
-      'agent/api/, agent/containers/, agent/cli/, agent/ui/',
+      'agent/api/, agent/containers/, agent/cli/, agent/web-ui/browser/',
   },
   {
     name: 'an end-to-end test that sets its own time limit',

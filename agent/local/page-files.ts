@@ -7,11 +7,15 @@
 import { posix } from 'node:path'
 import { isExecutable, readAsset, readPackedAsset } from '../../net/base/assets.ts'
 import type { PageFile } from '../cli/ui/server.ts'
-import { paths } from '../ui/protocol.ts'
+import { paths } from '../web-ui/browser/protocol.ts'
 
-const html = { path: paths.page, source: 'agent/ui/page.html', type: 'text/html' }
-const style = { path: paths.style, source: 'agent/ui/page.css', type: 'text/css' }
-const script = { path: paths.script, source: 'agent/ui/page.ts', type: 'text/javascript' }
+const html = { path: paths.page, source: 'agent/web-ui/browser/page.html', type: 'text/html' }
+const style = { path: paths.style, source: 'agent/web-ui/browser/page.css', type: 'text/css' }
+const script = {
+  path: paths.script,
+  source: 'agent/web-ui/browser/page.ts',
+  type: 'text/javascript',
+}
 
 /** Returns the files that are served without an access key. The map is indexed by URL path. */
 export function pageFiles(): ReadonlyMap<string, PageFile> {

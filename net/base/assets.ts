@@ -16,7 +16,7 @@ export function readAsset(path: string): string {
 }
 
 /**
- * Returns the gzipped build output for a web UI source file, such as "agent/ui/page.ts". This works
+ * Returns the gzipped build output for a web UI source file, such as "agent/web-ui/browser/page.ts". This works
  * only in the executable.
  */
 export function readPackedAsset(path: string): Uint8Array {

@@ -7,7 +7,7 @@
 //                                  *.cjs.zst        the chunks that the daemon loads when it needs them (chunks.ts)
 //   agent/base/path-operations.ts -> paths.cjs.zst  the child process that accesses users' paths
 //   agent/traffic/process/run-traffic.ts -> traffic.cjs.zst  the traffic process
-//   agent/ui/page.{html,css,ts} -> the same, .gz    minified, and sent to browsers as they are stored
+//   agent/web-ui/browser/page.{html,css,ts} -> the same, .gz    minified, and sent to browsers as they are stored
 //   agent/npm/agent-client.mjs  -> agent-client.mjs the client, which is not part of the executable (client.ts)
 //   LICENSE                     includes the licences of all bundled packages (licenses.ts)
 //   stamp                       identifies the executable for an upgrade (agent/upgrade/files/stamp.ts)

@@ -105,7 +105,10 @@ export const phases: Readonly<Record<string, Phase>> = {
         command: ['typescript/bin/tsc', '--noEmit'],
         reuseArgs: ['--incremental', '--tsBuildInfoFile', 'dist/.tsbuildinfo'],
       },
-      { name: 'tsc -p agent/ui', command: ['typescript/bin/tsc', '-p', 'agent/ui'] },
+      {
+        name: 'tsc -p agent/web-ui/browser',
+        command: ['typescript/bin/tsc', '-p', 'agent/web-ui/browser'],
+      },
       {
         name: 'biome check',
         command: ['@biomejs/biome/bin/biome', 'check', '--error-on-warnings', '.'],

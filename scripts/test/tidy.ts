@@ -270,8 +270,15 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/manager',
     'agent/outbound',
   ],
-  'agent/ui': ['core/*', 'agent/base'],
-  'agent/cli': ['core/*', 'net/base', 'net/native', 'agent/base', 'agent/upgrade', 'agent/ui'],
+  'agent/web-ui/browser': ['core/*', 'agent/base'],
+  'agent/cli': [
+    'core/*',
+    'net/base',
+    'net/native',
+    'agent/base',
+    'agent/upgrade',
+    'agent/web-ui/browser',
+  ],
   'agent/doctor': [
     'agent/firewall',
     'core/base',
@@ -343,7 +350,7 @@ const nameRestrictions: readonly NameRestriction[] = [
   {
     pattern: /\bDate\.now\b|\bnew Date\(\)|\bDate\(\)/,
     what: 'reading the date',
-    doors: [clock, 'agent/ui/page.ts', 'net/web/local-responses.ts'],
+    doors: [clock, 'agent/web-ui/browser/page.ts', 'net/web/local-responses.ts'],
   },
   {
     // The date can be stepped at any time, so durations use steadyMs or hostTimeMs. These files
@@ -360,7 +367,7 @@ const nameRestrictions: readonly NameRestriction[] = [
   {
     pattern: /\bperformance\.(now|timeOrigin)\b|\bprocess\.hrtime\b/,
     what: 'reading the clock',
-    doors: [clock, 'net/linux/clock.ts', 'agent/ui/follow.ts'],
+    doors: [clock, 'net/linux/clock.ts', 'agent/web-ui/browser/follow.ts'],
   },
   {
     // Code that owns a socket or process may use timers directly for its timeouts. Code that drives
@@ -368,7 +375,14 @@ const nameRestrictions: readonly NameRestriction[] = [
     // control the time.
     pattern: /(?<![.\w])set(Timeout|Interval|Immediate)\b/,
     what: 'a timer',
-    doors: [clock, 'net/', 'agent/api/', 'agent/containers/', 'agent/cli/', 'agent/ui/'],
+    doors: [
+      clock,
+      'net/',
+      'agent/api/',
+      'agent/containers/',
+      'agent/cli/',
+      'agent/web-ui/browser/',
+    ],
   },
   {
     pattern: /\bMath\.random\b|\brandom(UUID|UUIDv7|Int|Fill|FillSync)\b|\bgetRandomValues\b/,
@@ -648,7 +662,7 @@ function checkLines(path: string, text: SourceText): string[] {
       for (const { pattern, why } of bannedInText)
         report(pattern.exec(text.lines[index] ?? ''), why)
     }
-    if (path.startsWith('agent/ui/')) {
+    if (path.startsWith('agent/web-ui/browser/')) {
       report(markupMakers.exec(text.lines[index] ?? ''), 'do not build HTML from strings; use h()')
     } else if (productTops.some((top) => path.startsWith(top))) {
       const why =
@@ -891,7 +905,7 @@ function unreached(texts: ReadonlyMap<string, SourceText>): string[] {
     path === 'agent/main.ts' ||
     path === 'agent/executable.ts' ||
     path === 'agent/client/run-client.ts' ||
-    path === 'agent/ui/page.ts' ||
+    path === 'agent/web-ui/browser/page.ts' ||
     path.endsWith('.worker.ts') ||
     path.endsWith('.test.ts') ||
     path.endsWith('.bench.ts') ||

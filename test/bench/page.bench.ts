@@ -41,7 +41,7 @@ function awaitDrawn(tab: Tab, selector: string): Promise<void> {
   )
 }
 
-const files = bundlePage('agent/ui/page.html').map(([, bytes]) => bytes)
+const files = bundlePage('agent/web-ui/browser/page.html').map(([, bytes]) => bytes)
 const kB = (all: readonly Uint8Array[]): number =>
   all.reduce((sum, { length }) => sum + length, 0) / 1000
 const measurements: Measurement[] = [

@@ -3,7 +3,7 @@
 // agent is the real API on top of an in-memory cluster.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { paths } from '../../agent/ui/protocol.ts'
+import { paths } from '../../agent/web-ui/browser/protocol.ts'
 import { serviceBody, startCluster } from '../agent/api/api.ts'
 import { askPage, openAnswer, openPage, startUi } from '../support/ui.ts'
 import { type Measurement, printMeasurements } from './support/measurements.ts'

@@ -6,7 +6,7 @@ import { mkdirSync, readdirSync, readFileSync, statSync, symlinkSync, writeFileS
 import { stripTypeScriptTypes } from 'node:module'
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { paths } from '../../agent/ui/protocol.ts'
+import { paths } from '../../agent/web-ui/browser/protocol.ts'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import { oldestNode } from '../../scripts/lab/oldest-node.ts'
 import { run } from '../../scripts/process.ts'

@@ -3,7 +3,7 @@
 import { spawn } from 'node:child_process'
 import { type IncomingHttpHeaders, type IncomingMessage, request } from 'node:http'
 import { createInterface } from 'node:readline'
-import { keyHeader, paths, type StreamLine } from '../../agent/ui/protocol.ts'
+import { keyHeader, paths, type StreamLine } from '../../agent/web-ui/browser/protocol.ts'
 import { agentCommand } from './agent.ts'
 import { waitFor } from './wait.ts'
 

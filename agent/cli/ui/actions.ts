@@ -3,7 +3,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { redactDifference, redactWarning } from '../../../core/stack/redacted-differences.ts'
-import { type Action, type RunLine, wordsOf } from '../../ui/protocol.ts'
+import { type Action, type RunLine, wordsOf } from '../../web-ui/browser/protocol.ts'
 import { runCliAt } from '../cli.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { AgentConnection } from './agent-connection.ts'

@@ -17,7 +17,7 @@ import type {
   Stack,
   StateBackup,
   VolumeList,
-} from '../../ui/details.ts'
+} from '../../web-ui/browser/details.ts'
 import type { KeyJson } from '../access/access.ts'
 import { formatFilters } from '../api.ts'
 import type { NodeJson, ServiceJson } from '../api-json.ts'

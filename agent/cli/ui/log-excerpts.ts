@@ -4,13 +4,13 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { readLines } from '../../../net/base/streams.ts'
-import type { Details, LogExcerpt } from '../../ui/details.ts'
+import type { Details, LogExcerpt } from '../../web-ui/browser/details.ts'
 import {
   type LogLine,
   logLineCharactersMax,
   logLinesMax,
   type StreamLine,
-} from '../../ui/protocol.ts'
+} from '../../web-ui/browser/protocol.ts'
 import type { NodeJson, ServiceJson } from '../api-json.ts'
 import { displayMessageOf } from './agent-connection.ts'
 import type { AgentCall, Get } from './get.ts'

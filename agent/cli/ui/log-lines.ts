@@ -5,7 +5,7 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { FrameDecoder, type LogFrame } from '../../base/log-frames.ts'
-import { type LogLine, logLineCharactersMax } from '../../ui/protocol.ts'
+import { type LogLine, logLineCharactersMax } from '../../web-ui/browser/protocol.ts'
 import type { ApiClient, Query } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { nameResolver } from '../tasks/task-list.ts'

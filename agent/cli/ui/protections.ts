@@ -3,7 +3,7 @@
 
 import type { Labels } from '../../../core/object/meta.ts'
 import { defaultRetention, defaultTargetName } from '../../../core/object/volume/storage-labels.ts'
-import type { Setting } from '../../ui/details.ts'
+import type { Setting } from '../../web-ui/browser/details.ts'
 import type { HostJson, RouteJson } from '../hosts/host-api.ts'
 
 /** The access control comes from `hosts`, because the labels of other proxies can define it too. */

@@ -1,11 +1,11 @@
-// Implements the routes defined in agent/ui/protocol.ts. Each route makes fixed requests to the
+// Implements the routes defined in agent/web-ui/browser/protocol.ts. Each route makes fixed requests to the
 // agent, so a browser has no general access to the agent's API.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
-import { type Details, excerptsMax } from '../../ui/details.ts'
+import { type Details, excerptsMax } from '../../web-ui/browser/details.ts'
 import {
   type PortStats,
   paths,
@@ -14,7 +14,7 @@ import {
   skippedLinesMax,
   type User,
   wordsOf,
-} from '../../ui/protocol.ts'
+} from '../../web-ui/browser/protocol.ts'
 import type { Query } from '../api.ts'
 import type { CliIo } from '../cli-io.ts'
 import { writeLine } from '../messages.ts'

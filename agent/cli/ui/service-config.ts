@@ -14,7 +14,7 @@ import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import { withAddress } from '../../../core/object/service.ts'
 import { endedStates } from '../../../core/object/task.ts'
 import { formatCount } from '../../../core/status/wording.ts'
-import type { EarlierTask, ServiceConfig, Setting } from '../../ui/details.ts'
+import type { EarlierTask, ServiceConfig, Setting } from '../../web-ui/browser/details.ts'
 import { formatFilters } from '../api.ts'
 import type {
   HealthJson,

@@ -15,7 +15,7 @@ import {
   type Source,
   type StreamLine,
   type StreamQuery,
-} from '../../ui/protocol.ts'
+} from '../../web-ui/browser/protocol.ts'
 import { type ApiClient, formatFilters, type Query } from '../api.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { type AgentConnection, displayMessageOf } from './agent-connection.ts'

@@ -3,7 +3,7 @@
 
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
-import type { User } from '../../../agent/ui/protocol.ts'
+import type { User } from '../../../agent/web-ui/browser/protocol.ts'
 import type { OverviewChange, PackedTask } from '../../../core/status/overview.ts'
 import type {
   History,

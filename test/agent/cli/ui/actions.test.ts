@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { parseAction } from '../../../../agent/cli/ui/actions.ts'
-import { type Action, wordsOf } from '../../../../agent/ui/protocol.ts'
+import { type Action, wordsOf } from '../../../../agent/web-ui/browser/protocol.ts'
 import { lookAt, openAnswer, openPage } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { runningUi } from './running-ui.ts'

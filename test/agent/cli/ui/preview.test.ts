@@ -1,8 +1,8 @@
 // Tests the previews of the web UI's actions, and the revisions of a stack, against the real API.
 
 import t, { type Test } from 'tap'
-import type { Preview, RevisionList } from '../../../../agent/ui/details.ts'
-import { type Action, wordsOf } from '../../../../agent/ui/protocol.ts'
+import type { Preview, RevisionList } from '../../../../agent/web-ui/browser/details.ts'
+import { type Action, wordsOf } from '../../../../agent/web-ui/browser/protocol.ts'
 import { openPage } from '../../../support/ui.ts'
 import { type Json, learnLevel, serviceBody } from '../../api/api.ts'
 import { runningUi } from './running-ui.ts'

@@ -4,7 +4,7 @@
 import { mkdirSync } from 'node:fs'
 import t from 'tap'
 import { createApiServer } from '../../../../agent/api/server.ts'
-import type { LogLine, StreamLine } from '../../../../agent/ui/protocol.ts'
+import type { LogLine, StreamLine } from '../../../../agent/web-ui/browser/protocol.ts'
 import { type Look, openAnswer, openPage } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { serviceBody, type TestApi } from '../../api/api.ts'

@@ -1,0 +1,74 @@
+// Renders the problems of a screen. Each entry shows the cause, its consequences, the last log lines of
+// the affected service, the suggested fix, and links to the screens that help with the repair.
+
+import type { ConditionRow, ConsequenceRow } from '../../../core/status/overview.ts'
+import { formatAge } from '../../../core/status/wording.ts'
+import { copyableCommand } from './copy.ts'
+import { lastLines } from './logs-screen.ts'
+import { boxOf, mark } from './marks.ts'
+import { sentence } from './parts.ts'
+import { formatPlace, parsePlace } from './place.ts'
+import { loggedServiceOf, problemsAt } from './screen-data.ts'
+import { hrefOf } from './status.ts'
+import { type Content, h, type Tree } from './tree.ts'
+import type { View } from './view.ts'
+
+export function problemSection(view: View): Content {
+  const list = problemList(view)
+  return list && h('section', { key: 'wrong' }, list)
+}
+
+export function problemList(view: View): Content {
+  const problems = problemsAt(view)
+  const here = formatPlace(view.place)
+  const linkOf = (part: ConsequenceRow): string | undefined => {
+    const href = hrefOf(view.statuses, part)
+    return href === here || href === '#/' ? undefined : href
+  }
+  const said = (part: ConsequenceRow): Content => sentence(part.Subject, part.Message, linkOf(part))
+  const logged = problems.map((each) => loggedServiceOf(view, each))
+  const item = (condition: ConditionRow, index: number): Tree => {
+    const { ID, Urgent, SinceMs, Follows, Help, Command } = condition
+    const [tone, service, href] = [
+      Urgent ? 'bad' : 'warn',
+      logged[index],
+      linkOf(condition),
+    ] as const
+    // The link to the log replaces a command that would only show the log.
+    const isLogCommand = service !== undefined && Command?.startsWith('agent service logs ')
+    const command = isLogCommand && !Help?.endsWith(':') ? undefined : Command
+    const links = [
+      href && h('a', { href }, linkText(href)),
+      service &&
+        h('a', { href: formatPlace({ type: 'logs', name: service }) }, `Logs of ${service}`),
+    ].filter(Boolean)
+    return h(
+      'li',
+      { key: ID, class: boxOf(tone) },
+      h(
+        'div',
+        { class: 'say' },
+        mark(tone),
+        h('span', {}, said(condition)),
+        h('time', {}, formatAge(view.clock.nowMs - SinceMs)),
+      ),
+      Follows.length > 0 &&
+        h(
+          'ul',
+          { key: 'then', class: 'then' },
+          Follows.map((each) => h('li', {}, said(each))),
+        ),
+      service && logged.indexOf(service) === index && lastLines(view, service),
+      (Help ?? command) &&
+        h('div', { key: 'help', class: 'help' }, Help, command && copyableCommand(view, command)),
+      links.length > 0 && h('div', { key: 'links', class: 'actions' }, links),
+    )
+  }
+  return problems.length > 0 && h('ul', { class: 'wrong' }, problems.map(item))
+}
+
+/** Returns a text such as "Open service web" or "Open volumes". */
+function linkText(href: string): string {
+  const place = parsePlace(href)
+  return 'name' in place ? `Open ${place.type} ${place.name}` : `Open ${place.type}`
+}
