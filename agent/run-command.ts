@@ -30,7 +30,7 @@ export function runCommand(args: readonly string[]): Promise<number> {
       (await import('./cli/client/raw-terminal.ts')).disableOutputProcessing(fd),
   })
   if (args[0] === '__web-ui')
-    return import('./local/web-ui-process.ts').then(({ runWebUi }) => runWebUi(io))
+    return import('./web-ui/server-process.ts').then(({ runWebUi }) => runWebUi(io))
   const end = (reason: string): void => {
     io.stderr.write(`${reason}\n`)
     process.exit(1)

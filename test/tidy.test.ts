@@ -134,7 +134,7 @@ const planted = [
     files: { 'agent/node/x.ts': '// X.\nsetTimeout(f, 5)\n' },
     want:
       'agent/node/x.ts:2: setTimeout: a timer is allowed only in agent/base/clock.ts, net/, ' +
-      'agent/api/, agent/containers/, agent/cli/, agent/web-ui/browser/',
+      'agent/api/, agent/containers/, agent/cli/, agent/web-ui/browser/, agent/web-ui/server/',
   },
   {
     name: 'an end-to-end test that sets its own time limit',

@@ -82,13 +82,13 @@ const uiRow: CliCommand = {
       const place = owner === '' ? '"agent ui" without a command' : `"agent ui ${owner}"`
       throw exitError(`--${name} applies only to ${place}`, 125)
     }
-    if (verb !== undefined) return (await import('../cli/ui/address.ts')).manageAddress(call)
+    if (verb !== undefined) return (await import('../web-ui/server/address.ts')).manageAddress(call)
     // V8 is configured to save memory, because this process runs for hours and mostly forwards log
     // lines. With a busy log, heap growth and the optimizing compilers would otherwise nearly
     // double the memory use.
     preferMemoryToSpeed()
-    const { pageFiles } = await import('./page-files.ts')
-    const { runUi } = await import('../cli/ui/ui.ts')
+    const { pageFiles } = await import('../web-ui/server/page-files.ts')
+    const { runUi } = await import('../web-ui/server/ui.ts')
     return runUi(call, { files: pageFiles(), clock: systemClock })
   },
 }

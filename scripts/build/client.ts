@@ -21,7 +21,7 @@ const newMethod = /\.(?:to|from|setFrom)(?:Base64|Hex)\(/
 /** The files that may match `linuxText`, with the reasons. */
 const mayNameLinux: Readonly<Record<string, string>> = {
   'agent/base/child.ts': 'only the daemon calls these functions',
-  'agent/cli/ui/local-browser.ts': 'hasBrowser is false on other systems',
+  'agent/web-ui/server/local-browser.ts': 'hasBrowser is false on other systems',
   'agent/client/run-client.ts': 'it runs stty only outside Windows',
   'agent/containers/images/spool.ts': 'agent/local/temporary-file.ts uses it only on Linux',
 }

@@ -172,7 +172,7 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/agent/api/skep/cluster-metrics.test.ts', // promtool
   'test/agent/cli/completion.test.ts', // zsh and fish
   'test/agent/cli/ssh.test.ts', // sshd and a recent Docker client
-  'test/agent/cli/ui/ui.test.ts', // sshd
+  'test/agent/web-ui/server/ui.test.ts', // sshd
   'test/agent/containers/runtime/launcher/syscall-program.test.ts', // qemu
   'test/agent/stack-source/git/deploy-revision.test.ts', // git
   'test/agent/stack-source/git/packfile.test.ts', // git

@@ -181,14 +181,6 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
   'agent/traffic': ['core/*', 'net/*', 'agent/base', 'agent/peers'],
   'agent/access': ['core/*', 'net/*', 'agent/base', 'agent/peers'],
-  'agent/web-ui/gateway': [
-    'core/*',
-    'net/*',
-    'agent/base',
-    'agent/access',
-    'agent/peers',
-    'agent/traffic',
-  ],
   'agent/usage': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
   'agent/outbound': ['core/*', 'net/balance', 'net/base', 'net/native', 'net/linux', 'agent/base'],
   'agent/certificates': ['core/*', 'net/*', 'agent/base', 'agent/outbound'],
@@ -270,14 +262,24 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/manager',
     'agent/outbound',
   ],
+  'agent/cli': ['core/*', 'net/base', 'net/native', 'agent/base', 'agent/upgrade'],
   'agent/web-ui/browser': ['core/*', 'agent/base'],
-  'agent/cli': [
+  'agent/web-ui/server': ['core/*', 'net/base', 'agent/base', 'agent/cli', 'agent/web-ui/browser'],
+  'agent/web-ui/gateway': [
     'core/*',
-    'net/base',
-    'net/native',
+    'net/*',
     'agent/base',
-    'agent/upgrade',
-    'agent/web-ui/browser',
+    'agent/access',
+    'agent/peers',
+    'agent/traffic',
+  ],
+  'agent/web-ui': [
+    'core/*',
+    'net/*',
+    'agent/base',
+    'agent/cli',
+    'agent/peers',
+    'agent/web-ui/server',
   ],
   'agent/doctor': [
     'agent/firewall',
@@ -315,7 +317,7 @@ const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
     'agent/api/http/http-listener.ts',
     'agent/api/proxy/engine.ts',
     'agent/api/embedded/server.ts',
-    'agent/cli/ui/server.ts',
+    'agent/web-ui/server/server.ts',
     'agent/outbound/connections.ts',
   ],
   'node:https': ['agent/outbound/connections.ts'],
@@ -382,6 +384,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       'agent/containers/',
       'agent/cli/',
       'agent/web-ui/browser/',
+      'agent/web-ui/server/',
     ],
   },
   {
@@ -441,7 +444,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       // This file renames a socket.
       'agent/traffic/mailbox.ts',
       ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],
-      'agent/local/web-ui-process.ts',
+      'agent/web-ui/server-process.ts',
       // This file writes to a pipe.
       'agent/containers/runtime/file-job-program.ts',
       // This file writes atomically and syncs, in a child process.

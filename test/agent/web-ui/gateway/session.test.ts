@@ -1,8 +1,8 @@
 // Tests the tokens of web UI sessions, and the limit on login attempts.
 
 import t from 'tap'
-import { limitLogins } from '../../../../agent/cli/ui/login-limit.ts'
 import { checkSession, makeSession } from '../../../../agent/web-ui/gateway/session.ts'
+import { limitLogins } from '../../../../agent/web-ui/server/login-limit.ts'
 import { asId, type CredentialId } from '../../../../core/base/id.ts'
 import { limits } from '../../../../core/base/limits.ts'
 import { reportedFeatures } from '../../../../core/schedule/features.ts'

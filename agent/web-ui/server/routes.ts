@@ -5,7 +5,10 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
-import { type Details, excerptsMax } from '../../web-ui/browser/details.ts'
+import type { Query } from '../../cli/api.ts'
+import type { CliIo } from '../../cli/cli-io.ts'
+import { writeLine } from '../../cli/messages.ts'
+import { type Details, excerptsMax } from '../browser/details.ts'
 import {
   type PortStats,
   paths,
@@ -14,10 +17,7 @@ import {
   skippedLinesMax,
   type User,
   wordsOf,
-} from '../../web-ui/browser/protocol.ts'
-import type { Query } from '../api.ts'
-import type { CliIo } from '../cli-io.ts'
-import { writeLine } from '../messages.ts'
+} from '../browser/protocol.ts'
 import { isVolumeName, namePattern, parseAction, runAction } from './actions.ts'
 import type { AgentConnection } from './agent-connection.ts'
 import type { AgentCall, Get } from './get.ts'

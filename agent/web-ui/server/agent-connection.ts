@@ -9,7 +9,7 @@ import type { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { readText } from '../../../net/base/streams.ts'
 import { runProgram } from '../../base/child.ts'
-import { ApiClient, daemonPrefix } from '../api.ts'
+import { ApiClient, daemonPrefix } from '../../cli/api.ts'
 
 export interface AgentConnection {
   /** The client for short requests, which reuses its connections. */

@@ -4,10 +4,10 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { webUiId } from '../../../core/object/domains/web-ui.ts'
-import type { CommandContext } from '../command.ts'
-import { showHosts } from '../hosts/service-hosts.ts'
-import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
-import { type ListForm, writeFormatted } from '../output/list.ts'
+import type { CommandContext } from '../../cli/command.ts'
+import { showHosts } from '../../cli/hosts/service-hosts.ts'
+import { type WarningsJson, writeLine, writeWarnings } from '../../cli/messages.ts'
+import { type ListForm, writeFormatted } from '../../cli/output/list.ts'
 
 interface AddressJson {
   readonly Enabled: boolean

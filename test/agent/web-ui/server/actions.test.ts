@@ -1,8 +1,8 @@
 // Tests that the web UI can run its own actions and no other commands.
 
 import t from 'tap'
-import { parseAction } from '../../../../agent/cli/ui/actions.ts'
 import { type Action, wordsOf } from '../../../../agent/web-ui/browser/protocol.ts'
+import { parseAction } from '../../../../agent/web-ui/server/actions.ts'
 import { lookAt, openAnswer, openPage } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { runningUi } from './running-ui.ts'

@@ -8,13 +8,13 @@ import type { Test } from 'tap'
 import { type Clock, systemClock } from '../../../../agent/base/clock.ts'
 import { runCli } from '../../../../agent/cli/cli.ts'
 import type { CliCommand } from '../../../../agent/cli/command.ts'
-import { runUi } from '../../../../agent/cli/ui/ui.ts'
 import { localCommands } from '../../../../agent/local/local-commands.ts'
+import { runUi } from '../../../../agent/web-ui/server/ui.ts'
 import { limits } from '../../../../core/base/limits.ts'
 import { linksIn } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { serviceBody, startCluster, type TestApi } from '../../api/api.ts'
-import { memoryIo } from '../support/memory-io.ts'
+import { memoryIo } from '../../cli/support/memory-io.ts'
 
 export interface RunningUi {
   readonly api: TestApi

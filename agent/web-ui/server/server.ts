@@ -11,7 +11,7 @@ import { CodedError, errorCodes } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { readText } from '../../../net/base/streams.ts'
 import { drained } from '../../base/drained.ts'
-import type { ErrorBody } from '../../web-ui/browser/protocol.ts'
+import type { ErrorBody } from '../browser/protocol.ts'
 import { displayMessageOf } from './agent-connection.ts'
 
 export interface PageFile {

@@ -14,8 +14,7 @@ import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import { withAddress } from '../../../core/object/service.ts'
 import { endedStates } from '../../../core/object/task.ts'
 import { formatCount } from '../../../core/status/wording.ts'
-import type { EarlierTask, ServiceConfig, Setting } from '../../web-ui/browser/details.ts'
-import { formatFilters } from '../api.ts'
+import { formatFilters } from '../../cli/api.ts'
 import type {
   HealthJson,
   ModeJson,
@@ -26,9 +25,10 @@ import type {
   ServiceJson,
   TaskJson,
   UpdateConfigJson,
-} from '../api-json.ts'
-import type { HostListJson } from '../hosts/host-api.ts'
-import { fullError } from '../tasks/task-errors.ts'
+} from '../../cli/api-json.ts'
+import type { HostListJson } from '../../cli/hosts/host-api.ts'
+import { fullError } from '../../cli/tasks/task-errors.ts'
+import type { EarlierTask, ServiceConfig, Setting } from '../browser/details.ts'
 import { type Get, orIfOlder } from './get.ts'
 import { protectionsOf } from './protections.ts'
 

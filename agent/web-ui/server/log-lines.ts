@@ -5,10 +5,10 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { FrameDecoder, type LogFrame } from '../../base/log-frames.ts'
-import { type LogLine, logLineCharactersMax } from '../../web-ui/browser/protocol.ts'
-import type { ApiClient, Query } from '../api.ts'
-import type { ServiceJson, TaskJson } from '../api-json.ts'
-import { nameResolver } from '../tasks/task-list.ts'
+import type { ApiClient, Query } from '../../cli/api.ts'
+import type { ServiceJson, TaskJson } from '../../cli/api-json.ts'
+import { nameResolver } from '../../cli/tasks/task-list.ts'
+import { type LogLine, logLineCharactersMax } from '../browser/protocol.ts'
 
 /**
  * The maximum number of cached task names. A limit is needed because a service in a crash loop

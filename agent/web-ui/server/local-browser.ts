@@ -5,7 +5,7 @@
 import { readFile } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { startDetached } from '../../base/child.ts'
-import type { CliIo } from '../cli-io.ts'
+import type { CliIo } from '../../cli/cli-io.ts'
 
 /**
  * Reports whether a local browser can be opened. Returns false over ssh, where the display belongs

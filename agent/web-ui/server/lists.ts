@@ -8,6 +8,11 @@ import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { scheduleLabel } from '../../../core/object/schedule.ts'
 import type { StorageJson } from '../../../core/status/volume/volume-json.ts'
+import type { KeyJson } from '../../cli/access/access.ts'
+import { formatFilters } from '../../cli/api.ts'
+import type { NodeJson, ServiceJson } from '../../cli/api-json.ts'
+import type { HostJson, HostListJson } from '../../cli/hosts/host-api.ts'
+import type { BackupJson } from '../../cli/volumes/volume-backups.ts'
 import type {
   AccessKey,
   AuditEntry,
@@ -17,12 +22,7 @@ import type {
   Stack,
   StateBackup,
   VolumeList,
-} from '../../web-ui/browser/details.ts'
-import type { KeyJson } from '../access/access.ts'
-import { formatFilters } from '../api.ts'
-import type { NodeJson, ServiceJson } from '../api-json.ts'
-import type { HostJson, HostListJson } from '../hosts/host-api.ts'
-import type { BackupJson } from '../volumes/volume-backups.ts'
+} from '../browser/details.ts'
 import { displayMessageOf } from './agent-connection.ts'
 import { type Get, orIfOlder } from './get.ts'
 

@@ -3,9 +3,9 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { redactDifference, redactWarning } from '../../../core/stack/redacted-differences.ts'
-import { type Action, type RunLine, wordsOf } from '../../web-ui/browser/protocol.ts'
-import { runCliAt } from '../cli.ts'
-import type { CliIo, CliOutput } from '../cli-io.ts'
+import { runCliAt } from '../../cli/cli.ts'
+import type { CliIo, CliOutput } from '../../cli/cli-io.ts'
+import { type Action, type RunLine, wordsOf } from '../browser/protocol.ts'
 import type { AgentConnection } from './agent-connection.ts'
 
 /**

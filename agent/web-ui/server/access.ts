@@ -6,7 +6,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
-import { type KeyResponse, keyHeader, paths } from '../../web-ui/browser/protocol.ts'
+import { type KeyResponse, keyHeader, paths } from '../browser/protocol.ts'
 import { userIdOf } from './local-browser.ts'
 import type { PageRoute, PageRoutes, PageSite } from './server.ts'
 

@@ -5,7 +5,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import type { HistoryJson, RevisionJson } from '../../../core/stack/history-json.ts'
 import type { StepJson } from '../../../core/stack/plan-json.ts'
 import { redactWarning } from '../../../core/stack/redacted-differences.ts'
-import type { Change, Revision, RevisionList } from '../../web-ui/browser/details.ts'
+import type { Change, Revision, RevisionList } from '../browser/details.ts'
 import { displayMessageOf } from './agent-connection.ts'
 import { type Get, isUnknownRoute } from './get.ts'
 

@@ -9,15 +9,15 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { Clock } from '../../base/clock.ts'
+import { type ApiClient, formatFilters, type Query } from '../../cli/api.ts'
+import { readJsonLines } from '../../cli/json-lines.ts'
 import {
   beatEveryMs,
   logLinesMax,
   type Source,
   type StreamLine,
   type StreamQuery,
-} from '../../web-ui/browser/protocol.ts'
-import { type ApiClient, formatFilters, type Query } from '../api.ts'
-import { readJsonLines } from '../json-lines.ts'
+} from '../browser/protocol.ts'
 import { type AgentConnection, displayMessageOf } from './agent-connection.ts'
 import { openLog } from './log-lines.ts'
 

@@ -3,8 +3,8 @@
 
 import type { Labels } from '../../../core/object/meta.ts'
 import { defaultRetention, defaultTargetName } from '../../../core/object/volume/storage-labels.ts'
-import type { Setting } from '../../web-ui/browser/details.ts'
-import type { HostJson, RouteJson } from '../hosts/host-api.ts'
+import type { HostJson, RouteJson } from '../../cli/hosts/host-api.ts'
+import type { Setting } from '../browser/details.ts'
 
 /** The access control comes from `hosts`, because the labels of other proxies can define it too. */
 export function protectionsOf(labels: Labels, hosts: readonly HostJson[]): readonly Setting[] {

@@ -1,7 +1,7 @@
 // Defines how the routes of the web UI read from the agent.
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { ApiClient, Query } from '../api.ts'
+import type { ApiClient, Query } from '../../cli/api.ts'
 
 /** Sends a GET request to the agent. */
 export type Get = <T>(path: string, query?: Query) => Promise<T>

@@ -5,9 +5,9 @@
 // served as a separate file with its types stripped, and the browser resolves the imports.
 
 import { posix } from 'node:path'
-import { isExecutable, readAsset, readPackedAsset } from '../../net/base/assets.ts'
-import type { PageFile } from '../cli/ui/server.ts'
-import { paths } from '../web-ui/browser/protocol.ts'
+import { isExecutable, readAsset, readPackedAsset } from '../../../net/base/assets.ts'
+import { paths } from '../browser/protocol.ts'
+import type { PageFile } from './server.ts'
 
 const html = { path: paths.page, source: 'agent/web-ui/browser/page.html', type: 'text/html' }
 const style = { path: paths.style, source: 'agent/web-ui/browser/page.css', type: 'text/css' }

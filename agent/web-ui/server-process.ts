@@ -9,10 +9,10 @@ import { forbidCoreDumps } from '../base/core-dump.ts'
 import { preferMemoryToSpeed } from '../base/small-machine.ts'
 import { becomeUnprivileged } from '../base/unprivileged.ts'
 import type { CliIo } from '../cli/cli-io.ts'
-import { createHostedServer } from '../cli/ui/hosted.ts'
 import { openLocalMux } from '../peers/local-mux.ts'
 import { asDuplex } from '../peers/stream-duplex.ts'
-import { pageFiles } from './page-files.ts'
+import { createHostedServer } from './server/hosted.ts'
+import { pageFiles } from './server/page-files.ts'
 
 const reportFd = 4
 const timeoutMs = 30_000

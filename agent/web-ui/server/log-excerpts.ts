@@ -4,14 +4,14 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { readLines } from '../../../net/base/streams.ts'
-import type { Details, LogExcerpt } from '../../web-ui/browser/details.ts'
+import type { NodeJson, ServiceJson } from '../../cli/api-json.ts'
+import type { Details, LogExcerpt } from '../browser/details.ts'
 import {
   type LogLine,
   logLineCharactersMax,
   logLinesMax,
   type StreamLine,
-} from '../../web-ui/browser/protocol.ts'
-import type { NodeJson, ServiceJson } from '../api-json.ts'
+} from '../browser/protocol.ts'
 import { displayMessageOf } from './agent-connection.ts'
 import type { AgentCall, Get } from './get.ts'
 import { type LogRequest, openLog } from './log-lines.ts'

@@ -4,9 +4,9 @@
 import { defined } from '../../../core/base/defined.ts'
 import { webUiName } from '../../../core/object/domains/web-ui-name.ts'
 import { formatNames } from '../../../core/status/wording.ts'
-import type { LoggedRequest, RequestReport } from '../../web-ui/browser/details.ts'
-import type { HostListJson } from '../hosts/host-api.ts'
-import { readJsonLines } from '../json-lines.ts'
+import type { HostListJson } from '../../cli/hosts/host-api.ts'
+import { readJsonLines } from '../../cli/json-lines.ts'
+import type { LoggedRequest, RequestReport } from '../browser/details.ts'
 import type { AgentCall, Get } from './get.ts'
 import { problemOf } from './log-excerpts.ts'
 
