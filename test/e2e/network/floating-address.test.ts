@@ -1,5 +1,6 @@
 // Tests floating IPv4 and IPv6 addresses on a link with three nodes. The first two are the
-// candidates, the third runs the tasks, and the switch is the client.
+// candidates, the third runs the tasks, and the switch is the client. The cases share the cluster,
+// but each sets up the state that it needs, so that it can also run alone.
 
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -55,6 +56,53 @@ async function onSwitch(...words: readonly string[]): Promise<void> {
 const setAvailability = (host: Host, availability: string): Promise<string> =>
   cluster.must(0, 'node', 'update', '--availability', availability, host.name)
 
+const once = (step: () => Promise<unknown>): (() => Promise<unknown>) => {
+  let done: Promise<unknown> | undefined
+  return () => (done ??= step())
+}
+
+const addAddresses = once(() => {
+  const add = (address: string): Promise<string> =>
+    cluster.must(0, 'address', 'add', '--constraint', 'node.hostname!=n3', address)
+  return Promise.all([add(ip4), add('FD99:0::200')])
+})
+
+/** Makes one candidate the holder, by draining the other. */
+async function leaveOnly(holder: Host): Promise<void> {
+  await setAvailability(holder, 'active')
+  await setAvailability(holder === n1 ? n2 : n1, 'drain')
+  await addAddresses()
+  await awaitServedBy(holder)
+}
+
+/** Makes n2 the holder, and n1 a candidate. */
+const holdOnSecond = once(async () => {
+  await leaveOnly(n2)
+  await setAvailability(n1, 'active')
+  await until('two candidates', async () => {
+    const text = await cluster.must(0, 'address', 'ls', '--format', '{{.Holder}}/{{.Candidates}}')
+    return text === 'n2/n1, n2\nn2/n1, n2'
+  })
+})
+
+const promoteSecond = once(async () => {
+  await holdOnSecond()
+  await cluster.awaitAllReady()
+  await cluster.must(0, 'node', 'promote', n2.name)
+  await until('a second voter', async () => {
+    const [lines, status] = [await cluster.nodes(), await cluster.cli(0, 'status')]
+    return lines.some(({ manager }) => manager === 'Reachable') && status.code === 0
+  })
+})
+
+/** Leaves n1 as the holder, without a quorum and without another candidate. */
+const unplugSecond = once(async () => {
+  await promoteSecond()
+  n1.repair()
+  n2.cut()
+  await awaitServedBy(n1)
+})
+
 const echoProgram = `
 const socket = require('node:dgram').createSocket('udp4')
 socket.on('message', (bytes, from) => socket.send(bytes, from.port, from.address))
@@ -105,11 +153,7 @@ t.test('an address that cannot float is rejected with the reason', async (t) => 
 })
 
 t.test('every kind of published port and host name is served on the address', async (t) => {
-  await setAvailability(n2, 'drain')
-  const add = (address: string): Promise<string> =>
-    cluster.must(0, 'address', 'add', '--constraint', 'node.hostname!=n3', address)
-  await Promise.all([add(ip4), add('FD99:0::200')])
-  await awaitServedBy(n1)
+  await leaveOnly(n1)
   for (const address of [ip4, ip6]) {
     await until('the bound port', () => answers(`${inUrl(address)}:8081`))
     await until('the host name', () => answers(inUrl(address), '-H', 'Host: shop.lan'))
@@ -129,18 +173,14 @@ t.test('every kind of published port and host name is served on the address', as
 })
 
 t.test('status reports an address without a candidate, and a drain moves it', async (t) => {
+  await leaveOnly(n1)
   await setAvailability(n1, 'drain')
   t.match(await cluster.cli(0, 'status'), { code: 1, stdout: `${ip4} is unreachable` })
-  await setAvailability(n2, 'active')
-  await awaitServedBy(n2)
-  await setAvailability(n1, 'active')
-  await until('two candidates', async () => {
-    const text = await cluster.must(0, 'address', 'ls', '--format', '{{.Holder}}/{{.Candidates}}')
-    return text === 'n2/n1, n2\nn2/n1, n2'
-  })
+  await holdOnSecond()
 })
 
 t.test('a restarting agent leaves the address for its next run', async (t) => {
+  await holdOnSecond()
   await cluster.agent(1).stop()
   t.equal(await holdersOf(ip4, [n2]), 'n2')
   await cluster.start(1)
@@ -148,6 +188,7 @@ t.test('a restarting agent leaves the address for its next run', async (t) => {
 })
 
 t.test('a split link has two holders until it heals', async () => {
+  await holdOnSecond()
   await onSwitch('link', 'set', 'p2', 'nomaster')
   for (const address of [ip4, ip6]) {
     await until('two holders', async () => (await holdersOf(address)) === 'n1 n2')
@@ -157,25 +198,16 @@ t.test('a split link has two holders until it heals', async () => {
 })
 
 t.test('the address leaves an unplugged node, although there is no leader', async (t) => {
-  await cluster.awaitAllReady()
-  await cluster.must(0, 'node', 'promote', n2.name)
-  await until('a second voter', async () => {
-    const [lines, status] = [await cluster.nodes(), await cluster.cli(0, 'status')]
-    return lines.some(({ manager }) => manager === 'Reachable') && status.code === 0
-  })
-  for (const [from, to] of [
-    [n1, n2],
-    [n2, n1],
-  ] as const) {
-    to.repair()
-    from.cut()
-    await awaitServedBy(to)
-  }
+  await promoteSecond()
+  n1.cut()
+  await awaitServedBy(n2)
+  await unplugSecond()
   const listed = await cluster.cli(0, 'address', 'ls', '--format', '{{.Holder}}/{{.Candidates}}')
   t.equal(listed.stdout, 'n1/n1\nn1/n1\n')
 })
 
 t.test('a stopped node gives the address up, and takes it after a reboot alone', async (t) => {
+  await unplugSecond()
   await cluster.must(0, 'stop', '--state-dir', cluster.agent(0).stateDirectory)
   t.equal(await holdersOf(ip4), '')
   await n1.powerOff()
@@ -186,11 +218,13 @@ t.test('a stopped node gives the address up, and takes it after a reboot alone',
 })
 
 t.test('an address that another program removes is taken again', async () => {
+  await unplugSecond()
   await n1.run(['ip', 'address', 'delete', `${ip4}/32`, 'dev', 'eth0'])
   await awaitServedBy(n1)
 })
 
 t.test('a removed address disappears, and a node that leaves gives up its address', async (t) => {
+  await unplugSecond()
   n2.repair()
   await cluster.awaitAllReady()
   await cluster.must(0, 'address', 'rm', ip4, ip6)
