@@ -151,7 +151,6 @@ export function updateService(
   validateServiceChange(service.spec, spec)
   checkSupported(spec)
   checkReferences(draft, spec)
-  if (spec.name !== service.spec.name) checkName(draft, spec.name)
   checkHosts(draft, spec, service.id)
   checkFixedAddresses(draft, spec, service.id)
   const { registryAuth: auth, previousRegistryAuth: before = auth } = service
