@@ -152,12 +152,17 @@ for (const [cause, replace] of Object.entries(replacements)) {
 t.test('a predecessor keeps its endpoint while its replacement waits', async (t) => {
   const site = new Site()
   const id = site.create('db')
+  const before = site.up(id).map((task) => task.id)
   site.update(id)
   for (let step = 0; step < 1_000; step++) {
     site.pass(20)
     if (site.unreachable().length > 0) throw new Error(`unreachable: ${site.unreachable()}`)
   }
-  t.ok(site.up(id).every(({ specVersion }) => specVersion > 1))
+  t.strictSame(
+    site.up(id).map((task) => before.includes(task.id)),
+    [false, false, false],
+    'all three tasks were replaced',
+  )
 })
 
 t.test('a start-first replacement gets another address', async (t) => {
