@@ -38,6 +38,18 @@ const planted = [
     want: 'test/x.ts:2: [] matches every list; use { length: 0 } or t.strictSame',
   },
   {
+    name: 'a pattern that matches a longer state',
+    files: {
+      'test/x.ts': "// X.\nt.match(f({ state: 'a' }), [{ name: 'b', State: 'new' }], 'c')\n",
+    },
+    want: "test/x.ts:2: 'new' also matches a longer state; use t.has, t.equal or /^new$/",
+  },
+  {
+    name: 'a pattern that matches the opposite state',
+    files: { 'test/x.ts': "// X.\nt.has(a, { state: 'paused' })\nt.match(line, 'healthy')\n" },
+    want: "test/x.ts:3: 'healthy' also matches a longer state; use t.has, t.equal or /^healthy$/",
+  },
+  {
     name: 'fields that are grouped in a spread',
     files: { 'core/base/x.ts': '// X.\nconst x = { ...{ a, b }, c }\n' },
     want: 'core/base/x.ts:2: ...{: write the fields one by one: the compiler does not check a spread for excess properties',

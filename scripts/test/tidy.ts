@@ -7,6 +7,7 @@
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
+import { checkLoosePatterns } from './loose-patterns.ts'
 import { type Import, readSourceText, type SourceText } from './source-text.ts'
 
 /** Maps each path, relative to the repository's root, to the file's content. */
@@ -633,7 +634,7 @@ function checkFile(path: string, text: SourceText): string[] {
   return [
     ...checkHead(path, text),
     ...checkLines(path, text),
-    ...checkListPatterns(path, text),
+    ...checkLoosePatterns(path, text),
     ...(isProduct ? checkProductLines(path, text) : []),
     ...text.imports.flatMap((entry) => {
       const { line, path: target } = entry
@@ -690,30 +691,6 @@ function checkLines(path: string, text: SourceText): string[] {
       )
     }
   })
-  return findings
-}
-
-/** Finds `[]` in the pattern of a loose assertion, where it matches every list. */
-function checkListPatterns(path: string, text: SourceText): string[] {
-  const code = text.code.join('\n')
-  const findings: string[] = []
-  for (const call of code.matchAll(/\bt\.(match|matchStrict|has|hasStrict|resolveMatch)\(/g)) {
-    const start = call.index + call[0].length
-    const tokens = /[([{]|[)\]}]|,/g
-    tokens.lastIndex = start
-    const open: string[] = []
-    let argument = 0
-    for (let token = tokens.exec(code); token !== null; token = tokens.exec(code)) {
-      const { 0: char, index } = token
-      if (char === ',') argument += open.length === 0 ? 1 : 0
-      else if ('([{'.includes(char)) open.push(char)
-      else if (open.pop() === undefined) break
-      if (argument !== 1 || open.includes('(') || !code.startsWith('[]', index)) continue
-      if (!/[:,[]\s*$/.test(code.slice(start, index))) continue
-      const line = code.slice(0, index).split('\n').length
-      findings.push(`${path}:${line}: [] matches every list; use { length: 0 } or t.strictSame`)
-    }
-  }
   return findings
 }
 

@@ -56,7 +56,7 @@ for (const name of ['debian', 'sysvinit', 'selinux', 'docker'] as const) {
     await test('a good file is installed by the same process', async (t) => {
       const pid = await daemonPid(site)
       await site.start(good, '30s')
-      t.match(await site.awaitResult(), { State: 'done', To: good.version })
+      t.match(await site.awaitResult(), { State: /^done$/, To: good.version })
       t.strictSame(await executablesOn(machine), files)
       t.equal(await daemonPid(site), pid)
       t.equal(await machine.must(`cat /proc/${pid}/comm`), 'agent')
@@ -65,7 +65,7 @@ for (const name of ['debian', 'sysvinit', 'selinux', 'docker'] as const) {
     for (const [index, { fault, what, reason }] of brokenFiles.entries()) {
       await test(`a file that ${what} is rolled back`, async (t) => {
         await site.start(await writeExecutable(lab, 3 + index, { fault }))
-        t.match(await site.awaitResult(), { State: 'failed', Message: reason })
+        t.match(await site.awaitResult(), { State: /^failed$/, Message: reason })
         t.strictSame(await executablesOn(machine), files)
         t.match((await manager.cli('status')).stdout, 'is paused')
         await manager.mustCli('upgrade', '--cancel')

@@ -86,7 +86,7 @@ t.test('version and info are answered without an engine', async (t) => {
     Warnings.includes('WARNING: Network: no IPv6'),
     'missing kernel features are listed as warnings',
   )
-  t.match(Swarm, { LocalNodeState: 'active', ControlAvailable: true, Nodes: 1, Managers: 1 })
+  t.has(Swarm, { LocalNodeState: 'active', ControlAvailable: true, Nodes: 1, Managers: 1 })
   t.equal(Swarm.RemoteManagers[0].NodeID, Swarm.NodeID)
   t.type(Swarm.Cluster.ID, 'string')
 })
@@ -349,8 +349,8 @@ t.test('a node update requires the current version of the node', async (t) => {
   const [node] = await api.json('GET', '/nodes')
   t.match(node, {
     Description: { Hostname: 'n1' },
-    Status: { State: 'ready' },
-    ManagerStatus: { Leader: true, Reachability: 'reachable' },
+    Status: { State: /^ready$/ },
+    ManagerStatus: { Leader: true, Reachability: /^reachable$/ },
   })
   const spec = { ...node.Spec, Labels: { zone: 'a' } }
   const path = `/nodes/n1/update?version=${node.Version.Index}`

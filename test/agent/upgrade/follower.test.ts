@@ -157,7 +157,7 @@ t.test('a rollback uses the previous executable only if it is unchanged', async 
 
 t.test('an agent on trial reports the old level until the monitoring period is over', async (t) => {
   const node = open(t, running)
-  t.match(node.describe(), { stateLevel: 3, executable: { attempt: { state: 'trial' } } })
+  t.match(node.describe(), { stateLevel: 3, executable: { attempt: { state: /^trial$/ } } })
   node.start()
   node.order({ step: 'hold' })
   await node.reaches('done')

@@ -298,7 +298,7 @@ t.test(
     stage.reports = [report('running')]
     socket.pipe(connect(gateway.address)).pipe(socket)
     await waitFor({ what: 'session', timeoutMs }, () => opened(leader).length === 1)
-    t.match(opened(leader)[0], { reports: [{ status: { state: 'running' } }] })
+    t.match(opened(leader)[0], { reports: [{ status: { state: /^running$/ } }] })
   },
 )
 
@@ -432,7 +432,7 @@ t.test(
     })
     const reported = leader.events.filter(({ type }) => type === 'reported').length
     t.ok(reported < count, `${reported} of ${count} reports were accepted`)
-    t.match(opened(leader).at(-1), { reports: [{ id, status: { state: 'running' } }] })
+    t.match(opened(leader).at(-1), { reports: [{ id, status: { state: /^running$/ } }] })
   },
 )
 

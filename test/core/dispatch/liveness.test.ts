@@ -54,7 +54,7 @@ t.test(
       'the grace period shrinks once the link is good again',
     )
     t.same(beat(liveness, [b], [181_000, 183_000]), [])
-    t.match(liveness.judge(183_100), [{ nodeId: a, state: 'down' }])
+    t.match(liveness.judge(183_100), [{ nodeId: a, state: /^down$/ }])
   },
 )
 

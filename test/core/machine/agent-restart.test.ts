@@ -86,7 +86,7 @@ t.test('an agent that does not return is marked down, however often it announces
     cluster.advance(9_000)
   }
   const message = 'agent was stopped and has not started again'
-  t.match(cluster.view.get('node', 'n2')?.status, { state: 'down', message })
+  t.match(cluster.view.get('node', 'n2')?.status, { state: /^down$/, message })
   t.same(tasksOf(cluster, id), ['n2 orphaned', 'n3 running'])
   cluster.stopAgent('n2')
   t.equal(stateOf(cluster, 'n2'), 'down')

@@ -82,7 +82,7 @@ t.test(
       [60_000],
     )
     t.match(inbox.messages()[0], {
-      state: 'begun',
+      state: /^begun$/,
       cluster: 'berlin',
       subject: 'n3',
       title: 'n3 is down',
@@ -94,7 +94,7 @@ t.test(
     t.equal(inbox.arrivals.length, 1)
     pass(cluster, 70)
     t.same(inbox.texts().slice(1), ['n3 is up again after 31 min.'])
-    t.match(inbox.messages()[1], { state: 'over', isUrgent: false, conditions: ['node:n3'] })
+    t.match(inbox.messages()[1], { state: /^over$/, isUrgent: false, conditions: ['node:n3'] })
     t.same(clusterOf(cluster).told?.alerts, [], 'the alert is deleted an hour later')
   },
 )

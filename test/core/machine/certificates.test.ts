@@ -373,7 +373,7 @@ t.test(
     t.same(gaps(world.timesOf('order'), hourMs), [60 * 24])
     t.match(world.authority.orders, [
       { replaces: undefined },
-      { replaces: 'ca.0', status: 'valid' },
+      { replaces: 'ca.0', status: /^valid$/ },
     ])
     t.not(world.authority.orders[0]?.key, world.authority.orders[1]?.key)
   },
@@ -437,8 +437,8 @@ t.test(
     }
     world.pass(60 * dayMs + minuteMs)
     t.match(world.authority.orders.slice(1), [
-      { replaces: 'ca.0', status: 'pending' },
-      { replaces: undefined, status: 'valid' },
+      { replaces: 'ca.0', status: /^pending$/ },
+      { replaces: undefined, status: /^valid$/ },
     ])
     t.equal(world.served(shop), 'shop.example number 2')
   },

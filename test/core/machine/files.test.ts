@@ -86,7 +86,9 @@ t.test(
       before.map((effect) => effect.type),
       ['report'],
     )
-    t.match(machine.reports(), [{ status: { state: 'assigned', error: 'waiting for secret pw' } }])
+    t.match(machine.reports(), [
+      { status: { state: /^assigned$/, error: 'waiting for secret pw' } },
+    ])
     t.same(assign({}), [], 'the wait is reported only once')
     for (const [isLocked, error] of [
       [true, `waiting for unlock: secret pw ${unlockHint}`],

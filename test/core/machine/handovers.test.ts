@@ -95,7 +95,7 @@ t.test('tolerated failures do not block the update of other tasks', async (t) =>
   update(cluster, id, spec('crash:1000', {}, more))
   cluster.advance(60_000)
   t.match(service(cluster, id).updateStatus, {
-    state: 'completed',
+    state: /^completed$/,
     message:
       'update completed, except for 3 tasks that failed: see "agent service ps" for the reason',
   })
@@ -326,7 +326,7 @@ t.test('replicas that were never scheduled do not block an update', async (t) =>
   cluster.advance(40_000)
   t.same(places(cluster, id), ['good:2@n1', 'good:2@n2'])
   t.match(service(cluster, id).updateStatus, {
-    state: 'completed',
+    state: /^completed$/,
     message:
       'update completed, except for 2 tasks that could not be scheduled: see "agent service ps" for the reason',
   })
@@ -446,7 +446,7 @@ t.test('a new service needs only one controller pass', async (t) => {
   const wakes: number[] = []
   const wake = (_: ServiceId, atMs: number): number => wakes.push(atMs)
   runControllers(draft, { services: [id], random: numberedRandom(1), wake })
-  t.match(draft.tasksOfService(id), [{ status: { state: 'assigned' } }])
+  t.match(draft.tasksOfService(id), [{ status: { state: /^assigned$/ } }])
   t.same(wakes, [])
 })
 

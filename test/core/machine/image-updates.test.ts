@@ -181,7 +181,7 @@ t.test('an image that crashes after 30 s is rolled back and raises one alert', a
   t.equal(alerts().length, 2, 'the next broken image has its own alert')
   follow(cluster, id, image('good:1', 3))
   pass(cluster, 3)
-  t.match(service(cluster, id).updateStatus, { state: 'completed' })
+  t.has(service(cluster, id).updateStatus, { state: 'completed' })
   t.same(problems(cluster), [])
 })
 

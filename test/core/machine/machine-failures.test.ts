@@ -249,7 +249,7 @@ t.test(
     for (const health of ['none', 'unhealthy'] as const) {
       const { status } = adopt(driver, { state: 'ended', health, exit }, 1)
       t.match(status, {
-        state: 'failed',
+        state: /^failed$/,
         cause: 'machine',
         error: 'task: this machine was rebooted or Skep was stopped',
       })

@@ -116,7 +116,7 @@ t.test(
     cluster.advance(5_000)
     const why = 'waits for migrate to complete, which has stopped: task: non-zero exit (1)'
     t.match(service(cluster, web).updateStatus, {
-      state: 'paused',
+      state: /^paused$/,
       message: `update paused because it ${why}`,
     })
     t.same(lines(cluster, web), ['good running', `good:2 ready ${why}`])

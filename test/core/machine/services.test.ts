@@ -164,14 +164,14 @@ t.test('an update respects its parallelism and delay', async (t) => {
   const running = (image: string): number =>
     lines(cluster, id).filter((line) => line.includes(` ${image} running/running`)).length
   t.same([running('good'), running('good:2')], [3, 2])
-  t.match(service(cluster, id).updateStatus, { state: 'updating', message: 'update in progress' })
+  t.match(service(cluster, id).updateStatus, { state: /^updating$/, message: 'update in progress' })
   cluster.advance(20_000)
   t.same([running('good'), running('good:2')], [1, 4])
   cluster.advance(21_000)
   t.same([running('good'), running('good:2')], [0, 5])
   t.equal(service(cluster, id).updateStatus?.state, 'updating')
   cluster.advance(25_000)
-  t.match(service(cluster, id).updateStatus, { state: 'completed', message: 'update completed' })
+  t.match(service(cluster, id).updateStatus, { state: /^completed$/, message: 'update completed' })
 })
 
 t.test('a broken image pauses the update before any working task is stopped', async (t) => {
@@ -184,7 +184,7 @@ t.test('a broken image pauses the update before any working task is stopped', as
   t.equal(running.length, 4)
   t.equal(cluster.worker('n1').startCount, 4)
   t.match(service(cluster, id).updateStatus, {
-    state: 'paused',
+    state: /^paused$/,
     message:
       /^update paused due to failure or early termination of task \w{25}: No such image: broken$/,
   })
@@ -205,7 +205,7 @@ t.test('a failed update automatically rolls back to the last healthy spec', asyn
     'good',
     'the earlier broken spec is skipped',
   )
-  t.match(service(cluster, id).updateStatus, { state: 'rollback_completed' })
+  t.has(service(cluster, id).updateStatus, { state: 'rollback_completed' })
   const running = lines(cluster, id).filter((line) => line.includes(' good running/running'))
   t.equal(running.length, 3)
 })
@@ -257,7 +257,7 @@ t.test('a new leader continues an update without repeating any step', async (t) 
     cluster.advance(4_000)
   }
   cluster.advance(40_000)
-  t.match(service(cluster, id).updateStatus, { state: 'completed', startedAtMs: began })
+  t.match(service(cluster, id).updateStatus, { state: /^completed$/, startedAtMs: began })
   t.equal(lines(cluster, id).filter((line) => line.includes('good:2 running/running')).length, 5)
   t.equal(cluster.worker('n1').startCount, 10, 'each task was replaced once')
 })
@@ -333,7 +333,7 @@ t.test(
     cluster.advance(30_000)
     roll()
     t.match(service(cluster, id).updateStatus, {
-      state: 'rollback_started',
+      state: /^rollback_started$/,
       message: 'manually requested rollback',
     })
     cluster.advance(30_000)
@@ -354,9 +354,9 @@ t.test(
     update(cluster, id, spec('web', 'good:2', 2))
     cluster.advance(100)
     update(cluster, id, spec('web', 'good:2', 3))
-    t.match(service(cluster, id).updateStatus, { state: 'updating' })
+    t.has(service(cluster, id).updateStatus, { state: 'updating' })
     cluster.advance(30_000)
-    t.match(service(cluster, id).updateStatus, { state: 'completed' })
+    t.has(service(cluster, id).updateStatus, { state: 'completed' })
     update(cluster, id, spec('web', 'good:2', 4))
     t.equal(service(cluster, id).updateStatus, undefined)
   },

@@ -194,7 +194,7 @@ t.test("an alert links to its object's screen in every format", async (t) => {
   cluster.submit(targetOf('phone'))
   cluster.cut('n2')
   cluster.advance(180_000)
-  t.match(inbox.messages(), [{ state: 'begun', url: undefined }])
+  t.match(inbox.messages(), [{ state: /^begun$/, url: undefined }])
   enable(cluster)
   cluster.repair('n2')
   cluster.advance(600_000)

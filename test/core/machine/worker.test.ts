@@ -61,7 +61,7 @@ t.test(
       machine.step({ type: 'healthChanged', nowMs: 11, taskId, health: 'healthy' })
       t.match(
         machine.tasks(),
-        [{ status: { state: 'running' } }],
+        [{ status: { state: /^running$/ } }],
         `${told}: the state of the container is still unknown`,
       )
       const containers = new Map([[taskId, container]])
@@ -72,7 +72,7 @@ t.test(
         told,
       )
       machine.step({ type: 'operationEnded', nowMs: 13, taskId, result: { type: 'stopped' } })
-      t.match(machine.reports(), [{ status: { state: 'shutdown' } }])
+      t.match(machine.reports(), [{ status: { state: /^shutdown$/ } }])
     }
   },
 )
@@ -101,7 +101,7 @@ t.test(
     const warning = 'memory limit discarded'
     const started = { ...present(container.started, 'a start'), warning }
     const runs = adopt(fresh, { ...container, started }, 5)
-    t.match(runs.status, { state: 'running', error: warning })
+    t.match(runs.status, { state: /^running$/, error: warning })
     const { status } = exited(runs, { exitCode: 0, isOomKilled: false }, 6)
     t.equal(status.state, 'complete')
     t.equal(status.error, undefined)
@@ -127,7 +127,7 @@ t.test(
       [143, `task: non-zero exit (143): ${error}`],
     ] as const) {
       const { status } = exited(runs, { exitCode, isOomKilled: false, error }, 6)
-      t.match(status, { state: 'failed', error: want })
+      t.match(status, { state: /^failed$/, error: want })
     }
   },
 )
@@ -149,7 +149,7 @@ t.test('a task whose container an earlier run of the agent created becomes ready
       machine.step(assign([waiting]))
       t.match(
         machine.reports(),
-        [{ status: { state: 'ready' } }],
+        [{ status: { state: /^ready$/ } }],
         `${state}, ${stored.length} stored`,
       )
     }

@@ -42,7 +42,7 @@ t.test('any output becomes one short printable line with its beginning and end',
 })
 
 t.test('a starting task reports its container', async (t) => {
-  t.match(starting.status, { state: 'starting', container })
+  t.match(starting.status, { state: /^starting$/, container })
 })
 
 t.test('an output that changes with every check is rarely reported', async (t) => {
@@ -78,7 +78,7 @@ t.test('the output is kept only if the task is stopped as unhealthy', async (t) 
   const exit = { exitCode: 0, isOomKilled: false }
   const failing = checkFailed(starting, { exitCode: 1, output: 'earlier' }, 1)
   const killed = exited(healthChanged(failing, { health: 'unhealthy', failedCheck }, 2), exit, 3)
-  t.match(killed.status, { state: 'failed', failedCheck })
+  t.match(killed.status, { state: /^failed$/, failedCheck })
   t.equal(killed.status.error, error)
   const healthy = healthChanged(failing, { health: 'healthy' }, 2)
   t.equal(healthy.status.failedCheck, undefined)

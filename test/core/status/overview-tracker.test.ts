@@ -59,9 +59,12 @@ t.test('the rows show a failed task during its restart delay, and pending tasks'
       Running: 0,
       Desired: 1,
       MemoryLimitBytes: 2 ** 27,
-      Tasks: [{ State: 'failed' }],
+      Tasks: [{ State: /^failed$/ }],
     },
-    { Name: 'shop_report', Tasks: [{ State: 'pending', NodeID: '', Error: /^no suitable node/ }] },
+    {
+      Name: 'shop_report',
+      Tasks: [{ State: /^pending$/, NodeID: '', Error: /^no suitable node/ }],
+    },
   ])
   t.equal(overview.Services[0]?.Tasks.length, 1)
 })
@@ -132,7 +135,7 @@ t.test('an update counts its slots, and old tasks have their image', async (t) =
     Image: 'slow:100',
     PreviousImage: 'good',
     PreviousReplicas: 3,
-    Update: { State: 'updating', Done: 1, Total: 3, Updated: 1 },
+    Update: { State: /^updating$/, Done: 1, Total: 3, Updated: 1 },
   })
   t.same(
     row?.Tasks.map(({ OldImage }) => OldImage),

@@ -53,7 +53,7 @@ for (const version of versions) {
     t.match(await json(`${v}/info`), {
       Name: 'n1',
       Swarm: {
-        LocalNodeState: 'active',
+        LocalNodeState: /^active$/,
         ControlAvailable: true,
         NodeAddr: node.host.address,
         Nodes: 1,
@@ -69,10 +69,10 @@ for (const version of versions) {
     const nodes = await json<{ ID: string }[]>(`${v}/nodes`)
     t.match(nodes, [
       {
-        Spec: { Role: 'manager', Availability: 'active' },
+        Spec: { Role: 'manager', Availability: /^active$/ },
         Description: { Hostname: 'n1', Engine: { EngineVersion: /^\d/ } },
-        Status: { State: 'ready', Addr: node.host.address },
-        ManagerStatus: { Leader: true, Reachability: 'reachable' },
+        Status: { State: /^ready$/, Addr: node.host.address },
+        ManagerStatus: { Leader: true, Reachability: /^reachable$/ },
       },
     ])
     t.match(await json(`${v}/nodes/${nodes[0]?.ID.slice(0, 6)}`), { ID: nodes[0]?.ID })
@@ -91,11 +91,11 @@ for (const version of versions) {
       ID: first,
       ServiceID: id,
       Status: {
-        State: 'running',
+        State: /^running$/,
         Message: 'started',
         ContainerStatus: { ContainerID: /^\w{64}$/ },
       },
-      DesiredState: 'running',
+      DesiredState: /^running$/,
     })
     t.match(await ask(`${v}/services/nope`), {
       status: 404,

@@ -220,7 +220,7 @@ t.test('autolock applies to existing managers and to a newly promoted manager', 
   t.match(JSON.parse(info), {
     NodeID: '',
     NodeAddr: '10.99.0.13',
-    LocalNodeState: 'locked',
+    LocalNodeState: /^locked$/,
     ControlAvailable: false,
     Error: locked.slice('Error response from daemon: '.length),
     RemoteManagers: null,

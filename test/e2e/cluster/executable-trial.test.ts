@@ -72,7 +72,7 @@ t.test('a stop during a trial is final, and the file is not blamed', async (t) =
     const found = await progress()
     return found.State !== 'running' && found
   })
-  t.match(Nodes, [{ State: 'postponed' }])
+  t.match(Nodes, [{ State: /^postponed$/ }])
 })
 
 t.test('uninstalling removes the previous executable', async (t) => {

@@ -210,8 +210,8 @@ t.test('every manager shows the current state of the nodes', async (t) => {
   }
   const json = JSON.parse(await cluster.must(1, 'node', 'inspect', name)) as readonly unknown[]
   t.match(json[0], {
-    Spec: { Labels: { zone: 'east' }, Role: 'worker', Availability: 'active' },
-    Status: { State: 'ready', Addr: address },
+    Spec: { Labels: { zone: 'east' }, Role: 'worker', Availability: /^active$/ },
+    Status: { State: /^ready$/, Addr: address },
     Description: {
       Hostname: name,
       Platform: { OS: 'linux' },

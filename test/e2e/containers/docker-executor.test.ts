@@ -108,7 +108,7 @@ t.test('a task can be prepared, started, stopped and removed', async (t) => {
   const task = makeTask({ image: web, env: ['A=b'] }, { ports: [port] })
   const { containerId } = await executor.prepare(task, soon())
   t.strictSame(await executor.prepare(task, soon()), { containerId }, 'prepare is idempotent')
-  t.match(await executor.list(soon()), [{ taskId: task.id, containerId, state: 'created' }])
+  t.match(await executor.list(soon()), [{ taskId: task.id, containerId, state: /^created$/ }])
 
   const started = await executor.start(task, soon())
   t.match(started, {
@@ -123,7 +123,7 @@ t.test('a task can be prepared, started, stopped and removed', async (t) => {
     host.fetch('http://127.0.0.1:9500/'),
   )
   t.match(page, 'ddd-web version 1.0')
-  t.match(await executor.list(soon()), [{ state: 'running', health: 'none', started }])
+  t.match(await executor.list(soon()), [{ state: /^running$/, health: /^none$/, started }])
 
   const name = taskName(task)
   const labels = await mustDocker(cli, 'inspect', '--format', '{{json .Config.Labels}}', name)
@@ -140,7 +140,7 @@ t.test('a task can be prepared, started, stopped and removed', async (t) => {
   await executor.stop(task, 10 * nsPerSecond, soon())
   t.strictSame(await ended, { exitCode: 0, isOomKilled: false })
   await executor.stop(task, 10 * nsPerSecond, soon())
-  t.match(await executor.list(soon()), [{ state: 'ended', exit: { exitCode: 0 } }])
+  t.match(await executor.list(soon()), [{ state: /^ended$/, exit: { exitCode: 0 } }])
   await executor.remove(task.id, soon())
   await executor.remove(task.id, soon())
   await executor.stop(task, nsPerSecond, soon())
@@ -341,7 +341,7 @@ t.test('changes in health are reported as events', async (t) => {
   const seen = (): string[] =>
     events.flatMap((event) => (event.type === 'health' ? [event.health] : []))
   await waitFor({ what: 'healthy', timeoutMs: 20_000 }, () => seen().length === 1)
-  t.match(await executor.list(soon()), [{ health: 'healthy' }])
+  t.match(await executor.list(soon()), [{ health: /^healthy$/ }])
   await mustDocker(cli, 'kill', '--signal', 'USR1', taskName(task))
   await waitFor({ what: 'unhealthy', timeoutMs: 20_000 }, () => seen().length === 2)
   t.strictSame(seen(), ['healthy', 'unhealthy'])
@@ -383,7 +383,7 @@ t.test('a new agent on the same node adopts the existing containers', async (t) 
   const { container } = await first.start(task, soon())
   await first.close()
   const second = open(t)
-  t.match(await second.list(soon()), [{ taskId: task.id, state: 'running' }])
+  t.match(await second.list(soon()), [{ taskId: task.id, state: /^running$/ }])
   t.strictSame(await second.prepare(task, soon()), { containerId: container.id })
   t.match(await second.start(task, soon()), { container: { pid: container.pid } })
   await second.remove(task.id, soon())
@@ -401,7 +401,7 @@ t.test('the executor ignores containers that do not belong to its node', async (
   await mine.stop(task, 0, soon())
   await t.rejects(mine.wait(task.id, soon()), { code: 'not-found' })
   await t.rejects(mine.prepare(task, soon()), { code: 'conflict' })
-  t.match(await other.list(soon()), [{ taskId: task.id, state: 'running' }])
+  t.match(await other.list(soon()), [{ taskId: task.id, state: /^running$/ }])
 
   const named = script('true')
   await mustDocker(cli, 'run', '--detach', '--name', taskName(named), shell)

@@ -112,7 +112,7 @@ t.test(
     await engine.start()
     await seen(events, 'connected', 'lost', 'connected')
     t.match(await ended, { exitCode: 7 })
-    t.match(await executor.list(soon()), [{ taskId: task.id, state: 'ended' }])
+    t.match(await executor.list(soon()), [{ taskId: task.id, state: /^ended$/ }])
     await executor.remove(task.id, soon())
     t.strictSame(await executor.list(soon()), [])
   },
@@ -127,7 +127,7 @@ t.test('a graceful shutdown of the engine stops its containers', async (t) => {
   await waitFor({ what: 'loss', timeoutMs: 30_000 }, () => events.at(-1)?.type === 'lost')
   await engine.start()
   await waitFor({ what: 'return', timeoutMs: 30_000 }, () => events.at(-1)?.type === 'connected')
-  t.match(await executor.list(soon()), [{ taskId: task.id, state: 'ended' }])
+  t.match(await executor.list(soon()), [{ taskId: task.id, state: /^ended$/ }])
 })
 
 t.test('an executor can be created before its engine starts', async (t) => {

@@ -82,7 +82,7 @@ await t.test('a transfer between nodes shows its progress', async (t) => {
   t.notMatch(formatted, /downloading/)
   const download = { Source: /^n\d$/, SourceType: 'node', DoneBytes: Number, Stalled: false }
   t.match(await manager.json({ path: '/tasks' }), [
-    { Status: { State: 'preparing', Message: 'preparing', ImageDownload: download } },
+    { Status: { State: /^preparing$/, Message: 'preparing', ImageDownload: download } },
   ])
   t.match(await listTasksWithKey('shop'), /downloading/)
   t.notMatch(await listTasksWithKey('other'), /downloading|copied/)

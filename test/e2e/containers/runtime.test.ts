@@ -253,7 +253,7 @@ t.test('exit codes match those of Docker', async (t) => {
     await executor.prepare(bad, soon())
     await t.rejects(executor.start(bad, soon()), { code: 'engine', message })
     const found = (await executor.list(soon())).find(({ taskId }) => taskId === bad.id)
-    t.match(found, { state: 'ended', exit: { exitCode } })
+    t.match(found, { state: /^ended$/, exit: { exitCode } })
   }
 })
 
@@ -470,7 +470,7 @@ t.test(
     const anew = { exitCode: 255, error: 'this machine was rebooted' }
     t.match(await next.executor.wait(old.id, soon()), anew)
     const [found] = (await next.executor.list(soon())).filter(({ taskId }) => taskId === runs.id)
-    t.match(found, { state: 'running' })
+    t.has(found, { state: 'running' })
     t.match(await next.executor.wait(runs.id, soon()), { exitCode: 9 })
     t.equal(await outputOf(next.executor, runs), 'before\nafter\n')
   },

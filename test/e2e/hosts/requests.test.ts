@@ -696,10 +696,10 @@ t.test('a port that another program uses is reported, and is bound once it is fr
     {
       port: web.ports.http,
       serviceName: 'shop',
-      state: 'failed',
+      state: /^failed$/,
       reason: /another program.*stop that program;/,
     },
-    { port: web.ports.https, serviceName: 'shop', state: 'listening' },
+    { port: web.ports.https, serviceName: 'shop', state: /^listening$/ },
   ])
   other.close()
   await until('the port is bound', () => web.ingress.status()[0]?.state === 'listening')

@@ -81,8 +81,8 @@ t.test('the alert for a killed node arrives once at each target', async (t) => {
   const message = /^n2 has been down since \d\d:\d\d\.$/
   t.match(JSON.parse(hook.body), {
     id: String,
-    state: 'begun',
-    status: 'firing',
+    state: /^begun$/,
+    status: /^firing$/,
     subject: 'n2',
     message,
     since: String,

@@ -46,7 +46,9 @@ t.test(
     t.match(applyChange(undefined, line), {
       Cluster: { Scope: 'node' },
       Nodes: [{ Name: 'n4', Role: 'worker' }],
-      Services: [{ Name: 'edge', Running: 1, Desired: 1, Tasks: [{ Slot: 1, State: 'running' }] }],
+      Services: [
+        { Name: 'edge', Running: 1, Desired: 1, Tasks: [{ Slot: 1, State: /^running$/ }] },
+      ],
     })
   },
 )

@@ -205,7 +205,7 @@ t.test(
     const fdb = json('bridge', '-j', 'fdb', 'show', 'br', 'sk-1')
     t.match(
       fdb.filter((entry) => entry['mac'] === '02:42:0a:00:01:09'),
-      [{ ifname: 'st-1', master: 'sk-1', state: 'static' }],
+      [{ ifname: 'st-1', master: 'sk-1', state: /^static$/ }],
     )
     const remote = netlink.fdb(bridge.index).filter((entry) => entry.mac === '02:42:0a:00:01:09')
     t.match(remote, [{ index: tap.index, isStatic: true, isOwn: false }])

@@ -110,7 +110,7 @@ t.test('a scheduled job waits for its time', async (t) => {
   t.match(await node.agent.mustCli('service', 'inspect', '--pretty', 's1'), /Next run:\t\d{4}-/)
   await awaitReplicas('s1', 'replicated job 0/1 (1/1 completed)')
   const [task] = await node.tasks('s1')
-  t.match(task?.Status.State, 'complete')
+  t.match(task?.Status.State, /^complete$/)
 })
 
 t.test(

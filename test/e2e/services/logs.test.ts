@@ -149,7 +149,7 @@ t.test('info on each node shows its role and the addresses of the managers', asy
     }
     t.match(swarm, {
       NodeAddr: cluster.lab.host(index).address,
-      LocalNodeState: 'active',
+      LocalNodeState: /^active$/,
       ControlAvailable: index < 3,
       Error: '',
       ...(index < 3 ? { Nodes: 5, Managers: 3 } : {}),

@@ -125,7 +125,7 @@ t.test('an update to a missing image does not stop running tasks', async (t) => 
       t.not(id, null, message)
       const failed = (await node.tasks('b')).find((task) => task.ID === id?.[1])
       t.match(failed?.Status, {
-        State: 'rejected',
+        State: /^rejected$/,
         Err: /^registry-1.docker.io refuses connections: /,
       })
       t.same(await still(), before)

@@ -131,7 +131,7 @@ t.test('join accepts a Skep token alone, and a Swarm token with an address', asy
   t.match(await joined('swarm', 'join', '--token', 'T', 'h:1', '--availability', 'Drain'), {
     JoinToken: 'T',
     RemoteAddrs: ['h:1'],
-    Availability: 'drain',
+    Availability: /^drain$/,
   })
   const bare = await run(['-H', server.host, 'join'], {}, [joinCommand])
   t.match(bare.err, 'a join token is required')

@@ -246,7 +246,7 @@ t.test('a container counts as killed if its launcher was killed', async (t) => {
   const { containers, config, end } = await adopt(t, 'killed')
   end()
   const state = await containers.wait(config.id, soon())
-  t.match(state, { status: 'ended', exitCode: 137, error: /its launcher process was killed/ })
+  t.match(state, { status: /^ended$/, exitCode: 137, error: /its launcher process was killed/ })
 })
 
 t.test('a container that was running before a reboot has exit code 255', async (t) => {
@@ -258,6 +258,6 @@ t.test('a container that was running before a reboot has exit code 255', async (
   writeFileSync(join(before.directoryOf(config.id), 'boot'), 'an earlier one')
   const containers = open(join(root, 'reboot'))
   const state = containers.find(config.id)?.state
-  t.match(state, { status: 'ended', exitCode: 255, error: 'this machine was rebooted' })
+  t.match(state, { status: /^ended$/, exitCode: 255, error: 'this machine was rebooted' })
   containers.close()
 })

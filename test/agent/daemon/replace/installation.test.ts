@@ -121,7 +121,7 @@ for (const [fields, reason] of ends) {
   t.test(`the reason after ${JSON.stringify(fields)} matches ${reason}`, async (t) => {
     const { start, files } = await onTrial(t, fields)
     const trial = (await start()).trial()
-    t.match(trial, { id: 'first', state: 'failed', receivedBytes: 7, reason })
+    t.match(trial, { id: 'first', state: /^failed$/, receivedBytes: 7, reason })
     t.notOk(trial?.wasInterrupted)
     t.same(files(), rolledBack)
     t.same((await start()).trial(), trial, 'the next start finds the same result')
@@ -138,7 +138,7 @@ t.test('a crash becomes the reason, and is not reported a second time', async (t
 t.test('an orderly stop is not blamed on the new executable', async (t) => {
   const { start, files } = await onTrial(t)
   await (await start(true)).close()
-  t.match((await start()).trial(), { state: 'failed', wasInterrupted: true })
+  t.has((await start()).trial(), { state: 'failed', wasInterrupted: true })
   t.same(files(), rolledBack)
 })
 

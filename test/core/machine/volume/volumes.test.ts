@@ -211,7 +211,7 @@ t.test('no task waits for a volume that was never created', async (t) => {
   const asked = { ...wanted, task: broken }
   const id = asId<ServiceId>(cluster.submit({ type: 'service.create', spec: asked }).id)
   cluster.advance(300)
-  t.match(cluster.view.tasksOfService(id), [{ nodeId: 'n2', status: { state: 'rejected' } }])
+  t.match(cluster.view.tasksOfService(id), [{ nodeId: 'n2', status: { state: /^rejected$/ } }])
   cluster.cut('n2')
   cluster.advance(20_000)
   const { version = 0 } = cluster.view.get('service', id) ?? {}

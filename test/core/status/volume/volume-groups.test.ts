@@ -286,14 +286,14 @@ t.test('each node of a group has its role and notes', async (t) => {
 })
 
 t.test('a move has ended well only if the volume is on its destination', async (t) => {
-  t.match(moveJson(site({ group: move('stopping') }), 'data', 'n3'), { State: 'moving' })
+  t.has(moveJson(site({ group: move('stopping') }), 'data', 'n3'), { State: 'moving' })
   t.match(moveJson(site({ group: ended({ error: 'n3 is down' }) }), 'data', 'n3'), {
-    State: 'failed',
+    State: /^failed$/,
     Message: 'volume data was not moved to n3: n3 is down',
   })
   const arrived = ended({ fromNodeId: 'n3', toNodeId: 'n2', copyAgeMs: 5_000 })
   t.match(moveJson(site({ group: arrived }), 'data', 'n2'), {
-    State: 'done',
+    State: /^done$/,
     Message: /now on n2.*copy that was 5 s old when n3 was lost or the move began/,
   })
 })
