@@ -1,5 +1,6 @@
 // Parses YAML into plain data in the same way as Docker, and remembers the line of each value. This
-// is the only file that imports the YAML parser.
+// is the only file of the CLI that imports the YAML parser. The parser's other importer is
+// agent/containers/cdi/yaml.worker.ts.
 //
 // The parser produces a syntax tree, and this file interprets it. Numbers keep the digits with
 // which they were written (see core/compose/numeral.ts). An anchor is read once and shared by all
