@@ -1,5 +1,5 @@
-// Assembles this machine's cluster node from its components, which the README lists. A node is
-// always a worker. It also runs as a manager if it has the manager role and its keys are unlocked.
+// Assembles this machine's cluster node from its components. A node is always a worker. It also
+// runs as a manager if it has the manager role and its keys are unlocked.
 //
 //   manager <-> raft storage                 worker <-> executor, published ports
 //     ^   session router <----- session client -----^

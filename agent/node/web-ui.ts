@@ -1,4 +1,4 @@
-// Loads the gateway to the web UI (agent/web-ui) when the first client of its domain arrives.
+// Loads the gateway to the web UI (agent/web-ui/gateway) when the first client of its domain arrives.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'

@@ -12,7 +12,8 @@
 //
 // All routes except the static files and /key require the key in the `keyHeader` header. The web UI
 // keeps the key in localStorage, which is specific to one port, whereas a cookie would be sent to
-// every port of the host. An error response has a Refusal as its body, and one of these statuses:
+// every port of the host. At the permanent address, a session's cookie replaces the key (server/hosted.ts).
+// An error response has a Refusal as its body, and one of these statuses:
 //
 //   400 invalid request        403 the web UI is read-only    421 wrong Host header
 //   401 invalid key or link    404 not found                  429 too many browsers, streams or commands

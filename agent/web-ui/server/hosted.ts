@@ -1,4 +1,4 @@
-// The server of the web UI at its permanent address (agent/web-ui). A user logs in with an access key
+// The server of the web UI at its permanent address. A user logs in with an access key
 // and gets a cookie. The cookie reaches the routes of routes.ts with the role of that key.
 
 import { hostname } from 'node:os'
