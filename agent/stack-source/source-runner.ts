@@ -1,5 +1,5 @@
 // Polls the sources of followed stacks on the leader, and carries out the steps that
-// core/control/stack-deployment.ts has recorded. Only the times of the next polls and retries are
+// core/control/source-deployment.ts has recorded. Only the times of the next polls and retries are
 // kept in memory, so a new leader polls every source and repeats every unfinished step.
 
 import type { Duplex } from 'node:stream'

@@ -6,7 +6,7 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { dayMs } from '../base/time.ts'
-import { begin, changeSource, end, fail, isOf, proceed } from '../control/stack-deployment.ts'
+import { begin, changeSource, end, fail, isOf, proceed } from '../control/source-deployment.ts'
 import type { Stack } from '../object/stack.ts'
 import {
   headFailure,

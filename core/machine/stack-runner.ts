@@ -3,7 +3,7 @@
 
 import { bugRetryMs, contain } from '../base/bugs.ts'
 import { equal } from '../base/equal.ts'
-import { deploymentPatienceMs } from '../control/stack-deployment.ts'
+import { deploymentPatienceMs } from '../control/source-deployment.ts'
 import { isOpenRollout } from '../object/stack-revision.ts'
 import type { Applied } from '../store/change.ts'
 import { historyOf } from '../store/stack-history.ts'

@@ -2,7 +2,7 @@
 // deployments and servers that have been unreachable for long.
 
 import { dayMs } from '../base/time.ts'
-import { deploymentPatienceMs, isRolledBack } from '../control/stack-deployment.ts'
+import { deploymentPatienceMs, isRolledBack } from '../control/source-deployment.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Service } from '../object/service.ts'
 import { isReturning, type StackHistory } from '../object/stack-revision.ts'

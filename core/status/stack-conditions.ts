@@ -2,7 +2,7 @@
 // followed commit visible, because nobody has read them. Failed commits are in source-conditions.ts.
 
 import { shellWord } from '../base/shell-word.ts'
-import { deploymentPatienceMs } from '../control/stack-deployment.ts'
+import { deploymentPatienceMs } from '../control/source-deployment.ts'
 import {
   fallbackOf,
   isBackward,

@@ -3,7 +3,13 @@
 import { present } from '../../base/assert.ts'
 import { defined } from '../../base/defined.ts'
 import { CodedError } from '../../base/error.ts'
-import { changeSource, failAgain, giveWay, succeed, watch } from '../../control/stack-deployment.ts'
+import {
+  changeSource,
+  failAgain,
+  giveWay,
+  succeed,
+  watch,
+} from '../../control/source-deployment.ts'
 import { trackVolumes } from '../../control/volume/volumes.ts'
 import { type Revision, type RevisionCommand, revisionOf } from '../../object/stack-revision.ts'
 import type { Deployment } from '../../object/stack-source.ts'

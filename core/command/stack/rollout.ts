@@ -19,7 +19,7 @@ import {
   fail,
   isOf,
   withChanged,
-} from '../../control/stack-deployment.ts'
+} from '../../control/source-deployment.ts'
 import type { Rights } from '../../object/access/author.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
 import {
