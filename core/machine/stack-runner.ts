@@ -4,7 +4,7 @@
 import { bugRetryMs, contain } from '../base/bugs.ts'
 import { equal } from '../base/equal.ts'
 import { deploymentPatienceMs } from '../control/source-deployment.ts'
-import { isOpenRollout } from '../object/stack-revision.ts'
+import { phaseOf } from '../object/rollout-phase.ts'
 import type { Applied } from '../store/change.ts'
 import { historyOf } from '../store/stack-history.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -60,17 +60,29 @@ export class StackRunner {
   }
 
   #schedule(stack: string, nowMs: number): void {
+    const pauseMs = this.#pauseMsOf(stack, nowMs)
+    if (pauseMs === undefined) this.#wakes.delete(stack)
+    else this.#wakes.set(stack, nowMs + pauseMs)
+  }
+
+  /** Returns the time until the stack's rollout is next examined, or undefined if it has ended. */
+  #pauseMsOf(stack: string, nowMs: number): number | undefined {
     const { newest, committed } = this.#context.store
     const rollout = historyOf(newest, stack)?.rollout
-    if (rollout === undefined || !isOpenRollout(rollout)) return void this.#wakes.delete(stack)
-    const isStalled =
-      rollout.failure !== undefined || nowMs - rollout.sinceMs > deploymentPatienceMs
-    // The next batch follows the commit of this one, so that a slow disk sets the pace.
-    const isCommitted = equal(rollout, historyOf(committed, stack)?.rollout)
-    const batchMs = isCommitted ? batchPauseMs : stalledWatchMs
-    this.#wakes.set(
-      stack,
-      nowMs + (rollout.cursor !== undefined ? batchMs : isStalled ? stalledWatchMs : watchMs),
-    )
+    if (rollout === undefined) return undefined
+    switch (phaseOf(rollout).type) {
+      case 'applying':
+        // The next batch follows the commit of this one, so that a slow disk sets the pace.
+        return equal(rollout, historyOf(committed, stack)?.rollout) ? batchPauseMs : stalledWatchMs
+      case 'watching':
+        return nowMs - rollout.sinceMs > deploymentPatienceMs ? stalledWatchMs : watchMs
+      case 'failing':
+        return stalledWatchMs
+      case 'good':
+      case 'altered':
+      case 'failed':
+      case 'incomplete':
+        return undefined
+    }
   }
 }

@@ -72,7 +72,7 @@ export interface Revision {
  */
 export type Intent = 'deploy' | 'commit' | 'rollback' | 'return'
 
-/** The latest application of a revision. */
+/** The latest application of a revision. To find out how far it is, use `phaseOf` (rollout-phase.ts). */
 export interface Rollout {
   readonly intent: Intent
   readonly author: Author
@@ -169,11 +169,6 @@ export function revisionOf(
   return history?.revisions.find((each) => each.number === number)
 }
 
-/** Reports whether the rollout still applies steps or waits for services. */
-export function isOpenRollout({ cursor, awaited }: Rollout): boolean {
-  return cursor !== undefined || Object.keys(awaited).length > 0
-}
-
 export function isBackward(intent: Intent): boolean {
   return intent === 'rollback' || intent === 'return'
 }
@@ -183,10 +178,4 @@ export function fallbackOf(history: StackHistory | undefined): number | undefine
   return (
     history?.good ?? revisionOf(history, revisionOf(history, history?.current)?.previous)?.number
   )
-}
-
-/** Reports whether the stack is in an automatic return that has not failed. */
-export function isReturning(history: StackHistory | undefined): boolean {
-  const rollout = history?.rollout
-  return rollout?.intent === 'return' && rollout.failure === undefined && isOpenRollout(rollout)
 }

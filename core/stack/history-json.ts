@@ -2,11 +2,12 @@
 
 import { formatTime } from '../base/time.ts'
 import {
-  type Intent,
+  failedPhaseOf,
   isOpenRollout,
-  type Revision,
-  type StackHistory,
-} from '../object/stack-revision.ts'
+  phaseOf,
+  type RolloutPhase,
+} from '../object/rollout-phase.ts'
+import type { Intent, Revision, StackHistory } from '../object/stack-revision.ts'
 import { shortRevision } from '../object/stack-source.ts'
 import { contentOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
@@ -38,12 +39,23 @@ export interface HistoryJson {
   }
 }
 
+const states: Readonly<Record<RolloutPhase['type'], HistoryJson['Rollout']['State']>> = {
+  applying: 'applying',
+  watching: 'watching',
+  good: 'finished',
+  altered: 'finished',
+  failing: 'failed',
+  failed: 'failed',
+  incomplete: 'failed',
+}
+
 export function formatHistory(
   view: View,
-  { current, revisions, rollout }: StackHistory,
+  history: StackHistory,
   { shown, hasAuthors }: { readonly shown: (text: string) => string; readonly hasAuthors: boolean },
 ): HistoryJson {
-  const { intent, cursor, failure = '', returnProblem = '' } = rollout
+  const { current, revisions, rollout } = history
+  const { failure = '', returnProblem = '' } = failedPhaseOf(history) ?? {}
   const formatRevision = (revision: Revision): RevisionJson => {
     const { number, verdict, origin } = revision
     const files = contentOf(view, revision).services.flatMap(({ spec }) => mountedFiles(spec))
@@ -68,14 +80,12 @@ export function formatHistory(
       Warnings: [...revision.fileWarnings, ...revision.warnings].map(shown),
     }
   }
-  const progress =
-    cursor !== undefined ? 'applying' : isOpenRollout(rollout) ? 'watching' : 'finished'
   return {
     Current: current,
     Revisions: revisions.map(formatRevision),
     Rollout: {
-      Kind: intent,
-      State: failure === '' ? progress : 'failed',
+      Kind: rollout.intent,
+      State: states[phaseOf(rollout).type],
       Failure: shown(failure),
       ReturnProblem: shown(returnProblem),
       Warnings: (rollout.warnings ?? []).map(shown),

@@ -8,9 +8,9 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { isTaskChange } from '../control/slots.ts'
+import { isOpenRollout } from '../object/rollout-phase.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import {
-  isOpenRollout,
   type ProposedRevision,
   type Revision,
   type RevisionCommand,

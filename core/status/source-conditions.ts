@@ -4,8 +4,9 @@
 import { dayMs } from '../base/time.ts'
 import { deploymentPatienceMs, isRolledBack } from '../control/source-deployment.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { failedPhaseOf, isReturning } from '../object/rollout-phase.ts'
 import type { Service } from '../object/service.ts'
-import { isReturning, type StackHistory } from '../object/stack-revision.ts'
+import type { StackHistory } from '../object/stack-revision.ts'
 import {
   type Deployment,
   headFailure,
@@ -141,7 +142,8 @@ function failed(view: View, { name, source }: Followed, failure: SourceFailure):
 function outcomeOf(view: View, { name, source }: Followed): string {
   const { good, deployment, leftovers } = source
   const history = historyOf(view, name)
-  const { intent, failure, returnProblem: refusal } = history?.rollout ?? {}
+  const intent = history?.rollout.intent
+  const { failure, returnProblem: refusal } = failedPhaseOf(history) ?? {}
   const isFetched = deployment !== undefined && deployment.revision === good
   const returnProblem =
     refusal ?? source.returnProblem ?? (isFetched ? deployment.problem : undefined)

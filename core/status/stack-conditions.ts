@@ -3,13 +3,8 @@
 
 import { shellWord } from '../base/shell-word.ts'
 import { deploymentPatienceMs } from '../control/source-deployment.ts'
-import {
-  fallbackOf,
-  isBackward,
-  isOpenRollout,
-  revisionOf,
-  type StackHistory,
-} from '../object/stack-revision.ts'
+import { type FailedPhase, phaseOf } from '../object/rollout-phase.ts'
+import { fallbackOf, isBackward, revisionOf, type StackHistory } from '../object/stack-revision.ts'
 import type { View } from '../store/view.ts'
 import { checkEach } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -51,28 +46,56 @@ export function commitWarnings(history: StackHistory | undefined): readonly stri
 }
 
 function rolloutFindings(name: string, history: StackHistory): readonly Finding[] {
+  const { rollout } = history
+  const phase = phaseOf(rollout)
+  if (phase.type === 'applying') {
+    const title = titleOf(name, history)
+    return [{ title, message: title, expectedUntilMs: rollout.sinceMs + deploymentPatienceMs }]
+  }
+  if (rollout.author.type === 'source') return []
+  switch (phase.type) {
+    case 'watching':
+    case 'good':
+    case 'altered':
+      return returnFindings(name, history)
+    case 'failing':
+    case 'incomplete':
+      return failureFindings(name, history, phase)
+    case 'failed':
+      // The services that fail are problems of their own.
+      return []
+  }
+}
+
+function titleOf(name: string, { current }: StackHistory): string {
+  return `${name} has not finished deploying revision ${current}`
+}
+
+/** Explains why the stack runs an earlier revision, if it has returned by itself. */
+function returnFindings(name: string, history: StackHistory): readonly Finding[] {
   const { current, rollout } = history
-  const { intent, cursor, failure, returnProblem, isIncomplete, sinceMs } = rollout
-  const title = `${name} has not finished deploying revision ${current}`
+  const failed = rollout.intent === 'return' ? revisionOf(history, rollout.replaced) : undefined
+  if (failed === undefined) return []
+  const title = titleOf(name, history)
+  const message = `Stack ${name} was rolled back to revision ${current}, because revision ${failed.number} failed: ${failed.failure}`
+  return [{ title, message, isNote: true, help: 'The next deployment removes this note.' }]
+}
+
+function failureFindings(
+  name: string,
+  history: StackHistory,
+  { type, failure, returnProblem }: FailedPhase,
+): readonly Finding[] {
+  const { current, rollout } = history
+  const title = titleOf(name, history)
   const list = {
     help: 'To see its revisions, run:',
     command: `agent stack history ${shellWord(name)}`,
   }
-  if (cursor !== undefined)
-    return [{ title, message: title, expectedUntilMs: sinceMs + deploymentPatienceMs }]
-  if (rollout.author.type === 'source') return []
-  if (failure === undefined) {
-    const failed = intent === 'return' ? revisionOf(history, rollout.replaced) : undefined
-    if (failed === undefined) return []
-    const message = `Stack ${name} was rolled back to revision ${current}, because revision ${failed.number} failed: ${failed.failure}`
-    return [{ title, message, isNote: true, help: 'The next deployment removes this note.' }]
-  }
-  const what = `${isBackward(intent) ? 'be rolled back to' : 'deploy'} revision ${current}`
+  const what = `${isBackward(rollout.intent) ? 'be rolled back to' : 'deploy'} revision ${current}`
   const message = `${name} could not ${what}: ${asSentence(failure)}`
-  if (isIncomplete)
+  if (type === 'incomplete')
     return [{ title, message: `${message} Only some of its services have changed.`, ...list }]
-  // The services that fail are problems of their own.
-  if (!isOpenRollout(rollout)) return []
   if (returnProblem !== undefined)
     return [{ title, message: `${message} It was not rolled back: ${returnProblem}`, ...list }]
   if ((fallbackOf(history) ?? current) === current) return []

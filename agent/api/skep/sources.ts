@@ -8,7 +8,7 @@ import { minuteMs, nsPerMs } from '../../../core/base/time.ts'
 import { isHostAccess } from '../../../core/command/access/grants.ts'
 import { grantsOfStack } from '../../../core/command/access/stack.ts'
 import { followedStack } from '../../../core/command/stack-source.ts'
-import { isReturning } from '../../../core/object/stack-revision.ts'
+import { isReturning } from '../../../core/object/rollout-phase.ts'
 import {
   headFailure,
   type SourceSpec,

@@ -4,6 +4,7 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { executeStep, nextBatch } from '../../../core/command/stack/steps.ts'
+import { failedPhaseOf, phaseOf } from '../../../core/object/rollout-phase.ts'
 import { revisionOf } from '../../../core/object/stack-revision.ts'
 import type { StackProposal } from '../../../core/stack/proposal.ts'
 import { allManagersSupport, isInUse } from '../../../core/store/level.ts'
@@ -79,13 +80,14 @@ export async function rehearse(
 async function untilApplied({ api, signal }: ClusterRequestContext, stack: string): Promise<void> {
   const first = historyOf(api.backend.stale().view, stack)
   let history = first
-  while (history?.rollout.cursor !== undefined) {
+  while (history !== undefined && phaseOf(history.rollout).type === 'applying') {
     await systemClock.sleep(pollMs, signal)
     history = historyOf(await api.backend.read(), stack)
   }
-  const failure = history?.rollout.failure ?? revisionOf(history, first?.current)?.failure
-  if (history?.rollout.sinceIndex === first?.rollout.sinceIndex && !history?.rollout.isIncomplete)
-    return
+  const failed = failedPhaseOf(history)
+  const isReplaced = history?.rollout.sinceIndex !== first?.rollout.sinceIndex
+  if (!isReplaced && failed?.type !== 'incomplete') return
+  const failure = failed?.failure ?? revisionOf(history, first?.current)?.failure
   throw new CodedError(
     'conflict',
     `revision ${first?.current} was not applied completely: ${failure ?? 'another deployment has replaced it'}`,

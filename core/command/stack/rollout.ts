@@ -21,11 +21,11 @@ import {
   withChanged,
 } from '../../control/source-deployment.ts'
 import type { Rights } from '../../object/access/author.ts'
+import { isOpenRollout } from '../../object/rollout-phase.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
 import {
   fallbackOf,
   isBackward,
-  isOpenRollout,
   type Revision,
   type RevisionCommand,
   type Rollout,
