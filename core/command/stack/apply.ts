@@ -13,6 +13,7 @@ import {
 import { trackVolumes } from '../../control/volume/volumes.ts'
 import { type Revision, type RevisionCommand, revisionOf } from '../../object/stack-revision.ts'
 import type { Deployment } from '../../object/stack-source.ts'
+import { amended, type Past, withCurrent } from '../../stack/history.ts'
 import type { Draft } from '../../store/draft.ts'
 import { isInUse, requireCapability } from '../../store/level.ts'
 import {
@@ -26,7 +27,7 @@ import { describeAuthor } from '../access/audit.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { followedStack } from '../stack-source.ts'
-import { amended, closeRollout, type Past, startRollout, withCurrent } from './rollout.ts'
+import { closeRollout, startRollout } from './rollout.ts'
 
 type Of<Type> = Extract<RevisionCommand, { readonly type: Type }>
 

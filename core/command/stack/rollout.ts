@@ -1,18 +1,29 @@
-// Carries a rollout from its first step to its verdict. All progress is stored, so a new leader
-// continues where the old one has stopped.
+// Carries a rollout from its first step to its verdict, and returns the stack to an earlier revision if
+// the rollout fails. core/object/rollout-phase.ts draws the phases.
 //
-//   apply the next batch --> watch the changed services --> good
-//            |                          |
-//            '---------failed-----------'--> return to the last good revision, if guarded
+//   Phase      Each `stack.advance`             On a failure
+//   applying   applies the next batch           `failRollout`, which returns even if unguarded
+//   watching   drops the proven services        `failRollout`, which returns if guarded
+//   failing    drops the recovered services     nothing more
+//   others     does nothing
+//
+// These invariants hold after every log entry:
+//
+// 1. All progress is stored, so a new leader continues where the old one has stopped. A batch and the
+//    cursor behind it share one entry, so no step runs twice, and a refused batch changes nothing.
+// 2. A revision becomes good only when every service that it awaits has proved itself with that
+//    revision's tasks (core/stack/awaited.ts and history.ts).
+// 3. A failure is acted on once, in the entry that records it. A return that is not possible then is never
+//    attempted later, when nobody expects it and the failed revision may have written data for days.
+// 4. A return is never followed by another return, so a stack cannot alternate between two revisions.
+// 5. A return gives its author no privilege that the stack did not have immediately before.
 
 import { present } from '../../base/assert.ts'
 import { defined } from '../../base/defined.ts'
-import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
-import { asId, type ServiceId } from '../../base/id.ts'
+import { asId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import { sanitizeText } from '../../base/text.ts'
-import { isTaskChange } from '../../control/slots.ts'
 import {
   afterSuccess,
   changeSource,
@@ -21,8 +32,8 @@ import {
   withChanged,
 } from '../../control/source-deployment.ts'
 import type { Rights } from '../../object/access/author.ts'
-import { isOpenRollout } from '../../object/rollout-phase.ts'
-import type { Service, ServiceSpec } from '../../object/service.ts'
+import { isOpenRollout, phaseOf } from '../../object/rollout-phase.ts'
+import type { ServiceSpec } from '../../object/service.ts'
 import {
   fallbackOf,
   isBackward,
@@ -30,14 +41,25 @@ import {
   type RevisionCommand,
   type Rollout,
   revisionOf,
+  type StackContent,
   type StackHistory,
 } from '../../object/stack-revision.ts'
 import { isExcused } from '../../object/task.ts'
 import { isSameService } from '../../spec/same-service.ts'
+import { awaitedAfterBatch, inheritedAwaited } from '../../stack/awaited.ts'
+import {
+  amended,
+  type Past,
+  withCurrent,
+  withFailure,
+  withProgress,
+  withVerdict,
+} from '../../stack/history.ts'
 import { planStack } from '../../stack/plan.ts'
 import { refusalText } from '../../stack/plan-json.ts'
 import { storedWarnings } from '../../stack/proposal.ts'
-import { runningService, stackStateOf } from '../../stack/state.ts'
+import { runningService, type StackState, stackStateOf } from '../../stack/state.ts'
+import type { StackPlan } from '../../stack/steps.ts'
 import { watchRollout } from '../../stack/watch.ts'
 import type { Draft } from '../../store/draft.ts'
 import { contentOf, historyOf, putHistory, servicesOfStack } from '../../store/stack-history.ts'
@@ -55,9 +77,6 @@ export interface RolloutScope {
   readonly context: CommandContext
 }
 
-/** A history that may not have had a rollout yet. */
-export type Past = Pick<StackHistory, 'revisions'> & Partial<StackHistory>
-
 type RolloutSettings = Omit<Rollout, 'sinceMs' | 'sinceIndex' | 'awaited'>
 
 /** Makes a revision the current one, applies its first batch, and returns the warnings. */
@@ -67,183 +86,146 @@ export function startRollout(
   target: number,
   settings: RolloutSettings,
 ): readonly string[] {
-  const { nowMs: sinceMs, index: sinceIndex } = scope.draft
-  // A service that has not proved itself is still awaited, even if this revision leaves it unchanged.
-  const isProved =
-    past.current === past.good ||
-    (isBackward(settings.intent) && revisionOf(past, target)?.verdict === 'good')
-  const leftovers =
-    settings.intent === 'commit' ? scope.draft.get('stack', scope.stack)?.source?.leftovers : {}
-  const ids = Object.keys({ ...(!isProved && past.rollout?.awaited), ...leftovers })
-  const awaited = versionsOf(ids.flatMap((id) => scope.draft.get('service', id) ?? []))
-  const rollout = {
+  const { draft, stack } = scope
+  const rollout: Rollout = {
     ...settings,
-    sinceMs,
-    sinceIndex,
-    cursor: 0,
-    awaited,
+    sinceMs: draft.nowMs,
+    sinceIndex: draft.index,
+    awaited: inheritedAwaited(draft, past, { stack, target, intent: settings.intent }),
     ...defined({ replaced: past.current }),
-    ...(hasDrifted(scope.draft, past) && { hadDrifted: true as const }),
+    ...(hasDrifted(draft, past) && { hadDrifted: true }),
   }
-  return applyBatch(scope, { ...withCurrent(past, target), rollout })
+  return applyBatch(scope, { ...withCurrent(past, target), rollout }, 0)
 }
 
-function hasDrifted(draft: Draft, past: Past): boolean {
-  return specsIn(draft, past, past.current).some((spec) => {
-    const service = draft.named('service', spec.name)
-    return service === undefined || !isSameService(spec, runningService(draft, service).spec)
-  })
-}
-
-function specsIn(draft: Draft, past: Past, number: number | undefined): readonly ServiceSpec[] {
-  return contentOf(draft, revisionOf(past, number) ?? { parts: [] }).services.map(
-    ({ spec }) => spec,
-  )
-}
-
+/** Continues the stack's rollout. If nothing has happened, it writes nothing. */
 export function advanceRollout(
   draft: Draft,
   { stack, leadingSinceMs }: Extract<RevisionCommand, { readonly type: 'stack.advance' }>,
   context: CommandContext,
 ): CommandAnswer {
-  const scope = { draft, stack, context }
   const history = historyOf(draft, stack)
-  if (history?.rollout.cursor !== undefined) {
-    const failure = failureOf(draft, () => applyBatch(scope, history))
-    const { cursor: _cursor, ...rollout } = history.rollout
-    // Half a revision must not stay, even if the user has not asked for a rollback.
-    if (failure !== undefined)
-      conclude(
-        scope,
-        { ...history, rollout: { ...rollout, awaited: {}, isGuarded: true, isIncomplete: true } },
-        failure,
-      )
-  } else if (history !== undefined && isOpenRollout(history.rollout)) {
-    const { rollout, failure } = watchRollout(draft, history, leadingSinceMs)
-    conclude(scope, { ...history, rollout }, failure)
-  }
+  if (history !== undefined) advance({ draft, stack, context }, history, leadingSinceMs)
   return { id: stack, warnings: [] }
+}
+
+function advance(scope: RolloutScope, history: StackHistory, leadingSinceMs: number): void {
+  const { draft, stack } = scope
+  const phase = phaseOf(history.rollout)
+  switch (phase.type) {
+    case 'applying': {
+      const refusal = refusalOf(draft, () => applyBatch(scope, history, phase.cursor))
+      if (refusal !== undefined) failRollout(scope, abandoned(history), refusal)
+      return
+    }
+    case 'watching': {
+      const { rollout, failure } = watchRollout(draft, history, leadingSinceMs)
+      if (failure === undefined) storeProgress(scope, { ...history, rollout })
+      else failRollout(scope, { ...history, rollout }, failure)
+      return
+    }
+    case 'failing': {
+      // Only the verdict can still change, because the failure has been acted on (invariant 3).
+      const { rollout, failure } = watchRollout(draft, history, leadingSinceMs)
+      putHistory(draft, stack, withVerdict({ ...history, rollout }, failure))
+      return
+    }
+    case 'good':
+    case 'altered':
+    case 'failed':
+    case 'incomplete':
+      return
+  }
 }
 
 /** Returns the history with a last verdict on the rollout that another one is about to replace. */
 export function closeRollout(draft: Draft, stack: string): Past {
   const history = historyOf(draft, stack)
-  if (history === undefined || !isOpenRollout(history.rollout)) return history ?? { revisions: [] }
-  if (history.rollout.cursor !== undefined)
-    return withVerdict(history, 'it was replaced before it had been applied completely')
-  const { rollout, failure } = watchRollout(draft, history, -Infinity)
-  // There is no time left for restarts, so a single failed task decides.
-  const failed = Object.keys(rollout.awaited)
+  if (history === undefined) return { revisions: [] }
+  switch (phaseOf(history.rollout).type) {
+    case 'applying':
+      return withFailure(history, 'it was replaced before it had been applied completely')
+    case 'watching':
+    case 'failing': {
+      const { rollout, failure } = watchRollout(draft, history, -Infinity)
+      return withVerdict({ ...history, rollout }, failure ?? taskFailure(draft, rollout))
+    }
+    case 'good':
+    case 'altered':
+    case 'failed':
+    case 'incomplete':
+      return history
+  }
+}
+
+/**
+ * Describes a failed task of a service that is still awaited. A rollout that is being replaced has no time
+ * left for restarts, so one task decides, and a later `stack rollback` skips the revision. A task that is
+ * older than the rollout, or that has failed through no fault of its own, says nothing about the revision.
+ */
+function taskFailure(draft: Draft, { awaited, sinceIndex }: Rollout): string | undefined {
+  const failed = Object.keys(awaited)
     .flatMap((id) => draft.tasksOfService(asId(id)))
     .find(
       ({ specVersion, status }) =>
-        specVersion >= rollout.sinceIndex &&
+        specVersion >= sinceIndex &&
         ['failed', 'rejected'].includes(status.state) &&
         !isExcused(status),
     )
-  return withVerdict(
-    { ...history, rollout },
-    failure ?? (failed && `${failed.serviceName}: ${failed.status.error}`),
-  )
+  return failed && `${failed.serviceName}: ${failed.status.error}`
 }
 
-export function withCurrent(past: Past, current: number): Past & Pick<StackHistory, 'current'> {
-  return {
-    ...past,
-    current,
-    ...(revisionOf(past, current)?.verdict === 'good' && { good: current }),
-  }
-}
-
-export function amended(
-  history: StackHistory,
-  number: number,
-  fields: Partial<Revision>,
-): StackHistory {
-  const revisions = history.revisions.map((each) =>
-    each.number === number ? { ...each, ...fields } : each,
-  )
-  return { ...history, revisions }
-}
-
-function applyBatch(scope: RolloutScope, history: StackHistory): readonly string[] {
+/**
+ * Applies the batch that follows the first `done` services of the current revision, stores the progress,
+ * and returns the warnings of its steps. Throws if the plan or a step is refused.
+ */
+function applyBatch(scope: RolloutScope, history: StackHistory, done: number): readonly string[] {
   const { draft, stack } = scope
-  const { cursor: done = 0, ...rollout } = history.rollout
-  const revision = present(revisionOf(history, history.current), 'the current revision')
-  const context = {
-    ...scope.context,
-    stack,
-    intent: rollout.intent,
-    actor: actorOf(scope, rollout),
-  }
-  const state = stackStateOf(draft, stack, context.actor.rights.role === 'deploy')
-  const content = contentOf(draft, revision)
-  const undone = rollout.intent === 'return' ? specsIn(draft, history, rollout.replaced) : []
-  const plan = planStack(state, content, { ...rollout, undone })
-  if (plan.refusals.length > 0) throw new CodedError('conflict', refusalText(plan))
-  const before = new Map(servicesOfStack(draft, stack).map((each) => [each.id, each]))
+  const { cursor: _cursor, ...rollout } = history.rollout
+  const actor = actorOf(scope, rollout)
+  const context = { ...scope.context, stack, intent: rollout.intent, actor }
+  // Each batch is planned anew, because the services and the author's grants may have changed.
+  const state = stackStateOf(draft, stack, actor.rights.role === 'deploy')
+  const content = contentOf(draft, currentRevision(history))
+  const plan = planRollout(draft, history, state, content)
+  const before = servicesOfStack(draft, stack)
   const { steps, cursor } = nextBatch(draft, plan, done)
   const warnings = steps.flatMap((step) => executeStep(draft, step, context))
   sealReleases(draft, steps)
   const unlisted = new Set(
     content.services.flatMap((each) => (each.isUnlisted ? each.spec.name : [])),
   )
-  const isListed = (id: ServiceId): boolean =>
-    !unlisted.has(draft.get('service', id)?.spec.name ?? '')
-  for (const service of servicesOfStack(draft, stack)) stopAwaiting(draft, service, isListed)
-  const services = servicesOfStack(draft, stack)
-  // A rollback also restores unlisted services, which may be the reason why the revision is not good.
-  const isOnTrial = isBackward(rollout.intent) && revision.verdict !== 'good'
-  const isJudged = ({ id, specVersion }: Service): boolean =>
-    isListed(id) || (isOnTrial && specVersion === draft.index)
-  const awaited = Object.fromEntries(
-    services.flatMap((service) => {
-      const { id, specVersion } = service
-      const version = rollout.awaited[id]
-      if (version === undefined && !(isJudged(service) && needsProof(service, before.get(id))))
-        return []
-      return [[id, specVersion === draft.index ? specVersion : (version ?? specVersion)]]
-    }),
-  )
-  const notes = services.flatMap(scheduleNotes)
-  const lasting = isBackward(rollout.intent) ? [] : warnings.filter((each) => !notes.includes(each))
-  const next = amended(history, history.current, {
-    warnings: storedWarnings([...revision.warnings, ...lasting]),
-  })
-  const kept =
-    rollout.intent === 'return'
-      ? storedWarnings([...(rollout.warnings ?? []), ...plan.warnings])
-      : undefined
+  acceptListedWriters(scope, unlisted)
+  const after = servicesOfStack(draft, stack)
+  const awaited = awaitedAfterBatch(draft, history, { before, after, unlisted })
   changeSource(draft, stack, (source) => withChanged(source, rollout, Object.keys(awaited)))
-  conclude(
-    scope,
-    { ...next, rollout: { ...rollout, awaited, ...defined({ cursor, warnings: kept }) } },
-    undefined,
-  )
+  const next = { ...history, rollout: { ...rollout, awaited, ...defined({ cursor }) } }
+  storeProgress(scope, withWarnings(next, { plan, warnings, notes: after.flatMap(scheduleNotes) }))
+  // One cleanup is enough. It follows the storing of the history, which may drop old revisions.
   if (cursor === undefined) removeOldFiles(draft, state, content, context)
   return warnings
 }
 
-function versionsOf(services: readonly Service[]): Rollout['awaited'] {
-  return Object.fromEntries(services.map(({ id, specVersion }) => [id, specVersion]))
+function planRollout(
+  draft: Draft,
+  history: StackHistory,
+  state: StackState,
+  content: StackContent,
+): StackPlan {
+  const { intent, isRepeating, replaced } = history.rollout
+  // Nobody reviews a return, so it must not drop a protection that the failed revision has added.
+  const undone = intent === 'return' ? specsIn(draft, history, replaced) : []
+  const plan = planStack(state, content, { intent, isRepeating, undone })
+  // No manager has checked the plan of a return, and a secret may have been removed since any other check.
+  if (plan.refusals.length > 0) throw new CodedError('conflict', refusalText(plan))
+  return plan
 }
 
-function needsProof(service: Service, before: Service | undefined): boolean {
-  if (before === undefined || !(before.updateStatus?.state ?? 'completed').endsWith('completed'))
-    return true
-  if (before.specVersion === service.specVersion) return false
-  const isRunAgain = before.job?.iteration !== service.job?.iteration
-  return (
-    isRunAgain ||
-    isTaskChange(before.spec, service.spec) ||
-    !equal(before.spec.mode, service.spec.mode)
-  )
-}
-
+/** Returns the rights with which the steps run, and the name that the audit trail shows for them. */
 function actorOf({ draft, stack }: RolloutScope, { author, intent, isExempt }: Rollout): Actor {
   const origin = describeAuthor(draft, author)
   const who = intent === 'return' ? `rollback for ${origin.who}` : origin.who
-  // A source's attempt is over as soon as its revision is stored.
+  // A source's attempt is over as soon as its revision is stored, so `rightsOf` would refuse it.
   const rights: Rights = isExempt
     ? { role: 'admin' }
     : author.type === 'source'
@@ -252,73 +234,149 @@ function actorOf({ draft, stack }: RolloutScope, { author, intent, isExempt }: R
   return { rights, origin: { ...origin, who } }
 }
 
-/** Stores the progress of a rollout, and acts on its verdict if it has just got one. */
-function conclude(scope: RolloutScope, before: StackHistory, failure: string | undefined): void {
-  const { draft, stack } = scope
-  const history = withVerdict(before, failure)
-  const { rollout } = history
-  putHistory(draft, stack, history)
-  if (before.rollout.failure !== undefined) return
-  if (failure === undefined) {
-    if (!isOpenRollout(rollout))
-      changeSource(draft, stack, (source) => afterSuccess(draft, source, rollout))
-    return
+/**
+ * Lets a service start beside another writer of its data if the revision's files list that writer. An
+ * unlisted writer is probably the same database under its old name, so the service keeps waiting for it.
+ */
+function acceptListedWriters({ draft, stack }: RolloutScope, unlisted: ReadonlySet<string>): void {
+  for (const service of servicesOfStack(draft, stack))
+    stopAwaiting(draft, service, (id) => !unlisted.has(draft.get('service', id)?.spec.name ?? ''))
+}
+
+interface BatchWarnings {
+  readonly plan: StackPlan
+  /** The warnings of the steps. */
+  readonly warnings: readonly string[]
+  /** The texts among them that only announce the next run of a scheduled job, and are soon outdated. */
+  readonly notes: readonly string[]
+}
+
+/** Stores the warnings that a user may need to read later. */
+function withWarnings(
+  history: StackHistory,
+  { plan, warnings, notes }: BatchWarnings,
+): StackHistory {
+  const { current, rollout } = history
+  // No client receives the warnings of a return.
+  if (rollout.intent === 'return') {
+    const kept = storedWarnings([...(rollout.warnings ?? []), ...plan.warnings])
+    return { ...history, rollout: { ...rollout, warnings: kept } }
   }
+  // The warnings of a rollback are about the way back, and not about the revision.
+  if (isBackward(rollout.intent)) return history
+  const lasting = warnings.filter((each) => !notes.includes(each))
+  const all = storedWarnings([...currentRevision(history).warnings, ...lasting])
+  return amended(history, current, { warnings: all })
+}
+
+/** Stores a rollout that has not failed. If it has ended, the stack's source can go on. */
+function storeProgress({ draft, stack }: RolloutScope, history: StackHistory): void {
+  const { rollout } = history
+  putHistory(draft, stack, withProgress(history))
+  // This includes the phase `altered`. Otherwise the source would wait for a verdict that never comes.
+  if (!isOpenRollout(rollout))
+    changeSource(draft, stack, (source) => afterSuccess(draft, source, rollout))
+}
+
+/**
+ * Ends a rollout whose next batch was refused. Half a revision must not stay, so the rollout becomes
+ * guarded. It awaits nothing, because the health of that half cannot make the revision good.
+ */
+function abandoned(history: StackHistory): StackHistory {
+  const { cursor: _cursor, ...rollout } = history.rollout
+  return { ...history, rollout: { ...rollout, awaited: {}, isGuarded: true, isIncomplete: true } }
+}
+
+/** Records the first failure of a rollout, reports it to the source, and starts the return, if any. */
+function failRollout(scope: RolloutScope, before: StackHistory, reason: string): void {
+  const { draft, stack } = scope
+  const history = withFailure(before, reason)
+  putHistory(draft, stack, history)
+  // The target is chosen first, because it depends on the deployment that `failCommit` ends.
   const target = returnTarget(scope, history)
-  const content = contentOf(draft, present(revisionOf(history, history.current), 'the revision'))
-  // The commit may have arrived before its image.
-  const lacksImage = content.services.some(
+  failCommit(scope, history, reason)
+  if (target !== undefined) startReturn(scope, history, target)
+}
+
+/** Fails the commit from which the rollout comes, unless the source has moved on to another one. */
+function failCommit({ draft, stack }: RolloutScope, history: StackHistory, reason: string): void {
+  // An image without a digest or an ID was not found. The commit may have arrived before its image, so
+  // the source tries it again.
+  const lacksImage = contentOf(draft, currentRevision(history)).services.some(
     ({ spec, imageId }) => imageId === undefined && !spec.task.container.image.includes('@'),
   )
   changeSource(draft, stack, (source) =>
-    isOf(source, rollout)
-      ? fail(draft, { name: stack, source }, { reason: failure, lacksImage })
+    isOf(source, history.rollout)
+      ? fail(draft, { name: stack, source }, { reason, lacksImage })
       : source,
   )
-  if (target === undefined) return
+}
+
+/** Returns the revision to which the stack returns by itself after its rollout has failed. */
+function returnTarget(scope: RolloutScope, history: StackHistory): number | undefined {
+  const { current, rollout } = history
+  // A return is guarded only if one of its batches was refused. Even then it is final (invariant 4).
+  if (!rollout.isGuarded || rollout.intent === 'return') return undefined
+  if (!isInCharge(scope, rollout)) return undefined
+  // The same refusal makes a user's rollback guarded. If it goes to a good revision, that revision is now
+  // the fallback, so only `replaced` names the revision whose services the other batches still have.
+  const target = rollout.intent === 'rollback' ? rollout.replaced : fallbackOf(history)
+  // If the last good revision was deployed again, a return to it would only hide the failure.
+  return target === current ? undefined : target
+}
+
+/** Reports whether nobody has taken over from the rollout. A return would overwrite that party's work. */
+function isInCharge({ draft, stack }: RolloutScope, rollout: Rollout): boolean {
+  // A user who changes an awaited service by hand is repairing it.
+  if (rollout.intent !== 'commit') return !rollout.isAltered
+  // A followed stack belongs to its source, until `stack unfollow`.
+  const source = draft.get('stack', stack)?.source
+  if (source === undefined) return false
+  // The source may have abandoned this commit for another one. Its services then remain leftovers until a
+  // commit succeeds. If there are none, the stack was followed anew, or an older leader has deployed since.
+  return isOf(source, rollout) || Object.keys(source.leftovers).length > 0
+}
+
+/** Starts the automatic return. If it is refused, the failed rollout stays, with the reason. */
+function startReturn(scope: RolloutScope, history: StackHistory, target: number): void {
+  const { draft, stack } = scope
+  const { rollout } = history
+  // The author may lack the grants for what an administrator has deployed, and must still be able to
+  // restore it. An older revision, or one that was changed by hand, may have a privilege that has been
+  // removed since, which a deployment that fails on purpose would bring back (invariant 5).
+  const isExempt = target === rollout.replaced && !rollout.hadDrifted
   const settings: RolloutSettings = {
     intent: 'return',
     author: rollout.author,
     isRepeating: false,
     isGuarded: false,
-    ...(target === rollout.replaced && !rollout.hadDrifted && { isExempt: true }),
+    ...(isExempt && { isExempt }),
   }
-  const returnProblem = failureOf(draft, () => startRollout(scope, history, target, settings))
+  const returnProblem = refusalOf(draft, () => startRollout(scope, history, target, settings))
   if (returnProblem !== undefined)
     putHistory(draft, stack, { ...history, rollout: { ...rollout, returnProblem } })
 }
 
-function withVerdict(history: StackHistory, reason: string | undefined): StackHistory {
-  const { current, rollout } = history
-  if (reason !== undefined) {
-    const { failure = sanitizeText(reason, limits.reasonCharactersMax) } = rollout
-    const failed = { ...history, rollout: { ...rollout, failure } }
-    return current === history.good
-      ? failed
-      : amended(failed, current, { verdict: 'failed', failure })
-  }
-  if (isOpenRollout(rollout) || rollout.isAltered) return history
-  // A service may recover after its failure, for example when its database has started.
-  const { failure: _failure, returnProblem: _problem, ...passed } = rollout
-  return { ...amended(history, current, { verdict: 'good' }), good: current, rollout: passed }
+/** Reports whether a service of the current revision has been removed or has another spec. */
+function hasDrifted(draft: Draft, past: Past): boolean {
+  return specsIn(draft, past, past.current).some((spec) => {
+    const service = draft.named('service', spec.name)
+    return service === undefined || !isSameService(spec, runningService(draft, service).spec)
+  })
 }
 
-/** Returns the revision to which the stack returns by itself after its rollout has failed. */
-function returnTarget({ draft, stack }: RolloutScope, history: StackHistory): number | undefined {
-  const { current, rollout } = history
-  if (!rollout.isGuarded || rollout.intent === 'return') return undefined
-  // A user or a leader of an earlier release may have taken over in the meantime.
-  const source = draft.get('stack', stack)?.source
-  const isInCharge =
-    rollout.intent === 'commit'
-      ? source !== undefined && (isOf(source, rollout) || Object.keys(source.leftovers).length > 0)
-      : !rollout.isAltered
-  const target = rollout.intent === 'rollback' ? rollout.replaced : fallbackOf(history)
-  return isInCharge && target !== current ? target : undefined
+function currentRevision(history: StackHistory): Revision {
+  return present(revisionOf(history, history.current), 'the current revision')
 }
 
-/** Runs `write`. If it is refused, undoes its changes and returns the reason. */
-function failureOf(draft: Draft, write: () => void): string | undefined {
+function specsIn(draft: Draft, past: Past, number: number | undefined): readonly ServiceSpec[] {
+  return contentOf(draft, revisionOf(past, number) ?? { parts: [] }).services.map(
+    ({ spec }) => spec,
+  )
+}
+
+/** Runs `write`. If it is refused, undoes its changes and returns the reason. A bug is not a refusal. */
+function refusalOf(draft: Draft, write: () => void): string | undefined {
   try {
     draft.atomically(write)
     return undefined
