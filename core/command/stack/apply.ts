@@ -102,12 +102,13 @@ export function inheritVerdict(draft: Draft, command: Of<'stack.inherit'>): Comm
 /** Adds a revision that follows the current one, or amends the revision with the same number. */
 function withRevision(past: Past, revision: Revision): Past {
   const [old, current] = [revisionOf(past, revision.number), revisionOf(past, past.current)]
-  const isSkipped = current === old || current?.verdict === 'failed'
-  const previous = isSkipped ? current?.previous : current?.number
+  // `previous` is the default target of `stack rollback`, so it skips a revision that has failed.
+  const previous = current?.verdict === 'failed' ? current.previous : current?.number
   const next = {
     ...revision,
     ...(old && { atMs: old.atMs, author: old.author }),
     ...(old?.verdict === 'good' && { verdict: old.verdict }),
+    // A revision that is deployed again must not become its own predecessor.
     ...defined({ previous: previous === revision.number ? old?.previous : previous }),
   }
   const revisions = [...past.revisions.filter((each) => each !== old), next]
