@@ -1,14 +1,16 @@
 // Derives the phase of a rollout from its stored fields, which released managers also read and write.
 // core/command/stack/rollout.ts makes the transitions.
 //
-//   applying --last batch--> watching --no service is awaited any more--> good, or altered
+//                               .--nothing is awaited, but a service was changed by hand--> altered
+//                               |
+//   applying --last batch--> watching --every service has proved itself--> good
 //      |                        |                                           ^
 //      | a later batch          | a service fails,                          |
 //      | is refused             | or the time is up                         |
 //      v                        v                                           |
-//   incomplete               failing --every service recovers---------------' (good)
+//   incomplete               failing --every service has recovered----------'
 //                               |
-//                               '--the rest recovers, but one was changed by hand--> failed
+//                               '--nothing is awaited, but a service was changed by hand--> failed
 //
 // A rollout that fits into one batch is never stored as `applying`, and one that awaits no service skips
 // `watching`. A new rollout can replace the old one in any phase. The automatic return is such a new
@@ -59,8 +61,9 @@ export function isOpenRollout(rollout: Rollout): boolean {
 
 /** Returns the phase of a stack's latest rollout if that rollout has failed. */
 export function failedPhaseOf(history: StackHistory | undefined): FailedPhase | undefined {
-  const phase = history && phaseOf(history.rollout)
-  return phase !== undefined && 'failure' in phase ? phase : undefined
+  if (history === undefined) return undefined
+  const phase = phaseOf(history.rollout)
+  return 'failure' in phase ? phase : undefined
 }
 
 /** Reports whether the stack is in an automatic return that has not failed. */

@@ -32,10 +32,13 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
     const service = draft.get('service', id)
     const spec = service && wanted.get(service.spec.name)
     if (service === undefined || spec === undefined || isStopped(service.spec)) return undefined
+    // A later spec comes from the service's own rollback or from a user. If the user has left the tasks
+    // as they are, for example by scaling, they can still prove the revision.
     if (service.specVersion !== specVersion) {
       if (isRolledBack(service)) return updateFailure(service)
       if (isTaskChange(spec, runningService(draft, service).spec)) return undefined
     }
+    // Nobody watches a commit, so its services get the longer monitoring period even without an update.
     const { updateStatus: _status, unattended: _unattended, ...plain } = service
     const isUnattended = rollout.intent === 'commit'
     const monitorMs = monitorMsOf(

@@ -350,7 +350,7 @@ function startReturn(scope: RolloutScope, history: StackHistory, target: number)
     author: rollout.author,
     isRepeating: false,
     isGuarded: false,
-    ...(isExempt && { isExempt }),
+    ...(isExempt && { isExempt: true }),
   }
   const returnProblem = refusalOf(draft, () => startRollout(scope, history, target, settings))
   if (returnProblem !== undefined)
