@@ -6,10 +6,33 @@ export const revisions: Subject = {
   sources: [
     'core/command/stack/apply.ts',
     'core/command/stack/rollout.ts',
+    'core/object/rollout-phase.ts',
     'core/object/stack-revision.ts',
+    'core/stack/awaited.ts',
+    'core/stack/history.ts',
     'core/stack/verdict.ts',
     'core/stack/watch.ts',
   ],
-  tests: ['test/core/stack'],
-  harmless: [],
+  tests: ['test/core/stack', 'test/core/object/rollout-phase.test.ts'],
+  harmless: [
+    {
+      file: 'core/stack/awaited.ts',
+      condition: 'before.specVersion === service.specVersion',
+      value: false,
+      reason: 'It only saves the comparison of two specs that are the same.',
+    },
+    {
+      file: 'core/stack/verdict.ts',
+      condition: "spec.mode.type === 'replicated'",
+      value: true,
+      reason:
+        'It narrows the type. Other modes have no count, and no number is less than undefined.',
+    },
+    {
+      file: 'core/stack/watch.ts',
+      condition: 'service === undefined',
+      value: false,
+      reason: 'It narrows the type. The spec of a missing service is undefined too.',
+    },
+  ],
 }

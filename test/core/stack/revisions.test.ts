@@ -4,11 +4,11 @@ import t from 'tap'
 import { asId } from '../../../core/base/id.ts'
 import { rulesLabel } from '../../../core/object/stack.ts'
 import { hostPathsLabel } from '../../../core/object/volume/volume.ts'
-import { formatHistory } from '../../../core/stack/history-json.ts'
 import { by, socket } from '../command/access/support.ts'
 import { create, running } from '../machine/support/one-service.ts'
 import { StorageNodes } from '../machine/support/storage-nodes.ts'
-import { type Entry, pinned, type Services, Site, specOf } from './support/site.ts'
+import { count, historyJson, many } from './support/outcome.ts'
+import { type Entry, pinned, Site, specOf } from './support/site.ts'
 
 const guarded = { isGuarded: true }
 const numbers = (site: Site): number[] => site.history.revisions.map(({ number }) => number)
@@ -32,11 +32,7 @@ t.test('five revisions and the last two good ones are kept, with their secrets',
   t.throws(() => site.rollBack(3), { code: 'not-found' })
   site.cluster.submit({ type: 'secret.remove', id: asId(site.upload(5).id) })
   t.throws(() => site.rollBack(5), /its secret shop_users.5 has been removed/)
-  const { Revisions } = formatHistory(site.cluster.view, site.history, {
-    shown: String,
-    hasAuthors: true,
-  })
-  t.equal(Revisions[2]?.Obstacle, 'secret shop_users.5 has been removed')
+  t.equal(historyJson(site).Revisions[2]?.Obstacle, 'secret shop_users.5 has been removed')
   site.rollBack()
   t.strictSame([site.run(20).images(), site.history.current], [{ web: 'good:1' }, 2])
 })
@@ -141,17 +137,6 @@ t.test(
     t.equal(site.run(30).history.good, 1)
   },
 )
-
-/** Returns enough services for two batches. They have no tasks, which keeps the tests fast. */
-function many(image: string): Services {
-  const entry: Entry = { image, rest: { mode: { type: 'replicated', replicas: 0 } } }
-  return Object.fromEntries(Array.from({ length: 110 }, (_, at) => [`s${at}`, entry]))
-}
-
-function count(site: Site, image: string): number {
-  return site.cluster.view.all('service').filter(({ spec }) => spec.task.container.image === image)
-    .length
-}
 
 t.test('a new leader applies the remaining batches, and runs no job twice', async (t) => {
   const site = new Site()

@@ -1,0 +1,130 @@
+// Tests the verdict on one service of a revision, for each state of its tasks.
+
+import t from 'tap'
+import type { Service, ServiceSpec, UpdateStatus } from '../../../core/object/service.ts'
+import type { Task, TaskStatus } from '../../../core/object/task.ts'
+import { healthMessages } from '../../../core/spec/lifecycle-labels.ts'
+import { withStop } from '../../../core/spec/stopped.ts'
+import { judgeService } from '../../../core/stack/verdict.ts'
+import { service, task, viewOf } from '../status/objects.ts'
+
+const provedMs = 1_000
+const web = service('web', {}, { specVersion: 2 })
+const oldWeb = service('web', { forceUpdate: 7 })
+const withSpec = (fields: Partial<ServiceSpec>): Service => ({
+  ...web,
+  spec: { ...web.spec, ...fields },
+})
+const withUpdate = (state: UpdateStatus['state']): Service => ({
+  ...web,
+  updateStatus: { state, startedAtMs: 0, message: 'update paused' },
+})
+const pair = withSpec({ mode: { type: 'replicated', replicas: 2 } })
+const tolerant = withSpec({
+  mode: pair.spec.mode,
+  update: { parallelism: 1, maxFailureRatio: 0.5 },
+})
+const job: Service = {
+  ...withSpec({ mode: { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 } }),
+  job: { iteration: 1 },
+}
+
+const proved = { runningSinceMs: provedMs }
+const crashed = { state: 'failed', error: 'task: non-zero exit (1)' } as const
+const crash = 'web: non-zero exit (1)'
+const unhealthy = { ...proved, message: healthMessages.unhealthy }
+const run = (status: Partial<TaskStatus>, jobIteration = 1): Task =>
+  task(job, status, { jobIteration })
+
+/** Returns a slot whose task has ended, and whose successor is the `count`th restart. */
+function restarted(count: number, ended: Task = task(web, crashed)): Task[] {
+  const restarts = { count, specVersion: 2, atMs: [] }
+  return [
+    ended,
+    task(web, { state: 'ready' }, { slot: ended.slot ?? 1, desiredState: 'ready', restarts }),
+  ]
+}
+
+/** Each row has a description, the service, its tasks, and "good", "unproven" or the failure. */
+const cases: readonly (readonly [string, Service, readonly Task[], string])[] = [
+  ['a task that has run for the monitoring period', web, [task(web, proved)], 'good'],
+  ['a younger task', web, [task(web, { runningSinceMs: provedMs + 1 })], 'unproven'],
+  ['only a task of its old spec', web, [task(oldWeb, proved)], 'unproven'],
+  [
+    'a task that is not yet meant to run',
+    web,
+    [task(web, proved, { desiredState: 'ready' })],
+    'unproven',
+  ],
+  [
+    'a pending health check',
+    web,
+    [task(web, { ...proved, message: healthMessages.starting })],
+    'unproven',
+  ],
+  ['a failing health check', web, [task(web, unhealthy)], 'web: its health check fails'],
+  ['an unhealthy task of its old spec', web, [task(oldWeb, unhealthy)], 'unproven'],
+  ['a missing replica', pair, [task(pair, proved)], 'unproven'],
+  ['an unfinished update', withUpdate('updating'), [task(web, proved)], 'unproven'],
+  ['a paused update', withUpdate('paused'), [task(web, proved)], 'web: update paused'],
+  ['a stop by hand', withSpec(withStop(web.spec)), [], 'unproven'],
+  ['two restarts', web, restarted(2), 'unproven'],
+  ['three restarts', web, restarted(3), crash],
+  ['a crash that is not restarted', web, [task(web, crashed)], crash],
+  [
+    'three restarts after reboots',
+    web,
+    restarted(3, task(web, { ...crashed, cause: 'machine' })),
+    'unproven',
+  ],
+  ['three restarts of its old spec', web, restarted(3, task(oldWeb, crashed)), 'unproven'],
+  [
+    'three restarts after a shutdown',
+    web,
+    restarted(3, task(web, { state: 'shutdown' })),
+    'unproven',
+  ],
+  [
+    'a program that keeps exiting',
+    web,
+    restarted(3, task(web, { state: 'complete' })),
+    'web: its program exited',
+  ],
+  ['a program that has ended for good', web, [task(web, { state: 'complete' })], 'good'],
+  [
+    'no more failing replicas than it tolerates',
+    tolerant,
+    [task(web, proved), ...restarted(3, task(web, crashed, { slot: 2 }))],
+    'good',
+  ],
+  ['a run that has completed', job, [run({ state: 'complete' })], 'good'],
+  ['a run that has lasted for the monitoring period', job, [run(proved)], 'unproven'],
+  [
+    'only an earlier run that has completed',
+    job,
+    [run({ state: 'complete' }, 0), run({})],
+    'unproven',
+  ],
+  [
+    'a completed run and a failed duplicate',
+    job,
+    [run({ state: 'complete' }), run(crashed)],
+    'good',
+  ],
+  [
+    'a schedule and a failed run',
+    { ...job, spec: { ...job.spec, labels: { 'skep.schedule': '@daily' } } },
+    [run(crashed)],
+    'good',
+  ],
+]
+
+for (const [what, subject, tasks, expected] of cases) {
+  const type = expected === 'good' || expected === 'unproven' ? expected : 'failed'
+  t.test(`a service with ${what} counts as ${type}`, async (t) => {
+    t.strictSame(
+      judgeService(viewOf([subject, ...tasks]), subject, provedMs),
+      type === 'failed' ? { type, reason: expected } : { type },
+    )
+  })
+}
