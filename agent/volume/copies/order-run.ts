@@ -1,13 +1,22 @@
-// Carries out one order with the steps that core/machine/volume/order-steps.ts plans, and plans
-// again after a failure. A copy also repeats its steps before each round, because its volumes may
-// have been removed or used without the agent's knowledge.
+// Carries out one order. This file performs the effects: core/machine/volume/order-steps.ts plans
+// the steps, and order-decisions.ts beside it decides how the run continues. A copy repeats its steps
+// before each round, because its volumes may have been removed or used without the agent's knowledge.
 
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { incidentMs, isBug } from '../../../core/base/bugs.ts'
-import { equal } from '../../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
+import {
+  type CopyState,
+  claimObstacle,
+  decideAfterRound,
+  decideUpdate,
+  hasCompleteCopy,
+  planFailure,
+  primaryToAsk,
+  promotionObstacle,
+} from '../../../core/machine/volume/order-decisions.ts'
 import {
   dropReportMs,
   type LocalVolume,
@@ -16,23 +25,18 @@ import {
   planRestored,
   type StorageStep,
 } from '../../../core/machine/volume/order-steps.ts'
-import { groupIdentity, isExchanged } from '../../../core/object/volume/data-identity.ts'
 import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import type { Progress } from '../contracts.ts'
-import { type CopyState, finishRound } from '../sync/rounds.ts'
+import { finishRound } from '../sync/rounds.ts'
 import type { CopiesContext } from './copies-context.ts'
 import { askPrimary } from './primary-check.ts'
 import type { RoundHeader } from './round-header.ts'
 import { type IncomingRound, receiveIntoCopy, unusedSuffix } from './round-receiver.ts'
-import { destinationsOf, isRefusal, RoundSender } from './round-sender.ts'
+import { RoundSender } from './round-sender.ts'
 
-const retryMsMin = 500
-const retryMsMax = 30_000
-/** A promotion is given up when its retry delay reaches this value, because its tasks are down. */
-const promotionRetryMsMax = 4_000
 /** How long a step waits for containers to stop using the volumes before it reports them. */
 const usersWaitMs = 10_000
 const usersPollMs = 200
@@ -71,14 +75,11 @@ export class OrderRun {
 
   /** Adopts a newer order and returns true, unless the order needs other steps. */
   update(order: GroupOrder, isRestored: boolean): boolean {
-    const ignored = { tasks: [], backups: [], identities: [], isCounted: false, isAhead: false }
-    const isSame = equal({ ...order, ...ignored }, { ...this.#order, ...ignored })
-    if (!isSame || isRestored !== this.#isRestored) return false
-    // A new run begins with a round. Until that round, a failover would undo a restore.
-    if (hasExchangedData(this.#order, order)) return false
-    const hasNewImages = !equal(imagesOf(order), imagesOf(this.#order))
+    const held = { order: this.#order, isRestored: this.#isRestored }
+    const decision = decideUpdate(held, { order, isRestored })
+    if (decision === 'replace') return false
     this.#order = order
-    if (hasNewImages) this.#prefetch()
+    if (decision === 'adopt-and-pull') this.#prefetch()
     return true
   }
 
@@ -110,9 +111,8 @@ export class OrderRun {
 
   async #run(signal: AbortSignal): Promise<void> {
     const { clock, log, reports } = this.#context
-    for (let waitMs = retryMsMin; !signal.aborted; waitMs = Math.min(2 * waitMs, retryMsMax)) {
+    for (let count = 1; !signal.aborted; count++) {
       const order = this.#order
-      const { id, epoch } = order
       try {
         if ((await this.#mutex.run(() => this.#carryOut(signal), signal)) === 'receive') {
           this.#prefetch()
@@ -121,23 +121,12 @@ export class OrderRun {
       } catch (cause) {
         if (signal.aborted) return
         if (isBug(cause)) this.#reportBug(cause)
-        const [error, isRefused] = [reasonOf(cause), isRefusal(cause)]
-        log('warn', 'volume.order-failed', { volumes: order.names.join(' '), reason: error })
-        for (const nodeId of order.type === 'primary' ? destinationsOf(order) : []) {
-          const isMoving = order.type === 'primary' && order.move?.toNodeId === nodeId
-          const report = { id, epoch, nodeId, error, isRefused: isRefused && isMoving }
-          reports.report({ type: 'copy-failed', ...report }, { isUrgent: isMoving })
-        }
-        if (
-          order.type === 'copy' &&
-          order.isPromoting &&
-          (isRefused || waitMs >= promotionRetryMsMax)
-        ) {
-          reports.report({ type: 'sealed', id, epoch, error }, { isUrgent: true })
-        }
-        // The primary's next round repeats the steps, and reports their failure to the managers.
-        if (order.type === 'copy' && isRefused && !order.isPromoting) return
-        await clock.sleep(waitMs, signal).catch(() => undefined)
+        const fields = { volumes: order.names.join(' '), reason: reasonOf(cause) }
+        log('warn', 'volume.order-failed', fields)
+        const plan = planFailure(order, { cause, count })
+        for (const { report, isUrgent } of plan.reports) reports.report(report, { isUrgent })
+        if (plan.next.type === 'stop') return
+        await clock.sleep(plan.next.afterMs, signal).catch(() => undefined)
       }
     }
   }
@@ -193,9 +182,7 @@ export class OrderRun {
         const finish = (directories: readonly string[]): Promise<CopyState> =>
           finishRound({ directories, stateDirectory, signal })
         const state = await access.open(order.names, finish, signal)
-        if (state === 'complete' || (state === 'modified' && step.isOriginal)) return
-        const problem = state === 'modified' ? 'was modified by another program' : 'is incomplete'
-        throw new CodedError('forbidden', `the copy of ${order.names.join(' and ')} ${problem}`)
+        return refuseFor(promotionObstacle(order, { state, isOriginal: step.isOriginal }))
       }
       case 'reset-rounds':
         return await rm(this.#directory, { recursive: true, force: true })
@@ -235,12 +222,7 @@ export class OrderRun {
     await access.reserve(names, reason)
     try {
       await this.#waitForUsers(names, signal, 0)
-      for (const name of names) {
-        // A container may have written to the volume between the plan and the reservation.
-        if (['filled', 'foreign'].includes(await access.inspect(name, signal))) {
-          throw new CodedError('forbidden', `the destination already has other data in ${name}`)
-        }
-      }
+      for (const name of names) refuseFor(claimObstacle(name, await access.inspect(name, signal)))
       await records.save(names, record, signal)
     } catch (error) {
       await access.reserve(names, undefined)
@@ -288,15 +270,13 @@ export class OrderRun {
     const stateDirectory = join(this.#directory, 'received')
     const wasComplete = this.#isComplete()
     const isReceived = await receiveIntoCopy(this.#context, { ...round, stateDirectory, signal })
-    // A first copy can take hours, so its start says little about its age.
-    if (isReceived && wasComplete) roundsAtMs.set(round.order.id, startedAtMs)
-    else if (wasComplete && !this.#isComplete()) await this.#carryOut(signal)
+    const decision = decideAfterRound({ wasComplete, isComplete: this.#isComplete(), isReceived })
+    if (decision === 'record-age') roundsAtMs.set(round.order.id, startedAtMs)
+    if (decision === 'plan-again') await this.#carryOut(signal)
   }
 
   #isComplete(): boolean {
-    const { id, names } = this.#order
-    const records = names.map((name) => this.#context.records.all.get(name))
-    return records.every((record) => record?.groupId === id && record.state === 'complete')
+    return hasCompleteCopy(this.#order, this.#context.records.all)
   }
 
   #inspect(signal: AbortSignal): Promise<readonly LocalVolume[]> {
@@ -315,15 +295,12 @@ export class OrderRun {
       const weightBytes = await access.weigh(name, signal)
       const copy = { weightBytes, ...access.factsOf(name) }
       const suffix = await unusedSuffix(this.#context, name, signal)
-      const primaryId = order.primaryId ?? volume.record?.peerId
-      const isOther = primaryId !== undefined && primaryId !== this.#context.ownId
-      const primary = isOther
-        ? await askPrimary(
-            this.#context,
-            { primaryId, name, id: copy.identity?.id ?? order.id },
-            signal,
-          )
-        : undefined
+      const primaryId = primaryToAsk(order, volume, this.#context.ownId)
+      const id = copy.identity?.id ?? order.id
+      const primary =
+        primaryId === undefined
+          ? undefined
+          : await askPrimary(this.#context, { primaryId, name, id }, signal)
       return { ...volume, drop: { copy, primary, suffix } }
     }
     return Promise.all(this.#order.names.map(inspect))
@@ -340,13 +317,6 @@ export class OrderRun {
   }
 }
 
-function hasExchangedData(before: GroupOrder, after: GroupOrder): boolean {
-  if (before.type !== 'primary' || after.type !== 'primary') return false
-  return after.names.some((name) =>
-    isExchanged(groupIdentity(before, name), groupIdentity(after, name)),
-  )
-}
-
-function imagesOf(order: GroupOrder): readonly string[] {
-  return order.type === 'copy' ? order.tasks.map(({ spec }) => spec.container.image) : []
+function refuseFor(obstacle: string | undefined): void {
+  if (obstacle !== undefined) throw new CodedError('forbidden', obstacle)
 }

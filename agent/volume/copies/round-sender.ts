@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
+import { destinationsOf, isRefusal } from '../../../core/machine/volume/order-decisions.ts'
 import type { PrimaryOrder } from '../../../core/object/volume/storage-order.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
@@ -37,15 +38,6 @@ const convergence = 0.75
  * round, and both nodes must then read all files again while the tasks are down.
  */
 const stoppingRestMs = 5 * 60_000
-
-export function destinationsOf({ copyIds, move }: PrimaryOrder): readonly NodeId[] {
-  return [...new Set(move === undefined ? copyIds : [...copyIds, move.toNodeId])]
-}
-
-/** Reports whether the error means that the destination cannot hold the copy. */
-export function isRefusal(error: unknown): boolean {
-  return hasCode(error, 'forbidden', 'disk-full', 'not-supported')
-}
 
 export class RoundSender {
   readonly #context: CopiesContext

@@ -6,12 +6,13 @@
 
 import { createReadStream, existsSync, mkdirSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { unreachable } from '../../../core/base/assert.ts'
+import type { CopyState } from '../../../core/machine/volume/order-decisions.ts'
 import { createSha256 } from '../../../net/secure/crypto.ts'
 import { realDisk } from '../../storage/disk.ts'
 import { scanTree, stampOf } from '../files/tree-reader.ts'
 import { TreeWriter } from '../files/tree-writer.ts'
 import { type Change, RecordReader, type RoundRecord, unexpected } from './records.ts'
-import type { CopyState, RoundLocation } from './rounds.ts'
+import type { RoundLocation } from './rounds.ts'
 import { loadJson, saveJson } from './state-files.ts'
 
 type Commit = Extract<RoundRecord, { type: 'commit' }>

@@ -2,6 +2,7 @@
 // a thread. README.md describes the protocol.
 
 import type { Duplex } from 'node:stream'
+import type { CopyState } from '../../../core/machine/volume/order-decisions.ts'
 import type { Overwrite, SetAsideCause } from '../../../core/object/volume/destruction.ts'
 import { type JobOptions, runJob } from '../job.ts'
 
@@ -50,12 +51,6 @@ export interface Received {
   /** Present if the round was refused. The volumes that have a cause must first be set aside. */
   readonly causes?: readonly (SetAsideCause | undefined)[]
 }
-
-/**
- * A `complete` copy holds exactly the state of one round. A `modified` copy has files that are not
- * known to come from a round: another program changed them, or the state directory was lost.
- */
-export type CopyState = 'complete' | 'incomplete' | 'modified'
 
 export type RoundJob = RoundLocation &
   (

@@ -7,7 +7,6 @@ import type { Job } from '../../../../agent/volume/job-thread.ts'
 import { Copy } from '../../../../agent/volume/sync/copy.ts'
 import { receive } from '../../../../agent/volume/sync/receiver.ts'
 import {
-  type CopyState,
   type ReceiveOptions,
   type RoundLocation,
   type RoundResult,
@@ -17,6 +16,7 @@ import {
 } from '../../../../agent/volume/sync/rounds.ts'
 import { send } from '../../../../agent/volume/sync/sender.ts'
 import { CodedError } from '../../../../core/base/error.ts'
+import type { CopyState } from '../../../../core/machine/volume/order-decisions.ts'
 
 export interface Pair {
   readonly primary: RoundLocation

@@ -1,8 +1,8 @@
 // Carries out storage orders on the nodes of the small cluster. The decisions come from the agent's
 // own planner, and each tick performs one step, so that a fault can hit between any two steps.
 
-import { equal } from '../../../../core/base/equal.ts'
 import type { NodeId } from '../../../../core/base/id.ts'
+import { decideUpdate } from '../../../../core/machine/volume/order-decisions.ts'
 import {
   dropReportMs,
   isPrimaryRecord,
@@ -139,19 +139,13 @@ export class StorageNodes {
     const before = this.#runs.get(worker)
     if (before?.from !== worker.storage) {
       const { orders, isRestored } = worker.storage
-      const plain = (order: GroupOrder): unknown => ({
-        ...order,
-        tasks: [],
-        backups: [],
-        identities: [],
-        isCounted: false,
-        isAhead: false,
-      })
       const all = orders.groups.map(
         (order) =>
-          before?.all.find(
-            (run) => run.isRestored === isRestored && equal(plain(run.order), plain(order)),
-          ) ?? { order, isRestored, steps: this.#carryOut(worker, order, isRestored) },
+          before?.all.find((run) => decideUpdate(run, { order, isRestored }) !== 'replace') ?? {
+            order,
+            isRestored,
+            steps: this.#carryOut(worker, order, isRestored),
+          },
       )
       this.#runs.set(worker, { from: worker.storage, all })
       for (const name of isRestored ? [] : this.#recordsOf(worker).keys()) {
