@@ -4,7 +4,12 @@
 import { equal } from '../base/equal.ts'
 import type { Cluster } from '../object/cluster.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
-import { type HeldData, parseSwarmHold, swarmHoldLabel } from '../object/swarm-hold.ts'
+import {
+  type HeldData,
+  parseSwarmHold,
+  type SwarmHold,
+  swarmHoldLabel,
+} from '../object/swarm-hold.ts'
 import { writtenData } from '../spec/writers.ts'
 import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
@@ -16,30 +21,52 @@ export function withoutHoldLabel(spec: ServiceSpec): ServiceSpec {
 }
 
 /**
- * Applies the label of the spec that a client has sent. Without the label, the service keeps its hold,
- * or takes the hold of any data that `before` did not have.
+ * Applies the label of the spec that a client has sent. `before` is the spec that an update replaces.
+ *
+ *   the label names a hold     the service waits, and its data is marked as held
+ *   the label is `false`       the wait ends
+ *   the label is absent        the service keeps its hold, or inherits the hold of its new data
  */
 export function followHold(
   draft: Draft,
   id: Service['id'],
   { asked, before }: { readonly asked: ServiceSpec; readonly before?: ServiceSpec },
 ): void {
-  const [text, names] = [asked.labels[swarmHoldLabel], writtenData(asked.task)]
   const service = draft.get('service', id)
-  const heldData = draft.cluster()?.heldData ?? []
   if (service === undefined) return
-  if (!text) {
-    const had = before === undefined ? [] : writtenData(before.task)
-    const gained = names.filter((name) => !had.includes(name))
-    const found = heldData.find(({ name }) => gained.includes(name))
-    if (found !== undefined && service.swarmHold === undefined)
-      draft.put<Service>({ ...service, swarmHold: found.hold })
-    return
-  }
+  const text = asked.labels[swarmHoldLabel] ?? ''
+  if (text === '') return inheritHold(draft, service, addedData(before, asked))
   const hold = parseSwarmHold(text)
-  if (hold === undefined) return release(draft, service)
+  if (hold === undefined) release(draft, service)
+  else startHold(draft, service, { hold, names: writtenData(asked.task) })
+}
+
+/**
+ * Returns the data that a service begins to write. Data that the service already had does not count,
+ * because an unrelated update must not stop a service that was running before the import. Unlike
+ * `gainedData`, this ignores the label that allows sharing, which does not cover Swarm's containers.
+ */
+function addedData(before: ServiceSpec | undefined, after: ServiceSpec): readonly string[] {
+  const had = before === undefined ? [] : writtenData(before.task)
+  return writtenData(after.task).filter((name) => !had.includes(name))
+}
+
+function inheritHold(draft: Draft, service: Service, names: readonly string[]): void {
+  // A service has one hold. Replacing it would end the wait for the Swarm services that it names.
+  if (service.swarmHold !== undefined) return
+  const held = heldDataOf(draft).find(({ name }) => names.includes(name))
+  if (held !== undefined) draft.put<Service>({ ...service, swarmHold: held.hold })
+}
+
+/** The cluster records the data too, so that the hold outlasts a service that is removed. */
+function startHold(
+  draft: Draft,
+  service: Service,
+  { hold, names }: { readonly hold: SwarmHold; readonly names: readonly string[] },
+): void {
   draft.put<Service>({ ...service, swarmHold: hold })
-  const others = heldData.filter(({ name }) => !names.includes(name))
+  // A repeated import replaces the earlier hold of the same data.
+  const others = heldDataOf(draft).filter(({ name }) => !names.includes(name))
   putHeldData(draft, [...others, ...names.map((name) => ({ name, hold }))])
 }
 
@@ -52,14 +79,16 @@ export function releaseService(
   return { id, warnings: [] }
 }
 
+/** Ends the service's wait, and frees all data that has the same hold. */
 function release(draft: Draft, { swarmHold, ...service }: Service): void {
   if (swarmHold === undefined) return
   draft.put<Service>(service)
-  const all = draft.cluster()?.heldData ?? []
-  putHeldData(
-    draft,
-    all.filter(({ hold }) => !equal(hold, swarmHold)),
-  )
+  const others = heldDataOf(draft).filter(({ hold }) => !equal(hold, swarmHold))
+  putHeldData(draft, others)
+}
+
+function heldDataOf(draft: Draft): readonly HeldData[] {
+  return draft.cluster()?.heldData ?? []
 }
 
 function putHeldData(draft: Draft, heldData: readonly HeldData[]): void {
