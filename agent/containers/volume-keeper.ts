@@ -29,15 +29,11 @@ import { limits } from '../../core/base/limits.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import type { Mount } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
+import { formatTaskWait, missingVolumeWait } from '../../core/object/task-wait.ts'
 import type { Observation } from '../../core/object/volume/data-record.ts'
 import type { Reservation } from '../../core/object/volume/reservation.ts'
 import { cleanPath } from '../../core/object/volume/task-storage.ts'
-import {
-  claimsOf,
-  isDirectoryName,
-  missingVolumeError,
-  type TaskVolume,
-} from '../../core/object/volume/volume.ts'
+import { claimsOf, isDirectoryName, type TaskVolume } from '../../core/object/volume/volume.ts'
 import { createAsyncQueue } from '../../net/base/async-queue.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
@@ -288,7 +284,8 @@ export class VolumeKeeper implements NamedVolumes {
     const { volumes = [] } = task
     await this.notice([task], signal)
     const lost = claimsOf(task).find(({ name }) => this.data.records.get(name)?.loss !== undefined)
-    if (lost !== undefined) throw new CodedError('unavailable', missingVolumeError(lost.name))
+    if (lost !== undefined)
+      throw new CodedError('unavailable', formatTaskWait(missingVolumeWait(lost.name)))
     if (volumes.length === 0) return new Map()
     return await this.#mutex.run(() => this.#place(task, volumes, signal), signal)
   }

@@ -40,6 +40,7 @@ import {
 } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
 import { isEnded, type Task, taskName } from '../object/task.ts'
+import { formatTaskWait } from '../object/task-wait.ts'
 import type { View } from '../store/view.ts'
 import { holdsAddresses } from './addresses.ts'
 import { routesOf, subnetsOf } from './routes.ts'
@@ -138,10 +139,9 @@ export function subnetWaits(view: View): (task: Task) => string | undefined {
     if (subnets.length === 0) return undefined
     held ??= subnetsHeldByTasks(view).filter(({ task }) => !isEnded(task.status.state))
     const other = held.find(({ subnet }) => subnets.some((each) => overlaps(each, subnet)))
-    return (
-      other &&
-      `waits for ${taskName(other.task)} to stop, because that task still uses ${formatCidr(other.subnet)}`
-    )
+    if (other === undefined) return undefined
+    const reason = `still uses ${formatCidr(other.subnet)}`
+    return formatTaskWait({ type: 'stop', task: taskName(other.task), reason })
   }
 }
 

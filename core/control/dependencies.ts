@@ -9,6 +9,7 @@
 // depends_on list in a Compose file produces that condition. The wait is limited because a service
 // that has run before must not stay down just because another service is down.
 
+import { defined } from '../base/defined.ts'
 import { formatTime } from '../base/time.ts'
 import {
   type Dependency,
@@ -18,6 +19,7 @@ import {
 import { nextRunDateMs } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isWanted, type RestartHistory, slotKey, type Task } from '../object/task.ts'
+import { formatTaskWait, type TaskWait } from '../object/task-wait.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import type { View } from '../store/view.ts'
@@ -38,6 +40,8 @@ interface DependencyState {
   readonly isFailing: boolean
   /** An additional explanation for the wait message. */
   readonly reason?: string
+  /** The date of the next run, if the dependency is a scheduled job that is not running. */
+  readonly nextRunMs?: number
 }
 
 /**
@@ -83,25 +87,19 @@ export function findWait(
     )
     if (dependencyState === undefined || findCycle(pass.draft, spec.name, [dependency])) return []
     if (isOrder && !dependencyState.isComing) return []
-    const { isFailing, reason } = dependencyState
-    const text = `${waitText(dependency)}${reason === undefined ? '' : `, ${reason}`}`
-    return [{ text, isFailing: isFailing && !isOrder }]
+    const text = formatTaskWait(waitOn(dependency, dependencyState))
+    return [{ text, isFailing: dependencyState.isFailing && !isOrder }]
   })
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
 }
 
-/**
- * Returns a text such as "waits for db to be healthy". Other code and older agents match on the
- * prefix "waits for".
- */
-export function waitText({ service, condition }: Dependency): string {
-  return `waits for ${service} to ${goals[condition]}`
-}
-
-const goals: Readonly<Record<DependencyCondition, string>> = {
-  started: 'start',
-  healthy: 'be healthy',
-  completed: 'complete',
+function waitOn(
+  { service, condition }: Dependency,
+  { reason, nextRunMs }: DependencyState,
+): TaskWait {
+  if (nextRunMs !== undefined)
+    return { type: 'next-run', service, condition, time: formatTime(nextRunMs) }
+  return { type: 'dependency', service, condition, ...defined({ reason }) }
 }
 
 /**
@@ -225,7 +223,7 @@ function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[])
   }
   const nextRunMs = nextRunDateMs(service.job ?? {})
   if (nextRunMs !== undefined && tasks.every(({ status }) => status.state === 'complete')) {
-    return { isComing: false, isFailing: false, reason: `which runs at ${formatTime(nextRunMs)}` }
+    return { isComing: false, isFailing: false, nextRunMs }
   }
   if (tasks.length === 0) return until(service.updatedAtMs + patienceMs)
   // A task of the dependency has finished, but the controllers have not yet decided whether another

@@ -4,20 +4,22 @@
 
 import { sharesAddress } from '../allocate/slot-addresses.ts'
 import { isWanted, taskName } from '../object/task.ts'
+import type { TaskWait } from '../object/task-wait.ts'
 import { isRunning, type TaskDriver } from './task-driver.ts'
 
-/**
- * Returns a status message that names the stopping task that still uses one of this task's
- * addresses, or '' if there is no such task.
- */
-export function addressWait({ task }: TaskDriver, drivers: Iterable<TaskDriver>): string {
-  if (task.networks.length === 0) return ''
+/** Returns the wait for a stopping task that still uses one of this task's addresses, if any. */
+export function addressWait(
+  { task }: TaskDriver,
+  drivers: Iterable<TaskDriver>,
+): TaskWait | undefined {
+  if (task.networks.length === 0) return undefined
   for (const other of drivers) {
     const isStopping = other.isUnassigned || !isWanted(other.task)
     const isUsing = isRunning(other) || other.operation === 'start'
     if (isStopping && isUsing && sharesAddress(task, other.task)) {
-      return `waiting for ${taskName(other.task)} to stop, because that task still uses the slot's address`
+      const subject = `${taskName(other.task)} to stop, because that task still uses the slot's address`
+      return { type: 'local', subject }
     }
   }
-  return ''
+  return undefined
 }

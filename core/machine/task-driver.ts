@@ -35,6 +35,7 @@ import {
   type TaskState,
   type TaskStatus,
 } from '../object/task.ts'
+import { parseTaskWait } from '../object/task-wait.ts'
 import { suspendedError } from '../object/volume/reservation.ts'
 import type { TaskStorage } from '../object/volume/task-storage.ts'
 import { detachedError } from '../schedule/shared-network.ts'
@@ -264,8 +265,6 @@ export function withDownload(driver: TaskDriver, download: ImageDownload | undef
   return { ...driver, status: { ...status, ...defined({ download }) } }
 }
 
-const waiting = /^(waiting|waits) for /
-
 /**
  * Sets the status error to the reason why the task is waiting, such as "waiting for secret tls". An
  * empty `text` clears a previous reason.
@@ -274,7 +273,7 @@ export function waitFor(driver: TaskDriver, text: string): TaskDriver {
   const { error, ...status } = driver.status
   if (text !== '')
     return error === text ? driver : { ...driver, status: { ...status, error: text } }
-  return error !== undefined && waiting.test(error) ? { ...driver, status } : driver
+  return parseTaskWait(error) === undefined ? driver : { ...driver, status }
 }
 
 /** A task that has lost its network is replaced like a task that its machine has interrupted. */

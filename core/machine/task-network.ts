@@ -7,7 +7,7 @@
 
 import { joinKeyOf, networkOwnerOf } from '../object/host-access.ts'
 import { type ContainerStatus, isEnded, isWanted, type Task } from '../object/task.ts'
-import { ownerWaitText } from '../schedule/shared-network.ts'
+import type { TaskWait } from '../object/task-wait.ts'
 import { isRunning, mustEnd, type TaskDriver } from './task-driver.ts'
 
 /**
@@ -26,10 +26,11 @@ export function findOwner(task: Task, drivers: Iterable<TaskDriver>): ContainerS
     .sort((a, b) => b.task.createdAtMs - a.task.createdAtMs)[0]?.started?.container
 }
 
-/** Returns a status message if the task has to wait for its owner, and otherwise ''. */
-export function ownerWait(task: Task, drivers: Iterable<TaskDriver>): string {
-  const name = networkOwnerOf(task.serviceLabels)
-  return name === undefined || findOwner(task, drivers) !== undefined ? '' : ownerWaitText(name)
+/** Returns the wait for the task's owner, if the task cannot join the owner's network yet. */
+export function ownerWait(task: Task, drivers: Iterable<TaskDriver>): TaskWait | undefined {
+  const service = networkOwnerOf(task.serviceLabels)
+  if (service === undefined || findOwner(task, drivers) !== undefined) return undefined
+  return { type: 'owner', service }
 }
 
 /** Marks a guest to be stopped or created again if the container that it has joined has exited. */

@@ -3,17 +3,18 @@
 // so it can only give their nodes time to boot. A shutdown stops the tasks in the reverse order.
 
 import type { TaskId } from '../base/id.ts'
-import { expectedUntilMs, waitText } from '../control/dependencies.ts'
+import { expectedUntilMs } from '../control/dependencies.ts'
 import { shutdownGraceSecondsMax } from '../object/defaults.ts'
 import { knownDependencies, type ShutdownTurn } from '../object/dependency.ts'
 import { stopGraceMsOf } from '../object/lease.ts'
 import { isWanted, type Task } from '../object/task.ts'
+import type { TaskWait } from '../object/task-wait.ts'
 import { healthMessages, isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { TaskDriver } from './task-driver.ts'
 
 /** The dependency that a task is waiting for, and the deadline of the wait. */
 export interface LocalWait {
-  readonly text: string
+  readonly wait: TaskWait
   readonly untilMs: number
 }
 
@@ -30,8 +31,7 @@ export function findLocalWait(
   const dependencies = restarts === undefined ? [] : knownDependencies(task.serviceLabels)
   if (dependencies.length === 0) return undefined
   const wanted = [...drivers].filter((other) => isWanted(other.task) && !other.isUnassigned)
-  for (const dependency of dependencies) {
-    const { service, condition } = dependency
+  for (const { service, condition } of dependencies) {
     const others = wanted.filter((driver) => driver.task.serviceName === service)
     const isThere = ({ status: { state, message } }: TaskDriver): boolean =>
       condition === 'started'
@@ -48,7 +48,7 @@ export function findLocalWait(
         }),
       ),
     )
-    if (untilMs > nowMs) return { text: waitText(dependency), untilMs }
+    if (untilMs > nowMs) return { wait: { type: 'dependency', service, condition }, untilMs }
   }
   return undefined
 }

@@ -24,6 +24,7 @@ import {
   type Task,
   type TaskReport,
 } from '../object/task.ts'
+import { formatTaskWait, subjectOfWait, type TaskWait } from '../object/task-wait.ts'
 import type { Reservation } from '../object/volume/reservation.ts'
 import { noOrders, type StorageOrders } from '../object/volume/storage-order.ts'
 import type { NodeVolumes } from '../object/volume/volume.ts'
@@ -525,16 +526,14 @@ export class WorkerMachine {
     for (const file of files) this.#files.set(file.id, file)
   }
 
-  /**
-   * Returns a status message that lists the task's missing files, such as "waiting for environment,
-   * secret tls", or '' if none are missing.
-   */
-  #missingFiles(task: Task): string {
+  /** Returns the wait for the task's missing files, such as "environment, secret tls", if any. */
+  #missingFiles(task: Task): TaskWait | undefined {
     const missing = fileReferences(task.spec).filter(({ id }) => !this.#files.has(id))
-    if (missing.length === 0) return ''
+    if (missing.length === 0) return undefined
     const names = missing.map(({ name }) => name).join(', ')
-    if (!this.#isLocked) return `waiting for ${names}`
-    return `waiting for unlock: ${names} (a locked manager lacks this part of the task; run "agent unlock" on this node)`
+    if (!this.#isLocked) return { type: 'local', subject: names }
+    const subject = `unlock: ${names} (a locked manager lacks this part of the task; run "agent unlock" on this node)`
+    return { type: 'local', subject }
   }
 
   /**
@@ -543,7 +542,7 @@ export class WorkerMachine {
    */
   #isReady(
     driver: TaskDriver,
-    { operation, nowMs }: { readonly operation: OperationName; readonly nowMs: number },
+    { operation, nowMs }: { readonly operation: 'prepare' | 'start'; readonly nowMs: number },
     effects: WorkerEffect[],
   ): boolean {
     const { task } = driver
@@ -552,21 +551,26 @@ export class WorkerMachine {
     if (order !== undefined) {
       this.#orderUntilMs = Math.min(order.untilMs, this.#orderUntilMs ?? Infinity)
     }
-    const text =
-      this.#missingFiles(task) ||
-      reservedVolume(task, this.#reserved) ||
-      (this.#volumes === undefined ? '' : missingVolume(task, this.#volumes)) ||
-      (operation === 'prepare' ? ownerWait(task, this.#drivers.values()) : '') ||
-      (operation === 'start' ? lastWriter(driver, this.#drivers.values()) : '') ||
-      (operation === 'start' ? addressWait(driver, this.#drivers.values()) : '') ||
-      (order?.text ?? '')
-    const waiting = waitFor(driver, text)
+    const wait = this.#findWait(driver, operation) ?? order?.wait
+    const waiting = waitFor(driver, wait === undefined ? '' : formatTaskWait(wait))
     this.#set(waiting)
-    if (text !== '' && waiting !== driver) {
-      const fields = { task: task.id, for: text.slice(text.indexOf('for ') + 4) }
+    if (wait !== undefined && waiting !== driver) {
+      const fields = { task: task.id, for: subjectOfWait(wait) }
       effects.push({ type: 'log', record: { level: 'warn', event: 'task.waiting', fields } })
     }
-    return text === ''
+    return wait === undefined
+  }
+
+  /** Returns the first thing that the operation lacks, apart from the task's dependencies. */
+  #findWait(driver: TaskDriver, operation: 'prepare' | 'start'): TaskWait | undefined {
+    const { task } = driver
+    const lacking =
+      this.#missingFiles(task) ??
+      reservedVolume(task, this.#reserved) ??
+      (this.#volumes && missingVolume(task, this.#volumes))
+    if (lacking !== undefined) return lacking
+    if (operation === 'prepare') return ownerWait(task, this.#drivers.values())
+    return lastWriter(driver, this.#drivers.values()) ?? addressWait(driver, this.#drivers.values())
   }
 
   /**

@@ -20,6 +20,7 @@ import { forTask, type NodeUsage, tasksOf } from './node-usage.ts'
 import { obstaclesOn } from './requirements.ts'
 import { explainMissingOwner } from './shared-network.ts'
 import { createSpread, type Spread } from './spread.ts'
+import { formatUnplaced } from './unplaced.ts'
 import { explainVolumes } from './volume-waits.ts'
 
 /** The nodes that are eligible for `task` and equivalent tasks, best first. */
@@ -215,12 +216,12 @@ export function explainUnschedulable(
     })
   }
   reasons.sort((a, b) => b.count - a.count)
-  const why = reasons.map((reason) => reason.text).join('; ')
+  const counts = reasons.map((reason) => reason.text).join('; ')
   const advice = reasons
     .map((reason) => reason.advice)
     .filter((text) => text !== '')
     .join('; ')
-  return `no suitable node${why === '' ? '' : ` (${why})`}${advice === '' ? '' : `: ${advice}`}`
+  return formatUnplaced({ type: 'unsuitable', counts, advice })
 }
 
 /** Orders nodes by the criteria at the top of this file, and then by ID. */

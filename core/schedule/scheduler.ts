@@ -32,6 +32,7 @@ import {
   takeBest,
 } from './ranking.ts'
 import { obstaclesOn } from './requirements.ts'
+import { formatUnplaced } from './unplaced.ts'
 import { claimVolumes } from './volumes.ts'
 import { writerWaits } from './writer-waits.ts'
 
@@ -145,7 +146,7 @@ function explainUnanswered({ view, unanswered, task }: Ranking): string | undefi
       .flatMap((each) => obstaclesOn(node, each))
       .filter(({ type }) => type === 'unanswered'),
   }))
-  return `no suitable node (paths not checked yet): ${explainObstacles(nodes)}`
+  return formatUnplaced({ type: 'unchecked', advice: explainObstacles(nodes) })
 }
 
 /**

@@ -4,10 +4,8 @@
 import { networkOwnerOf } from '../object/host-access.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { isEnded, isWanted, stateRank, type Task } from '../object/task.ts'
+import { formatTaskWait } from '../object/task-wait.ts'
 import type { View } from '../store/view.ts'
-
-/** The end of the message of a guest that has a node and waits for its owner to start. */
-export const sharedNetworkReason = ', because it uses the network of that service'
 
 /** The error of a guest that its node has stopped because the owner's container exited. */
 export const detachedError = 'the task whose network it had joined has stopped'
@@ -16,10 +14,6 @@ export const detachedError = 'the task whose network it had joined has stopped'
 export function hasLostOwner({ status, jobIteration, serviceLabels }: Task): boolean {
   const isGuest = networkOwnerOf(serviceLabels) !== undefined
   return isGuest && jobIteration === undefined && status.error === detachedError
-}
-
-export function ownerWaitText(owner: string): string {
-  return `waits for ${owner} to start${sharedNetworkReason}`
 }
 
 /** Returns the active tasks of the service's first replica, or all of them for a global service. */
@@ -52,7 +46,7 @@ export function isStranded(view: View, { serviceLabels, status, nodeId }: Task):
 export function explainMissingOwner(view: View, task: Task): string | undefined {
   const name = networkOwnerOf(task.serviceLabels)
   if (name === undefined || placedOwners(view, task).length > 0) return undefined
-  const wait = ownerWaitText(name)
+  const wait = formatTaskWait({ type: 'owner', service: name })
   const owner = view.named('service', name)
   if (owner === undefined) {
     return `${wait}, but that service does not exist. Create ${name}, or remove ${task.serviceName}.`

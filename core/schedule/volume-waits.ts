@@ -5,6 +5,7 @@ import { shellWord } from '../base/shell-word.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
+import { formatTaskWait } from '../object/task-wait.ts'
 import { failoverLabel } from '../object/volume/storage-labels.ts'
 import { describeVolume, isDirectoryName, type VolumePlace } from '../object/volume/volume.ts'
 import type { VolumeMove } from '../object/volume/volume-group.ts'
@@ -81,7 +82,8 @@ function explainChoice(
   const names = nodeIds.map((nodeId) => nameOfNode(view, nodeId))
   const shown = names.length > 3 ? [...names.slice(0, 3), `${names.length - 3} others`] : names
   const command = `agent service update --constraint-add node.hostname==${names[0]} ${task.serviceName}`
-  return `waits for you to choose a node: ${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, run "${command}".`
+  const reason = `${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, run "${command}".`
+  return formatTaskWait({ type: 'choice', reason })
 }
 
 function explainPlace(

@@ -6,6 +6,7 @@ import type { ServiceId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { explainSwarmHold } from '../object/swarm-hold.ts'
 import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
+import { formatTaskWait, writerWait } from '../object/task-wait.ts'
 import { describeVolume } from '../object/volume/volume.ts'
 import { heldData, isSharing, sharingAdvice, writtenData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
@@ -27,9 +28,11 @@ export function writerWaits(view: View): (task: Task) => string | undefined {
       return undefined
     for (const id of service.awaitedWriters ?? []) {
       const other = view.get('service', id)?.spec
-      const name = other && heldData(other, names)
+      if (other === undefined) continue
+      const name = heldData(other, names)
       if (name === undefined) continue
-      return `waits for ${other?.name} to be removed, because that service has left the stack's files but still writes to ${describeVolume(name)}; deploy with --prune. ${sharingAdvice}`
+      const reason = `because that service has left the stack's files but still writes to ${describeVolume(name)}; deploy with --prune. ${sharingAdvice}`
+      return formatTaskWait({ type: 'removal', service: other.name, reason })
     }
     leaving ??= view.all('task').flatMap((task) => leavingOf(view, task))
     for (const { task: other, name } of leaving) {
@@ -39,7 +42,7 @@ export function writerWaits(view: View): (task: Task) => string | undefined {
         (isWanted(other) && hasShared(view, serviceId, { task: other, name }))
       )
         continue
-      return `waits for ${taskName(other)} to stop, because that task still writes to ${describeVolume(name)}`
+      return formatTaskWait(writerWait(taskName(other), name))
     }
     return undefined
   }

@@ -12,6 +12,7 @@ import { describeCheck } from '../object/failed-check.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isExcused, isUp, type Task, type TaskState } from '../object/task.ts'
+import { awaitedService, parseTaskWait } from '../object/task-wait.ts'
 import { claimsOf, staysWithData } from '../object/volume/volume.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
@@ -33,9 +34,9 @@ import {
   failureReason,
   failuresMin,
   formatWait,
+  isClusterWait,
   isFailedStart,
   isOutOfMemory,
-  missingVolumeOf,
   placeOf,
   shortName,
   waitOf,
@@ -299,7 +300,7 @@ function waitIn({ active }: TaskSlot): string | undefined {
  */
 function currentWait(view: View, task: Task): string {
   const stored = waitOf(task) ?? ''
-  if (task.status.state !== 'pending' || !stored.startsWith('waits for ')) return stored
+  if (task.status.state !== 'pending' || !isClusterWait(parseTaskWait(stored))) return stored
   const [node] = view.all('node')
   return (node && explainVolumes(view, node, task)) ?? stored
 }
@@ -324,7 +325,9 @@ function tasksWait(
   const ages = volumes.flatMap((each) =>
     isNodeLost(view, each.nodeId) ? sourceAges(view, { ...each, nowMs }) : [],
   )
-  const wait = [oneLine(currentWait(view, task)), ...ages].join(' ')
+  const current = currentWait(view, task)
+  const reason = parseTaskWait(current)
+  const wait = [oneLine(current), ...ages].join(' ')
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
   const sinceMs = tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity)
@@ -335,13 +338,11 @@ function tasksWait(
   } as const
   const isPending = task.status.state === 'pending'
   const node = isPending ? missed.find((each) => wouldTake(view, each, task)) : undefined
-  const other = isPending
-    ? undefined
-    : view.named('service', /^waits for (\S+)/.exec(wait)?.[1] ?? '')
+  const other = isPending ? undefined : view.named('service', awaitedService(reason) ?? '')
   // During the deployment of a stack, a service normally waits while its dependencies start. The
   // wait becomes a problem at the time at which its alert is due.
   const isExpected =
-    /^waits for \S+ to stop/.test(wait) ||
+    reason?.type === 'stop' ||
     (other !== undefined && view.tasksOfService(other.id).some(isComingUp))
   return [
     {
@@ -371,10 +372,10 @@ function missingVolumeHelp(
   { status, nodeId }: Task,
   nowMs: number,
 ): { readonly help?: string } {
-  const name = missingVolumeOf(status)
-  return name === undefined || nodeId === undefined
+  const wait = parseTaskWait(status.error)
+  return wait?.type !== 'missing-volume' || nodeId === undefined
     ? {}
-    : { help: recoveryAdvice(view, { nodeId, name, nowMs }) }
+    : { help: recoveryAdvice(view, { nodeId, name: wait.name, nowMs }) }
 }
 
 /** Returns the volumes that the task was given, or else those that its slot has written to. */
@@ -412,7 +413,7 @@ function wouldTake(view: View, node: Node, task: Task): boolean {
  * node is down.
  */
 function waitsForNode(node: Node, wait: string): string {
-  if (wait.startsWith('waits for ')) return formatWait(wait)
+  if (isClusterWait(parseTaskWait(wait))) return formatWait(wait)
   const rest = adviceOf(wait)
     .split('; ')
     .filter((part) => !part.split(', ').includes(`${nodeName(node)} is down`))

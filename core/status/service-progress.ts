@@ -12,6 +12,7 @@ import { nodeName } from '../object/node.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isUp, isWanted, type Task } from '../object/task.ts'
+import { parseTaskWait, subjectOfWait } from '../object/task-wait.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
@@ -147,9 +148,10 @@ function deviationOf(subject: Subject, { tasks, active }: TaskSlot): Deviation |
 }
 
 function startingWords({ status, spec, restarts }: Task): string {
-  const { state, error = '', failedCheck } = status
+  const { state, error, failedCheck } = status
   // The node may be waiting for a secret, an unlock or the previous writer of a volume.
-  if (/^(waiting|waits) for /.test(error)) return error.replace(/^\w+/, 'is waiting')
+  const wait = parseTaskWait(error)
+  if (wait !== undefined) return `is waiting for ${subjectOfWait(wait)}`
   if (state === 'preparing') return 'is being prepared, which may include pulling its image'
   if (state === 'starting') {
     const hasCheck = spec.container.health !== undefined || failedCheck !== undefined

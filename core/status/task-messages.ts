@@ -3,7 +3,8 @@
 import { nodeName } from '../object/node.ts'
 import type { TaskSpec } from '../object/service.ts'
 import { shownSlot, type Task } from '../object/task.ts'
-import { sharedNetworkReason } from '../schedule/shared-network.ts'
+import { parseTaskWait, subjectOfWait, type TaskWait } from '../object/task-wait.ts'
+import { parseUnplaced } from '../schedule/unplaced.ts'
 import type { View } from '../store/view.ts'
 import { storageWarning } from './volume/storage-conditions.ts'
 
@@ -98,13 +99,15 @@ export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string
   if (desiredState === 'shutdown' || desiredState === 'remove' || isHeldBack === true)
     return undefined
   const isWaiting = status.state === 'pending' || (status.state === 'ready' && hold !== undefined)
-  const isGuest = status.error?.endsWith(sharedNetworkReason) === true
-  return isWaiting || isGuest || missingVolumeOf(status) !== undefined ? status.error : undefined
+  const type = parseTaskWait(status.error)?.type
+  return isWaiting || type === 'owner' || type === 'missing-volume' ? status.error : undefined
 }
 
-/** Returns the name of the volume that the task's node lacks (core/machine/volume/task-volumes.ts). */
-export function missingVolumeOf({ error = '' }: Pick<Task['status'], 'error'>): string | undefined {
-  return /^waits for volume (\S+|\/.*): /.exec(error)?.[1]
+/** Reports whether the wait is for a node, a volume, or another task or service of the cluster. */
+export function isClusterWait(
+  wait: TaskWait | undefined,
+): wait is Exclude<TaskWait, { type: 'local' }> {
+  return wait !== undefined && wait.type !== 'local'
 }
 
 /**
@@ -112,17 +115,16 @@ export function missingVolumeOf({ error = '' }: Pick<Task['status'], 'error'>): 
  * error, which counts the unsuitable nodes, is removed.
  */
 export function adviceOf(wait: string): string {
-  return wait.replace(/^no suitable node \([^)]*\): /, '')
+  return parseUnplaced(wait)?.advice || wait
 }
 
 /**
  * Formats the reason why a task is waiting, as the rest of a sentence that starts with the task's
  * name.
  */
-export function formatWait(wait: string): string {
-  // The stored reason must keep the prefix "waits for", because older managers look for that
-  // prefix. The wording is therefore changed only for display.
-  return wait.startsWith('waits for ')
-    ? wait.replace('waits', 'is waiting')
-    : `is pending: ${adviceOf(wait)}`
+export function formatWait(error: string): string {
+  const wait = parseTaskWait(error)
+  return isClusterWait(wait)
+    ? `is waiting for ${subjectOfWait(wait)}`
+    : `is pending: ${adviceOf(error)}`
 }

@@ -3,9 +3,10 @@
 import type { NodeId } from '../base/id.ts'
 import type { Node } from '../object/node.ts'
 import { isEnded } from '../object/task.ts'
+import { formatTaskWait, missingVolumeWait } from '../object/task-wait.ts'
 import { type DataIdentity, groupIdentity, isExchanged } from '../object/volume/data-identity.ts'
 import type { DataReport, SetAsideData } from '../object/volume/data-report.ts'
-import { claimsOf, missingVolumeError } from '../object/volume/volume.ts'
+import { claimsOf } from '../object/volume/volume.ts'
 import type { VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
 import { groupOn, isNodeLost } from './volume-groups.ts'
@@ -89,7 +90,10 @@ export function isVolumeLost(view: View, nodeId: NodeId, name: string): boolean 
     (!isUsed && found.some(({ path, kind }) => path === name && kind === 'missing')) ||
     view
       .tasksOfNode(nodeId)
-      .some(({ status }) => !isEnded(status.state) && status.error === missingVolumeError(name))
+      .some(
+        ({ status }) =>
+          !isEnded(status.state) && status.error === formatTaskWait(missingVolumeWait(name)),
+      )
   )
 }
 

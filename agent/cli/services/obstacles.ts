@@ -3,7 +3,9 @@
 // read the status.
 
 import { minuteMs } from '../../../core/base/time.ts'
-import { failuresMin, missingVolumeOf } from '../../../core/status/task-messages.ts'
+import { awaitedService, parseTaskWait } from '../../../core/object/task-wait.ts'
+import { parseUnplaced } from '../../../core/schedule/unplaced.ts'
+import { failuresMin } from '../../../core/status/task-messages.ts'
 import type { TaskJson } from '../api-json.ts'
 import { fullError } from '../tasks/task-errors.ts'
 import { isOfIteration, isSettled } from './progress-views.ts'
@@ -25,9 +27,6 @@ export interface Obstacle {
 
 /** Failures within this time count as a series. It allows for slow health checks and the backoff. */
 const seriesMs = 10 * minuteMs
-/** Matches the waits that last until somebody acts (core/schedule, core/control/dependencies.ts). */
-const blockedWait =
-  /^no suitable node(?! \(paths not checked yet)|^waits for \S+ to [a-z ]+, (?!which runs at|because that task)/
 /** Matches the error of a task that waits for its restart delay (core/control/restart.ts). */
 const restartDelay = /failed (\d+) times in a row|restarting after \S+$/
 
@@ -53,8 +52,7 @@ function obstacleIn(slot: readonly TaskJson[]): Obstacle | undefined {
   const error = fullError(task)
   const delay = restartDelay.exec(error)
   if (error !== '' && delay === null && !isFailure(task)) {
-    const isBlocked = blockedWait.test(error) || missingVolumeOf({ error }) !== undefined
-    return { type: isBlocked ? 'blocked' : 'waiting', task }
+    return { type: isBlocking(error) ? 'blocked' : 'waiting', task }
   }
   // If the cluster keeps no task history, only the delayed task tells of the failure.
   const failed = slot.slice(-2).findLast(isFailure) ?? (delay === null ? undefined : task)
@@ -62,6 +60,14 @@ function obstacleIn(slot: readonly TaskJson[]): Obstacle | undefined {
   const series = slot.filter((each) => hasFailedSince(each, statusAtMs(failed) - seriesMs))
   const count = Number(delay?.[1] ?? series.length)
   return { type: count >= failuresMin ? 'failing' : 'restarting', task: failed }
+}
+
+/** Reports whether the error describes a wait that lasts until somebody acts. */
+function isBlocking(error: string): boolean {
+  const wait = parseTaskWait(error)
+  if (wait === undefined) return parseUnplaced(error)?.type === 'unsuitable'
+  if (wait.type === 'dependency') return wait.reason !== undefined
+  return wait.type === 'missing-volume' || wait.type === 'owner' || wait.type === 'removal'
 }
 
 /** Reports whether a task has failed. A program that is meant to keep running fails by exiting. */
@@ -86,5 +92,6 @@ export function oldestFirst(tasks: readonly TaskJson[]): readonly TaskJson[] {
 
 /** Returns the name of the service for which a task waits, if any. */
 export function dependencyOf(task: TaskJson): string | undefined {
-  return /^waits for (\S+) to /.exec(task.Status?.Err ?? '')?.[1]
+  const wait = parseTaskWait(task.Status?.Err)
+  return wait?.type === 'removal' ? wait.service : awaitedService(wait)
 }

@@ -2,6 +2,7 @@
 // comes from the task's log, so that nothing is missed and a deploy key can read it. Only a terminal
 // with input is attached to the container.
 
+import { parseTaskWait } from '../../../core/object/task-wait.ts'
 import { isFailedStart } from '../../../core/status/task-messages.ts'
 import { formatFilters } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
@@ -81,7 +82,9 @@ async function awaitStart(context: CommandContext, run: Run): Promise<TaskJson> 
 
 function isBlocked(task: TaskJson): boolean {
   const obstacle = findObstacle({ service: { ID: '' }, tasks: [task], nodes: new Set() })
-  const isUnplaced = task.Status?.State === 'pending' && dependencyOf(task) === undefined
+  const type = parseTaskWait(task.Status?.Err)?.type
+  const isAwaiting = dependencyOf(task) !== undefined || type === 'stop' || type === 'choice'
+  const isUnplaced = task.Status?.State === 'pending' && !isAwaiting
   return obstacle?.type === 'blocked' || (obstacle !== undefined && isUnplaced)
 }
 

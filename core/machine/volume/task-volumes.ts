@@ -4,12 +4,11 @@
 
 import { defined } from '../../base/defined.ts'
 import { isWanted, type Task, taskName } from '../../object/task.ts'
+import { missingVolumeWait, type TaskWait, writerWait } from '../../object/task-wait.ts'
 import { findReservation, type Reservation, sourcesOf } from '../../object/volume/reservation.ts'
 import {
   claimsOf,
-  describeVolume,
   isSoleWriter,
-  missingVolumeError,
   type NodeVolumes,
   sharedVolumesLabel,
 } from '../../object/volume/volume.ts'
@@ -17,33 +16,33 @@ import { isRunning, type TaskDriver } from '../task-driver.ts'
 import type { ListedVolumes } from '../worker-events.ts'
 
 /**
- * Returns a status message if the task must wait for a missing volume. Returns an empty string if
- * every volume of the task either exists or is allowed to be created on this node.
+ * Returns the wait for a missing volume. Returns undefined if every volume of the task either exists
+ * or is allowed to be created on this node.
  */
-export function missingVolume(task: Task, listed: ListedVolumes): string {
+export function missingVolume(task: Task, listed: ListedVolumes): TaskWait | undefined {
   const { volumes = [] } = task
   const lost = claimsOf(task).find(({ name }) =>
     listed.data?.some((each) => each.name === name && each.loss !== undefined),
   )
-  if (lost !== undefined) return missingVolumeError(lost.name)
+  if (lost !== undefined) return missingVolumeWait(lost.name)
   const there = new Set([...listed.names, ...(listed.remote ?? [])])
   const missing = new Set(listed.missing)
   const isDiskGone = listed.names.length === 0 && missing.size > 0
   for (const { name, isNew } of volumes) {
     if (there.has(name)) continue
-    if (missing.has(name) || !isNew) return missingVolumeError(name)
+    if (missing.has(name) || !isNew) return missingVolumeWait(name)
     if (isDiskGone) {
-      return `waits for volume ${name}: all volumes of its node are missing; check whether a disk is not mounted`
+      const reason = 'all volumes of its node are missing; check whether a disk is not mounted'
+      return { type: 'missing-volume', name, reason }
     }
   }
-  return ''
+  return undefined
 }
 
-/** Returns a status message if the task must wait for a reserved volume, or an empty string. */
-export function reservedVolume(task: Task, reserved: readonly Reservation[]): string {
+/** Returns the wait for a reserved volume, if the task has such a volume. */
+export function reservedVolume(task: Task, reserved: readonly Reservation[]): TaskWait | undefined {
   const found = findReservation(reserved, sourcesOf(task))
-  // A colon after the name would mark the volume as missing (core/status/task-messages.ts).
-  return found ? `waits for ${describeVolume(found.name)}, because ${found.reason}` : ''
+  return found && { type: 'reserved-volume', name: found.name, reason: found.reason }
 }
 
 /** Returns the changed drivers of the running tasks that must stop because of a reservation. */
@@ -60,13 +59,15 @@ export function suspendUsers(
 }
 
 /**
- * Returns a status message if the task must wait because another task still writes to one of the
- * same volumes. Returns an empty string otherwise. A second writer from any service could corrupt a
- * database.
+ * Returns the wait for another task that still writes to one of the same volumes, if there is such a
+ * task. A second writer from any service could corrupt a database.
  */
-export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>): string {
+export function lastWriter(
+  { task }: TaskDriver,
+  drivers: Iterable<TaskDriver>,
+): TaskWait | undefined {
   const volumes = claimsOf(task)
-  if (volumes.length === 0 || task.serviceLabels[sharedVolumesLabel] === 'true') return ''
+  if (volumes.length === 0 || task.serviceLabels[sharedVolumesLabel] === 'true') return undefined
   const names = new Set(volumes.map(({ name }) => name))
   for (const other of drivers) {
     if (other.task.id === task.id || !mayWrite(other)) continue
@@ -75,11 +76,9 @@ export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>):
     // of its own slot.
     if (!isEnding(other) && !(isOfSlot(other.task, task) && isSoleWriter(task))) continue
     const written = claimsOf(other.task).find((each) => !each.isReadOnly && names.has(each.name))
-    if (written !== undefined) {
-      return `waits for ${taskName(other.task)} to stop, because that task still writes to ${describeVolume(written.name)}`
-    }
+    if (written !== undefined) return writerWait(taskName(other.task), written.name)
   }
-  return ''
+  return undefined
 }
 
 /** Reports whether the task's container is running or being started. */

@@ -177,11 +177,6 @@ export function describeVolume(name: string): string {
   return `${isDirectoryName(name) ? 'directory' : 'volume'} ${name}`
 }
 
-/** Returns the error with which a task waits for a volume that its node no longer finds. */
-export function missingVolumeError(name: string): string {
-  return `waits for volume ${name}: the volume is missing from its node; check whether a disk is not mounted`
-}
-
 /** Returns the named volumes and pinned directories that the scheduler has given to a task. */
 export function claimsOf(task: {
   readonly volumes?: readonly TaskVolume[]

@@ -6,6 +6,7 @@ import { reservedVolume } from '../../../core/machine/volume/task-volumes.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Service } from '../../../core/object/service.ts'
 import type { Task, TaskStatus } from '../../../core/object/task.ts'
+import { formatTaskWait } from '../../../core/object/task-wait.ts'
 import type { StatusContext } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { notesOf } from '../../../core/status/notes.ts'
@@ -165,7 +166,8 @@ t.test('a volume that is missing from its node is a problem at once', async (t) 
 
 t.test('a reserved volume is a problem only if the wait lasts, and is not abandoned', async (t) => {
   const user = { ...on(db, {}), volumes: [{ name: 'data', isNew: false }] }
-  const error = reservedVolume(user, [{ name: 'data', reason: 'it is a copy' }])
+  const wait = reservedVolume(user, [{ name: 'data', reason: 'it is a copy' }])
+  const error = wait && formatTaskWait(wait)
   const view = viewOf([n1, db, on(db, { state: 'accepted', error, atMs: nowMs })])
   t.same(linesOf(view, { nowMs }), [])
   const later = conditionsOf(view, { nowMs: nowMs + 30 * 60_000 }).conditions
