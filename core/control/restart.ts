@@ -5,6 +5,7 @@ import { defined } from '../base/defined.ts'
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isExcused, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
+import { formatRestartDelay } from '../object/task-failure.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
 import { decideRestart, ranMsOf, stableMs } from '../schedule/restart-policy.ts'
 import type { ControlPass } from './controller.ts'
@@ -87,17 +88,16 @@ function replaceTask(
   return true
 }
 
-/**
- * Explains why the replacement is delayed. The text starts with the most recent error, because task
- * listings truncate long text.
- */
+/** Explains why the replacement is delayed. */
 function delayText(
   { status }: Task,
   { failures, delayMs }: { readonly failures: number; readonly delayMs: number },
 ): string {
-  const cause = status.error === undefined ? '' : `${status.error}; `
-  const count = isExcused(status) ? '' : `failed ${failures} times in a row; `
-  return `${cause}${count}restarting after ${formatDuration(delayMs * nsPerMs)}`
+  return formatRestartDelay({
+    cause: status.error,
+    failures: isExcused(status) ? undefined : failures,
+    duration: formatDuration(delayMs * nsPerMs),
+  })
 }
 
 /**

@@ -35,6 +35,7 @@ import {
   type TaskState,
   type TaskStatus,
 } from '../object/task.ts'
+import { formatTaskFailure, unhealthyReason } from '../object/task-failure.ts'
 import { parseTaskWait } from '../object/task-wait.ts'
 import { suspendedError } from '../object/volume/reservation.ts'
 import type { TaskStorage } from '../object/volume/task-storage.ts'
@@ -340,7 +341,7 @@ export function healthChanged(
   if (!isHealthEnforced(driver.task.serviceLabels)) {
     return settle({ ...driver, status, health }, nowMs)
   }
-  return settle({ ...driver, status, health, fault: 'dockerexec: unhealthy container' }, nowMs)
+  return settle({ ...driver, status, health, fault: unhealthyReason }, nowMs)
 }
 
 /** The first pause between two reports of a check's output. The pause doubles with each report. */
@@ -495,11 +496,13 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
   const cause = driver.fault === undefined ? exit.cause : undefined
   const error = driver.fault ?? exit.error ?? (cause && causeTexts[cause])
   if (exit.exitCode === 0 && error === undefined) return move(driver, 'complete', 'finished', nowMs)
-  const why = error ?? (exit.isOomKilled ? 'out of memory: killed by the kernel' : undefined)
-  const because = why === undefined ? '' : `: ${why}`
   // Docker also reports "non-zero exit" for an unhealthy container, regardless of its exit code.
-  const isCodeTold = exit.exitCode !== 0 || driver.fault !== undefined
-  const text = isCodeTold ? `task: non-zero exit (${exit.exitCode})${because}` : `task${because}`
+  const exitCode = exit.exitCode !== 0 || driver.fault !== undefined ? exit.exitCode : undefined
+  const text = formatTaskFailure(
+    error === undefined && exit.isOomKilled
+      ? { type: 'out-of-memory', exitCode }
+      : { type: 'exit', exitCode, reason: error },
+  )
   return move(driver, 'failed', 'started', nowMs, { error: text, ...defined({ cause }) })
 }
 

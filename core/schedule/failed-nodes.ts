@@ -4,6 +4,7 @@
 
 import type { NodeId } from '../base/id.ts'
 import { isInterrupted, isPrevented, type RestartHistory, type Task } from '../object/task.ts'
+import { parseTaskFailure } from '../object/task-failure.ts'
 
 /**
  * The number of failures after which a slot moves on to another node. A program that exits is
@@ -39,5 +40,5 @@ function attemptsUsed({ status }: Task): number {
   if (isInterrupted(status)) return 0
   if (status.state === 'rejected' || isPrevented(status)) return attemptsPerRound
   if (status.state !== 'failed') return 0
-  return status.error?.startsWith('starting container failed') === true ? attemptsPerRound : 1
+  return parseTaskFailure(status.error)?.type === 'start' ? attemptsPerRound : 1
 }

@@ -3,6 +3,7 @@
 import { nodeName } from '../object/node.ts'
 import type { TaskSpec } from '../object/service.ts'
 import { shownSlot, type Task } from '../object/task.ts'
+import { hasProgramRun, parseTaskFailure, withoutTaskPrefix } from '../object/task-failure.ts'
 import { parseTaskWait, subjectOfWait, type TaskWait } from '../object/task-wait.ts'
 import { parseUnplaced } from '../schedule/unplaced.ts'
 import type { View } from '../store/view.ts'
@@ -53,9 +54,6 @@ export function shownError(view: View, task: Task): string | undefined {
   return [...errors, storageWarning(view, task)].filter(Boolean).join('; ') || undefined
 }
 
-/** Matches the errors of a program that has run (see `finish` in core/machine/task-driver.ts). */
-const ownExit = /^task(: non-zero exit \(\d+\))?($|: (out of memory|dockerexec|this machine))/
-
 /**
  * Reports whether the task ended before its program ran, so that it has no logs. A program that
  * exits immediately has no container in its status either, so the error text distinguishes the two.
@@ -65,14 +63,15 @@ export function isFailedStart(status: {
   readonly error?: string | undefined
   readonly container?: unknown
 }): boolean {
-  const { state, error = 'task', container } = status
+  const { state, error, container } = status
   if (state === 'rejected') return true
-  return state === 'failed' && container === undefined && !ownExit.test(error)
+  if (state !== 'failed' || container !== undefined || error === undefined) return false
+  return !hasProgramRun(parseTaskFailure(error))
 }
 
 /** Reports whether the kernel killed the task because it ran out of memory. */
 export function isOutOfMemory({ status }: Task): boolean {
-  return status.error?.endsWith('out of memory: killed by the kernel') === true
+  return parseTaskFailure(status.error)?.type === 'out-of-memory'
 }
 
 /**
@@ -87,7 +86,7 @@ export function failureReason(task: Task): string {
   }
   if (state === 'complete') return 'its program exited with code 0'
   if (state === 'orphaned') return 'its node was lost'
-  return error?.replace(/^task: /, '') ?? state
+  return error === undefined ? state : withoutTaskPrefix(error)
 }
 
 /**

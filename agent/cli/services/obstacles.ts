@@ -3,6 +3,7 @@
 // read the status.
 
 import { minuteMs } from '../../../core/base/time.ts'
+import { parseRestartDelay } from '../../../core/object/task-failure.ts'
 import { awaitedService, parseTaskWait } from '../../../core/object/task-wait.ts'
 import { parseUnplaced } from '../../../core/schedule/unplaced.ts'
 import { failuresMin } from '../../../core/status/task-messages.ts'
@@ -27,8 +28,6 @@ export interface Obstacle {
 
 /** Failures within this time count as a series. It allows for slow health checks and the backoff. */
 const seriesMs = 10 * minuteMs
-/** Matches the error of a task that waits for its restart delay (core/control/restart.ts). */
-const restartDelay = /failed (\d+) times in a row|restarting after \S+$/
 
 /** Returns the most serious obstacle among the slots of a service. */
 export function findObstacle({ service, tasks }: ServiceSnapshot): Obstacle | undefined {
@@ -50,15 +49,15 @@ function obstacleIn(slot: readonly TaskJson[]): Obstacle | undefined {
   if (hasEnded && !isFailure(task)) return undefined
   if (task.DesiredState === 'shutdown') return { type: 'stopped', task }
   const error = fullError(task)
-  const delay = restartDelay.exec(error)
-  if (error !== '' && delay === null && !isFailure(task)) {
+  const delay = parseRestartDelay(error)
+  if (error !== '' && delay === undefined && !isFailure(task)) {
     return { type: isBlocking(error) ? 'blocked' : 'waiting', task }
   }
   // If the cluster keeps no task history, only the delayed task tells of the failure.
-  const failed = slot.slice(-2).findLast(isFailure) ?? (delay === null ? undefined : task)
+  const failed = slot.slice(-2).findLast(isFailure) ?? (delay === undefined ? undefined : task)
   if (failed === undefined) return undefined
   const series = slot.filter((each) => hasFailedSince(each, statusAtMs(failed) - seriesMs))
-  const count = Number(delay?.[1] ?? series.length)
+  const count = delay?.failures ?? series.length
   return { type: count >= failuresMin ? 'failing' : 'restarting', task: failed }
 }
 

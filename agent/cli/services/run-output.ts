@@ -2,6 +2,7 @@
 // comes from the task's log, so that nothing is missed and a deploy key can read it. Only a terminal
 // with input is attached to the container.
 
+import { parseTaskFailure } from '../../../core/object/task-failure.ts'
 import { parseTaskWait } from '../../../core/object/task-wait.ts'
 import { isFailedStart } from '../../../core/status/task-messages.ts'
 import { formatFilters } from '../api.ts'
@@ -171,19 +172,22 @@ function isUnstarted({ Status }: TaskJson): boolean {
 }
 
 function endingOf({ io }: CommandContext, task: TaskJson): RunEnding {
-  const { State, Err = '', ContainerStatus } = task.Status ?? {}
+  const { State, Err, ContainerStatus } = task.Status ?? {}
   if (State === 'complete') return { type: 'exited', exitCode: 0 }
   if (isUnstarted(task))
     return { type: 'failed', reason: `the task cannot start: ${reasonOf(task)}` }
+  const failure = parseTaskFailure(Err)
   // A task that exits immediately may report no container.
-  const [, code = ContainerStatus?.ExitCode ?? 0] = /non-zero exit \((\d+)\)/.exec(Err) ?? []
-  const exitCode = State === 'failed' ? Number(code) : 0
+  const code =
+    (failure?.type === 'start' ? undefined : failure?.exitCode) ?? ContainerStatus?.ExitCode
+  const exitCode = State === 'failed' ? (code ?? 0) : 0
   if (exitCode <= 0)
     return {
       type: 'failed',
       reason: `the command was interrupted, and is not repeated: ${reasonOf(task)}`,
     }
-  if (!/non-zero exit \(\d+\)$/.test(Err)) writeLine(io.stderr, reasonOf(task))
+  const isPlainExit = failure?.type === 'exit' && failure.reason === undefined
+  if (!isPlainExit) writeLine(io.stderr, reasonOf(task))
   return { type: 'exited', exitCode }
 }
 

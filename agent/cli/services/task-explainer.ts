@@ -4,6 +4,7 @@
 //     | FATAL: DATABASE_URL is not set
 
 import { sanitizeText } from '../../../core/base/text.ts'
+import { withoutTaskPrefix } from '../../../core/object/task-failure.ts'
 import { formatWait, isFailedStart } from '../../../core/status/task-messages.ts'
 import type { ApiClient } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
@@ -37,7 +38,7 @@ export function taskExplainer(api: ApiClient, print: (text: string) => void): Ta
 /** Returns a text such as "web.1 has failed: non-zero exit (1)". */
 export function describeTask(service: string, task: TaskJson): string {
   const name = task.Slot ? `${service}.${task.Slot}` : service
-  const error = fullError(task).replace(/^task: /, '')
+  const error = withoutTaskPrefix(fullError(task))
   if (task.Status?.State === 'complete') {
     return `${name} has failed: its program exited with code 0, but is expected to keep running`
   }

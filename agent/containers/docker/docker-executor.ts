@@ -11,6 +11,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { list as array, record, text } from '../../../core/base/loose-json.ts'
 import { hostAccessOf } from '../../../core/object/host-access.ts'
 import { type Task, taskName } from '../../../core/object/task.ts'
+import { formatTaskFailure } from '../../../core/object/task-failure.ts'
 import type { Verdict } from '../../../core/object/volume/destruction.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
@@ -434,7 +435,9 @@ class DockerExecutor {
         if (!(error instanceof CodedError) || error.code === 'unavailable') throw error
         const { ulimits = [] } = task.spec.container ?? {}
         const reason = explainUlimitError(error.message, ulimits) ?? error.message
-        throw new CodedError('engine', `starting container failed: ${reason}`, { cause: error })
+        throw new CodedError('engine', formatTaskFailure({ type: 'start', reason }), {
+          cause: error,
+        })
       }
     }
     const describe = async (): Promise<Started> =>

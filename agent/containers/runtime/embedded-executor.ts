@@ -19,6 +19,7 @@ import { seededRandom } from '../../../core/base/random.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { formatTaskFailure } from '../../../core/object/task-failure.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -245,7 +246,7 @@ class EmbeddedExecutor {
     } catch (error) {
       if (!(error instanceof CodedError) || signal.aborted) throw error
       if (error.code === 'disk-full') throw error
-      const text = `starting container failed: ${error.message}`
+      const text = formatTaskFailure({ type: 'start', reason: error.message })
       throw new CodedError('engine', text, { cause: error })
     }
   }
