@@ -83,18 +83,20 @@ export interface LocalControlApiOptions {
 /** While a disk stalls, `agent status` shows the results of the last checks. */
 const examineMsMax = 2_000
 
+interface KernelLacks {
+  readonly atMs: number
+  /** The missing features without which the node has no overlay networks. */
+  readonly ofOverlay: readonly string[]
+  readonly ofNetworks: readonly string[]
+  readonly ofContainers: readonly string[]
+}
+
 export class LocalControlApi implements ControlApi {
   readonly recentLog: RecentLog
   readonly bugs: Bugs
   readonly #options: LocalControlApiOptions
   readonly #local: LocalNode
-  #lacks:
-    | {
-        readonly atMs: number
-        readonly ofNetworks: readonly string[]
-        readonly rest: readonly string[]
-      }
-    | undefined
+  #lacks: KernelLacks | undefined
 
   constructor(options: LocalControlApiOptions) {
     this.bugs = options.bugs
@@ -174,10 +176,8 @@ export class LocalControlApi implements ControlApi {
 
   /** Returns the warnings of /info that the node description does not already contain. */
   #warnings(): readonly string[] {
-    const lacks = this.kernelLacks([]).filter(
-      (text) => !text.startsWith('No overlay networks') && !this.#uncovered().includes(text),
-    )
-    return [...this.damages(), ...lacks]
+    const { ofNetworks, ofContainers } = this.#cachedLacks()
+    return [...this.damages(), ...ofNetworks, ...this.#closedPorts([]), ...ofContainers]
   }
 
   async submit(command: Parameters<ControlApi['submit']>[0]): ReturnType<ControlApi['submit']> {
@@ -419,26 +419,30 @@ export class LocalControlApi implements ControlApi {
   }
 
   kernelLacks(published = exposedPorts(this.#options.traffic.status())): readonly string[] {
+    const { ofOverlay, ofNetworks, ofContainers } = this.#cachedLacks()
+    // The warnings about blocked ports are not cached. A user who has just published a port or
+    // opened it in the firewall expects current warnings.
+    return [
+      ...ofOverlay,
+      ...ofNetworks,
+      ...this.#uncovered(),
+      ...this.#closedPorts(published),
+      ...ofContainers,
+    ]
+  }
+
+  #cachedLacks(): KernelLacks {
     const nowMs = this.nowMs()
     if (this.#lacks === undefined || nowMs - this.#lacks.atMs > lacksKeptMs) {
       const { missing, limited } = linuxFeatures()
       this.#lacks = {
         atMs: nowMs,
-        ofNetworks: [
-          ...missing.map((why) => `No overlay networks on this node: ${why}`),
-          ...limited.map((what) => `Network: ${what}`),
-        ],
-        rest: (this.#options.embedded?.lacks() ?? []).map((what) => `Containers: ${what}`),
+        ofOverlay: missing.map((why) => `No overlay networks on this node: ${why}`),
+        ofNetworks: limited.map((what) => `Network: ${what}`),
+        ofContainers: (this.#options.embedded?.lacks() ?? []).map((what) => `Containers: ${what}`),
       }
     }
-    // The warnings about blocked ports are not cached. A user who has just published a port or
-    // opened it in the firewall expects current warnings.
-    return [
-      ...this.#lacks.ofNetworks,
-      ...this.#uncovered(),
-      ...this.#closedPorts(published),
-      ...this.#lacks.rest,
-    ]
+    return this.#lacks
   }
 
   /** Returns a warning if the listener does not cover the advertised address. */
