@@ -165,6 +165,14 @@ const planted = [
     files: { 'agent/node/x.ts': "// X.\nconsole.log('here')\n" },
     want: 'agent/node/x.ts:2: console.log: the console is not allowed; use the logger',
   },
+  ...[
+    ['/^waits for (\\S+)/.exec(error)', '/^waits for'],
+    ["error.startsWith('no suitable node')", "With('no suitable node"],
+  ].map(([code, match]) => ({
+    name: `a second parser of a task's error, such as ${code}`,
+    files: { 'core/base/x.ts': `// X.\nconst x = ${code}\n` },
+    want: `core/base/x.ts:2: ${match}: parsing a task's error is allowed only in core/object/task-wait.ts, ...`,
+  })),
   ...['/^(\\d+)([dwy])$/', '/(\\d+)(ms|h|m|s)/', '/^(\\d+)d/', '{ h: 3_600_000, m: 60_000 }'].map(
     (code, at) => ({
       name: `a second parser of durations, such as ${code}`,

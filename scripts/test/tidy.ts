@@ -522,6 +522,17 @@ const textRestrictions: readonly NameRestriction[] = [
     ],
   },
   {
+    // This matches the start of such an error in a regular expression or in a call of a string method.
+    pattern:
+      /(\/\^?\(?|(With|includes|indexOf|replace)\(['`])(wait(s|ing)( for|\|)|task(: |\()|non-zero exit|no suitable node|starting container failed)/,
+    what: "parsing a task's error",
+    doors: [
+      ...['core/object/task-wait.ts', 'core/object/task-failure.ts', 'core/schedule/unplaced.ts'],
+      // These files only shorten or reword a text for display.
+      ...['agent/cli/tasks/task-errors.ts', 'agent/cli/top/rows.ts', 'core/stack/verdict.ts'],
+    ],
+  },
+  {
     pattern: /'emptyDirectory'/,
     what: 'deleting a volume without a permit',
     doors: ['agent/volume/access/directory-moves.ts'],
