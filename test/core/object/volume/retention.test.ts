@@ -6,6 +6,7 @@ import { dayMs, hourMs, minuteMs } from '../../../../core/base/time.ts'
 import {
   type Backup,
   backupBeforeShrink,
+  compareBackups,
   expiredOf,
   latestOf,
   nextStamp,
@@ -160,11 +161,14 @@ t.test('the latest backup belongs to the data of the cluster that asks', async (
     ['an outdated node', [{}, { origin: moved }, {}], moved, [1]],
     ['a rival in the same epoch', [{}, { origin: { ...moved, epoch: 1 } }], own, [0]],
     ['a state from before a move', [{}, { origin: moved }], own, [1]],
+    ['only backups from after a move', [{ origin: moved }], own, [0]],
     ['a clone of the cluster', [{}, { origin: moved }, {}], own, [2, 1]],
     ['an unknown identity', [{}, other], { clusterId: 'a' }, [0]],
     ['accepted files', [{}, other], replaced, [0]],
     ['a dump of accepted files', [dump, emptyDump], replaced, [0]],
     ['an intended empty dump', [dump, { ...emptyDump, isShrinkAccepted: true }], replaced, [1]],
+    ["another cluster's dump", [{ ...dump, ...other }, emptyDump], replaced, [1, 0]],
+    ['a small dump after other files', [{}, emptyDump], replaced, [1]],
     ['a loaded dump', [dump, emptyDump, { ...dump, origin: replaced }], replaced, [2]],
     ['a new cluster', [undefined, {}, {}], fresh, [2]],
     ['a new cluster with an empty backup', [{}, { ...small, origin: fresh }], fresh, [1, 0]],
@@ -178,4 +182,74 @@ t.test('the latest backup belongs to the data of the cluster that asks', async (
     t.same(ids, expected, name)
   }
   t.match(latestOf(repositoryOf(undefined, other).backups, own, true), [{ id: '0' }])
+})
+
+t.test('a retention without counts expires nothing', async (t) => {
+  const keep = { ...parseRetention('1'), last: 0 }
+  t.strictSame(expiredOf(repositoryOf({}, {}).backups, { keep, own, isConfirmed: true }), [])
+})
+
+t.test("a node without backups neither expires nor reports another site's", async (t) => {
+  const { backups, expire } = repositoryOf({ origin: otherSite }, { ...small, origin: otherSite })
+  t.strictSame(expire('1'), [0, 1])
+  t.equal(backupBeforeShrink(backups, undefined), undefined)
+})
+
+const wiped = { origin: { ...own, wipeCount: 1 } }
+const smallDump = { ...small, isStream: true }
+const [first, later] = [0, 30 * dayMs].map((bootMs) => ({
+  origin: { ...otherSite, epoch: 2 },
+  bootId: 'other',
+  bootMs,
+}))
+
+for (const [name, initial, want] of [
+  [
+    'a dump between two file backups does not hide their shrink',
+    [{}, { isStream: true }, small],
+    '0',
+  ],
+  ['a file backup is not offered in place of a dump', [{}, small, smallDump], undefined],
+  ['a wipe is reported although the directory was refilled', [{}, wiped], '0'],
+  [
+    'a new epoch ends the report of a wipe',
+    [{}, wiped, { origin: { ...moved, wipeCount: 1 } }],
+    undefined,
+  ],
+  [
+    "another site's shrink is not reported",
+    [{ origin: otherSite }, { ...small, origin: otherSite }, small],
+    undefined,
+  ],
+  ["another site's age does not end the report of a shrink", [{}, small, first, later, small], '0'],
+  ['of two equal backups before a shrink, the later one is offered', [{}, small, {}, small], '2'],
+] as const) {
+  t.test(name, async (t) => {
+    t.equal(repositoryOf(...initial).shrink(), want)
+  })
+}
+
+t.test('a restore of the backup before a wipe ends the report', async (t) => {
+  const { backups } = repositoryOf({}, wiped)
+  t.equal(backupBeforeShrink(backups, backups[1], backups[0]), undefined)
+})
+
+t.test('a shrink is forgotten when a user has deleted the larger backup', async (t) => {
+  const { backups, expire, shrink } = repositoryOf({}, small, small)
+  backups.shift()
+  t.strictSame([shrink(), expire('1')], [undefined, [2]])
+})
+
+t.test('larger data that was replaced is offered for a week', async (t) => {
+  const { backups, add } = repositoryOf({}, { ...small, origin: replaced })
+  const latest = (): string[] => latestOf(backups, replaced).map(({ id }) => id)
+  add({ ...small, origin: replaced }, 6 * dayMs)
+  t.strictSame(latest(), ['2', '0'])
+  add({ ...small, origin: replaced }, dayMs)
+  t.strictSame(latest(), ['3'])
+})
+
+t.test('backups without a stamp are ordered by their dates', async (t) => {
+  const { backups } = repositoryOf(undefined, undefined)
+  t.strictSame(backups.toReversed().sort(compareBackups), backups)
 })
