@@ -1,6 +1,7 @@
 // Starts and ends the wait of an imported service for Docker Swarm (core/object/swarm-hold.ts). The wait
 // follows the data, so that a renamed, restored or copied service is not a second writer either.
 
+import { present } from '../base/assert.ts'
 import { equal } from '../base/equal.ts'
 import type { Cluster } from '../object/cluster.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
@@ -32,8 +33,7 @@ export function followHold(
   id: Service['id'],
   { asked, before }: { readonly asked: ServiceSpec; readonly before?: ServiceSpec },
 ): void {
-  const service = draft.get('service', id)
-  if (service === undefined) return
+  const service = present(draft.get('service', id), 'the service')
   const text = asked.labels[swarmHoldLabel] ?? ''
   if (text === '') return inheritHold(draft, service, addedData(before, asked))
   const hold = parseSwarmHold(text)
