@@ -107,7 +107,8 @@ export function projectSources({ labels }: ServiceSpec): readonly string[] {
 export function isSameProgram(a: ServiceSpec, b: ServiceSpec): boolean {
   const programOf = ({ task: { container } }: ServiceSpec): unknown => {
     const image = parseImage(container.image)
-    return [image && imageName(image), container.command ?? [], container.args ?? []]
+    const name = image === undefined ? undefined : imageName(image)
+    return [name, container.command ?? [], container.args ?? []]
   }
   return equal(programOf(a), programOf(b))
 }

@@ -255,8 +255,8 @@ function shrinksOf<T extends Backup>(
  * A writer that was cut off continues after its successor has begun, so no stamp compares their data.
  */
 function divergedOf<T extends Stamped<Backup>>(history: readonly T[], elapsedMs: number): T[] {
-  const now = history.at(-1)?.stamp
-  if (now === undefined) return []
+  const newest = history.at(-1)?.stamp
+  if (newest === undefined) return []
   const writers = Map.groupBy(
     history,
     ({ stamp: { origin } }) => `${origin.epoch} ${origin.nodeId}`,
@@ -267,8 +267,8 @@ function divergedOf<T extends Stamped<Backup>>(history: readonly T[], elapsedMs:
       ({ stamp }) =>
         elapsedMs - stamp.elapsedMs < shrinkKeepMs &&
         // Two writers count their wipes separately, so equal counts prove nothing.
-        ([stamp, now].some(({ origin }) => origin.wipeCount !== undefined) ||
-          hasShrunk(stamp.weightBytes, now.weightBytes)),
+        ([stamp, newest].some(({ origin }) => origin.wipeCount !== undefined) ||
+          hasShrunk(stamp.weightBytes, newest.weightBytes)),
     )
 }
 
