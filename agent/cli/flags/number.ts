@@ -1,8 +1,7 @@
 // Parses numeric and boolean flag values with the rules and error messages of Go's strconv package.
 
-import type { CodedError } from '../../../core/base/error.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { nsPerSecond, parseDuration } from '../../../core/base/time.ts'
-import { invalid } from './invalid.ts'
 
 /**
  * The base and bit size of an integer. Base 0 means that the number's prefix determines the base.
@@ -87,6 +86,8 @@ export function parseBool(text: string): boolean {
   return value
 }
 
+/** `detail.why` lets a caller write its own sentence. */
 function failed(name: string, text: string, why: string): CodedError {
-  return invalid(`strconv.${name}: parsing ${JSON.stringify(text)}: ${why}`)
+  const message = `strconv.${name}: parsing ${JSON.stringify(text)}: ${why}`
+  return new CodedError('invalid-argument', message, { detail: { why } })
 }

@@ -2,6 +2,7 @@
 // `published=8080,target=80,protocol=tcp,mode=host,host_ip=127.0.0.1`.
 
 import { defined } from '../../../core/base/defined.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { parseHostAddress } from '../../../core/spec/bound-ports.ts'
 import { parseShortPorts } from '../../../core/spec/short-ports.ts'
 import type { PortJson } from '../api-json.ts'
@@ -53,7 +54,7 @@ function portNumber(text: string, what: string): number {
   try {
     return parseUint(text, { base: 10, bits: 16 })
   } catch (error) {
-    const why = error instanceof Error ? error.message.split(': ').at(-1) : ''
+    const why = error instanceof CodedError ? error.detail['why'] : ''
     throw invalid(`invalid ${what} port (${text}): value must be an integer: ${why}`)
   }
 }
