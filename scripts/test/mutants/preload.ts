@@ -15,7 +15,8 @@ const reached = new Set<string>()
 
 Object.assign(globalThis, {
   observeCondition: (id: string, replacement: boolean, value: unknown): unknown => {
-    if (Boolean(value) !== replacement) reached.add(id)
+    // An operand of && can be a value, so replacing an object with true is a change too.
+    if (value !== replacement) reached.add(id)
     return value
   },
 })
