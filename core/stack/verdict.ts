@@ -7,6 +7,7 @@ import { fullUpdate } from '../object/defaults.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isExcused, isUp, type Task } from '../object/task.ts'
+import { withoutTaskPrefix } from '../object/task-failure.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isStopped } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
@@ -66,5 +67,5 @@ function slotFailure(service: Service, { tasks, active }: TaskSlot): string | un
   const { state, error = 'its program exited' } = last
   const isFailed =
     state === 'complete' ? next !== undefined : ['failed', 'rejected'].includes(state)
-  return isFailed ? error.replace(/^task: /, '') : undefined
+  return isFailed ? withoutTaskPrefix(error) : undefined
 }

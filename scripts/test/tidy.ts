@@ -529,7 +529,7 @@ const textRestrictions: readonly NameRestriction[] = [
     doors: [
       ...['core/object/task-wait.ts', 'core/object/task-failure.ts', 'core/schedule/unplaced.ts'],
       // These files only shorten or reword a text for display.
-      ...['agent/cli/tasks/task-errors.ts', 'agent/cli/top/rows.ts', 'core/stack/verdict.ts'],
+      ...['agent/cli/tasks/task-errors.ts', 'agent/cli/top/rows.ts'],
     ],
   },
   {
