@@ -32,7 +32,7 @@ export function snapshotAt(index: number, term = 1): Snapshot {
 export function digestOf(state: LogState): string {
   const entries = state.entries.map(({ index, term, data }) => {
     const bytes = data as Uint8Array
-    const isWhole = bytes.every((byte) => byte === (index + term) % 251)
+    const isWhole = Buffer.alloc(bytes.length, (index + term) % 251).equals(bytes)
     return `${index}:${term}:${bytes.length}${isWhole ? '' : ' CORRUPT'}`
   })
   const { hardState: hard, installed, compactedTo } = state
