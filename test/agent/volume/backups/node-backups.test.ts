@@ -16,8 +16,11 @@ import { backupPolicyOf } from '../../../../core/object/volume/storage-labels.ts
 import type { GroupReport } from '../../../../core/object/volume/storage-order.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { waitFor } from '../../../support/wait.ts'
+import { cheapenKeys } from '../restic/cheap-key.ts'
 
 t.setTimeout(300_000)
+// The last case only waits, for five seconds, and does so while the others run.
+t.jobs = 6
 
 function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
   t.setTimeout(300_000)
@@ -64,14 +67,19 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
     order(options)
     return waitFor({ what: 'a report', timeoutMs: 120_000 }, () => reports.shift())
   }
+  /** Makes the first backup, which creates the repository. */
+  const begin = async (): Promise<void> => {
+    await run()
+    cheapenKeys(`${root}/target/${name}`, 'pw')
+  }
   const count = (repository = name): number =>
     readdirSync(`${root}/target/${repository}/snapshots`).length
-  return { root, node, policy, target, reports, state, order, run, count }
+  return { root, node, policy, target, reports, state, order, run, begin, count }
 }
 
 t.test('an earlier epoch expires only under a fresh order from a reachable manager', async (t) => {
-  const { state, run, count } = openNode(t)
-  await run()
+  const { state, run, begin, count } = openNode(t)
+  await begin()
   state.epoch = 2
   await run({ isRestored: true })
   t.equal(count(), 2)
@@ -84,8 +92,8 @@ t.test('an earlier epoch expires only under a fresh order from a reachable manag
 })
 
 t.test('no snapshot is written if the data or the order is lost during the backup', async (t) => {
-  const { root, node, state, order, run, count } = openNode(t)
-  await run()
+  const { root, node, state, order, run, begin, count } = openNode(t)
+  await begin()
   state.onPause = () => {
     state.id = 'replaced'
   }
@@ -106,14 +114,14 @@ t.test('no snapshot is written if the data or the order is lost during the backu
 })
 
 t.test('a failed retention is reported until a retention succeeds', async (t) => {
-  const { root, node, policy, target, reports, run } = openNode(t)
+  const { root, node, policy, target, reports, run, begin } = openNode(t)
   const backups = [{ name: 'db', repository: 'db', serviceName: 'db', policy, target }]
   const runManually = async (): Promise<GroupReport | undefined> => {
     const client = { send: async () => undefined, signal: new AbortController().signal }
     await node.serve({ type: 'backup', backups, pause: {}, isPruning: false, tasks: [] }, client)
     return reports.shift()
   }
-  await run()
+  await begin()
   // Only the retention deletes this path, which it cannot do if the path is a directory.
   const obstacle = `${root}/target/db/locks/probe`
   mkdirSync(obstacle)

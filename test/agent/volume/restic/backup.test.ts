@@ -8,7 +8,15 @@ import { backUp, backUpStream } from '../../../../agent/volume/restic/backup.ts'
 import { dump } from '../../../../agent/volume/restic/restore.ts'
 import { findSnapshot } from '../../../../agent/volume/restic/snapshots.ts'
 import { CodedError } from '../../../../core/base/error.ts'
-import { describeTree, fillTree, listSnapshots, openSite, origin, writeAt } from './support.ts'
+import {
+  describeTree,
+  fillTree,
+  listSnapshots,
+  openQuickSite,
+  openSite,
+  origin,
+  writeAt,
+} from './support.ts'
 
 // Each opening of a repository runs scrypt, which is slow on a loaded machine.
 t.setTimeout(300_000)
@@ -31,7 +39,7 @@ t.test('a restore reproduces names, modes, times, links and holes', async (t) =>
 })
 
 t.test('a backup reads only changed files, and stores only changed blobs', async (t) => {
-  const site = openSite(t)
+  const site = openQuickSite(t)
   const video = randomBytes(20 * mebibyte + 1)
   fs.writeFileSync(`${site.directory}/video`, video)
   fs.writeFileSync(`${site.directory}/pages`, randomBytes(4 * mebibyte))
@@ -54,7 +62,7 @@ t.test('a backup reads only changed files, and stores only changed blobs', async
 })
 
 t.test('a file that changed just before the previous snapshot is read again', async (t) => {
-  const site = openSite(t)
+  const site = openQuickSite(t)
   fs.writeFileSync(`${site.directory}/file`, 'recent')
   const { ctimeMs } = fs.statSync(`${site.directory}/file`)
   const access = {
@@ -106,7 +114,7 @@ t.test('the snapshots of two volumes hold their state during one pause', async (
 })
 
 t.test('a file from the previous snapshot may first change just before the pause', async (t) => {
-  const site = openSite(t)
+  const site = openQuickSite(t)
   fs.writeFileSync(`${site.directory}/file`, randomBytes(5_000_001))
   site.time.aheadMs = 60_000
   await site.backUp()
@@ -151,7 +159,7 @@ t.test('a stream becomes a snapshot only if it ends without an error', async (t)
 })
 
 t.test('tar extracts the dump of a directory', async (t) => {
-  const site = openSite(t)
+  const site = openQuickSite(t)
   fillTree(site.directory, randomBytes)
   const { id } = await site.backUp()
   const [archive, extracted] = [`${site.root}/dump.tar`, `${site.root}/extracted`]
@@ -165,7 +173,7 @@ t.test('tar extracts the dump of a directory', async (t) => {
 
 t.test('a backup that fails at any write leaves a repository that works', async (t) => {
   for (let failAt = 1, isDone = false; !isDone; failAt++) {
-    const site = openSite(t)
+    const site = openQuickSite(t)
     fs.writeFileSync(`${site.directory}/file`, randomBytes(100_000))
     let writes = 0
     const access = site.through({

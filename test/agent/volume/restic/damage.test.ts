@@ -7,13 +7,13 @@ import { withLock } from '../../../../agent/volume/restic/lock.ts'
 import { Packs } from '../../../../agent/volume/restic/packs.ts'
 import { openRepository } from '../../../../agent/volume/restic/repository.ts'
 import { CodedError } from '../../../../core/base/error.ts'
-import { describeTree, openSite, writeAt } from './support.ts'
+import { describeTree, openQuickSite, writeAt } from './support.ts'
 
 t.setTimeout(300_000)
 
 /** The clock is ahead, so that the next backup takes the unchanged file from its parent. */
 async function oneBackup(t: Test, sizeBytes: number) {
-  const site = openSite(t)
+  const site = openQuickSite(t)
   fs.writeFileSync(`${site.directory}/file`, randomBytes(sizeBytes))
   site.time.aheadMs = 60_000
   const first = await site.backUp()
@@ -92,7 +92,7 @@ t.test('pruning never keeps the damaged one of two duplicates', async (t) => {
 })
 
 t.test('a backup reuses the packs of an interrupted backup', async (t) => {
-  const site = openSite(t)
+  const site = openQuickSite(t)
   fs.writeFileSync(`${site.directory}/file`, randomBytes(1_000_000))
   const access = site.through({
     write: async (name, bytes) => {

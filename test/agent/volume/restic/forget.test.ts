@@ -4,16 +4,22 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import t, { type Test } from 'tap'
 import { CodedError } from '../../../../core/base/error.ts'
-import { describeTree, expire, keepNothing, listSnapshots, openSite, writeAt } from './support.ts'
+import {
+  describeTree,
+  expire,
+  keepNothing,
+  listSnapshots,
+  openQuickSite,
+  writeAt,
+} from './support.ts'
 
-// Each opening of a repository runs scrypt, which is slow on a loaded machine.
 t.setTimeout(300_000)
 
 const keep = { ...keepNothing, last: 1 }
 
 /** Makes two backups. The second needs a quarter of the first one's pack. */
 async function twoBackups(t: Test) {
-  const site = openSite(t)
+  const site = openQuickSite(t)
   fs.writeFileSync(`${site.directory}/pages`, randomBytes(1 << 20))
   await site.backUp()
   writeAt(`${site.directory}/pages`, 0, randomBytes(3 << 18))

@@ -25,6 +25,7 @@ import { asId, type NodeId } from '../../../../core/base/id.ts'
 import { expiredOf } from '../../../../core/object/volume/retention.ts'
 import type { Retention } from '../../../../core/object/volume/storage-labels.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
+import { cheapenKeys } from './cheap-key.ts'
 
 export const keepNothing = { last: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0, yearly: 0 }
 export const origin = { clusterId: 'site', id: 'data', epoch: 1, nodeId: asId<NodeId>('a') }
@@ -93,6 +94,17 @@ export function openSite(t: Test) {
     packBytes: async () =>
       (await store.list('data')).reduce((sum, file) => sum + file.sizeBytes, 0),
   }
+}
+
+/** Like `openSite`, but the repository gets a cheap key after its first complete backup. */
+export function openQuickSite(t: Test): ReturnType<typeof openSite> {
+  const site = openSite(t)
+  const backUp: typeof site.backUp = async (options) => {
+    const snapshot = await site.backUp(options)
+    cheapenKeys(site.repository, site.access.password)
+    return snapshot
+  }
+  return { ...site, backUp }
 }
 
 /** Describes every entry of a tree, without the code that is under test. */
