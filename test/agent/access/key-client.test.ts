@@ -23,6 +23,9 @@ import {
 import { makeClusterKeys } from '../../support/cluster-keys.ts'
 import { waitFor } from '../../support/wait.ts'
 
+// The cases mostly wait for the grace periods and delays of their own listeners.
+t.jobs = 8
+
 const cluster = makeClusterKeys()
 const digest = clusterDigest(cluster.key.publicKey)
 const [first, second, joinSecret] = [makeJoinSecret(), makeJoinSecret(), makeJoinSecret()]
