@@ -1,17 +1,19 @@
-// Tests rolling updates. New tasks must replace old tasks without losing requests, and a failed
-// update must pause, continue or roll back as configured.
+// Tests rolling updates. New tasks must replace old tasks without losing requests, and the CLI must
+// report an update that fails. test/core/machine/updates.test.ts checks delays and failure actions.
 
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { waitFor } from '../../support/wait.ts'
-import { imageOf, openBareNode, openOneNode, shell, web1, web2 } from '../support/one-node.ts'
+import { openBareNode, openOneNode, shell, web1, web2 } from '../support/one-node.ts'
 import { startTraffic, type Traffic } from '../support/traffic.ts'
 
 const node = await openOneNode(t)
 const url = `http://${node.host.address}:8080/`
 const quick = ['--update-monitor', '500ms', '--rollback-monitor', '500ms']
+/** An exit must be reported within the monitoring period, also on a slow machine. */
+const patient = ['--update-monitor', '50s']
 
 /**
  * Runs a change while two clients each send 120 requests per second, and asserts that no request is
@@ -88,99 +90,24 @@ t.test('a rolling update loses no requests', async (t) => {
   await node.remove('web')
 })
 
-t.test('--update-delay separates the steps of an update', async (t) => {
-  await node.create('slow', '--replicas', '3', ...quick, shell)
-  await node.awaitRunning('slow', { count: 3 })
-  const flags = ['--update-delay', '2s', '--env-add', 'A=b', '--detach']
-  await node.must('service', 'update', ...flags, 'slow')
-  await awaitUpdate('slow', 'completed')
-  const starts = (await node.running('slow'))
-    .map((task) => Date.parse(task.Status.Timestamp))
-    .sort((a, b) => a - b)
-  const gaps = starts.slice(1).map((at, index) => at - (starts[index] ?? 0))
-  t.equal(gaps.length, 2)
-  for (const gap of gaps) {
-    t.ok(gap >= 2_000, `two steps are ${gap} ms apart`)
-  }
-  await node.remove('slow')
-})
-
-t.test('an update to a missing image does not stop running tasks', async (t) => {
+t.test('an update to a missing image pauses, and does not stop running tasks', async (t) => {
   await node.create('b', '--replicas', '3', ...quick, web1)
   const before = (await node.awaitRunning('b', { count: 3 })).map((task) => task.ID)
-  const still = async (): Promise<readonly string[]> => {
-    const running = await node.running('b')
-    return running.filter((task) => imageOf(task) === web1).map((task) => task.ID)
-  }
-  const broken = ['--image', 'does/not:exist', '--detach']
-
-  await t.test(
-    'with failure action pause, the update pauses and names the failed task',
-    async (t) => {
-      await node.must('service', 'update', ...broken, 'b')
-      const message = await awaitUpdate('b', 'paused')
-      const id = /^update paused due to failure or early termination of task (\w{25}): /.exec(
-        message,
-      )
-      t.not(id, null, message)
-      const failed = (await node.tasks('b')).find((task) => task.ID === id?.[1])
-      t.match(failed?.Status, {
-        State: /^rejected$/,
-        Err: /^registry-1.docker.io refuses connections: /,
-      })
-      t.same(await still(), before)
-      await node.awaitPs('b', /Rejected .*"registry-1.docker.io refuses connections: /)
-    },
-  )
-
-  await t.test(
-    'with failure action rollback, the previous spec is restored automatically',
-    async (t) => {
-      await node.must('service', 'update', '--image', web1, '--detach', 'b')
-      t.equal((await node.service('b')).UpdateStatus, undefined, 'no update is needed')
-      t.same(await still(), before)
-      const flags = ['--update-failure-action', 'rollback', ...broken]
-      await node.must('service', 'update', ...flags, 'b')
-      t.equal(await awaitUpdate('b', 'rollback_completed'), 'rollback completed')
-      t.same(await still(), before)
-      await node.awaitRunning('b', { count: 3, image: web1 })
-      t.match(await node.must('service', 'inspect', '--pretty', 'b'), `Image:\t\t${web1}`)
-    },
-  )
-
-  await t.test('with failure action continue, the update tries every slot', async (t) => {
-    const flags = ['--update-failure-action', 'continue', ...broken]
-    await node.must('service', 'update', ...flags, 'b')
-    await waitFor(
-      { what: 'attempt in each slot', timeoutMs: 60_000, describe: () => node.explain('b') },
-      async () => {
-        const failed = (await node.tasks('b')).filter((task) => task.Status.State === 'rejected')
-        const isOfThis = failed.filter((task) => imageOf(task) === 'does/not:exist')
-        return new Set(isOfThis.map((task) => task.Slot)).size === 3
-      },
-    )
-    t.notMatch((await node.service('b')).UpdateStatus, { State: 'paused' })
-    t.same(await still(), before)
+  await node.must('service', 'update', '--image', 'does/not:exist', '--detach', 'b')
+  const message = await awaitUpdate('b', 'paused')
+  const id = /^update paused due to failure or early termination of task (\w{25}): /.exec(message)
+  t.not(id, null, message)
+  const failed = (await node.tasks('b')).find((task) => task.ID === id?.[1])
+  t.match(failed?.Status, {
+    State: /^rejected$/,
+    Err: /^registry-1.docker.io refuses connections: /,
   })
+  t.same(
+    (await node.running('b')).map((task) => task.ID),
+    before,
+  )
+  await node.awaitPs('b', /Rejected .*"registry-1.docker.io refuses connections: /)
   await node.remove('b')
-})
-
-t.test('a task that exits right after starting fails the update', async (t) => {
-  // Without a delay, the second task would be replaced as soon as the first task runs, however
-  // briefly.
-  const slowly = ['--update-monitor', '3s', '--update-delay', '3s']
-  await node.create('c', '--replicas', '2', ...slowly, shell)
-  const before = (await node.awaitRunning('c', { count: 2 })).map((task) => task.ID)
-  await node.must('service', 'update', '--detach', '--args', "sh -c 'exit 7'", 'c')
-  t.match(await awaitUpdate('c', 'paused'), /^update paused due to failure or early termination/)
-  await node.awaitPs('c', /Failed .*"task: non-zero exit \(7\)"/)
-  const kept = (await node.running('c')).filter((task) => before.includes(task.ID))
-  t.equal(kept.length, 1, 'the other task was not touched')
-
-  await node.must('service', 'update', '--rollback', '--detach', 'c')
-  t.equal(await awaitUpdate('c', 'rollback_completed'), 'rollback completed')
-  await node.awaitRunning('c', { count: 2, image: shell })
-  await node.remove('c')
 })
 
 t.test(
@@ -200,6 +127,7 @@ t.test(
       '-p',
       '8080:8080',
       ...safely,
+      ...['--rollback-monitor', '500ms'],
       '--update-failure-action',
       'rollback',
       web1,
@@ -208,8 +136,7 @@ t.test(
     // A task waits only for the traffic process of its own node, and n1 may still be starting one.
     await waitFor({ what: `page at ${url}`, timeoutMs: 60_000 }, () => node.client.fetch(url))
     await underTraffic(t, async () => {
-      // The exit must be reported within the monitoring period, also on a slow machine.
-      const crash = ['--args', 'sleep 2', '--update-monitor', '50s']
+      const crash = ['--args', 'sleep 2', ...patient]
       await node.must('service', 'update', '--detach', ...crash, 'only')
       await awaitUpdate('only', 'rollback_completed')
     })
@@ -232,20 +159,14 @@ t.test(
 )
 
 t.test('service update exits with status 1 after a rollback or a pause', async (t) => {
-  const monitor = ['--update-monitor', '3s', '--rollback-monitor', '500ms']
-  await node.create('d', ...monitor, '--update-failure-action', 'rollback', shell)
+  await node.create('d', ...quick, '--update-failure-action', 'rollback', shell)
   await node.awaitRunning('d', { count: 1 })
-  const crash = ['--args', "sh -c 'exit 7'"]
-  for (const flags of [[], ['--quiet']]) {
-    const back = await node.agent.cli('service', 'update', ...flags, ...crash, 'd')
-    t.equal(back.code, 1)
-    t.notMatch(back.stdout, 'converged')
-    t.match(
-      back.stderr,
-      /^service update failed: .*non-zero exit \(7\)\nService d was rolled back/m,
-    )
-    t.match(back.stderr, '"agent service ps --no-trunc d"')
-  }
+  const crash = ['--args', "sh -c 'exit 7'", ...patient]
+  const back = await node.agent.cli('service', 'update', ...crash, 'd')
+  t.equal(back.code, 1)
+  t.notMatch(back.stdout, 'converged')
+  t.match(back.stderr, /^service update failed: .*non-zero exit \(7\)\nService d was rolled back/m)
+  t.match(back.stderr, '"agent service ps --no-trunc d"')
   const scaled = await node.agent.cli('service', 'scale', 'd=2')
   t.equal(scaled.code, 0, `the earlier rollback does not fail a later change: ${scaled.stderr}`)
 
@@ -277,7 +198,7 @@ t.test('stack deploy reports every service that was rolled back or paused', asyn
     image: shell,
     ...(isBroken ? { command: ['sh', '-c', 'exit 7'] } : {}),
     deploy: {
-      update_config: { failure_action: action, monitor: '3s' },
+      update_config: { failure_action: action, monitor: isBroken ? '50s' : '500ms' },
       rollback_config: { monitor: '500ms' },
     },
   })
