@@ -1,5 +1,5 @@
 // Checks that failed tasks are replaced, that tasks that cannot start report the reason, and that
-// services survive a restart of the engine.
+// services survive a restart of the engine. test/core/machine/restarts.test.ts checks the policies.
 
 import t from 'tap'
 import { waitFor } from '../../support/wait.ts'
@@ -37,44 +37,7 @@ t.test('a container that is killed is replaced', async (t) => {
   await node.remove('five')
 })
 
-t.test('a task that keeps failing has a growing restart delay and reports it', async (t) => {
-  await node.create('crash', '--restart-delay', '200ms', shell, 'sh', '-c', 'exit 3')
-  await node.awaitPs('crash', /Failed .*"task: non-zero exit \(3\)"/)
-  const line = await node.awaitPs(
-    'crash',
-    /Ready .*"task: non-zero exit \(3\); failed \d+ times in a row; restarting after \S+"/,
-  )
-  const said = /failed (\d+) times in a row; restarting after ([\d.]+)(ms|s)"/.exec(line)
-  t.ok(Number(said?.[1]) >= 2, line.trim())
-  const delayMs = Number(said?.[2]) * (said?.[3] === 's' ? 1_000 : 1)
-  t.ok(delayMs >= 200, `the delay of ${delayMs} ms is at least the configured 200 ms`)
-  const next = new RegExp(`failed ${Number(said?.[1]) + 1} times in a row; restarting after`)
-  const longer = await node.awaitPs('crash', next, 30_000)
-  const [, value, unit] = /restarting after ([\d.]+)(ms|s)"/.exec(longer) ?? []
-  t.ok(Number(value) * (unit === 's' ? 1_000 : 1) > delayMs, longer.trim())
-  t.ok((await node.tasks('crash')).length <= 6, 'at most five old tasks are kept')
-  await node.remove('crash')
-})
-
-t.test('--restart-condition and --restart-max-attempts are honored', async (t) => {
-  const once = ['--restart-condition', 'none']
-  await node.create('none', ...once, shell, 'sh', '-c', 'exit 1')
-  await node.create('ok', '--restart-condition', 'on-failure', shell, 'true')
-  const twice = ['--restart-max-attempts', '2', '--restart-delay', '50ms']
-  await node.create('twice', ...twice, shell, 'sh', '-c', 'exit 5')
-  await node.awaitPs('none', /Shutdown +Failed .*"task: non-zero exit \(1\)"/)
-  await node.awaitPs('ok', /Shutdown +Complete /)
-  const ended = await waitFor({ what: 'three failed tasks', timeoutMs: 20_000 }, async () => {
-    const tasks = await node.tasks('twice')
-    const isOver = tasks.every((task) => task.Status.State === 'failed')
-    return isOver && tasks.length === 3 ? tasks : undefined
-  })
-  t.equal(ended.length, 3, 'the task ran once and was restarted twice')
-  for (const name of ['none', 'ok']) t.equal((await node.tasks(name)).length, 1, name)
-  await node.remove('none', 'ok', 'twice')
-})
-
-t.test('running out of memory and failing a health check produce different errors', async (t) => {
+t.test('a normal exit, a lack of memory and a failed health check are told apart', async (t) => {
   // Docker receives the OOM kill and the exit as separate events, so the shell outlives its child.
   const eat = '(x=a; while :; do x=$x$x; done); sleep 3; exit 137'
   const limits = ['--limit-memory', '16m', '--restart-condition', 'none']
@@ -82,6 +45,8 @@ t.test('running out of memory and failing a health check produce different error
   const health = ['--health-interval', '200ms', '--health-retries', '2', '--health-timeout', '5s']
   await node.create('sick', '--restart-condition', 'none', ...health, '--health-cmd', 'false', web1)
   await node.create('well', ...health, '--health-cmd', 'test -e /tmp/ok || touch /tmp/ok', web1)
+  await node.create('done', '--restart-condition', 'on-failure', shell, 'true')
+  await node.awaitPs('done', /Shutdown +Complete /)
   await node.awaitPs('hungry', /Failed .*"task: non-zero exit \(137\): out of memory/)
   await node.awaitPs(
     'sick',
@@ -89,7 +54,7 @@ t.test('running out of memory and failing a health check produce different error
   )
   await node.awaitRunning('well', { count: 1 })
   t.match(await node.must('ps', '--format', '{{.Names}} {{.Status}}'), /well.* \(healthy\)/)
-  await node.remove('hungry', 'sick', 'well')
+  await node.remove('hungry', 'sick', 'well', 'done')
 })
 
 t.test('a task that cannot start reports the reason', async (t) => {
@@ -98,7 +63,8 @@ t.test('a task that cannot start reports the reason', async (t) => {
     return (await node.host.run(['curl', '--silent', 'http://127.0.0.1:8083/'])).code === 0
   })
   await node.create('noimage', 'does/not:exist')
-  await node.create('taken', '-p', 'mode=host,published=8083,target=8080', web1)
+  const port = ['-p', 'mode=host,published=8083,target=8080']
+  await node.create('taken', ...port, '--restart-delay', '1s', web1)
   await node.create('nocommand', shell, '/no/such/command')
   await node.create('nofolder', '--mount', 'type=bind,source=/no/such,target=/x', shell)
   await node.awaitPs('noimage', /Rejected .*"registry-1.docker.io refuses connections: /)
