@@ -2,6 +2,7 @@
 // running. test/e2e/services/updates.test.ts checks that updates lose no requests.
 
 import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
 import type { ServiceId } from '../../../core/base/id.ts'
 import type { ServiceSpec, UpdateConfig } from '../../../core/object/service.ts'
 import {
@@ -103,4 +104,24 @@ t.test('an early exit pauses the update at its first slot, until it is rolled ba
   t.equal(service(cluster, id).updateStatus?.state, 'rollback_completed')
   t.equal(service(cluster, id).updateStatus?.message, 'rollback completed')
   t.same(places(cluster, id), ['good@n1', 'good@n1', 'good@n1'])
+})
+
+t.test('with a task history limit of 1, updates leave one task in each slot', async (t) => {
+  const { cluster, id } = openWeb()
+  const { version, spec: settings } = present(cluster.view.cluster(), 'the cluster')
+  cluster.submit({
+    type: 'cluster.update',
+    version,
+    rotate: {},
+    isUnlockKeyRotated: false,
+    spec: { ...settings, orchestration: { taskHistoryLimit: 1 } },
+    freshUnlockKey: new Uint8Array(32),
+  })
+  for (const image of ['good:2', 'good:3', 'good:4']) {
+    update(cluster, id, replicated(image, { parallelism: 0 }))
+    cluster.advance(10_000)
+    t.equal(service(cluster, id).updateStatus?.state, 'completed', image)
+    t.same(places(cluster, id), Array(3).fill(`${image}@n1`))
+    t.equal(cluster.view.tasksOfService(id).length, 3, image)
+  }
 })

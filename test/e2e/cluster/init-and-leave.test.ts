@@ -147,16 +147,6 @@ t.test('a paused node gets no new tasks, and a drained node stops its tasks', as
 t.test('swarm settings can be changed while the swarm runs', async (t) => {
   t.equal(await node.must('swarm', 'update', '--task-history-limit', '1'), 'Swarm updated.')
   t.match(await node.must('info'), 'Task History Retention Limit: 1')
-  for (const value of ['a', 'b', 'c']) {
-    const flags = ['--detach', '--env-add', `A=${value}`, '--update-parallelism', '0']
-    await node.must('service', 'update', ...flags, 'web')
-    await waitFor({ what: `update to ${value}`, timeoutMs: 30_000 }, async () => {
-      return (await node.service('web')).UpdateStatus?.State === 'completed'
-    })
-  }
-  await waitFor({ what: 'one task per slot', timeoutMs: 20_000 }, async () => {
-    return (await node.tasks('web')).length === 3
-  })
   const token = await node.must('swarm', 'join-token', '-q', 'worker')
   await node.must('swarm', 'join-token', '--rotate', 'worker')
   t.not(await node.must('swarm', 'join-token', '-q', 'worker'), token)
