@@ -182,7 +182,10 @@ t.test('a scheduled job runs at its scheduled times, and its runs never overlap'
   cluster.advance(12_000)
   t.equal(counts(cluster, id), '1/1 (0)')
   t.equal(service(cluster, id).job?.lastExecutionMs, parseTime('1970-01-01T00:20:00Z'))
-  cluster.advance(600_000)
+  cluster.advance(100_000)
+  t.equal(counts(cluster, id), '0/1 (1)')
+  t.same(lines(cluster, id), ['1 complete/complete'])
+  cluster.advance(500_000)
   t.equal(cluster.worker('n1').startCount, 2)
   t.equal(service(cluster, id).job?.iteration, 1)
   // This run takes longer than the interval between two runs.

@@ -16,13 +16,6 @@ function replicas(name: string): Promise<string> {
   return node.must('service', 'ls', ...format)
 }
 
-async function awaitReplicas(name: string, wanted: string): Promise<void> {
-  const describe = (): Promise<string> => node.explain(name)
-  await waitFor({ what: `${name}: ${wanted}`, timeoutMs: 60_000, describe }, async () => {
-    return (await replicas(name)) === wanted
-  })
-}
-
 t.test('create waits until all tasks of a job have completed, one at a time', async (t) => {
   const args = ['--mode', 'replicated-job', '--replicas', '3', '--max-concurrent', '1'] as const
   const created = await node.docker(...create, 'j1', ...args, shell, 'sleep', '0.2')
@@ -102,15 +95,14 @@ t.test('options that jobs do not support are rejected as in Swarm', async (t) =>
   }
 })
 
-t.test('a scheduled job waits for its time', async (t) => {
-  const schedule = ['--label', 'skep.schedule=* * * * *', '--mode', 'replicated-job']
+t.test('a scheduled job is not run at once, and the CLI prints the time of its run', async (t) => {
+  const hour = (new Date().getUTCHours() + 12) % 24
+  const schedule = ['--label', `skep.schedule=0 ${hour} * * *`, '--mode', 'replicated-job']
   const created = await node.agent.cli(...create, 's1', ...schedule, shell, 'true')
   t.match(created.stderr, /Service s1 has a schedule and first runs at \d{4}-.*:00Z/)
   t.match(created.stdout, /job is scheduled; its next run is at \d{4}-.*:00Z\n$/)
   t.match(await node.agent.mustCli('service', 'inspect', '--pretty', 's1'), /Next run:\t\d{4}-/)
-  await awaitReplicas('s1', 'replicated job 0/1 (1/1 completed)')
-  const [task] = await node.tasks('s1')
-  t.match(task?.Status.State, /^complete$/)
+  t.same(await node.tasks('s1'), [])
 })
 
 t.test(
