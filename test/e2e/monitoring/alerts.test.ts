@@ -1,5 +1,5 @@
-// Tests alerts with real agents. Targets are created and tested, a node is killed, and its alert
-// arrives. Scenarios that take more than a minute run in virtual time in
+// Tests alerts with real agents. Targets are created and tested, a task fails, and its alert
+// arrives. Alerts that have a delay, such as that of a lost node, are tested in virtual time in
 // test/core/machine/alerts.test.ts.
 
 import { writeFileSync } from 'node:fs'
@@ -7,12 +7,13 @@ import { join } from 'node:path'
 import t from 'tap'
 import { startAlertLab } from '../../support/alert-lab.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
+import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
-const { manager, worker, url, received, awaitRequest } = await startAlertLab(lab)
+const { manager, url, received, awaitRequest } = await startAlertLab(lab)
 const host = manager.url
 
 function create(name: string, format: string): readonly string[] {
@@ -21,8 +22,6 @@ function create(name: string, format: string): readonly string[] {
 
 await manager.mustCli('swarm', 'update', '--name', 'Köln')
 await mustDocker({ host, input: `${url}/s3cr3t-hook\n` }, ...create('hook', 'webhook'))
-const killedAtMs = Date.now()
-await worker.kill()
 
 t.test("an invalid target is rejected, also from Docker's CLI and from a stack file", async (t) => {
   const bad = await docker({ host, input: 'ntfy.sh/s3cr3t' }, ...create('bad', 'ntfy'))
@@ -62,7 +61,7 @@ t.test(
       code: 0,
       stdout: /^Sent a test alert to phone\./,
     })
-    t.match(received('/s3cr3t-phone')[0], { method: 'POST', body: /No problems|n2 has been down/ })
+    t.match(received('/s3cr3t-phone')[0], { method: 'POST', body: /No problems/ })
     const gone = await manager.cli('status', '--tell', 'gone')
     t.match(gone, {
       code: 1,
@@ -75,15 +74,20 @@ t.test(
   },
 )
 
-t.test('the alert for a killed node arrives once at each target', async (t) => {
+t.test('the alert for a failed task arrives once at each target', async (t) => {
+  await importImage(manager, shellImage('shell'))
+  await manager.mustCli(
+    ...['service', 'create', '--detach', '--no-resolve-image', '--name', 'once'],
+    ...['--restart-condition', 'none', '--constraint', 'node.role==manager', 'shell:1', 'false'],
+  )
   const hook = await awaitRequest('/s3cr3t-hook')
-  t.comment(`from the kill to the message: ${((hook.atMs - killedAtMs) / 1000).toFixed(1)} s`)
-  const message = /^n2 has been down since \d\d:\d\d\.$/
+  const message =
+    /^once\.1 has failed and will not be restarted: non-zero exit \(1\)\.\nagent service logs .*once$/
   t.match(JSON.parse(hook.body), {
     id: String,
     state: /^begun$/,
     status: /^firing$/,
-    subject: 'n2',
+    subject: 'once.1',
     message,
     since: String,
     cluster: 'Köln',
@@ -115,7 +119,7 @@ t.test('status names a target that rejects alerts, and no output shows its URL',
   ]
   const answers = await Promise.all(paths.map((path) => manager.request({ path })))
   t.same(new Set(answers.map(({ status }) => status)), new Set([200]))
-  t.match(answers.at(-1)?.body, 'Alert sent to hook: n2 is down')
+  t.match(answers.at(-1)?.body, 'Alert sent to hook: once.1 has failed')
   t.match(manager.log(), /alert\.not-told .*target=gone/)
   t.notMatch([stdout, manager.log(), ...answers.map(({ body }) => body)].join(), /s3cr3t|:8099/)
 })
