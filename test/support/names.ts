@@ -1,7 +1,7 @@
 // Runs both halves of container DNS in one process: the agent's, which builds the table, and the
 // traffic process's, which serves it.
 
-import { systemClock } from '../../agent/base/clock.ts'
+import { type Clock, systemClock } from '../../agent/base/clock.ts'
 import {
   type ContainerServices,
   type ContainerServicesOptions,
@@ -11,11 +11,12 @@ import { NameService } from '../../net/dns/name-service.ts'
 
 export function serveNames(
   options: Pick<ContainerServicesOptions, 'log' | 'resolvConf'>,
+  clock: Clock = systemClock,
 ): ContainerServices {
   const names = new NameService({ clock: systemClock, log: options.log })
   const services = createContainerServices({
     ...options,
-    clock: systemClock,
+    clock,
     onChange: () => names.setTable(services.dnsTable()),
     isServedOn: () => false,
   })

@@ -6,6 +6,7 @@
 //   node names-node.program.ts RESOLV_CONF
 
 import { createInterface } from 'node:readline'
+import { type Clock, systemClock } from '../../../agent/base/clock.ts'
 import type { ContainerNetworkConfig } from '../../../agent/network/container-dns.ts'
 import { applyOverlay, emptyOverlay, type NetworkChange } from '../../../core/dispatch/overlay.ts'
 import { serveNames } from '../../support/names.ts'
@@ -16,10 +17,18 @@ interface Order {
   readonly detach?: string
 }
 
-const services = serveNames({
-  log: (level, event, fields) => console.error(level, event, JSON.stringify(fields)),
-  resolvConf: process.argv[2] ?? '',
-})
+/** The agent's retries and its polls of resolv.conf come five times sooner than usual. */
+const clock: Clock = {
+  ...systemClock,
+  after: (ms, callback) => systemClock.after(ms / 5, callback),
+}
+const services = serveNames(
+  {
+    log: (level, event, fields) => console.error(level, event, JSON.stringify(fields)),
+    resolvConf: process.argv[2] ?? '',
+  },
+  clock,
+)
 
 async function obey({ networks, attach, detach }: Order): Promise<void> {
   if (networks !== undefined) {
