@@ -26,7 +26,7 @@ const file = describe(bytes)
 const needsRoot = { skip: process.getuid?.() !== 0 && 'mounting a tmpfs needs root' }
 
 const until = (what: string, ask: () => boolean | Promise<boolean>) =>
-  waitFor({ what, timeoutMs: 20_000, everyMs: 5 }, ask)
+  waitFor({ what, timeoutMs: 20_000 }, ask)
 
 /** Nodes whose names start with "m" are managers. */
 function makeCluster(t: Test, names: readonly string[]) {
