@@ -133,7 +133,11 @@ async function poll(wait: Wait, signal: AbortSignal): Promise<boolean> {
     lastStartMs: converged.reduce((last, each) => Math.max(last, each.settledAtMs ?? 0), 0),
     unconverged: new Set(watches.filter((each) => !hasConverged(each)).map(nameOf)),
   }
-  return open.every((watch) => watch.verdict !== undefined || isStalled(watch, around))
+  const undecided = open.filter(({ verdict }) => verdict === undefined)
+  // Services are read before their tasks. If this poll has seen a job fail, only the next poll shows
+  // whether the manager has paused or rolled back the services that wait for the job.
+  if (undecided.length < open.length) return undecided.length === 0
+  return undecided.every((watch) => isStalled(watch, around))
 }
 
 /** Rethrows an error of `readSnapshots`, unless a later poll can succeed. */

@@ -215,6 +215,29 @@ for (const [name, scenario, ...want] of endings) {
   })
 }
 
+t.test('a pause is reported if its job fails between two requests of one poll', async (t) => {
+  const Spec = { Mode: { Replicated: { Replicas: 1 } } }
+  const JobIteration = { Index: 0 }
+  const job = { ID: 'job', Spec: { Mode: { ReplicatedJob: {} } }, JobStatus: { JobIteration } }
+  let hasFailed = false
+  const { errors } = await wait(t, {
+    services: {
+      job: (now) => {
+        hasFailed = now >= 5
+        return [{ ...(hasFailed ? task('failed', 0, exit1) : task('running')), JobIteration }]
+      },
+      web: () => [task('ready', 0, 'waits for job to complete')],
+    },
+    routes: {
+      'GET /services': () => {
+        const UpdateStatus = { State: hasFailed ? 'paused' : 'updating', Message: 'job has failed' }
+        return { body: [job, { ID: 'web', Spec, UpdateStatus }] }
+      },
+    },
+  })
+  t.match(errors, [/^job: job failed/, /^web: service update paused: job has failed/])
+})
+
 t.test('thousands of services need three requests for a poll, and few for logs', async (t) => {
   const healthy = await wait(t, { services: many(3000, runsAt(0)), isChanged: false })
   t.strictSame(
