@@ -24,13 +24,15 @@ writeFileSync(archive, imageArchive(shellImage()))
 await must('import', archive, 'shell:1')
 await agent.mustCli('init', '--advertise-addr', host.address)
 await must('network', 'create', 'own')
-const sleep = ['shell:1', 'sh', '-c', 'echo precious > /data/file; exec sleep 1000'] as const
+const idle = "trap 'exit 0' TERM; sleep 1000 & wait"
+const sleep = ['shell:1', 'sh', '-c', `echo precious > /data/file; ${idle}`] as const
 const run = (name: string, ...args: readonly string[]): Promise<string> =>
   must('run', '-d', '--name', name, '--restart', 'always', ...args, ...sleep)
 await run('plain', '--volume', 'plain:/data')
 await run('linked', '--volume', 'linked:/data', '--network', 'own')
 const lost = await run('lost', '--volume', 'lost:/data')
-await must('service', 'create', '--detach', '--name', 'web', 'shell:1', 'sleep', '1000')
+const web = ['--name', 'web', '--restart-delay', '100ms', 'shell:1', 'sh', '-c', idle]
+await must('service', 'create', '--detach', ...web)
 const running = async (): Promise<readonly string[]> =>
   (await must('ps', '--format', '{{.Names}}'))
     .split('\n')

@@ -16,6 +16,8 @@ import { waitFor } from '../../support/wait.ts'
 
 const web = 'nigelpoulton/ddd-web:1.0'
 const keeper = "trap 'echo told >>/notes/log; exit 0' TERM; sleep 1000000 & wait"
+/** With this flag, `service create` returns as soon as the task runs. */
+const brief = '--update-monitor 1ms'
 /** The tests need procps, and the pinned Node.js needs libatomic1. */
 const sysvinit = ['sysvinit-core', 'orphan-sysvinit-scripts', 'procps', 'libatomic1']
 const waitMs = 120_000
@@ -84,7 +86,10 @@ async function live(t: Test, root: string): Promise<void> {
   )
   await must(host, `${agent} image load -i ${images}`)
   const mount = '--mount type=volume,source=notes,target=/notes'
-  await must(host, `${agent} service create --name keeper ${mount} ${web} sh -c "${keeper}"`)
+  await must(
+    host,
+    `${agent} service create ${brief} --name keeper ${mount} ${web} sh -c "${keeper}"`,
+  )
   const keeperPid = (): Promise<string> =>
     waitFor({ what: 'the keeper', timeoutMs: waitMs }, () =>
       must(host, 'pgrep -f "^sleep 1000000"'),
@@ -155,7 +160,7 @@ async function live(t: Test, root: string): Promise<void> {
   t.match(await must(host, `${agent} init --state-dir /run/other 2>&1 || true`), 'has no effect')
   t.match(await must(host, `! ${agent} uninstall --force 2>&1`), 'not /var/lib/skep: name its')
   await must(host, `${agent} image load -i ${images}`)
-  await must(host, `${agent} service create --name web --publish 8080:8080 ${web}`)
+  await must(host, `${agent} service create ${brief} --name web --publish 8080:8080 ${web}`)
   await waitFor({ what: 'a traffic process', timeoutMs: waitMs }, () =>
     must(host, 'ls /run/skep/agent.sock.traffic.[0-9]*'),
   )

@@ -180,6 +180,7 @@ t.test('only the labels of a secret can be updated', async (t) => {
 t.test('each reference is a file with its own path, owner and mode', async (t) => {
   await node.create(
     'web',
+    ...['--update-monitor', '500ms', '--restart-delay', '100ms'],
     ...['--secret', 'pw'],
     ...['--secret', 'source=pw,target=/etc/deep/er/key,uid=33,gid=44,mode=0400'],
     ...['--secret', 'source=pw,target=renamed,mode=0440'],

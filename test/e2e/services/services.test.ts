@@ -251,6 +251,9 @@ t.test(
 )
 
 t.test('rollback restores the previous spec', async (t) => {
+  // A rollback follows the settings of the spec that it restores.
+  const together = ['--update-parallelism', '0', '--rollback-parallelism', '0']
+  await node.must('service', 'update', ...together, '--rollback-monitor', '1s', '-d', 'web-fe')
   await node.must('service', 'update', '--image', web1, '--detach', 'web-fe')
   await node.awaitRunning('web-fe', { count: 5, image: web1 })
   t.match(await node.agent.cli('service', 'rollback', '--detach', 'web-fe'), {

@@ -38,6 +38,7 @@ await Promise.all(
   }),
 )
 
+t.jobs = cases.length
 for (const { name, port, replicas } of cases) {
   t.test(`each of ${replicas} tasks shuts down cleanly although a client is busy`, async (t) => {
     const logs = (): Promise<string> => agent.mustCli('service', 'logs', '--raw', name)

@@ -209,8 +209,9 @@ t.test('a task is scheduled on the node where its volume was created', async (t)
   for (const place of [1, 2]) {
     const name = `made-${place}`
     await cluster.must(0, 'volume', 'create', '--node', `n${place + 1}`, name)
-    const flags = ['--mount', `source=${name},target=/data`, '--stop-grace-period', '100ms']
-    await cluster.must(0, 'service', 'create', '--name', name, ...flags, shell, 'sleep', '1000')
+    const flags = ['--mount', `source=${name},target=/data`]
+    await cluster.must(0, 'service', 'create', '--detach', '--name', name, ...flags, shell)
+    await cluster.awaitRunning(name, 1)
     const where = await cluster.must(0, 'service', 'ps', '--format', '{{.Node}}', name)
     t.equal(where.trim(), `n${place + 1}`)
     await cluster.must(0, 'service', 'rm', name)
