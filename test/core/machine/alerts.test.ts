@@ -285,7 +285,8 @@ t.test('a message in flight during a leader change is sent again with the same I
   const { cluster, inbox } = open('phone')
   inbox.answerMs = 10_000
   cluster.cut('n3')
-  while (inbox.arrivals.length === 0) cluster.advance(1_000)
+  for (let second = 0; second < 600 && inbox.arrivals.length === 0; second++) cluster.advance(1_000)
+  t.equal(inbox.arrivals.length, 1)
   cluster.changeLeader()
   pass(cluster, 1)
   cluster.changeLeader()

@@ -50,7 +50,7 @@ t.test("a container gets Compose's values, with literal braces", async (t) => {
   const path = join(project, '{{out}}', 'seen')
   const seen = (): string => (existsSync(path) ? readFileSync(path, 'utf8') : '')
   const describe = async (): Promise<string> => (await agent.cli('status')).stdout
-  await waitFor({ what: 'the output of the container', describe }, async () =>
+  await waitFor({ what: 'the output of the container', timeoutMs: 60_000, describe }, async () =>
     seen().endsWith('end\n'),
   )
   t.equal(seen(), 'secret|a\nb {{.Task.Slot}}|gw/{{ .GatewayID }}/up|end\n')
