@@ -6,6 +6,7 @@
 //   startWorker('net/web/password.worker.ts')       a file, relative to the repository's root
 //   join(import.meta.dirname, 'scenarios')          a file, or all files in a directory
 //   new URL(`fixtures/${name}`, import.meta.url)    all files in the directory before the expression
+//   [...ownProgram(), '__access-paths']            the part of the agent that this command loads
 //   join(import.meta.dirname, '../..')              all files of the repository, but see `locationUses`
 //
 // The result may be too large, which only costs time. It must never be too small.
@@ -38,6 +39,10 @@ export const locationUses: Readonly<Record<string, readonly string[]>> = {
   // This file searches the source for Node's internals.
   'test/support/programs/node-internals.program.ts': ['net', 'agent'],
 }
+
+/** `ownProgram()` in this file returns the command line of the agent's entry point. */
+const starter = 'agent/base/child.ts'
+const entryPoint = 'agent/main.ts'
 
 /** Matches the entries of the root directory that are output or belong to other programs. */
 const ignoredPattern = /^(\.git|\.tap|node_modules|dist|tmp|.*\.log)$/
@@ -88,6 +93,7 @@ export class Checkout {
       if (inputs.size === this.#files.size) break
       for (const next of cached(this.#named, file, () => this.#namedBy(file))) inputs.add(next)
     }
+    if (inputs.has(starter)) inputs.add(entryPoint)
     return [...inputs].sort()
   }
 
@@ -106,7 +112,31 @@ export class Checkout {
       // An expression may complete the last name, as in `fixtures/state-${commit}`.
       return this.#filesAt(path).length > 0 ? path : dirname(path)
     })
-    return [...files, ...(locationUses[file] ?? located).flatMap((path) => this.#filesAt(path))]
+    const all = [
+      ...files,
+      ...(locationUses[file] ?? located).flatMap((path) => this.#filesAt(path)),
+    ]
+    if (file === starter) return all.filter((path) => path !== entryPoint)
+    return /\bownProgram\(/.test(code) ? [...all, ...this.#startedBy(code)] : all
+  }
+
+  /**
+   * Returns the inputs of the agent as this code starts it. Most of `agent` starts some child process,
+   * but a hidden command such as `__access-paths` loads only a small part of the entry point's imports.
+   */
+  #startedBy(code: string): readonly string[] {
+    const commands = Array.from(
+      code.matchAll(/\bownProgram\(\)(?:, '(__[\w-]+)')?/g),
+      ([, name]) => name,
+    )
+    const text = this.read(entryPoint).toString()
+    const paths = [
+      ...commands.map(
+        (name) => new RegExp(`'${name}'\\) \\{\\n.*import\\('(.+)'\\)`).exec(text)?.[1],
+      ),
+      ...Array.from(text.matchAll(/ from '(\..+)'$/gm), ([, path]) => path),
+    ]
+    return paths.map((path) => (path === undefined ? entryPoint : join(dirname(entryPoint), path)))
   }
 }
 

@@ -26,7 +26,19 @@ const files = {
   'test/states/state-1.tar': '',
   'test/child.program.ts': "import '../core/child.ts'",
   'core/child.ts': '',
+  'agent/base/child.ts': `export function ownProgram() { join(${here}.dirname, '../main.ts') }`,
+  'agent/base/paths.ts': "import './child.ts'\nstart([...ownProgram(), '__paths'])",
+  'agent/base/daemon.ts': "import './child.ts'\nstart([...ownProgram(), ...args])",
+  'agent/main.ts': `import { a } from './always.ts'
+    if (word === '__paths') {
+      await import('./paths-program.ts')
+    }
+    await import('./commands.ts')`,
+  'agent/always.ts': '',
+  'agent/paths-program.ts': '',
+  'agent/commands.ts': '',
   'test/a.test.ts': `import '../core/a.ts'
+    import '../agent/base/paths.ts'
     import './support/fixture.ts'
     import './support/state.ts'
     spawn(join(${here}.dirname, 'child.program.ts'))`,
@@ -61,6 +73,10 @@ const edits = [
   ['a fixture that support code reads', 'test/support/fixtures/one.json', true],
   ['a new fixture', 'test/support/fixtures/two.json', true],
   ['a fixture with a computed name', 'test/states/state-1.tar', true],
+  ["the agent's entry point", 'agent/main.ts', true],
+  ['an import of the entry point', 'agent/always.ts', true],
+  ['the hidden command that is started', 'agent/paths-program.ts', true],
+  ['another command of the agent', 'agent/commands.ts', false],
   ['the lock file', 'package-lock.json', true],
   ['a file of which only types are imported', 'core/types.ts', false],
   ['an unrelated source file', 'core/unrelated.ts', false],
@@ -86,6 +102,15 @@ t.test('a removed import causes a new run, and restoring it brings the pass back
   t.equal(open().find(run), undefined)
   write('core/lazy.ts', files['core/lazy.ts'])
   t.ok(open().find(run))
+})
+
+t.test('code that starts the agent with computed arguments depends on all commands', async (t) => {
+  const { write, open } = await openCheckout(t)
+  const starting = { ...run, paths: ['agent/base/daemon.ts'] }
+  open().note(starting, passed)
+  t.ok(open().find(starting))
+  write('agent/commands.ts', 'changed')
+  t.equal(open().find(starting), undefined)
 })
 
 t.test('a test that locates the root depends on every file', async (t) => {
