@@ -220,14 +220,23 @@ export const coreTests: readonly string[] = [
   'test/e2e/tutorial.test.ts',
 ]
 
-/** Files that take minutes. They start first, so that no core is idle at the end of their phase. */
+/** The longest files of each suite. They start first, so that no core is idle at the end of the run. */
 export const longestTests: readonly string[] = [
+  'test/e2e/monitoring/page.test.ts',
   'test/e2e/services/docker-compose.test.ts',
+  'test/e2e/services/self-healing.test.ts',
+  'test/e2e/services/services.test.ts',
   'test/e2e/services/updates.test.ts',
   'test/e2e/services/volumes.test.ts',
+  'test/e2e/stack-source/follow.test.ts',
+  'test/e2e/tutorial.test.ts',
+  'test/e2e/volumes/backup-origins.test.ts',
   'test/e2e/volumes/backups.test.ts',
-  'test/e2e/volumes/identity.test.ts',
+  'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/copies.test.ts',
+  'test/e2e/volumes/identity.test.ts',
+  'test/e2e/volumes/moves.test.ts',
+  'test/e2e/volumes/rebuild.test.ts',
 ]
 
 /** Returns the suite that runs the test file. */
