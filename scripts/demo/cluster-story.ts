@@ -4,7 +4,7 @@
 
 import { nameStep, visitStep } from './host-steps.ts'
 import { count, expect, expectCount, type Line, type Story } from './step.ts'
-import { loadImages } from './story.ts'
+import { loadImages, withoutRegistry } from './story.ts'
 import { visitors } from './visitors.ts'
 
 const service = 'web-fe'
@@ -67,10 +67,11 @@ export const clusterStory: Story = {
     loadImages,
     {
       title: 'Create ten replicas, two on each node, through a manager that is not the leader',
+      told: 'The image is already in the cluster, so the label and the last flag tell Skep not to ask a registry.',
       lines: [
         {
           on: 4,
-          text: `agent service create --name ${service} --publish 8080:8080 --replicas 10 ${image}:1.0`,
+          text: `agent service create --name ${service} --publish 8080:8080 --replicas 10 ${withoutRegistry} ${image}:1.0`,
         },
         listServices,
         listTasks,
@@ -93,7 +94,7 @@ export const clusterStory: Story = {
       title: 'Create an overlay network across both subnets, and ping every container on it',
       lines: [
         'agent network create -d overlay uber-net',
-        `agent service create --name uber-svc --network uber-net --replicas 12 ${image}:1.0`,
+        `agent service create --name uber-svc --network uber-net --replicas 12 ${withoutRegistry} ${image}:1.0`,
         'agent network ls',
         execOn('n5', 'uber-svc', 'nslookup -type=a uber-svc'),
         execOn('n5', 'uber-svc', pingAll('uber-svc')),

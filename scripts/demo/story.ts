@@ -12,6 +12,9 @@ const socket = 'unix:///run/skep/agent.sock'
 const askTwenty = `for i in $(seq 20); do curl --silent ${page}; done | sort | uniq --count`
 const listServices = 'agent service ls'
 
+/** The flags that docs/images.md recommends for an image that is in no registry. */
+export const withoutRegistry = '--label skep.pull=never --no-resolve-image'
+
 /**
  * Loads the images from files. This step runs only on machines without Docker, which cannot reach a
  * registry either.
@@ -45,8 +48,9 @@ export const story: Story = {
     loadImages,
     {
       title: 'Run five replicas of a web server on port 8080',
+      told: 'The image is already on this machine, so the label and the last flag tell Skep not to ask a registry.',
       lines: [
-        `agent service create --name ${service} --publish 8080:8080 --replicas 5 ${image}:1.0`,
+        `agent service create --name ${service} --publish 8080:8080 --replicas 5 ${withoutRegistry} ${image}:1.0`,
         listServices,
         `agent service ps ${service}`,
       ],
@@ -101,7 +105,9 @@ export const story: Story = {
     },
     {
       title: 'Update from 1.0 to 2.0, two tasks at a time, while clients keep sending requests',
-      lines: [`agent service update --image ${image}:2.0 --update-parallelism 2 ${service}`],
+      lines: [
+        `agent service update --image ${image}:2.0 --no-resolve-image --update-parallelism 2 ${service}`,
+      ],
       beside: async (stage) => {
         const endVisit = await stage.visit(page)
         return async () => {
