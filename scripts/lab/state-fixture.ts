@@ -1,27 +1,30 @@
-// Records a manager's state directory as the released agent wrote it, together with that agent's
-// API responses. test/e2e/cluster/mixed-versions.test.ts opens the directory with the current
-// agent.
+// Records a manager's state directory as a released agent wrote it, together with that agent's API
+// responses. test/e2e/cluster/released-state.test.ts opens the directory with the current agent.
 //
-//   node scripts/lab/state-fixture.ts      ->  test/e2e/fixtures/state-521d9f5.tar.gz
+//   node scripts/lab/state-fixture.ts COMMIT      ->  test/e2e/fixtures/state-COMMIT.tar.gz
 //
-// The script must run as root. It runs the sources of the released commit (git archive) on a lab
-// host without Docker. The archive contains state/, answers.json and unlock-key. Two large items
-// are omitted: the busybox in the image layers, which the test restores, and the reserve file of
-// the image store.
+// The script must run as root. It runs the executable of the released commit on a lab host without
+// Docker. The archive contains state/, answers.json and unlock-key. If the release has these features,
+// the archive also contains the root certificate for domains (root.crt) and a backup repository
+// (backups/ and backup-id). Two large items are omitted: the busybox in the image layers, which the
+// test restores, and the reserve file of the image store.
 
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { startAgent } from '../../test/support/agent.ts'
+import { present } from '../../core/base/assert.ts'
+import { type Agent, startAgent } from '../../test/support/agent.ts'
 import { recordApi } from '../../test/support/api-record.ts'
 import { mustDocker } from '../../test/support/docker-cli.ts'
 import { importImage, shellImage, webImage } from '../../test/support/images/images.ts'
 import { openLab } from '../../test/support/lab.ts'
-import { releasedCommand, releasedCommit } from '../../test/support/released.ts'
+import { isAtLeast, releasedCommits, releasedExecutable } from '../../test/support/released.ts'
+import { stateFixtureOf } from '../../test/support/state-fixtures.ts'
 import { waitFor } from '../../test/support/wait.ts'
 import { run } from '../process.ts'
 
-const directory = join(import.meta.dirname, '../../test/e2e/fixtures')
-const target = join(directory, `state-${releasedCommit}.tar.gz`)
+const commit = releasedCommits.find((each) => each === process.argv[2])
+if (commit === undefined) throw new Error(`name a released commit: ${releasedCommits.join(', ')}`)
+const target = stateFixtureOf(commit)
 const shell = 'skep/shell:1'
 const web = 'nigelpoulton/ddd-web:1.0'
 
@@ -29,10 +32,45 @@ interface Task {
   readonly Status: { readonly State: string }
 }
 
+/**
+ * Deploys two versions of a stack, and backs up its volume while the file in it says "saved". Returns
+ * the ID of the backup.
+ */
+async function addStack(agent: Agent): Promise<string> {
+  const { host } = agent
+  mkdirSync(join(host.directory, 'backups'))
+  const mount = ['mount', '--mkdir', '--bind', join(host.directory, 'backups'), '/run/backups']
+  const mounted = await host.run(mount)
+  if (mounted.code !== 0) throw new Error(mounted.stderr)
+  const secret = join(host.directory, 'target.env')
+  writeFileSync(secret, 'RESTIC_REPOSITORY=/run/backups\nRESTIC_PASSWORD=honey\n')
+  await agent.mustCli('secret', 'create', 'backup', secret)
+  const file = join(host.directory, 'stack.yaml')
+  // The schedule makes the managers store a volume group.
+  const labels = { 'skep.backup.schedule': '0 0 29 2 *', 'skep.backup.keep': '10' }
+  for (const edition of ['first', 'second']) {
+    const db = {
+      image: shell,
+      environment: { EDITION: edition },
+      volumes: ['data:/data'],
+      deploy: { labels },
+    }
+    writeFileSync(file, JSON.stringify({ version: '3.8', services: { db }, volumes: { data: {} } }))
+    const flags = ['--detach=false', '--resolve-image=never', '-c', file]
+    await agent.mustCli('stack', 'deploy', ...flags, 'shop')
+  }
+  await agent.mustCli('exec', 'shop_db.1', 'sh', '-c', 'echo saved >/data/row')
+  const output = await agent.mustCli('volume', 'backup', 'shop_data')
+  await agent.mustCli('exec', 'shop_db.1', 'sh', '-c', 'echo changed >/data/row')
+  return present(/backup ([a-f\d]{8})/.exec(output)?.[1], 'the ID of the backup')
+}
+
 const lab = await openLab({ hosts: 1 })
 try {
   const host = lab.host(0)
-  const command = await releasedCommand(join(lab.directory, 'released'))
+  const parts = join(lab.directory, 'fixture')
+  mkdirSync(parts)
+  const command = [await releasedExecutable(commit)]
   const agent = await startAgent(host, { command })
   const docker = (...words: readonly string[]): Promise<string> =>
     mustDocker({ host: agent.url }, ...words)
@@ -124,18 +162,23 @@ try {
     const running = await tasksThat(({ Status }) => Status.State === 'running')
     return running === 3 && (await tasksThat(({ Status }) => Status.State === 'complete')) === 2
   })
+  if (isAtLeast(commit, '5ce05ce3')) {
+    await agent.mustCli('swarm', 'update', '--acme', 'off')
+    await agent.mustCli('service', 'update', '--label-add', 'skep.host=old.lan:8080', 'old-web')
+    writeFileSync(join(parts, 'root.crt'), await agent.mustCli('host', 'ca'))
+  }
+  if (isAtLeast(commit, '2ebe45ec')) writeFileSync(join(parts, 'backup-id'), await addStack(agent))
   await docker('stop', '--time', '1', 'old-attached')
   await docker('node', 'update', '--availability', 'drain', 'n1')
   await waitFor({ ...wait, what: 'shutdown of the tasks' }, async () => {
     return (await docker('ps', '--format', '{{.Names}}')) === 'old-runs'
   })
-  const parts = join(lab.directory, 'fixture')
-  mkdirSync(parts)
-  writeFileSync(join(parts, 'answers.json'), JSON.stringify(await recordApi(agent), null, 1))
+  const answers = await recordApi(agent, isAtLeast(commit, '5ce05ce3') ? ['/skep/volumes'] : [])
+  writeFileSync(join(parts, 'answers.json'), JSON.stringify(answers, null, 1))
   writeFileSync(join(parts, 'unlock-key'), await docker('swarm', 'unlock-key', '--quiet'))
   await agent.stop()
 
-  mkdirSync(directory, { recursive: true })
+  const directories = ['state', 'backups'].filter((name) => existsSync(join(host.directory, name)))
   const packed = await run(
     'tar',
     [
@@ -149,15 +192,8 @@ try {
         '--sparse',
       ],
       ...['--exclude', 'busybox', '--exclude', 'reserve', '--exclude', '*.sock'],
-      ...[
-        '--directory',
-        parts,
-        'answers.json',
-        'unlock-key',
-        '--directory',
-        host.directory,
-        'state',
-      ],
+      ...['--directory', parts, ...readdirSync(parts)],
+      ...['--directory', host.directory, ...directories],
     ],
     { timeoutMs: 60_000 },
   )

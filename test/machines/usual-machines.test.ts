@@ -29,7 +29,7 @@ import {
   patience,
   startNotes,
 } from '../support/machines/machine-story.ts'
-import { releasedExecutable, releasedSkipReason } from '../support/released.ts'
+import { lastRelease, releasedExecutable, releasedSkipReason } from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
 
 const all = Object.keys(machineKinds) as MachineName[]
@@ -53,7 +53,8 @@ PERL5LIB=$lib/perl-base $lib/ld-linux-x86-64.so.2 --library-path $lib /machine/b
 sleep 1000000 & wait
 `
 
-const skip = machineSkipReason() ?? (await releasedSkipReason()) ?? false
+const firstRelease = '521d9f5'
+const skip = machineSkipReason() ?? (await releasedSkipReason(firstRelease)) ?? false
 
 t.setTimeout(0) // The test runner's time limit still applies.
 
@@ -259,7 +260,7 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Setup): P
   note('the second machine is up')
 
   await t.test('a second machine joins with the released agent', async (t) => {
-    await second.copy(await releasedExecutable(), '/usr/local/bin/agent')
+    await second.copy(await releasedExecutable(firstRelease), '/usr/local/bin/agent')
     const token = await first.must('agent token worker --quiet')
     // The release waits only 20 s for its agent and 5 s for a manager, which can be too short here.
     await waitFor({ what: 'join of the released agent', ...patience }, () =>
@@ -272,10 +273,12 @@ async function withSecond(t: Test, { lab, first, parts, agent, note }: Setup): P
 
   await t.test('the second machine is upgraded while its containers keep running', async (t) => {
     const before = await awaitKeeper(second)
-    await second.copy(agent, '/usr/local/bin/agent.new')
-    await second.must('mv /usr/local/bin/agent.new /usr/local/bin/agent; systemctl restart skep')
-    await awaitPage(lab, second)
-    t.equal(await awaitKeeper(second), before)
+    for (const executable of [await releasedExecutable(lastRelease), agent]) {
+      await second.copy(executable, '/usr/local/bin/agent.new')
+      await second.must('mv /usr/local/bin/agent.new /usr/local/bin/agent; systemctl restart skep')
+      await awaitPage(lab, second)
+      t.equal(await awaitKeeper(second), before)
+    }
     const unit = await second.must('cat /etc/systemd/system/skep.service')
     t.equal(`${unit}\n`, unitText(['/usr/local/bin/agent', 'daemon']))
     note('upgraded')

@@ -12,16 +12,20 @@ const lists = [
 ]
 
 /**
- * Requests every list, and inspects each item whose own endpoint returns more detail than the list.
+ * Requests every list and `morePaths`, and inspects each item whose own endpoint returns more detail
+ * than the list.
  */
-export async function recordApi(agent: Agent): Promise<ApiRecord> {
+export async function recordApi(
+  agent: Agent,
+  morePaths: readonly string[] = [],
+): Promise<ApiRecord> {
   const record: Record<string, unknown> = {}
   const ask = async (path: string): Promise<unknown> => {
     const answer = await agent.json({ path })
     record[path] = answer
     return answer
   }
-  for (const path of lists) await ask(path)
+  for (const path of [...lists, ...morePaths]) await ask(path)
   for (const { Id } of record['/images/json'] as { Id: string }[]) await ask(`/images/${Id}/json`)
   for (const { Id } of record['/networks'] as { Id: string }[]) await ask(`/networks/${Id}`)
   for (const { Id, Labels } of record['/containers/json?all=true'] as {

@@ -1,31 +1,82 @@
-// Provides the released agent from its sources in git. Tests use it to check that the current agent
-// can open its state and can run in the same cluster.
+// Provides the released agents from their sources in git. Tests use them to check upgrades, rollbacks
+// and clusters of several versions.
+//
+// CI has time to run only the last release, and `make soak` runs the older ones. A test names the
+// releases that it needs with `selectReleases`. CI still opens the stored state of every release
+// (test/e2e/cluster/released-state.test.ts).
 
 import { existsSync, mkdirSync, renameSync, rmSync, symlinkSync } from 'node:fs'
-import { join } from 'node:path'
+import { join, relative } from 'node:path'
 import { cacheDirectory } from '../../scripts/lab/packages.ts'
 import { run } from '../../scripts/process.ts'
+import { hasAllVariants } from './variants.ts'
 
-const earlyCommits = ['521d9f5', '5ce05ce3'] as const
 /** The commits that were released, oldest first. */
-export const releasedCommits = [...earlyCommits, '2ebe45ec'] as const
+export const releasedCommits = ['521d9f5', '5ce05ce3', '2ebe45ec', '72a6e077'] as const
 export type ReleasedCommit = (typeof releasedCommits)[number]
-/** The oldest release, which tests use unless they name another one. */
-export const releasedCommit: ReleasedCommit = releasedCommits[0]
+/** The only release that CI runs. */
+export const lastRelease = '72a6e077' satisfies ReleasedCommit
+
+export interface Release {
+  readonly version: string
+  /** The highest format of the cluster state that the release supports. */
+  readonly stateLevel: number
+}
+
+export const releases: Readonly<Record<ReleasedCommit, Release>> = {
+  '521d9f5': { version: '0.1.0', stateLevel: 1 },
+  '5ce05ce3': { version: '0.2.0', stateLevel: 3 },
+  '2ebe45ec': { version: '0.2.0', stateLevel: 4 },
+  '72a6e077': { version: '0.3.0', stateLevel: 4 },
+}
+
+/** The releases that have `agent upgrade`. */
+export const upgradableReleases = releasedCommits.filter((commit) => isAtLeast(commit, '2ebe45ec'))
 
 const root = join(import.meta.dirname, '../..')
 /** safe.directory lets root read a clone that another user owns. */
 const git = ['-c', `safe.directory=${root}`, '-C', root] as const
 
-/** Reports whether the release lacks `agent upgrade`. */
-export function isEarly(commit: ReleasedCommit): boolean {
-  return earlyCommits.some((early) => early === commit)
+/**
+ * Returns those of the releases that this run may start: all of them in `make soak`, and at most the
+ * last release in CI. A test leaves out the case of a release that is not returned, and must be
+ * listed in `variantTests` or `soakTests` of scripts/test/suites.ts.
+ */
+export function selectReleases(...commits: readonly ReleasedCommit[]): readonly ReleasedCommit[] {
+  return commits.filter(mayRun)
+}
+
+/**
+ * Returns the release for a file whose cases share one cluster: the older release in `make soak`, and
+ * the last release in CI.
+ */
+export function selectOlderOrLast(older: ReleasedCommit): ReleasedCommit {
+  return selectReleases(older)[0] ?? lastRelease
+}
+
+/** Reports whether the release is the given one or a later one. */
+export function isAtLeast(commit: ReleasedCommit, first: ReleasedCommit): boolean {
+  return releasedCommits.indexOf(commit) >= releasedCommits.indexOf(first)
+}
+
+function runningFile(): string {
+  return relative(root, process.argv[1] ?? '')
+}
+
+function mayRun(commit: ReleasedCommit): boolean {
+  const isOutsideCi = /^(scripts\/lab|test\/long|test\/machines)\//.test(runningFile())
+  return commit === lastRelease || hasAllVariants() || isOutsideCi
+}
+
+function requireRunnable(commit: ReleasedCommit): void {
+  if (mayRun(commit)) return
+  throw new Error(
+    `${runningFile()} starts release ${commit}, but CI runs only ${lastRelease}: choose the releases with selectReleases`,
+  )
 }
 
 /** Returns the reason why the released agent cannot run here, or undefined if it can. */
-export async function releasedSkipReason(
-  commit: ReleasedCommit = releasedCommit,
-): Promise<string | undefined> {
+export async function releasedSkipReason(commit: ReleasedCommit): Promise<string | undefined> {
   const words = [...git, 'cat-file', '-e', `${commit}^{commit}`]
   const asked = await run('git', words, { timeoutMs: 10_000 }).catch(() => undefined)
   if (asked?.code === 0) return undefined
@@ -42,8 +93,9 @@ export async function releasedSkipReason(
  */
 export async function releasedCommand(
   directory: string,
-  commit: ReleasedCommit = releasedCommit,
+  commit: ReleasedCommit,
 ): Promise<readonly string[]> {
+  requireRunnable(commit)
   await takeReleased(directory, commit, ['agent', 'core', 'net', 'package.json'])
   return [
     // The sources have a different path in every run, so their compile cache is stored and removed
@@ -55,17 +107,18 @@ export async function releasedCommand(
 }
 
 /**
- * Returns the path of the released executable, for virtual machines and for `agent upgrade`. The
- * first call builds it, which takes up to half a minute.
+ * Returns the path of the released executable, which starts much faster than the sources. The first
+ * call builds it, which takes up to half a minute.
  */
-export async function releasedExecutable(commit: ReleasedCommit = releasedCommit): Promise<string> {
+export async function releasedExecutable(commit: ReleasedCommit): Promise<string> {
+  requireRunnable(commit)
   const directory = join(cacheDirectory, 'released')
   const path = join(directory, `agent-${commit}-${process.arch}`)
   if (existsSync(path)) return path
   const sources = join(directory, `sources-${process.pid}`)
   try {
     await takeReleased(sources, commit, ['.'])
-    const script = isEarly(commit) ? 'scripts/build.ts' : 'scripts/build/build.ts'
+    const script = isAtLeast(commit, '2ebe45ec') ? 'scripts/build/build.ts' : 'scripts/build.ts'
     const build = ['--disable-warning=ExperimentalWarning', script]
     const built = await run(process.execPath, build, { timeoutMs: 10 * 60_000, cwd: sources })
     if (built.code !== 0) throw new Error(`build of the released agent: ${built.stderr.trim()}`)

@@ -8,5 +8,9 @@ export function selectVariants<T>(all: readonly T[], usual: readonly NoInfer<T>[
   if (usual.length === 0 || !usual.every((variant) => all.includes(variant))) {
     throw new Error(`${JSON.stringify(usual)} is not a selection from ${JSON.stringify(all)}`)
   }
-  return process.env['VARIANTS'] === 'all' ? all : usual
+  return hasAllVariants() ? all : usual
+}
+
+export function hasAllVariants(): boolean {
+  return process.env['VARIANTS'] === 'all'
 }

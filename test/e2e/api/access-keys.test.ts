@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import type { ProcessResult } from '../../../scripts/process.ts'
 import { agentCommandForAll } from '../../support/agent.ts'
-import { releasedCommand } from '../../support/released.ts'
+import { releasedCommand, selectReleases } from '../../support/released.ts'
 import { prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
@@ -224,11 +224,13 @@ t.test('ca --rotate lists the keys, and then they stop working', async (t) => {
   t.match(await must(at(await createKey('new', '--role', 'read'), 0), 'service', 'ls'), 'shop_web')
 })
 
-t.test('a released manager is reported as too old', async (t) => {
-  cluster.agent(2).wipe()
-  await cluster.start(2, await releasedCommand(`${cluster.lab.directory}/released`, '5ce05ce3'))
-  await cluster.must(2, 'swarm', 'init')
-  const key = (await cluster.must(2, 'token', 'worker', '-q')).replace('SWMTKN', 'SKEPKEY')
-  t.match(await use(key, 'node', 'ls'), { code: 1, stderr: 'too old for access keys' })
-  await t.rejects(cluster.must(2, 'key', 'ls'), /too old to support access keys/)
-})
+for (const release of selectReleases('5ce05ce3')) {
+  t.test('a released manager is reported as too old', async (t) => {
+    cluster.agent(2).wipe()
+    await cluster.start(2, await releasedCommand(`${cluster.lab.directory}/released`, release))
+    await cluster.must(2, 'swarm', 'init')
+    const key = (await cluster.must(2, 'token', 'worker', '-q')).replace('SWMTKN', 'SKEPKEY')
+    t.match(await use(key, 'node', 'ls'), { code: 1, stderr: 'too old for access keys' })
+    await t.rejects(cluster.must(2, 'key', 'ls'), /too old to support access keys/)
+  })
+}

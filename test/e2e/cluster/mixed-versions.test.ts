@@ -1,122 +1,24 @@
-// Tests compatibility with the released version. Its state directories must open, and its agents
-// must form one cluster with newer agents. A downgrade must either keep all data or explain what to
-// do.
+// Tests that released agents form one cluster with newer agents. A downgrade must either keep all data
+// or explain what to do. The cases of one release share a cluster and depend on their order.
 
-import { copyFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
-import { run } from '../../../scripts/process.ts'
-import { Agent } from '../../support/agent.ts'
-import { recordApi } from '../../support/api-record.ts'
-import { mustDocker } from '../../support/docker-cli.ts'
-import { type Host, openLab } from '../../support/lab.ts'
-import { releasedCommit, releasedSkipReason } from '../../support/released.ts'
+import type { Host } from '../../support/lab.ts'
+import {
+  lastRelease,
+  type Release,
+  releasedSkipReason,
+  releases,
+  selectReleases,
+} from '../../support/released.ts'
 import type { Answer } from '../../support/unix-http.ts'
 import { waitFor } from '../../support/wait.ts'
 import { type MixedCluster, openMixedCluster } from '../support/mixed-cluster.ts'
 import { shell, web1, web2 } from '../support/one-node.ts'
 
-/** Fields that change with time, with the machine or with each start of a container. */
-const passing = [
-  ...['Version', 'UpdatedAt', 'NextExecution', 'Description'],
-  ...['Pid', 'StartedAt', 'RestartCount'],
-]
-/**
- * Values that may differ: ages, unset timestamps, and scheduling errors, which are now more
- * detailed.
- */
-const passingText = /^Up | ago$|^0001-01-01T|^no suitable node /
-/** The values in which the release differed from Docker. test/e2e/api/differential checks them. */
-const corrected = [
-  /\/HostConfig\/(NetworkMode|LogConfig\/Type|PidsLimit|ShmSize|CgroupnsMode|IpcMode|MemorySwappiness|Dns\/0):/,
-  /\/EndpointID: "",/,
-  // Docker sorts the tags, and lists no ports for a container that is not running.
-  /\/RepoTags\/\d: "skep\/[^"]+", now "skep\//,
-  /^\/\/containers\/json.*\/Ports\/0\/\w+: .*, now undefined$/,
-]
-
-/**
- * Lists the paths at which `now` lacks or changes a value of `then`. Additional fields in `now` are
- * allowed.
- */
-function lost(then: unknown, now: unknown, path = ''): readonly string[] {
-  // The old response had no value here.
-  if (then === null) return []
-  if (typeof then !== 'object') {
-    const isPassing = typeof then === 'string' && passingText.test(then)
-    return then === now || isPassing
-      ? []
-      : [`${path}: ${JSON.stringify(then)}, now ${JSON.stringify(now)}`]
-  }
-  const named = (value: unknown): readonly (readonly [string, unknown])[] =>
-    Array.isArray(value)
-      ? value.map((item, at) => [item?.Id ?? item?.ID ?? String(at), item])
-      : Object.entries((value ?? {}) as object)
-  const found = new Map(named(now))
-  return named(then)
-    .filter(([name]) => !passing.includes(name))
-    .flatMap(([name, value]) => lost(value, found.get(name), `${path}/${name}`))
-}
-
-await t.test(
-  'a state directory of the released version opens completely and accepts writes',
-  async (t) => {
-    const lab = await openLab({ hosts: 1 })
-    t.teardown(() => lab.close())
-    const host = lab.host(0)
-    const fixture = join(import.meta.dirname, `../fixtures/state-${releasedCommit}.tar.gz`)
-    const words = ['--extract', '--xattrs', '--xattrs-include=*', '--file', fixture]
-    const unpacked = await run('tar', [...words, '--directory', host.directory], {
-      timeoutMs: 30_000,
-    })
-    t.equal(unpacked.code, 0, unpacked.stderr)
-    const layers = join(host.directory, 'state/runtime/images/layers')
-    for (const name of readdirSync(layers)) {
-      copyFileSync('/bin/busybox', join(layers, name, 'fs/bin/busybox'))
-    }
-    const agent = new Agent(host, {})
-    await agent.start()
-    t.match(await agent.cli('service', 'ls'), { code: 1, stderr: /needs to be unlocked/ })
-    const UnlockKey = readFileSync(join(host.directory, 'unlock-key'), 'utf8')
-    await agent.json({ method: 'POST', path: '/swarm/unlock', body: { UnlockKey } })
-    const parse = (text: string): unknown => JSON.parse(text.replaceAll(/\/tmp\/skep-in[^/]+/g, ''))
-    const now = parse(JSON.stringify(await recordApi(agent)))
-    const then = parse(readFileSync(join(host.directory, 'answers.json'), 'utf8'))
-    t.same(
-      lost(then, now).filter((line) => !corrected.some((pattern) => pattern.test(line))),
-      [],
-    )
-
-    await agent.mustCli('node', 'update', '--availability', 'active', 'n1')
-    const inside = (container: string, script: string): Promise<string> =>
-      mustDocker({ host: agent.url }, 'exec', container, 'sh', '-c', script)
-    const made = await inside('old-runs', 'cat /made /data/file; ls /etc/group 2>&1; hostname -i')
-    t.match(
-      made,
-      /^from the old agent\nfrom the old agent\nls: \/etc\/group: No such file.*\n10\.66\./,
-    )
-    await mustDocker({ host: agent.url }, 'start', 'old-attached')
-    t.match(await inside('old-attached', 'ip addr'), '10.55.0.')
-    const page = await waitFor({ what: 'page of old-web', timeoutMs: 60_000 }, () =>
-      host.fetch('http://127.0.0.1:8080/'),
-    )
-    t.match(page, 'ddd-web version 1.0')
-    await agent.mustCli('service', 'scale', '--detach', 'old-web=1')
-    t.equal(
-      await agent.mustCli('exec', 'old-web.1', 'cat', '/run/honey', '/old-config'),
-      'honey\nhoney',
-    )
-    await agent.mustCli('secret', 'rm', 'old-secret').then(
-      () => t.fail('a secret that is in use was removed'),
-      (error: unknown) => t.match(String(error), /is in use by the following service: old-web/),
-    )
-  },
-)
-
-const lack = await releasedSkipReason()
-const skip = lack ?? false
 let cluster: MixedCluster
-t.teardown(() => cluster?.lab.close())
+let release: Release
 
 /** Runs a typical workload and sends each command to a different manager in turn. */
 async function work(t: Test, name: string, port: number): Promise<void> {
@@ -163,7 +65,7 @@ async function work(t: Test, name: string, port: number): Promise<void> {
   await useVolumes(t, name)
 }
 
-/** Checks that volumes work as before while some managers are too old to track them. */
+/** Checks that volumes are listed, even if some managers are too old to track them. */
 async function useVolumes(t: Test, name: string): Promise<void> {
   await cluster.must(
     ...[0, 'service', 'create', '--detach', '--name', `${name}-db`, '--mode', 'global'],
@@ -185,42 +87,25 @@ async function useVolumes(t: Test, name: string): Promise<void> {
   }
 }
 
-await t.test(
-  'newer managers and workers work with a leader of the released version',
-  { skip },
-  async (t) => {
-    cluster = await openMixedCluster()
-    const releases = ['released', 'present', 'present', 'released'] as const
-    await Promise.all(releases.map((release, place) => cluster.put(place, release)))
-    await cluster.must(0, 'swarm', 'init', '--snapshot-interval', '100')
-    await cluster.must(
-      0,
-      'service',
-      'create',
-      '--detach',
-      '--name',
-      'idle',
-      '--replicas',
-      '0',
-      shell,
-    )
-    // Write enough log entries that a joining manager needs a snapshot.
-    const path = '/skep/services/idle/rebalance'
-    for (let rounds = 0; rounds < 24; rounds++) {
-      const asked = Array.from({ length: 50 }, () =>
-        cluster.agent(0).json({ method: 'POST', path }),
-      )
-      await Promise.all(asked)
-    }
-    const token = await cluster.must(0, 'token', 'manager', '-q')
-    for (const place of [1, 2]) {
-      await cluster.must(place, 'join', token)
-      t.match(cluster.agent(place).log(), 'snapshot.read', 'the manager received a snapshot')
-    }
-    await cluster.must(3, 'join', await cluster.must(1, 'token', 'worker', '-q'))
-    await work(t, 'first', 8081)
-  },
-)
+async function useReleasedLeader(t: Test): Promise<void> {
+  const versions = ['released', 'present', 'present', 'released'] as const
+  await Promise.all(versions.map((version, place) => cluster.put(place, version)))
+  await cluster.must(0, 'swarm', 'init', '--snapshot-interval', '100')
+  await cluster.must(0, 'service', 'create', '--detach', '--name', 'idle', '--replicas', '0', shell)
+  // Write enough log entries that a joining manager needs a snapshot.
+  const path = '/skep/services/idle/rebalance'
+  for (let rounds = 0; rounds < 24; rounds++) {
+    const asked = Array.from({ length: 50 }, () => cluster.agent(0).json({ method: 'POST', path }))
+    await Promise.all(asked)
+  }
+  const token = await cluster.must(0, 'token', 'manager', '-q')
+  for (const place of [1, 2]) {
+    await cluster.must(place, 'join', token)
+    t.match(cluster.agent(place).log(), 'snapshot.read', 'the manager received a snapshot')
+  }
+  await cluster.must(3, 'join', await cluster.must(1, 'token', 'worker', '-q'))
+  await work(t, 'first', 8081)
+}
 
 /**
  * A program that sends datagrams from 20 clients in sequence and prints the replies. Most clients
@@ -238,7 +123,7 @@ for (let count = 0; count < 20; count++) {
 }
 `
 
-await t.test('datagrams pass between released and newer nodes', { skip }, async (t) => {
+async function sendDatagrams(t: Test): Promise<void> {
   const lent = {
     '/usr': '/usr',
     '/lib': '/lib',
@@ -273,22 +158,18 @@ await t.test('datagrams pass between released and newer nodes', { skip }, async 
     await cluster.must(0, 'service', 'rm', `who-${node}`)
   }
   await Promise.all(Object.entries(tasks).map(serve))
-})
+}
 
-await t.test(
-  'managers and workers of the released version work with a newer leader',
-  { skip },
-  async (t) => {
-    await cluster.must(1, 'node', 'demote', 'n1')
-    await cluster.awaitManager('n1', undefined, 1)
-    await cluster.must(1, 'node', 'promote', 'n1')
-    await cluster.awaitManager('n1', 'reachable', 0)
-    t.match(cluster.agent(0).log(), 'snapshot.read', 'the manager received a snapshot')
-    await work(t, 'second', 8082)
-  },
-)
+async function useNewerLeader(t: Test): Promise<void> {
+  await cluster.must(1, 'node', 'demote', 'n1')
+  await cluster.awaitManager('n1', undefined, 1)
+  await cluster.must(1, 'node', 'promote', 'n1')
+  await cluster.awaitManager('n1', 'reachable', 0)
+  t.match(cluster.agent(0).log(), 'snapshot.read', 'the manager received a snapshot')
+  await work(t, 'second', 8082)
+}
 
-await t.test('nodes can be upgraded and downgraded one at a time', { skip }, async (t) => {
+async function replaceAgents(t: Test): Promise<void> {
   // This covers nodes with and without Docker, and both managers and a worker.
   for (const place of [3, 0]) await cluster.replace(t, place, 'present')
   for (const place of [3, 1, 0]) await cluster.replace(t, place, 'released')
@@ -296,7 +177,7 @@ await t.test('nodes can be upgraded and downgraded one at a time', { skip }, asy
     await cluster.awaitRunning(name, 4)
     t.equal(await cluster.must(0, 'exec', `${name}.1`, 'cat', `/${name}-config`), name)
   }
-})
+}
 
 /** Stores an object of a kind that only the simulated future agent supports. */
 function storeParcel(place: number): Promise<Answer> {
@@ -312,6 +193,11 @@ function versionOf(place: number): string {
   return readFileSync(join(cluster.agent(place).stateDirectory, 'version'), 'utf8').trim()
 }
 
+/** Returns the format of the cluster's own data. Volumes need format 2, if the release can track them. */
+function usedVersion(): string {
+  return String(Math.min(release.stateLevel, 2))
+}
+
 /**
  * Waits for the format version, because a manager may learn of a commit before it has written it to
  * disk.
@@ -323,90 +209,109 @@ function awaitVersion(place: number, version: string): Promise<unknown> {
 
 /** Waits until the managers report that the node's agent is too old to be a manager. */
 function awaitFault(name: string): Promise<void> {
-  const fault = `the agent of ${name} (0.0.0-source) is too old to be a manager`
+  const fault = `the agent of ${name} (${release.version}) is too old to be a manager`
   return cluster.awaitNodesOn(1, (nodes) => {
     return nodes.get(name)?.Status.Message?.startsWith(fault) === true
   })
 }
 
-await t.test(
-  'data that a manager of the released version would lose is not stored',
-  { skip },
-  async (t) => {
-    for (const place of [1, 2]) await cluster.replace(t, place, 'later')
-    const { body } = await storeParcel(1)
-    // The message depends on which manager is currently the leader.
-    t.match(
-      body,
-      /upgrade the agent of n1 \(0\.0\.0-source\)|(?:leading manager does not know|leader does not support) .* upgrade/,
-    )
+async function refuseNewData(t: Test): Promise<void> {
+  for (const place of [1, 2]) await cluster.replace(t, place, 'later')
+  const { body } = await storeParcel(1)
+  const remedy = RegExp.escape(`upgrade the agent of n1 (${release.version})`)
+  // The message depends on which manager is currently the leader.
+  t.match(
+    body,
+    new RegExp(`${remedy}|(?:leading manager does not know|leader does not support) .* upgrade`),
+  )
+  // Named time zones need the second format.
+  if (release.stateLevel === 1) {
     const schedule = ['--label', 'skep.schedule=TZ=Europe/Berlin 0 3 * * *', '--mode', 'global-job']
     t.match(await cluster.cli(1, 'service', 'create', '--detach', ...schedule, shell), {
       code: 1,
       // A leader of the released version returns a different message.
-      stderr: /upgrade the agent of n1 \(0\.0\.0-source\)|write an offset from UTC/,
+      stderr: new RegExp(`${remedy}|write an offset from UTC`),
     })
-    t.same([0, 1, 2].map(versionOf), ['1', '1', '1'])
-  },
-)
+  }
+  t.same([0, 1, 2].map(versionOf), Array(3).fill(usedVersion()))
+}
 
-await t.test(
-  'a manager that is downgraded after new data was stored stops managing and loses nothing',
-  { skip },
-  async (t) => {
-    await cluster.replace(t, 0, 'later')
-    await cluster.agent(0).stop()
-    t.match(await storeParcel(1), { status: 200 })
-    t.same([0, 1, 2].map(versionOf), ['1', '5', '5'])
-    await cluster.put(0, 'released')
-    await awaitFault('n1')
-    await cluster.awaitManager('n1', 'unreachable', 1)
-    await cluster.awaitRunning('first', 4, { index: 1 })
-    await cluster.replace(t, 0, 'later')
-    t.same(await parcels(0), ['a'])
-    await awaitVersion(0, '5')
-  },
-)
+async function downgradeManager(t: Test): Promise<void> {
+  await cluster.replace(t, 0, 'later')
+  await cluster.agent(0).stop()
+  t.match(await storeParcel(1), { status: 200 })
+  t.same([0, 1, 2].map(versionOf), [usedVersion(), '5', '5'])
+  await cluster.put(0, 'released')
+  await awaitFault('n1')
+  await cluster.awaitManager('n1', 'unreachable', 1)
+  await cluster.awaitRunning('first', 4, { index: 1 })
+  await cluster.replace(t, 0, 'later')
+  t.same(await parcels(0), ['a'])
+  await awaitVersion(0, '5')
+}
 
-await t.test(
-  'a cluster with newer data rejects managers of the released version and explains why',
-  { skip },
-  async (t) => {
-    await cluster.agent(0).kill()
-    const { stateDirectory, socket } = cluster.agent(0)
-    const flags = ['--state-dir', stateDirectory, '--socket', socket]
-    t.match(await cluster.lab.host(0).run([...cluster.commands.released, 'daemon', ...flags]), {
-      code: 1,
-      stderr: /has version 5, this agent knows versions up to 1: start the newer agent again, or/,
-    })
-    t.match(await cluster.cli(1, 'node', 'promote', 'n4'), {
-      code: 1,
-      stderr: /the agent of n4 \(0\.0\.0-source\) is too old to be a manager .* upgrade it first/,
-    })
-    await cluster.awaitRunning('first', 3, { index: 1 })
-    await cluster.must(3, 'leave')
-    await cluster.must(1, 'node', 'rm', 'n4')
-    const token = await cluster.must(1, 'token', 'manager', '-q')
-    t.match(await cluster.cli(3, 'join', token), {
-      code: 1,
-      stderr: /this agent is too old to be a manager .* upgrade it first/,
-    })
-    await cluster.put(3, 'later')
-    await cluster.must(3, 'join', token)
-    t.same(await parcels(3), ['a'])
-    await awaitVersion(3, '5')
-    await cluster.must(1, 'node', 'demote', 'n4')
-    await awaitVersion(3, '1')
-    // The node is promoted while it is offline, and then starts with the released agent.
-    await cluster.agent(3).stop()
-    await cluster.must(1, 'node', 'promote', 'n4')
-    await cluster.put(3, 'released')
-    await awaitFault('n4')
-    // The leader can report the fault before the node has learned of its promotion.
-    await waitFor({ what: 'promotion on n4', timeoutMs: 60_000 }, async () => {
-      const { stderr } = await cluster.cli(3, 'node', 'ls')
-      return stderr.includes('Manager is being prepared')
-    })
-    t.match(await cluster.cli(3, 'node', 'ls'), { code: 1, stderr: /Manager is being prepared/ })
-  },
-)
+async function rejectReleasedManagers(t: Test): Promise<void> {
+  await cluster.agent(0).kill()
+  const { stateDirectory, socket } = cluster.agent(0)
+  const flags = ['--state-dir', stateDirectory, '--socket', socket]
+  t.match(await cluster.lab.host(0).run([...cluster.commands.released, 'daemon', ...flags]), {
+    code: 1,
+    stderr:
+      release.stateLevel === 1
+        ? /has version 5, this agent knows versions up to 1: start the newer agent again, or/
+        : /has version 5, but this agent supports versions up to 4; run the newer agent version again/,
+  })
+  t.match(await cluster.cli(1, 'node', 'promote', 'n4'), {
+    code: 1,
+    stderr: new RegExp(
+      `the agent of n4 \\(${RegExp.escape(release.version)}\\) is too old to be a manager .* upgrade it first`,
+    ),
+  })
+  await cluster.awaitRunning('first', 3, { index: 1 })
+  await cluster.must(3, 'leave')
+  await cluster.must(1, 'node', 'rm', 'n4')
+  const token = await cluster.must(1, 'token', 'manager', '-q')
+  t.match(await cluster.cli(3, 'join', token), {
+    code: 1,
+    stderr: /this agent is too old to be a manager .* upgrade it first/,
+  })
+  await cluster.put(3, 'later')
+  await cluster.must(3, 'join', token)
+  t.same(await parcels(3), ['a'])
+  await awaitVersion(3, '5')
+  await cluster.must(1, 'node', 'demote', 'n4')
+  await awaitVersion(3, '1')
+  // The node is promoted while it is offline, and then starts with the released agent.
+  await cluster.agent(3).stop()
+  await cluster.must(1, 'node', 'promote', 'n4')
+  await cluster.put(3, 'released')
+  await awaitFault('n4')
+  // The leader can report the fault before the node has learned of its promotion.
+  await waitFor({ what: 'promotion on n4', timeoutMs: 60_000 }, async () => {
+    const { stderr } = await cluster.cli(3, 'node', 'ls')
+    return stderr.includes('Manager is being prepared')
+  })
+  t.match(await cluster.cli(3, 'node', 'ls'), { code: 1, stderr: /Manager is being prepared/ })
+}
+
+const cases = {
+  'newer managers and workers work with a leader of the released version': useReleasedLeader,
+  'datagrams pass between released and newer nodes': sendDatagrams,
+  'managers and workers of the released version work with a newer leader': useNewerLeader,
+  'nodes can be upgraded and downgraded one at a time': replaceAgents,
+  'data that a manager of the released version would lose is not stored': refuseNewData,
+  'a manager that is downgraded after new data was stored stops managing and loses nothing':
+    downgradeManager,
+  'a cluster with newer data rejects managers of the released version and explains why':
+    rejectReleasedManagers,
+}
+
+for (const commit of selectReleases('521d9f5', lastRelease)) {
+  const skip = (await releasedSkipReason(commit)) ?? false
+  await t.test(`release ${commit} forms a cluster with newer agents`, { skip }, async (t) => {
+    release = releases[commit]
+    cluster = await openMixedCluster(commit)
+    t.teardown(() => cluster.lab.close())
+    for (const [name, run] of Object.entries(cases)) await t.test(name, run)
+  })
+}

@@ -1,5 +1,5 @@
 // Upgrades a cluster of each release that has `agent upgrade` with that command, and rolls the
-// cluster back. upgrade.test.ts covers the manual procedure.
+// cluster back. CI runs only the last release. upgrade.test.ts covers the manual procedure.
 
 import { readFileSync } from 'node:fs'
 import t from 'tap'
@@ -8,18 +8,28 @@ import { builtAgent, startInstalled } from '../../support/executables.ts'
 import { importImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import {
-  isEarly,
-  releasedCommits,
+  isAtLeast,
   releasedExecutable,
   releasedSkipReason,
+  selectReleases,
+  upgradableReleases,
 } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
-import { awaitEcho, awaitTrafficCount, echoService } from '../support/held-connections.ts'
+import {
+  awaitEcho,
+  awaitTrafficCount,
+  echoService,
+  holdConnections,
+  trafficPids,
+} from '../support/held-connections.ts'
 import { web1 } from '../support/one-node.ts'
 import { startTraffic } from '../support/traffic.ts'
 
-for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
+for (const release of selectReleases(...upgradableReleases)) {
+  /** Earlier releases serve their ports from the agent's own process, and close their connections. */
+  const hasTrafficProcess = isAtLeast(release, '72a6e077')
+  const trafficCount = hasTrafficProcess ? 1 : 0
   const skip = (await releasedSkipReason(release)) ?? false
   t.test(`${release} keeps its tasks through an upgrade and a rollback`, { skip }, async (t) => {
     const [released, current] = [await releasedExecutable(release), builtAgent()]
@@ -52,8 +62,12 @@ for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
     const install = async (file: string, argument: string): Promise<void> => {
       const url = `http://${n3.address}:8001/`
       const client = await startTraffic(n1, { url, kind: 'fresh', ratePerSecond: 10, sentMin: 1 })
+      const endHeld = hasTrafficProcess
+        ? await holdConnections(n1, { name: 'echo', port: 8001, hosts: lab.hosts })
+        : undefined
       const output = await cluster.must(0, 'upgrade', '--monitor', '0s', argument)
       t.same((await client.stop()).lost, [], 'no request has failed')
+      if (endHeld !== undefined) t.same(await endHeld(), [], 'no open connection has broken')
       t.match(output, /3 of 3 nodes are done/)
       const wanted = readFileSync(file)
       for (const { installedPath, host } of agents) {
@@ -62,20 +76,23 @@ for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
       t.same(await runningTasks(), before, 'no task was replaced')
     }
 
+    const releasedPids = await trafficPids(n3)
     const trial = cluster.cli(0, 'upgrade', '--monitor', '60s', current)
     await waitFor(
       {
-        what: 'listening traffic process',
+        what: 'listening traffic process of the new agent',
         timeoutMs: 300_000,
         describe: async () => JSON.stringify(await trial),
       },
       async () => {
-        return (await n3.run(['ss', '-Hltnp', 'sport = :8001'])).stdout.includes('skep-traffic')
+        const { stdout } = await n3.run(['ss', '-Hltnp', 'sport = :8001'])
+        const pids = stdout.match(/(?<="skep-traffic",pid=)\d+/g) ?? []
+        return pids.some((pid) => !releasedPids.includes(pid))
       },
     )
     await n3.run(['kill', '-KILL', String(agents[2]?.daemonPid())])
     t.match(await trial, { code: 1, stdout: /n3: .*Rolled back/ })
-    await awaitTrafficCount(n3, 0)
+    await awaitTrafficCount(n3, trafficCount)
     await awaitEcho('echo', [n3])
 
     await install(current, current)
@@ -87,7 +104,7 @@ for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
     await cluster.awaitRunning('new', 3)
 
     await install(released, '--rollback')
-    for (const host of lab.hosts) await awaitTrafficCount(host, 0)
+    for (const host of lab.hosts) await awaitTrafficCount(host, trafficCount)
     await awaitEcho('echo', lab.hosts)
     await cluster.must(1, 'service', 'rm', 'new')
     await cluster.must(1, ...create, 'old', web1)

@@ -7,7 +7,7 @@ import t from 'tap'
 import { dayMs, minuteMs } from '../../../core/base/time.ts'
 import { type Agent, sourceCommand, startAgent } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
+import { releasedCommand, releasedSkipReason, selectReleases } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const timeoutMs = 120_000
@@ -80,54 +80,60 @@ function awaitPlan(agent: Agent, nextMs: number): Promise<Job> {
   return awaitJson(agent, '/services/job', isPlanned)
 }
 
-t.test(
-  'a cluster that the released agent has moved decades ahead recovers after the upgrade',
-  { skip: await releasedSkipReason() },
-  async (t) => {
-    const released = await releasedCommand(join(lab.directory, 'released'))
-    const in1970Ms = minuteMs - Date.now()
-    let agent = await start(3, 0, released)
-    await agent.mustCli('init')
-    await agent.stop()
-    agent = await start(3, in1970Ms, released)
-    await awaitJson(agent, '/nodes', () => true)
-    setDate(3, 0)
-    await waitFor({ what: 'the step', timeoutMs }, async () => {
-      await agent.mustCli('node', 'update', '--label-add', `at=${Date.now()}`, 'n4')
-      const [node] = await awaitJson<readonly { UpdatedAt: string }[]>(agent, '/nodes', () => true)
-      return Date.parse(node.UpdatedAt) > Date.now() + decadeMs
-    })
-    await agent.mustCli(...createJob)
-    const broken = await awaitJson<Job>(agent, '/services/job', () => true)
-    t.ok(Date.parse(broken.CreatedAt) > Date.now() + 5 * decadeMs, broken.CreatedAt)
-    await agent.stop()
+for (const release of selectReleases('521d9f5')) {
+  t.test(
+    'a cluster that the released agent has moved decades ahead recovers after the upgrade',
+    { skip: await releasedSkipReason(release) },
+    async (t) => {
+      const released = await releasedCommand(join(lab.directory, 'released'), release)
+      const in1970Ms = minuteMs - Date.now()
+      let agent = await start(3, 0, released)
+      await agent.mustCli('init')
+      await agent.stop()
+      agent = await start(3, in1970Ms, released)
+      await awaitJson(agent, '/nodes', () => true)
+      setDate(3, 0)
+      await waitFor({ what: 'the step', timeoutMs }, async () => {
+        await agent.mustCli('node', 'update', '--label-add', `at=${Date.now()}`, 'n4')
+        const [node] = await awaitJson<readonly { UpdatedAt: string }[]>(
+          agent,
+          '/nodes',
+          () => true,
+        )
+        return Date.parse(node.UpdatedAt) > Date.now() + decadeMs
+      })
+      await agent.mustCli(...createJob)
+      const broken = await awaitJson<Job>(agent, '/services/job', () => true)
+      t.ok(Date.parse(broken.CreatedAt) > Date.now() + 5 * decadeMs, broken.CreatedAt)
+      await agent.stop()
 
-    agent = await start(3, 0)
-    const { CreatedAt, JobStatus } = await awaitPlan(agent, dueMs)
-    t.ok(isNear(CreatedAt), CreatedAt)
-    t.equal(JobStatus.LastExecution, broken.JobStatus.LastExecution, 'the job has not run')
-    await agent.stop()
+      agent = await start(3, 0)
+      const { CreatedAt, JobStatus } = await awaitPlan(agent, dueMs)
+      t.ok(isNear(CreatedAt), CreatedAt)
+      t.equal(JobStatus.LastExecution, broken.JobStatus.LastExecution, 'the job has not run')
+      await agent.stop()
 
-    agent = await start(3, 0, released)
-    const again = await awaitJson<Job>(agent, '/services/job', () => true)
-    t.equal(again.JobStatus.LastExecution, JobStatus.LastExecution, 'nor after a downgrade')
-    await agent.stop()
+      agent = await start(3, 0, released)
+      const again = await awaitJson<Job>(agent, '/services/job', () => true)
+      t.equal(again.JobStatus.LastExecution, JobStatus.LastExecution, 'nor after a downgrade')
+      await agent.stop()
 
-    agent = await start(3, in1970Ms)
-    await awaitStatus(agent, (text) => text.includes('n4 has a wrong clock: its date is 1970'))
-    await agent.mustCli('service', 'update', '--detach', '--label-add', 'in=1970', 'job')
-    setDate(3, 0)
-    await awaitStatus(agent, (text) => text.includes('no problems'))
-    const events = ['events', '--since', '5m', '--until', '0s', '--filter', 'type=service']
-    await waitFor({ what: 'the event of the update', timeoutMs }, async () =>
-      (await agent.mustCli(...events)).includes('service update'),
-    )
-    const job = await awaitPlan(agent, dueMs)
-    t.ok(isNear(job.UpdatedAt), job.UpdatedAt)
-    t.equal(job.JobStatus.LastExecution, JobStatus.LastExecution, 'nor after a boot in 1970')
-    await agent.stop()
-  },
-)
+      agent = await start(3, in1970Ms)
+      await awaitStatus(agent, (text) => text.includes('n4 has a wrong clock: its date is 1970'))
+      await agent.mustCli('service', 'update', '--detach', '--label-add', 'in=1970', 'job')
+      setDate(3, 0)
+      await awaitStatus(agent, (text) => text.includes('no problems'))
+      const events = ['events', '--since', '5m', '--until', '0s', '--filter', 'type=service']
+      await waitFor({ what: 'the event of the update', timeoutMs }, async () =>
+        (await agent.mustCli(...events)).includes('service update'),
+      )
+      const job = await awaitPlan(agent, dueMs)
+      t.ok(isNear(job.UpdatedAt), job.UpdatedAt)
+      t.equal(job.JobStatus.LastExecution, JobStatus.LastExecution, 'nor after a boot in 1970')
+      await agent.stop()
+    },
+  )
+}
 
 t.test('managers outvote a wrong clock, and follow a step of all clocks', async (t) => {
   const agents = await Promise.all([0, 1, 2].map((place) => start(place, 0)))

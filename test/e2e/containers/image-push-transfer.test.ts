@@ -13,12 +13,10 @@ import { startEngine } from '../../support/engine.ts'
 import { configOf, digestOf, savedImage } from '../../support/images/image-store.ts'
 import { tarOf } from '../../support/images/tar.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
+import { releasedCommand, releasedSkipReason, selectReleases } from '../../support/released.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
-
-const withReleased = { skip: (await releasedSkipReason()) ?? false }
 
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
@@ -219,15 +217,22 @@ await t.test('Docker compresses the layers during the first push, not later', as
   t.equal(new Set(stdout.match(/\w+: Reading from Docker/g)).size, 1, 'only the new layer is read')
 })
 
-await t.test('a released agent and plain Docker accept a push', withReleased, async (t) => {
-  const command = await releasedCommand(scratchDirectory(t))
-  const released = await startAgent(lab.host(2), { command })
-  for (const url of [released.url, engine.url]) {
-    const layers = [randomLayer(1_000)]
-    const before = ssh.countLogins()
-    const pushed = await runPush(url.replace('unix://', ssh.url), '-i', writeImage('old:1', layers))
-    t.match(pushed, { code: 0, stdout: `id: ${digestOf(configOf(layers))}` })
-    t.equal(ssh.countLogins() - before, 1, 'logins')
-  }
-  await released.stop()
-})
+for (const release of selectReleases('521d9f5')) {
+  const skip = (await releasedSkipReason(release)) ?? false
+  await t.test('a released agent and plain Docker accept a push', { skip }, async (t) => {
+    const command = await releasedCommand(scratchDirectory(t), release)
+    const released = await startAgent(lab.host(2), { command })
+    for (const url of [released.url, engine.url]) {
+      const layers = [randomLayer(1_000)]
+      const before = ssh.countLogins()
+      const pushed = await runPush(
+        url.replace('unix://', ssh.url),
+        '-i',
+        writeImage('old:1', layers),
+      )
+      t.match(pushed, { code: 0, stdout: `id: ${digestOf(configOf(layers))}` })
+      t.equal(ssh.countLogins() - before, 1, 'logins')
+    }
+    await released.stop()
+  })
+}

@@ -8,7 +8,7 @@ import { run } from '../../../scripts/process.ts'
 import { agentCommand, startAgent } from '../../support/agent.ts'
 import { docker } from '../../support/docker-cli.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
+import { releasedCommand, releasedSkipReason, selectReleases } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { startPebble } from '../../support/web/pebble.ts'
 import { formCluster } from '../support/cluster.ts'
@@ -92,23 +92,25 @@ t.test('a locked manager reports that it does not serve HTTPS', async (t) => {
   await awaitWarnings('info', (text) => !text.includes('HTTPS'))
 })
 
-t.test(
-  'the CLI reports that the released agent is too old for host names',
-  { skip: await releasedSkipReason() },
-  async (t) => {
-    await agent.stop()
-    agent.wipe()
-    const command = await releasedCommand(join(lab.directory, 'released'))
-    for (const engine of [cluster.engines[0], undefined]) {
-      const how = engine === undefined ? { flags: ['--runtime', 'embedded'] } : { engine }
-      const old = await startAgent(host, { command, ...how })
-      const [program = '', ...words] = [...agentCommand(), '--host', old.url]
-      for (const line of ['host ls', 'swarm init --acme off']) {
-        const ended = await run(program, [...words, ...line.split(' ')], { timeoutMs: 120_000 })
-        t.match(ended, { code: 1, stderr: /too old to support host names: upgrade it/ }, line)
+for (const release of selectReleases('521d9f5')) {
+  t.test(
+    'the CLI reports that the released agent is too old for host names',
+    { skip: await releasedSkipReason(release) },
+    async (t) => {
+      await agent.stop()
+      agent.wipe()
+      const command = await releasedCommand(join(lab.directory, 'released'), release)
+      for (const engine of [cluster.engines[0], undefined]) {
+        const how = engine === undefined ? { flags: ['--runtime', 'embedded'] } : { engine }
+        const old = await startAgent(host, { command, ...how })
+        const [program = '', ...words] = [...agentCommand(), '--host', old.url]
+        for (const line of ['host ls', 'swarm init --acme off']) {
+          const ended = await run(program, [...words, ...line.split(' ')], { timeoutMs: 120_000 })
+          t.match(ended, { code: 1, stderr: /too old to support host names: upgrade it/ }, line)
+        }
+        await old.stop()
+        old.wipe()
       }
-      await old.stop()
-      old.wipe()
-    }
-  },
-)
+    },
+  )
+}

@@ -1,5 +1,6 @@
 // Deploys a stack with guards on a current manager (n1) and a released worker (n2). The worker is
-// then upgraded, and downgraded again while no manager is reachable.
+// then upgraded, and downgraded again while no manager is reachable. In `make soak`, the release is
+// too old to apply the guards.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,18 +8,24 @@ import t from 'tap'
 import { startAgent } from '../../support/agent.ts'
 import { importTestImages } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
+import {
+  isAtLeast,
+  releasedExecutable,
+  releasedSkipReason,
+  selectOlderOrLast,
+} from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
-const lack = await releasedSkipReason('5ce05ce3')
+const release = selectOlderOrLast('5ce05ce3')
+const hasGuards = isAtLeast(release, '2ebe45ec')
+const lack = await releasedSkipReason(release)
 if (lack !== undefined) {
   t.plan(0, lack)
   process.exit(0)
 }
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
-const command = await releasedCommand(join(lab.directory, 'released'), '5ce05ce3')
-const released = { command, startTimeoutMs: 120_000 }
+const released = { command: [await releasedExecutable(release)], startTimeoutMs: 120_000 }
 const [manager, first] = await Promise.all([
   startAgent(lab.host(0), {}),
   startAgent(lab.host(1), released),
@@ -83,22 +90,31 @@ async function awaitAnswer(wanted: RegExp, request: () => Promise<string>): Prom
 const served = /^HTTP\S+ 200/
 const closed = /^HTTP\S+ 401[\s\S]*until its agent is upgraded/
 
-await t.test('a released worker rejects the guarded path and serves the rest', async (t) => {
-  t.match(await deploy(`ann:${hash}\n`), { code: 0 })
-  await awaitAnswer(served, () => ask(0, '/index.html'))
-  await awaitAnswer(served, () => ask(1, '/'))
-  t.match(await ask(0, '/index.html', 'bob'), /^HTTP\S+ 401/)
-  t.match(await ask(1, '/index.html'), closed)
-  const status = (await manager.cli('status')).stdout.replaceAll(/\s+/g, ' ')
-  t.match(status, /n2 runs an agent .* does not serve shop.lan\/index.html/)
-  t.match(status, 'Upgrade the agent on n2')
-  const list = await manager.cli('host', 'ls')
-  t.match(list.stdout, /FEATURES\n.* hsts\n.* allow,auth\n/)
-  t.match(list.stderr, 'node n2: This node runs an agent that is too old')
-  const inspected = await manager.mustCli('host', 'inspect', 'shop.lan')
-  t.match(JSON.parse(inspected)[0].Routes[1], { BasicAuth: true, AuthSecret: 'shop_users' })
-  t.notMatch(inspected, hash)
-})
+await t.test(
+  'a released worker lets no stranger reach the guarded path, and serves the rest',
+  async (t) => {
+    t.match(await deploy(`ann:${hash}\n`), { code: 0 })
+    await awaitAnswer(served, () => ask(0, '/index.html'))
+    await awaitAnswer(served, () => ask(1, '/'))
+    t.match(await ask(0, '/index.html', 'bob'), /^HTTP\S+ 401/)
+    const status = (await manager.cli('status')).stdout.replaceAll(/\s+/g, ' ')
+    const list = await manager.cli('host', 'ls')
+    t.match(list.stdout, /FEATURES\n.* hsts\n.* allow,auth\n/)
+    if (hasGuards) {
+      await awaitAnswer(served, () => ask(1, '/index.html'))
+      t.match(await ask(1, '/index.html', 'bob'), /^HTTP\S+ 401/)
+      t.notMatch(status + list.stderr, 'runs an agent')
+    } else {
+      t.match(await ask(1, '/index.html'), closed)
+      t.match(status, /n2 runs an agent .* does not serve shop.lan\/index.html/)
+      t.match(status, 'Upgrade the agent on n2')
+      t.match(list.stderr, 'node n2: This node runs an agent that is too old')
+    }
+    const inspected = await manager.mustCli('host', 'inspect', 'shop.lan')
+    t.match(JSON.parse(inspected)[0].Routes[1], { BasicAuth: true, AuthSecret: 'shop_users' })
+    t.notMatch(inspected, hash)
+  },
+)
 
 await t.test('a deployment changes the users, and a faulty one changes nothing', async (t) => {
   const tasks = () => manager.mustCli('stack', 'ps', '-q', 'shop')
@@ -113,7 +129,7 @@ await t.test('a deployment changes the users, and a faulty one changes nothing',
 })
 
 await t.test(
-  'the worker serves the path after an upgrade, but not after a downgrade',
+  'the worker serves the path after an upgrade, and keeps it guarded after a downgrade',
   async (t) => {
     await worker.stop()
     worker = await startAgent(lab.host(1), {})
@@ -121,6 +137,8 @@ await t.test(
     await worker.stop()
     await manager.stop()
     worker = await startAgent(lab.host(1), released)
-    t.match(await awaitAnswer(/^HTTP/, () => ask(1, '/index.html', 'bob')), closed)
+    const refusedUser = hasGuards ? 'ann' : 'bob'
+    const answer = await awaitAnswer(/^HTTP/, () => ask(1, '/index.html', refusedUser))
+    t.match(answer, hasGuards ? /^HTTP\S+ 401/ : closed)
   },
 )

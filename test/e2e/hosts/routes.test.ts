@@ -1,22 +1,23 @@
-// Tests the route from a host label to a container. Node n1 uses Docker, n2 does not, n3 runs the
-// released agent, and n4 is a client. No service publishes or specifies a port, and no ACME server
-// is used.
+// Tests the route from a host label to a container. Node n1 uses Docker, n2 does not, n3 runs a
+// released agent, and n4 is a client. In `make soak`, the release is too old for domains. No service
+// publishes or specifies a port, and no ACME server is used.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { importTestImages } from '../../support/images/images.ts'
-import { releasedSkipReason } from '../../support/released.ts'
+import { isAtLeast, releasedSkipReason, selectOlderOrLast } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openMixedCluster } from '../support/mixed-cluster.ts'
 import { shell } from '../support/one-node.ts'
 
-const lack = await releasedSkipReason()
+const commit = selectOlderOrLast('521d9f5')
+const lack = await releasedSkipReason(commit)
 if (lack !== undefined) {
   t.plan(0, lack)
   process.exit(0)
 }
-const cluster = await openMixedCluster()
+const cluster = await openMixedCluster(commit)
 t.teardown(() => cluster.lab.close())
 const releases = ['present', 'present', 'released'] as const
 await Promise.all(releases.map((release, place) => cluster.put(place, release)))
@@ -101,10 +102,14 @@ await t.test(
     await change('--label-add', 'skep.host=shop.lan')
     await awaitListed(/shop:3000 +from the internal CA/)
     writeFileSync(root, await cluster.must(0, 'host', 'ca'))
-    await awaitListed(
-      /tasks of shop on n3 receive no requests for shop.lan: upgrade the agent on those nodes/,
-    )
-    for (const place of [0, 1]) await awaitPages(place, ['n1 3000', 'n2 3000'])
+    if (isAtLeast(commit, '5ce05ce3')) {
+      for (const place of [0, 1, 2]) await awaitPages(place, ['n1 3000', 'n2 3000', 'n3 3000'])
+    } else {
+      await awaitListed(
+        /tasks of shop on n3 receive no requests for shop.lan: upgrade the agent on those nodes/,
+      )
+      for (const place of [0, 1]) await awaitPages(place, ['n1 3000', 'n2 3000'])
+    }
     t.same(await containers(), before)
   },
 )

@@ -12,12 +12,11 @@ import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
 import { importImage, shellImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
+import { releasedCommand, releasedSkipReason, selectReleases } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const timeoutMs = 120_000
-const lack = await releasedSkipReason()
-const lab = await openLab({ hosts: lack === undefined ? 3 : 2 })
+const lab = await openLab({ hosts: 3 })
 const tmuxSocket = join(lab.directory, 'tmux.sock')
 const tmux = async (...words: readonly string[]): Promise<string> =>
   (await run('tmux', ['-u', '-f', '/dev/null', '-S', tmuxSocket, ...words], { timeoutMs })).stdout
@@ -247,38 +246,41 @@ t.test(
   },
 )
 
-t.test(
-  'a node with the released agent is reported as missing, and the other nodes are shown',
-  { skip: lack ?? false },
-  async (t) => {
-    const command = await releasedCommand(join(lab.directory, 'released'))
-    const old = await startAgent(lab.host(2), { command, flags })
-    await old.mustCli(
-      'swarm',
-      'join',
-      '--availability',
-      'drain',
-      '--token',
-      await token(),
-      manager.host.address,
-    )
-    const { Nodes } = await awaitUsage('', ({ Missed }) =>
-      /too old.*upgrade it/.test(Missed[0]?.Reason ?? ''),
-    )
-    t.same(
-      Nodes.map(({ Name }) => Name),
-      ['n1', 'n2'],
-    )
-    t.match(await manager.cli('--host', old.url, 'top'), {
-      code: 1,
-      stderr: /too old to report resource usage: upgrade it/,
-    })
-    await old.mustCli('swarm', 'leave')
-    await awaitUsage('', ({ Missed }) => Missed.length === 0)
-    await manager.mustCli('node', 'rm', '--force', 'n3')
-    await old.stop()
-  },
-)
+for (const release of selectReleases('521d9f5')) {
+  const skip = (await releasedSkipReason(release)) ?? false
+  t.test(
+    'a node with the released agent is reported as missing, and the other nodes are shown',
+    { skip },
+    async (t) => {
+      const command = await releasedCommand(join(lab.directory, 'released'), release)
+      const old = await startAgent(lab.host(2), { command, flags })
+      await old.mustCli(
+        'swarm',
+        'join',
+        '--availability',
+        'drain',
+        '--token',
+        await token(),
+        manager.host.address,
+      )
+      const { Nodes } = await awaitUsage('', ({ Missed }) =>
+        /too old.*upgrade it/.test(Missed[0]?.Reason ?? ''),
+      )
+      t.same(
+        Nodes.map(({ Name }) => Name),
+        ['n1', 'n2'],
+      )
+      t.match(await manager.cli('--host', old.url, 'top'), {
+        code: 1,
+        stderr: /too old to report resource usage: upgrade it/,
+      })
+      await old.mustCli('swarm', 'leave')
+      await awaitUsage('', ({ Missed }) => Missed.length === 0)
+      await manager.mustCli('node', 'rm', '--force', 'n3')
+      await old.stop()
+    },
+  )
+}
 
 t.test('a disconnected node is reported as missing until it reconnects', async (t) => {
   lab.host(1).cut()

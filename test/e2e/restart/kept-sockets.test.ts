@@ -8,7 +8,7 @@ import { present } from '../../../core/base/assert.ts'
 import { agentCommand } from '../../support/agent.ts'
 import { tail } from '../../support/daemon.ts'
 import type { Host } from '../../support/lab.ts'
-import { releasedCommand } from '../../support/released.ts'
+import { releasedCommand, selectReleases } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
 import {
@@ -310,18 +310,20 @@ t.test('a stop closes the ports, and only a restart keeps the traffic process', 
   await stopAll()
 })
 
-t.test(
-  'an early release that returns after a crash gets the ports, but cannot restart',
-  async (t) => {
-    await cluster.agent(1).kill()
-    const command = await releasedCommand(`${cluster.lab.directory}/released`, '5ce05ce3')
-    await cluster.start(1, command)
-    await awaitTrafficCount(n2, 0)
-    await waitFor({ what: 'open port', ...patience }, isPortOpen)
-    await t.rejects(cluster.must(1, 'restart'), /is too old to restart itself/)
-    t.match(await cluster.agent(1).request({ path: '/_ping' }), { status: 200 })
-  },
-)
+for (const release of selectReleases('5ce05ce3')) {
+  t.test(
+    'an early release that returns after a crash gets the ports, but cannot restart',
+    async (t) => {
+      await cluster.agent(1).kill()
+      const command = await releasedCommand(`${cluster.lab.directory}/released`, release)
+      await cluster.start(1, command)
+      await awaitTrafficCount(n2, 0)
+      await waitFor({ what: 'open port', ...patience }, isPortOpen)
+      await t.rejects(cluster.must(1, 'restart'), /is too old to restart itself/)
+      t.match(await cluster.agent(1).request({ path: '/_ping' }), { status: 200 })
+    },
+  )
+}
 
 t.test('a node that leaves its cluster keeps no traffic process', async (t) => {
   await must('leave', '--force')

@@ -13,7 +13,7 @@ import { startEngine } from '../../support/engine.ts'
 import { imageArchive, importImage, shellImage, webImage } from '../../support/images/images.ts'
 import { startRegistry } from '../../support/images/registry.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
+import { releasedCommand, releasedSkipReason, selectReleases } from '../../support/released.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
@@ -182,14 +182,16 @@ t.test('an archive for another platform is refused', async (t) => {
   })
 })
 
-const skip = (await releasedSkipReason('2ebe45ec')) ?? false
-t.test("a release's stack with an image that was built by hand is kept", { skip }, async (t) => {
-  await importImage(bare, shellImage('localhost/hand-web', 'latest'))
-  const released = await releasedCommand(pathOf('released'), '2ebe45ec')
-  const words = [...released, '--host', bare.url, 'stack', 'deploy', 'hand']
-  t.match(await client.run(['env', '-C', pathOf('shop'), ...words], 120_000), { code: 0 })
-  t.match(await stack(bare, 'none', 'deploy hand'), { code: 0, stdout: 'Unchanged services' })
-})
+for (const release of selectReleases('2ebe45ec')) {
+  const skip = (await releasedSkipReason(release)) ?? false
+  t.test("a release's stack with an image that was built by hand is kept", { skip }, async (t) => {
+    await importImage(bare, shellImage('localhost/hand-web', 'latest'))
+    const released = await releasedCommand(pathOf('released'), release)
+    const words = [...released, '--host', bare.url, 'stack', 'deploy', 'hand']
+    t.match(await client.run(['env', '-C', pathOf('shop'), ...words], 120_000), { code: 0 })
+    t.match(await stack(bare, 'none', 'deploy hand'), { code: 0, stdout: 'Unchanged services' })
+  })
+}
 
 t.test("the built-in runtime accepts the parent cgroup of buildx's container", async (t) => {
   const words = ['create', '--cgroup-parent', '/docker/buildx', 'localhost/buildx:1']

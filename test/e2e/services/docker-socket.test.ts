@@ -1,5 +1,5 @@
-// Tests what a container finds at /var/run/docker.sock. The manager n1 has Docker and starts with a
-// released agent. The manager n2 has the built-in runtime.
+// Tests what a container finds at /var/run/docker.sock. The manager n1 has Docker, and the manager n2
+// has the built-in runtime. In `make soak`, n1 starts with a release that mounts Docker's own socket.
 
 import { rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,14 +9,14 @@ import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { startEngine } from '../../support/engine.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
+import { releasedCommand, releasedSkipReason, selectReleases } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
 
-const release = '2ebe45ec'
+const [release] = selectReleases('2ebe45ec')
 const socket = '/var/run/docker.sock'
-const skip = (await releasedSkipReason(release)) ?? false
+const skip = (release && (await releasedSkipReason(release))) ?? false
 
 /** Returns the process of the service's container on the agent's node, once it runs. */
 function pidOf(agent: Agent, service: string): Promise<string> {
@@ -46,9 +46,13 @@ t.test(
     const engine = await startEngine(lab.host(0))
     symlinkSync(engine.socket, lab.host(0).pathOf('/run/docker.sock'))
     await importImage(engine, shellImage())
-    const command = await releasedCommand(join(lab.directory, 'released'), release)
-    const released = await startAgent(lab.host(0), { engine, command, startTimeoutMs: 120_000 })
-    const client = { host: released.url }
+    const command = release && (await releasedCommand(join(lab.directory, 'released'), release))
+    let n1 = await startAgent(lab.host(0), {
+      engine,
+      startTimeoutMs: 120_000,
+      ...(command && { command }),
+    })
+    const client = { host: n1.url }
     const create = (name: string, ...flags: readonly string[]): Promise<string> =>
       mustDocker(
         client,
@@ -62,25 +66,30 @@ t.test(
         ],
       )
     await mustDocker(client, 'swarm', 'init')
-    await create('old')
-    const pid = await pidOf(released, 'old')
-    await released.stop()
-    const n1 = await startAgent(lab.host(0), { engine })
+    let pid: string | undefined
+    if (release !== undefined) {
+      await create('old')
+      pid = await pidOf(n1, 'old')
+      await n1.stop()
+      n1 = await startAgent(lab.host(0), { engine })
+    }
     const n2 = await startAgent(lab.host(1))
     const cluster = new Cluster({ lab, agents: [n1, n2], engines: [engine] })
     await importImage(n2, shellImage())
     await cluster.awaitNodes(([node]) => node?.status === 'Ready')
     await n2.mustCli('join', await n1.mustCli('token', 'manager', '-q'))
 
-    await t.test('a service of a release keeps Docker until it gets the label', async (t) => {
-      t.equal(await pidOf(n1, 'old'), pid)
-      await n1.mustCli('service', 'update', '--force', '--update-monitor', '1ms', 'old')
-      t.equal(await serverOf(n1, 'old'), 'engine')
-      t.match((await n1.cli('status')).stdout, "old sees only its node's Docker")
-      await n1.mustCli('service', 'update', '--label-add', 'skep.docker-socket=cluster', 'old')
-      t.equal(await serverOf(n1, 'old'), 'cluster')
-      t.notMatch((await n1.cli('status')).stdout, 'Docker')
-    })
+    if (release !== undefined) {
+      await t.test('a service of a release keeps Docker until it gets the label', async (t) => {
+        t.equal(await pidOf(n1, 'old'), pid)
+        await n1.mustCli('service', 'update', '--force', '--update-monitor', '1ms', 'old')
+        t.equal(await serverOf(n1, 'old'), 'engine')
+        t.match((await n1.cli('status')).stdout, "old sees only its node's Docker")
+        await n1.mustCli('service', 'update', '--label-add', 'skep.docker-socket=cluster', 'old')
+        t.equal(await serverOf(n1, 'old'), 'cluster')
+        t.notMatch((await n1.cli('status')).stdout, 'Docker')
+      })
+    }
 
     await t.test('the label engine keeps Docker for a new service', async (t) => {
       await create('local', '--label', 'skep.docker-socket=engine')

@@ -8,7 +8,7 @@ import { Agent, agentCommand, sourceCommand } from '../../support/agent.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
 import { importTestImages } from '../../support/images/images.ts'
 import { type Lab, openLab } from '../../support/lab.ts'
-import { releasedCommand } from '../../support/released.ts'
+import { type ReleasedCommit, releasedExecutable } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from './cluster.ts'
 
@@ -31,13 +31,14 @@ const startTimeoutMs = 120_000
 /** Nodes by their host names. */
 type Nodes = ReadonlyMap<string, NodeJson>
 
-export async function openMixedCluster(): Promise<MixedCluster> {
+export async function openMixedCluster(commit: ReleasedCommit): Promise<MixedCluster> {
+  const released = [await releasedExecutable(commit)]
   const lab = await openLab({ hosts: 4 })
   try {
     const [node = '', ...rest] = sourceCommand
     const program = join(import.meta.dirname, '../../support/programs/later-agent.program.ts')
     const commands = {
-      released: await releasedCommand(join(lab.directory, 'released')),
+      released,
       present: agentCommand(),
       later: [node, '--import', program, ...rest],
     }

@@ -1,5 +1,5 @@
 // Two sites of one machine each share a target, and have a volume of the same name. Both start with
-// the last release whose backups have no origin.
+// a release. In `make soak`, it is the last release whose backups have no origin.
 
 import { execFileSync } from 'node:child_process'
 import * as fs from 'node:fs'
@@ -8,11 +8,13 @@ import { type Agent, startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedExecutable } from '../../support/released.ts'
+import { isAtLeast, releasedExecutable, selectOlderOrLast } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const timeoutMs = 120_000
-const released = [await releasedExecutable('2ebe45ec')]
+const release = selectOlderOrLast('2ebe45ec')
+const released = [await releasedExecutable(release)]
+const hasUntagged = !isAtLeast(release, '72a6e077')
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const target = `${lab.directory}/target`
@@ -78,7 +80,7 @@ async function openSite(place: number): Promise<Agent> {
 let [a, b] = await Promise.all([openSite(0), openSite(1)])
 
 t.test(
-  'released and current agents restore, and never expire, the backups of the other',
+  'released and current agents restore the backups of the other, and expire only their own origin',
   async (t) => {
     const old = await backUp(a, 'echo old > /d/file')
     await a.stop()
@@ -87,8 +89,13 @@ t.test(
     t.match(await retry(a, 'volume', 'restore', 'notes'), `Restored backup ${old}`)
     t.equal(await shell(a, 'cat /d/file'), 'old')
     const id = await backUp(a, 'echo a > /d/file')
-    t.match(await list(a), new RegExp(`${id} .*\\(current\\)\n${old} .* untagged$`))
-    await backUp(b, 'echo b > /d/file')
+    if (hasUntagged) {
+      t.match(await list(a), new RegExp(`${id} .*\\(current\\)\n${old} .* untagged$`))
+      await backUp(b, 'echo b > /d/file')
+    } else {
+      t.same((await list(a)).match(/^[a-f\d]{8}/gm), [id], 'the upgrade has kept the origin')
+      await shell(b, 'echo b > /d/file')
+    }
     await restore(b, id)
     t.equal(await shell(b, 'cat /d/file'), 'a')
   },
@@ -106,16 +113,21 @@ t.test('two sites keep and restore their own backups', async (t) => {
   await backUp(a, 'true')
   await restore(b)
   t.equal(await shell(b, 'cat /d/file'), 'b')
-  t.equal((await list(a)).split('\n').length, 5)
+  t.equal((await list(a)).split('\n').length, hasUntagged ? 5 : 4)
 })
 
 t.test('status notes other origins until they are deleted', async (t) => {
   await label(a, 'skep.backup.schedule=0 0 29 2 *')
   await backUp(a, 'true')
-  await awaitStatus(a, /no problems.*other origins.*untagged \(1 backup/)
+  await awaitStatus(
+    a,
+    hasUntagged
+      ? /no problems.*other origins.*untagged \(1 backup/
+      : /no problems.*other origins.*\w{6}-\w{6} \(1 backup/,
+  )
   const [own = '', other = ''] = new Set((await list(a)).match(/\w{6}-\w{6}/g))
   t.match(await a.cli('volume', 'forget', 'notes', own), { code: 1, stderr: /current origin/ })
-  for (const origin of ['untagged', other]) {
+  for (const origin of hasUntagged ? ['untagged', other] : [other]) {
     t.equal(
       await a.mustCli('volume', 'forget', 'notes', origin),
       'Deleted 1 backup of volume notes.',

@@ -1,5 +1,6 @@
-// Tests that the data of Compose projects is kept, backed up and moved. The site begins and ends on the
-// last release. n1 is a manager with the built-in runtime, and n2 is a worker with Docker.
+// Tests that the data of Compose projects is kept, backed up and moved. The site begins and ends on a
+// release. In `make soak`, that release neither names anonymous volumes nor sends a project's files.
+// n1 is a manager with the built-in runtime, and n2 is a worker with Docker.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,17 +11,23 @@ import { startEngine } from '../../support/engine.ts'
 import { createRepository } from '../../support/git-server.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
-import { releasedExecutable, releasedSkipReason } from '../../support/released.ts'
+import {
+  isAtLeast,
+  releasedExecutable,
+  releasedSkipReason,
+  selectOlderOrLast,
+} from '../../support/released.ts'
 import { selectVariants } from '../../support/variants.ts'
 import { CounterSite, n1, n2 } from './counter-site.ts'
 
-const skipReason = await releasedSkipReason('2ebe45ec')
+const release = selectOlderOrLast('2ebe45ec')
+const skipReason = await releasedSkipReason(release)
 if (skipReason !== undefined) {
   t.plan(0, skipReason)
   process.exit(0)
 }
 const parts = selectVariants(['deployed', 'docker', 'followed', 'power cut'], ['deployed'])
-const released = [await releasedExecutable('2ebe45ec')]
+const released = [await releasedExecutable(release)]
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
 const disk = join(lab.directory, 'srv')
@@ -145,19 +152,21 @@ await t.test("an image's VOLUME survives a crash and an update, and has backups"
   await awaitLog('image a a b', ...names)
 })
 
-await t.test("a release's project moves, and the next deployment leaves it there", async (t) => {
-  const move = () => site.cli(n1, 'volume', 'mv', join(disk, 'notes/data'), 'n2')
-  t.match(await move(), { code: 1, stderr: /also needs \S+motd/ })
-  await site.inVolume(n2, disk, 'mkdir notes; echo motd >notes/motd')
-  // A deployment makes the nodes check their paths again.
-  await deploy('notes', notes)
-  await site.until('the move', async () => (await move()).code === 0)
-  await awaitLog('a a', 'notes_app')
-  // This deployment sends ./motd, which replaces the task.
-  await deploy('notes', notes)
-  await awaitLog('a a a', 'notes_app')
-  t.equal(await nodeOf('notes_app'), 'n2')
-})
+if (!isAtLeast(release, '72a6e077')) {
+  await t.test("a release's project moves, and the next deployment leaves it there", async (t) => {
+    const move = () => site.cli(n1, 'volume', 'mv', join(disk, 'notes/data'), 'n2')
+    t.match(await move(), { code: 1, stderr: /also needs \S+motd/ })
+    await site.inVolume(n2, disk, 'mkdir notes; echo motd >notes/motd')
+    // A deployment makes the nodes check their paths again.
+    await deploy('notes', notes)
+    await site.until('the move', async () => (await move()).code === 0)
+    await awaitLog('a a', 'notes_app')
+    // This deployment sends ./motd, which replaces the task.
+    await deploy('notes', notes)
+    await awaitLog('a a a', 'notes_app')
+    t.equal(await nodeOf('notes_app'), 'n2')
+  })
+}
 
 const [schedule, copies] = [
   { 'skep.backup.schedule': '0 3 1 1 *' },
