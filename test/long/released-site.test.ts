@@ -1,5 +1,5 @@
-// Sets up the site test's shop with the last release, and upgrades it, rolls it back and upgrades it
-// again. All checks of the site test follow each step (test/chaos/README.md).
+// Sets up the site test's shop with each release that has `agent upgrade`, and upgrades it, rolls it back
+// and upgrades it again. All checks of the site test follow each step (test/chaos/README.md).
 
 import t from 'tap'
 import { chaosNeeds, installMissing } from '../../scripts/lab/packages.ts'
@@ -12,24 +12,32 @@ import { awaitScheduledBackup, backUp, restore } from '../chaos/shop/saved-data.
 import { insist } from '../chaos/site.ts'
 import { detached } from '../chaos/workloads.ts'
 import { builtAgent } from '../support/executables.ts'
-import { releasedExecutable } from '../support/released.ts'
+import {
+  isAtLeast,
+  type ReleasedCommit,
+  releasedExecutable,
+  releases,
+  upgradableReleases,
+} from '../support/released.ts'
 
 await installMissing((line) => t.comment(line), chaosNeeds)
 const current = builtAgent()
-process.env['AGENT_BIN'] = await releasedExecutable('2ebe45ec')
+let release: ReleasedCommit
 
 async function upgrade({ shop }: RoundContext, word: string): Promise<void> {
-  // The release serves its ports from the agent's own process.
+  // Since 72a6e077, a connection survives one upgrade, so the check needs new connections. Earlier
+  // releases serve their ports from the agent's own process.
   shop.connections.excuseAll()
+  if (isAtLeast(release, '72a6e077')) await shop.connections.reopen()
   await shop.run('upgrade', '--monitor=2s', word)
   for (const machine of shop.site.machines) {
-    const isRelease = (await insist(machine, ['--version'])).includes('0.2.0')
+    const isRelease = (await insist(machine, ['--version'])).includes(releases[release].version)
     if (isRelease !== (word === '--rollback'))
       throw new Error(`${machine.name} has the wrong version.`)
   }
 }
 
-/** By default, the release keeps only the last backup of each day, and the checks expect more. */
+/** By default, 2ebe45ec keeps only the last backup of each day, and the checks expect more. */
 async function keepBackups({ shop }: RoundContext): Promise<void> {
   for (const { service } of shop.stores)
     await shop.run('service', 'update', ...detached, '--label-add=skep.backup.keep=100', service)
@@ -58,16 +66,20 @@ const steps: Readonly<Record<string, Action>> = {
   update: actions.update,
 }
 
-t.test('a site of the last release survives an upgrade, a rollback and a restore', async (t) => {
-  const plans = Object.entries(steps).map(([kind, action], index) => {
-    return { seed: 1, round: index + 1, kind, action, choice: 0 }
+for (const commit of upgradableReleases) {
+  await t.test(`a site of ${commit} survives an upgrade, a rollback and a restore`, async (t) => {
+    release = commit
+    process.env['AGENT_BIN'] = await releasedExecutable(commit)
+    const plans = Object.entries(steps).map(([kind, action], index) => {
+      return { seed: 1, round: index + 1, kind, action, choice: 0 }
+    })
+    const report = await runChaos({
+      scenario: shopScenario,
+      nextPlan: ({ rounds, failures }) => (failures.length > 0 ? undefined : plans[rounds]),
+      print: (text) => t.comment(text),
+    })
+    t.comment(report.format())
+    t.same(report.failures.map(formatFailure), [])
+    t.equal(report.recoveries.length, plans.length, 'all checks passed after every step')
   })
-  const report = await runChaos({
-    scenario: shopScenario,
-    nextPlan: ({ rounds, failures }) => (failures.length > 0 ? undefined : plans[rounds]),
-    print: (text) => t.comment(text),
-  })
-  t.comment(report.format())
-  t.same(report.failures.map(formatFailure), [])
-  t.equal(report.recoveries.length, plans.length, 'all checks passed after every step')
-})
+}
