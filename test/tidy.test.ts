@@ -158,7 +158,7 @@ const planted = [
     files: { 'net/cluster/x.ts': "// X.\nimport { randomBytes } from 'node:crypto'\n" },
     want:
       'net/cluster/x.ts:2: node:crypto may be imported only by ' +
-      'agent/base/clock.ts, net/secure/crypto.ts, agent/upgrade/files/blocks.ts, agent/cli/stacks/version-digest.ts, agent/cli/swarm/swarm-ca.ts, agent/volume/restic/keys.ts, agent/base/sha256.ts',
+      'agent/base/clock.ts, net/secure/crypto.ts, agent/upgrade/files/blocks.ts, agent/cli/stacks/resolve/version-digest.ts, agent/cli/swarm/swarm-ca.ts, agent/volume/restic/keys.ts, agent/base/sha256.ts',
   },
   {
     name: 'a call of console.log',

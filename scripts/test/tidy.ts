@@ -308,7 +308,7 @@ const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
   msgpackr: ['net/wire/codec.ts'],
   tweetnacl: ['net/secure/crypto.ts'],
   undici: ['agent/containers/docker/docker-client.ts'],
-  yaml: ['agent/cli/stacks/yaml.ts', 'agent/containers/cdi/yaml.worker.ts'],
+  yaml: ['agent/cli/stacks/resolve/yaml.ts', 'agent/containers/cdi/yaml.worker.ts'],
   'node:ffi': ['net/native/ffi.ts'],
   'node:dgram': ['net/linux/sockets/datagram-socket.ts'],
   // An unhandled 'error' event crashes the process, and these files make sure that a listener is
@@ -332,7 +332,7 @@ const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
   ],
   'node:crypto': [
     ...['agent/base/clock.ts', 'net/secure/crypto.ts', 'agent/upgrade/files/blocks.ts'],
-    ...['agent/cli/stacks/version-digest.ts', 'agent/cli/swarm/swarm-ca.ts'],
+    ...['agent/cli/stacks/resolve/version-digest.ts', 'agent/cli/swarm/swarm-ca.ts'],
     ...['agent/volume/restic/keys.ts', 'agent/base/sha256.ts'],
   ],
   'node:timers': ['agent/base/clock.ts'],

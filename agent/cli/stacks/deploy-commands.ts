@@ -74,7 +74,7 @@ export const deployCommands: readonly CliCommand[] = [
       { name: 'pull', kind: 'bool', help: 'Pull newer versions of the base images' },
       quietProgressFlag,
     ],
-    run: async (context) => (await import('./build-images.ts')).buildStack(context),
+    run: async (context) => (await import('./resolve/build-images.ts')).buildStack(context),
   },
   {
     type: 'command',

@@ -16,8 +16,8 @@ import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseCsv } from '../flags/csv.ts'
 import { writeWarning } from '../messages.ts'
-import { type FoundVariables, withFallbacks, withVariables } from './project-variables.ts'
-import type { Source } from './source-file.ts'
+import { type FoundVariables, withFallbacks, withVariables } from './resolve/project-variables.ts'
+import type { Source } from './resolve/source-file.ts'
 
 export interface Project {
   /** The files to merge, in order. */
@@ -84,7 +84,7 @@ export async function findProject({ args, flags, io }: CommandContext): Promise<
   const directory = first === '-' ? io.directory : absolutePath(io.directory, `${first}/..`)
   if (!isDiscovered || directory !== io.directory) env = await withDotenv(env, directory)
   // Commands look for a project in any directory, and need the YAML parser only if there is one.
-  const { readSource } = await import('./source-file.ts')
+  const { readSource } = await import('./resolve/source-file.ts')
   const sources = new Map<string, Source>()
   for (const path of new Set(paths)) sources.set(path, await readSource(io, path))
   const stack = given ?? projectName(io, { sources, env, directory, isDiscovered })

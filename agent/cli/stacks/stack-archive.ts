@@ -15,15 +15,15 @@ import { type CommandContext, exitError } from '../command.ts'
 import { type Builder, exportImage, pullImage, withBuilder } from '../images/builder.ts'
 import { openTarget, pushArchived, shortName } from '../images/push.ts'
 import { writeLine, writeWarning } from '../messages.ts'
-import { buildServices, exportBuilt } from './build-images.ts'
-import { type LoadedFiles, loadFiles } from './compose-files.ts'
+import { buildServices, exportBuilt } from './resolve/build-images.ts'
+import { type LoadedFiles, loadFiles } from './resolve/compose-files.ts'
 import {
   askedPlatform,
   isForPlatform,
   type PlatformOf,
   restrictedImage,
-} from './image-platforms.ts'
-import type { PinnedImage } from './stack-images.ts'
+} from './resolve/image-platforms.ts'
+import type { PinnedImage } from './resolve/stack-images.ts'
 import { checkStackName } from './stack-list.ts'
 import { withOwnFlags } from './up-flags.ts'
 

@@ -7,10 +7,10 @@ import { rulesKey } from '../../../core/compose/rules.ts'
 import { chooseRules } from '../../../core/compose/rules-choice.ts'
 import type { CommandContext } from '../command.ts'
 import { withoutMessages, writeWarning } from '../messages.ts'
-import { type LoadedFiles, loadFiles } from './compose-files.ts'
-import { checkFragment, checkOwnConflicts, checkStack } from './stack-check.ts'
+import { type LoadedFiles, loadFiles } from './resolve/compose-files.ts'
+import { checkFragment, checkOwnConflicts, checkStack } from './resolve/stack-check.ts'
+import { formatYaml } from './resolve/yaml.ts'
 import { checkStackName } from './stack-list.ts'
-import { formatYaml } from './yaml.ts'
 
 /** Runs `stack config`. */
 export async function showConfig(context: CommandContext): Promise<undefined> {

@@ -134,7 +134,7 @@ async function projectClaims(context: CommandContext): Promise<readonly Claim[]>
     args: [stack],
     flags: flagValues([], given),
   }
-  const { loadFiles } = await import('./compose-files.ts')
+  const { loadFiles } = await import('./resolve/compose-files.ts')
   try {
     const { file } = await loadFiles(quiet, { isInterpolating: true, isForCluster: true })
     const common = { stack, user: '', isVague: false }

@@ -9,11 +9,12 @@ import type { PlanJson } from '../../../core/stack/plan-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
-import type { LoadedFiles } from './compose-files.ts'
-import { copyToNodes } from './copied-files.ts'
-import { forgetPendingImages } from './manager-images.ts'
 import { warnOfServiceName } from './project-names.ts'
-import { withUploads } from './secret-versions.ts'
+import type { LoadedFiles } from './resolve/compose-files.ts'
+import { copyToNodes } from './resolve/copied-files.ts'
+import { forgetPendingImages } from './resolve/manager-images.ts'
+import { withUploads } from './resolve/secret-versions.ts'
+import { type ResolvedStack, resolveStack } from './resolve/stack-resolve.ts'
 import {
   type AppliedJson,
   fetchPlan,
@@ -22,7 +23,6 @@ import {
   writeChanges,
   writePlanWarnings,
 } from './stack-plan.ts'
-import { type ResolvedStack, resolveStack } from './stack-resolve.ts'
 import { changesOf, followDeployment } from './stack-wait.ts'
 import { withOwnFlags } from './up-flags.ts'
 

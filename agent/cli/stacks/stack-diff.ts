@@ -3,8 +3,8 @@
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { type ListForm, writeFormatted } from '../output/list.ts'
+import { resolveStack } from './resolve/stack-resolve.ts'
 import { changesOf, fetchPlan, refusalOf, writeChanges, writePlanWarnings } from './stack-plan.ts'
-import { resolveStack } from './stack-resolve.ts'
 import { withOwnFlags } from './up-flags.ts'
 
 const changeForm: ListForm = {

@@ -14,8 +14,8 @@ import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLine } from '../messages.ts'
 import { type Colour, paint } from '../output/colour.ts'
-import type { LoadedFiles } from './compose-files.ts'
-import type { ResolvedStack } from './stack-resolve.ts'
+import type { LoadedFiles } from './resolve/compose-files.ts'
+import type { ResolvedStack } from './resolve/stack-resolve.ts'
 
 /** The response to a deployment or a rollback. An older leader stores no revision. */
 export interface AppliedJson extends PlanJson {

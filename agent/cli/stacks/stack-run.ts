@@ -17,14 +17,14 @@ import { attempt, type CommandContext, exitError, unlessFailing } from '../comma
 import { flagValues } from '../flags/flags.ts'
 import { withoutMessages, writeLine } from '../messages.ts'
 import { createService, type RunSource, runOneOff } from '../services/service-run.ts'
-import { copyToNodes } from './copied-files.ts'
 import { findProject, type Project } from './find-project.ts'
 import { checkOrigin } from './project-names.ts'
-import { type StackFile, withUploads } from './secret-versions.ts'
+import { copyToNodes } from './resolve/copied-files.ts'
+import { type StackFile, withUploads } from './resolve/secret-versions.ts'
+import { type ResolvedStack, resolveStack } from './resolve/stack-resolve.ts'
 import { startMembers } from './stack-lifecycle.ts'
 import { readMembers } from './stack-members.ts'
 import { fetchPlan, refusalOf } from './stack-plan.ts'
-import { type ResolvedStack, resolveStack } from './stack-resolve.ts'
 
 export async function runInStack(context: CommandContext): Promise<number> {
   const { api, io } = context

@@ -3,7 +3,7 @@
 import { type CommandContext, exitError } from '../command.ts'
 import { type FlagValues, flagValues } from '../flags/flags.ts'
 import { readSeconds } from '../flags/number.ts'
-import type { LoadedFiles } from './compose-files.ts'
+import type { LoadedFiles } from './resolve/compose-files.ts'
 
 const conflicts = [
   ['build', 'no-build'],

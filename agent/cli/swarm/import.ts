@@ -23,7 +23,7 @@ import type { InfoJson, NodeJson, ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
-import { inBatches } from '../stacks/stack-placement.ts'
+import { inBatches } from '../stacks/resolve/stack-placement.ts'
 import { readLists, SwarmSource } from './import-source.ts'
 
 /** Older agents give a task Docker's socket, and fail a task that has waited a minute for Swarm. */

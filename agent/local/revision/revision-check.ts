@@ -2,10 +2,10 @@
 
 import { isWithin } from '../../../core/object/volume/task-storage.ts'
 import { type CommandContext, exitError } from '../../cli/command.ts'
-import { loadFiles } from '../../cli/stacks/compose-files.ts'
-import { withPlannedBinds } from '../../cli/stacks/stack-binds.ts'
-import { checkStack } from '../../cli/stacks/stack-check.ts'
-import { neededGrants } from '../../cli/stacks/stack-grants.ts'
+import { loadFiles } from '../../cli/stacks/resolve/compose-files.ts'
+import { withPlannedBinds } from '../../cli/stacks/resolve/stack-binds.ts'
+import { checkStack } from '../../cli/stacks/resolve/stack-check.ts'
+import { neededGrants } from '../../cli/stacks/resolve/stack-grants.ts'
 
 /** Returns the grants that the revision needs. Throws if it cannot be deployed. */
 export async function checkRevision(context: CommandContext): Promise<readonly string[]> {

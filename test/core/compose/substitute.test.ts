@@ -2,7 +2,7 @@
 // (compose-go 2.15). Most inputs are random, which is why they look odd.
 
 import t from 'tap'
-import { parseYaml } from '../../../agent/cli/stacks/yaml.ts'
+import { parseYaml } from '../../../agent/cli/stacks/resolve/yaml.ts'
 import { parseDotenv } from '../../../core/compose/dotenv.ts'
 import { readComposeFile } from '../../../core/compose/read.ts'
 import { substitute, valueIn } from '../../../core/compose/substitute.ts'

@@ -1,7 +1,7 @@
 // Tests when a deployment keeps the image that a service runs.
 
 import t from 'tap'
-import { followedImage } from '../../../../agent/cli/stacks/followed-image.ts'
+import { followedImage } from '../../../../agent/cli/stacks/resolve/followed-image.ts'
 import { imageLabel } from '../../../../core/compose/stack-json.ts'
 
 const digest = `@sha256:${'a'.repeat(64)}`

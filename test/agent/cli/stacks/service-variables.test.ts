@@ -1,7 +1,7 @@
 // Tests the environment and labels that services get under Compose's rules and under Swarm's rules.
 
 import t from 'tap'
-import { parseYaml } from '../../../../agent/cli/stacks/yaml.ts'
+import { parseYaml } from '../../../../agent/cli/stacks/resolve/yaml.ts'
 import { run } from '../support/memory-io.ts'
 
 type Texts = Readonly<Record<string, string>>

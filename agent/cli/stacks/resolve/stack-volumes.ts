@@ -1,12 +1,12 @@
 // Checks that the external volumes of a stack exist. Compose refuses to start without them, whereas
 // `docker stack` lets the node create an empty volume in their place.
 
-import { hasCode } from '../../../core/base/error.ts'
-import { shellWord } from '../../../core/base/shell-word.ts'
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import type { Finding } from '../../../core/compose/place.ts'
-import type { CommandContext } from '../command.ts'
-import { writeWarning } from '../messages.ts'
+import { hasCode } from '../../../../core/base/error.ts'
+import { shellWord } from '../../../../core/base/shell-word.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import type { Finding } from '../../../../core/compose/place.ts'
+import type { CommandContext } from '../../command.ts'
+import { writeWarning } from '../../messages.ts'
 
 interface VolumesJson {
   readonly Volumes?: readonly { readonly Name: string; readonly State?: string }[] | null

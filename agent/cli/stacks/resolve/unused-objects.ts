@@ -1,11 +1,11 @@
 // Handles the secrets and configs that no service uses. Compose ignores them, so their absence must
 // not stop a deployment.
 
-import { defined } from '../../../core/base/defined.ts'
-import { CodedError } from '../../../core/base/error.ts'
-import type { ComposeFile, ComposeObject } from '../../../core/compose/compose-file.ts'
-import { hostSecretsOf } from '../../../core/object/domains/host-labels.ts'
-import type { CliIo } from '../cli-io.ts'
+import { defined } from '../../../../core/base/defined.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import type { ComposeFile, ComposeObject } from '../../../../core/compose/compose-file.ts'
+import { hostSecretsOf } from '../../../../core/object/domains/host-labels.ts'
+import type { CliIo } from '../../cli-io.ts'
 
 type Kind = 'secrets' | 'configs'
 

@@ -1,22 +1,22 @@
 // Finds the grants that a stack's files need, so that a missing grant stops a deployment before it has
 // changed anything.
 
-import { formatGrants, missingGrants } from '../../../core/command/access/grants.ts'
-import { dataNeeds, networkNeeds, serviceNeeds } from '../../../core/command/access/needs.ts'
+import { formatGrants, missingGrants } from '../../../../core/command/access/grants.ts'
+import { dataNeeds, networkNeeds, serviceNeeds } from '../../../../core/command/access/needs.ts'
 import {
   type NamedId,
   type StackObject,
   stackFiles,
   stackNetworks,
   stackService,
-} from '../../../core/compose/stack.ts'
-import { liftLabels } from '../../../core/spec/lifted-labels.ts'
-import { parseNetworkSpec } from '../../../core/spec/network-json.ts'
-import { serviceLabelFault } from '../../../core/spec/own-labels.ts'
-import { parseConfigSpec, parseSecretSpec } from '../../../core/spec/secret-json.ts'
-import { parseServiceSpec } from '../../../core/spec/service-json.ts'
-import { Store } from '../../../core/store/store.ts'
-import { type CommandContext, exitError } from '../command.ts'
+} from '../../../../core/compose/stack.ts'
+import { liftLabels } from '../../../../core/spec/lifted-labels.ts'
+import { parseNetworkSpec } from '../../../../core/spec/network-json.ts'
+import { serviceLabelFault } from '../../../../core/spec/own-labels.ts'
+import { parseConfigSpec, parseSecretSpec } from '../../../../core/spec/secret-json.ts'
+import { parseServiceSpec } from '../../../../core/spec/service-json.ts'
+import { Store } from '../../../../core/store/store.ts'
+import { type CommandContext, exitError } from '../../command.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import type { Contents } from './secret-versions.ts'
 

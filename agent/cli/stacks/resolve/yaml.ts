@@ -23,11 +23,11 @@ import {
   stringify,
   type YAMLMap,
 } from 'yaml'
-import { CodedError } from '../../../core/base/error.ts'
-import { limits } from '../../../core/base/limits.ts'
-import { Numeral, readPlain } from '../../../core/compose/numeral.ts'
-import type { DocumentPath } from '../../../core/compose/place.ts'
-import { isMapping } from '../../../core/compose/reader.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { limits } from '../../../../core/base/limits.ts'
+import { Numeral, readPlain } from '../../../../core/compose/numeral.ts'
+import type { DocumentPath } from '../../../../core/compose/place.ts'
+import { isMapping } from '../../../../core/compose/reader.ts'
 import { depthMax, explainSyntax, tooDeep } from './yaml-errors.ts'
 
 /** A parsed YAML document, with the line numbers of its values. */

@@ -1,11 +1,11 @@
 // Looks up the images of a stack on the manager, and checks whether the client may push new ones.
 
-import { CodedError } from '../../../core/base/error.ts'
-import { builtImageName } from '../../../core/compose/service/build.ts'
-import { type ApiClient, formatFilters } from '../api.ts'
-import { type CommandContext, exitError, unlessFailing } from '../command.ts'
-import { withDefaultTag } from '../images/image-names.ts'
-import type { InspectedJson } from '../images/push.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { builtImageName } from '../../../../core/compose/service/build.ts'
+import { type ApiClient, formatFilters } from '../../api.ts'
+import { type CommandContext, exitError, unlessFailing } from '../../command.ts'
+import { withDefaultTag } from '../../images/image-names.ts'
+import type { InspectedJson } from '../../images/push.ts'
 
 export async function findImage(api: ApiClient, image: string): Promise<InspectedJson | undefined> {
   try {

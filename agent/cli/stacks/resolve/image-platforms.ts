@@ -1,13 +1,13 @@
 // Finds the platform for which the image of a service is built, or that an image from an archive must
 // have: the platform in the file, or that of the service's home, or that of all nodes that may run it.
 
-import { hasCode } from '../../../core/base/error.ts'
-import { hostPathsLabel } from '../../../core/object/volume/volume.ts'
-import { parseHostPaths } from '../../../core/spec/project-home.ts'
-import type { ApiClient } from '../api.ts'
-import type { NodeJson, ServiceSpecJson } from '../api-json.ts'
-import { exitError } from '../command.ts'
-import type { FlagValues } from '../flags/flags.ts'
+import { hasCode } from '../../../../core/base/error.ts'
+import { hostPathsLabel } from '../../../../core/object/volume/volume.ts'
+import { parseHostPaths } from '../../../../core/spec/project-home.ts'
+import type { ApiClient } from '../../api.ts'
+import type { NodeJson, ServiceSpecJson } from '../../api-json.ts'
+import { exitError } from '../../command.ts'
+import type { FlagValues } from '../../flags/flags.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import type { PinnedImage } from './stack-images.ts'
 

@@ -1,14 +1,14 @@
 // Asks the manager whether the nodes can run the services of a stack, before anything is created.
 
-import { hasCode } from '../../../core/base/error.ts'
-import { trialService } from '../../../core/compose/check.ts'
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import { type Finding, formatPlace } from '../../../core/compose/place.ts'
-import { isWithin } from '../../../core/object/volume/task-storage.ts'
-import { trialTasks } from '../../../core/schedule/placement-check.ts'
-import { parseServiceSpec } from '../../../core/spec/service-json.ts'
-import type { CommandContext } from '../command.ts'
-import { writeWarning } from '../messages.ts'
+import { hasCode } from '../../../../core/base/error.ts'
+import { trialService } from '../../../../core/compose/check.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { type Finding, formatPlace } from '../../../../core/compose/place.ts'
+import { isWithin } from '../../../../core/object/volume/task-storage.ts'
+import { trialTasks } from '../../../../core/schedule/placement-check.ts'
+import { parseServiceSpec } from '../../../../core/spec/service-json.ts'
+import type { CommandContext } from '../../command.ts'
+import { writeWarning } from '../../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import type { Contents } from './secret-versions.ts'
 

@@ -2,27 +2,27 @@
 // extend. Each file has its own variables and base directory. The code in core/compose/include.ts
 // and extend.ts decides which files are needed.
 
-import { CodedError } from '../../../core/base/error.ts'
-import { limits } from '../../../core/base/limits.ts'
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { limits } from '../../../../core/base/limits.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import {
   type ExtendingFile,
   extendServices,
   type WantedService,
-} from '../../../core/compose/extend.ts'
-import { includedFiles } from '../../../core/compose/include.ts'
-import type { Environment } from '../../../core/compose/interpolate.ts'
-import { type DocumentPath, formatPlace, placeOf } from '../../../core/compose/place.ts'
-import { type ReadFile, readComposeFile } from '../../../core/compose/read.ts'
-import { isMapping } from '../../../core/compose/reader.ts'
-import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
-import { absolutePath } from '../../../core/compose/resolve.ts'
-import type { StackRules } from '../../../core/compose/rules.ts'
-import { withoutEmptyValues } from '../../../core/compose/service/lifecycle.ts'
-import { clearedPlaces } from '../../../core/compose/service/overrides.ts'
-import type { CliIo } from '../cli-io.ts'
-import { exitError } from '../command.ts'
-import { writeWarning } from '../messages.ts'
+} from '../../../../core/compose/extend.ts'
+import { includedFiles } from '../../../../core/compose/include.ts'
+import type { Environment } from '../../../../core/compose/interpolate.ts'
+import { type DocumentPath, formatPlace, placeOf } from '../../../../core/compose/place.ts'
+import { type ReadFile, readComposeFile } from '../../../../core/compose/read.ts'
+import { isMapping } from '../../../../core/compose/reader.ts'
+import { applyResets, emptiedPlaces } from '../../../../core/compose/reset.ts'
+import { absolutePath } from '../../../../core/compose/resolve.ts'
+import type { StackRules } from '../../../../core/compose/rules.ts'
+import { withoutEmptyValues } from '../../../../core/compose/service/lifecycle.ts'
+import { clearedPlaces } from '../../../../core/compose/service/overrides.ts'
+import type { CliIo } from '../../cli-io.ts'
+import { exitError } from '../../command.ts'
+import { writeWarning } from '../../messages.ts'
 import { type FoundVariables, withVariables } from './project-variables.ts'
 import {
   combineProblems,

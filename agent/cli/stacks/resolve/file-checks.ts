@@ -2,18 +2,18 @@
 // refused where it could become a password, because a new database would keep that password.
 // Elsewhere it causes a warning, because a container may decrypt a file itself.
 
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import {
   hasPrivateKey,
   type OpaqueFormat,
   opaqueFormatOf,
   sopsValues,
-} from '../../../core/compose/file-formats.ts'
-import { absolutePath } from '../../../core/compose/resolve.ts'
-import { encryptedLabel } from '../../../core/object/secret.ts'
-import type { CliIo } from '../cli-io.ts'
-import { exitError } from '../command.ts'
-import { writeWarning } from '../messages.ts'
+} from '../../../../core/compose/file-formats.ts'
+import { absolutePath } from '../../../../core/compose/resolve.ts'
+import { encryptedLabel } from '../../../../core/object/secret.ts'
+import type { CliIo } from '../../cli-io.ts'
+import { exitError } from '../../command.ts'
+import { writeWarning } from '../../messages.ts'
 
 const asSecret = `a secret with the label "${encryptedLabel}: age"`
 const faults: Readonly<

@@ -1,43 +1,43 @@
 // Gathers what core/compose/service/bind-plan.ts needs to know about the project's files, the nodes
 // and the deployed services, and applies the plan to a stack that follows Compose's rules.
 
-import { present } from '../../../core/base/assert.ts'
-import { hasCode } from '../../../core/base/error.ts'
-import { findStackProblems, trialService } from '../../../core/compose/check.ts'
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import { absolutePath } from '../../../core/compose/resolve.ts'
+import { present } from '../../../../core/base/assert.ts'
+import { hasCode } from '../../../../core/base/error.ts'
+import { findStackProblems, trialService } from '../../../../core/compose/check.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { absolutePath } from '../../../../core/compose/resolve.ts'
 import {
   type DeployedBinds,
   type HostNode,
   possibleSources,
-} from '../../../core/compose/service/bind-home.ts'
-import { type BindContext, planBinds } from '../../../core/compose/service/bind-plan.ts'
+} from '../../../../core/compose/service/bind-home.ts'
+import { type BindContext, planBinds } from '../../../../core/compose/service/bind-plan.ts'
 import {
   type BindUse,
   bindUses,
   bridgingServices,
   hasContent,
   homeServices,
-} from '../../../core/compose/service/bind-uses.ts'
-import type { LocalTree } from '../../../core/compose/service/sent-files.ts'
-import { scopedName } from '../../../core/compose/stack-json.ts'
-import { toWindows, windowsRootOf } from '../../../core/compose/windows-paths.ts'
-import type { PathKind } from '../../../core/object/node.ts'
-import { isCreatablePath, isDockerSocket } from '../../../core/object/volume/task-storage.ts'
-import { hostPathsLabel } from '../../../core/object/volume/volume.ts'
-import { liftable } from '../../../core/spec/lifted-labels.ts'
-import { parseHostPaths } from '../../../core/spec/project-home.ts'
-import { defaultSocket } from '../../base/daemon-flags.ts'
-import type { InfoJson, ServiceJson } from '../api-json.ts'
-import type { LocalFiles } from '../cli-io.ts'
-import type { CommandContext } from '../command.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+} from '../../../../core/compose/service/bind-uses.ts'
+import type { LocalTree } from '../../../../core/compose/service/sent-files.ts'
+import { scopedName } from '../../../../core/compose/stack-json.ts'
+import { toWindows, windowsRootOf } from '../../../../core/compose/windows-paths.ts'
+import type { PathKind } from '../../../../core/object/node.ts'
+import { isCreatablePath, isDockerSocket } from '../../../../core/object/volume/task-storage.ts'
+import { hostPathsLabel } from '../../../../core/object/volume/volume.ts'
+import { liftable } from '../../../../core/spec/lifted-labels.ts'
+import { parseHostPaths } from '../../../../core/spec/project-home.ts'
+import { defaultSocket } from '../../../base/daemon-flags.ts'
+import type { InfoJson, ServiceJson } from '../../api-json.ts'
+import type { LocalFiles } from '../../cli-io.ts'
+import type { CommandContext } from '../../command.ts'
+import { writeLine, writeWarning } from '../../messages.ts'
+import { stackServices } from '../stack-list.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { findCopyProblems, findDifferences } from './copied-files.ts'
 import { checkContents } from './file-checks.ts'
 import { withRemounts } from './replaced-mounts.ts'
 import { type Contents, findObjects, readContents } from './secret-versions.ts'
-import { stackServices } from './stack-list.ts'
 import { inBatches, type TrialService } from './stack-placement.ts'
 import { versionDigest } from './version-digest.ts'
 

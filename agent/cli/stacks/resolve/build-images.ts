@@ -1,40 +1,40 @@
 // Builds the images of services on this machine, and pushes them to the manager under names that
 // follow from their content. Implements `stack build`.
 
-import { present } from '../../../core/base/assert.ts'
-import { equal } from '../../../core/base/equal.ts'
-import { CodedError } from '../../../core/base/error.ts'
-import { startOrder } from '../../../core/compose/depends-on.ts'
+import { present } from '../../../../core/base/assert.ts'
+import { equal } from '../../../../core/base/equal.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { startOrder } from '../../../../core/compose/depends-on.ts'
 import {
   buildOwners,
   contentImageName,
   type ServiceBuild,
   serviceBuild,
-} from '../../../core/compose/service/build.ts'
-import { scopedName } from '../../../core/compose/stack-json.ts'
-import { type CommandContext, exitError } from '../command.ts'
+} from '../../../../core/compose/service/build.ts'
+import { scopedName } from '../../../../core/compose/stack-json.ts'
+import { type CommandContext, exitError } from '../../command.ts'
 import {
   type Builder,
   buildImage,
   connectEngine,
   exportImage,
   withBuilder,
-} from '../images/builder.ts'
-import { splitTag } from '../images/images.ts'
+} from '../../images/builder.ts'
+import { splitTag } from '../../images/images.ts'
 import {
   inspectImage,
   openTarget,
   pushArchived,
   pushFromEngine,
   type Target,
-} from '../images/push.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+} from '../../images/push.ts'
+import { writeLine, writeWarning } from '../../messages.ts'
+import { checkBuildOrigin } from '../project-names.ts'
+import { checkStackName, servicesByName } from '../stack-list.ts'
+import { withOwnFlags } from '../up-flags.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { askedPlatform, nodePlatforms, type PlatformOf } from './image-platforms.ts'
 import { pendingImageName, pushObstacle } from './manager-images.ts'
-import { checkBuildOrigin } from './project-names.ts'
-import { checkStackName, servicesByName } from './stack-list.ts'
-import { withOwnFlags } from './up-flags.ts'
 
 export interface BuiltImage {
   readonly id: string

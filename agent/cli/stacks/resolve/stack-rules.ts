@@ -1,9 +1,9 @@
 // Decides which rules a command applies to a stack. The first of these sources decides: the flag
 // --rules, the deployed stack, the key x-skep-rules, and the signs in core/compose/rules-choice.ts.
 
-import { CodedError } from '../../../core/base/error.ts'
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import { isMapping } from '../../../core/compose/reader.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { isMapping } from '../../../../core/compose/reader.ts'
 import {
   rulesKey,
   rulesLabels,
@@ -12,16 +12,16 @@ import {
   type StoredRules,
   stackRules,
   storedRules,
-} from '../../../core/compose/rules.ts'
-import { chooseRules, type RulesChoice } from '../../../core/compose/rules-choice.ts'
-import type { Json } from '../../../core/compose/stack-json.ts'
-import { editionLabel, rulesLabel } from '../../../core/object/stack.ts'
-import type { CliIo } from '../cli-io.ts'
-import { type CommandContext, exitError } from '../command.ts'
-import type { FlagValues } from '../flags/flags.ts'
-import { writeLine } from '../messages.ts'
+} from '../../../../core/compose/rules.ts'
+import { chooseRules, type RulesChoice } from '../../../../core/compose/rules-choice.ts'
+import type { Json } from '../../../../core/compose/stack-json.ts'
+import { editionLabel, rulesLabel } from '../../../../core/object/stack.ts'
+import type { CliIo } from '../../cli-io.ts'
+import { type CommandContext, exitError } from '../../command.ts'
+import type { FlagValues } from '../../flags/flags.ts'
+import { writeLine } from '../../messages.ts'
+import { stackServices } from '../stack-list.ts'
 import { formatFinding, type Source } from './source-file.ts'
-import { stackServices } from './stack-list.ts'
 
 /** The cluster's answer about the rules of a stack. `stored` is absent for a new stack. */
 export interface DeployedRules {

@@ -3,20 +3,20 @@
 // value with Skep. To make that visible, a warning under Swarm's rules lists the variables that
 // came from each env file.
 
-import { CodedError } from '../../../core/base/error.ts'
-import { type EnvEntry, parseDotenv } from '../../../core/compose/dotenv.ts'
-import type { Environment } from '../../../core/compose/interpolate.ts'
-import type { StackRules } from '../../../core/compose/rules.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { type EnvEntry, parseDotenv } from '../../../../core/compose/dotenv.ts'
+import type { Environment } from '../../../../core/compose/interpolate.ts'
+import type { StackRules } from '../../../../core/compose/rules.ts'
 import {
   envFilePaths,
   type LocatedFile,
   resolveEnvironments,
   unsetWarning,
-} from '../../../core/compose/service/environment.ts'
-import type { CliIo } from '../cli-io.ts'
-import { exitError } from '../command.ts'
-import { readTextIfAny } from '../flags/env-file.ts'
-import { writeWarning } from '../messages.ts'
+} from '../../../../core/compose/service/environment.ts'
+import type { CliIo } from '../../cli-io.ts'
+import { exitError } from '../../command.ts'
+import { readTextIfAny } from '../../flags/env-file.ts'
+import { writeWarning } from '../../messages.ts'
 
 /**
  * As in Compose, setting this variable to 1 disables every `.env` file that is not named

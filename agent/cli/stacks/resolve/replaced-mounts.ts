@@ -2,15 +2,15 @@
 // put another one at that path. A deployment on the node finds such containers and replaces their
 // tasks. Writes into a mounted file or directory already reach the container, and replace nothing.
 
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import { type BindUse, hasContent } from '../../../core/compose/service/bind-uses.ts'
-import { scopedName } from '../../../core/compose/stack-json.ts'
-import { isWithin } from '../../../core/object/volume/task-storage.ts'
-import { formatFilters } from '../api.ts'
-import type { ServiceJson, TaskJson } from '../api-json.ts'
-import type { CommandContext } from '../command.ts'
-import { writeLine, writeWarning } from '../messages.ts'
-import { stackFilter } from './stack-list.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { type BindUse, hasContent } from '../../../../core/compose/service/bind-uses.ts'
+import { scopedName } from '../../../../core/compose/stack-json.ts'
+import { isWithin } from '../../../../core/object/volume/task-storage.ts'
+import { formatFilters } from '../../api.ts'
+import type { ServiceJson, TaskJson } from '../../api-json.ts'
+import type { CommandContext } from '../../command.ts'
+import { writeLine, writeWarning } from '../../messages.ts'
+import { stackFilter } from '../stack-list.ts'
 
 /** The container label with the ID of the last task that had an outdated mount. */
 const remountedLabel = 'io.skep.stack.remounted'

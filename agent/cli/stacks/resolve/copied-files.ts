@@ -1,16 +1,19 @@
 // Copies a project's writable files to the node that lacks them, and compares them with the node's
 // files in later deployments. core/compose/service/bind-home.ts decides which paths are copied.
 
-import { CodedError } from '../../../core/base/error.ts'
-import { codeOf, describeErrorCode } from '../../../core/base/system-faults.ts'
-import type { Finding } from '../../../core/compose/place.ts'
-import type { NodeCopy } from '../../../core/compose/service/bind-home.ts'
-import { differenceWarning, uncopyableProblem } from '../../../core/compose/service/bind-texts.ts'
-import { sha256Hex } from '../../base/sha256.ts'
-import type { CliIo } from '../cli-io.ts'
-import { attempt, type CommandContext, unlessFailing } from '../command.ts'
-import { writeLine, writeWarning } from '../messages.ts'
-import { readSmallFile } from '../small-file.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { codeOf, describeErrorCode } from '../../../../core/base/system-faults.ts'
+import type { Finding } from '../../../../core/compose/place.ts'
+import type { NodeCopy } from '../../../../core/compose/service/bind-home.ts'
+import {
+  differenceWarning,
+  uncopyableProblem,
+} from '../../../../core/compose/service/bind-texts.ts'
+import { sha256Hex } from '../../../base/sha256.ts'
+import type { CliIo } from '../../cli-io.ts'
+import { attempt, type CommandContext, unlessFailing } from '../../command.ts'
+import { writeLine, writeWarning } from '../../messages.ts'
+import { readSmallFile } from '../../small-file.ts'
 import type { LoadedFiles } from './compose-files.ts'
 
 /** A larger directory, such as a media library, should not reach a node's system disk unasked. */

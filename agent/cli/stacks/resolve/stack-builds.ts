@@ -6,22 +6,23 @@
 //   the image in the file       if it is deployed, on the manager, or in a registry
 //   a new build
 
-import type { CodedError } from '../../../core/base/error.ts'
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import type { CodedError } from '../../../../core/base/error.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import {
   buildOwners,
   builtImageName,
   contentImageName,
   isBuildHandled,
-} from '../../../core/compose/service/build.ts'
-import { imageLabel } from '../../../core/compose/stack-json.ts'
-import type { ApiClient } from '../api.ts'
-import type { ServiceSpecJson } from '../api-json.ts'
-import type { CommandContext } from '../command.ts'
-import type { FlagValues } from '../flags/flags.ts'
-import type { InspectedJson } from '../images/push.ts'
-import { writeLine, writeWarning } from '../messages.ts'
-import { resolveImage } from '../services/image-digest.ts'
+} from '../../../../core/compose/service/build.ts'
+import { imageLabel } from '../../../../core/compose/stack-json.ts'
+import type { ApiClient } from '../../api.ts'
+import type { ServiceSpecJson } from '../../api-json.ts'
+import type { CommandContext } from '../../command.ts'
+import type { FlagValues } from '../../flags/flags.ts'
+import type { InspectedJson } from '../../images/push.ts'
+import { writeLine, writeWarning } from '../../messages.ts'
+import { resolveImage } from '../../services/image-digest.ts'
+import { checkBuildOrigin } from '../project-names.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import {
   isForPlatform,
@@ -36,7 +37,6 @@ import {
   pendingImageName,
   pushObstacle,
 } from './manager-images.ts'
-import { checkBuildOrigin } from './project-names.ts'
 import { imageOf, type PinnedImage, runsSuppliedImage } from './stack-images.ts'
 
 /**
@@ -86,7 +86,7 @@ export async function supplyImages(
   const pendingImages = [...pending.keys()].map((key) => pendingImageName(stack, key))
   if (flags.isSet('images')) {
     await checkMayPush(context, 'nothing was deployed from the archive')
-    const { pushArchive } = await import('./stack-archive.ts')
+    const { pushArchive } = await import('../stack-archive.ts')
     const supplied = await pushArchive(context, loaded, platformOf)
     return { supplied, pendingImages, services: file.services }
   }
@@ -239,7 +239,7 @@ async function buildMissing(
     throw refuseAll('--no-build prevents its build; omit the flag, or run "agent stack build"')
   await checkMayPush(context, `${keys.join(', ')} cannot be built`, `; ${buildElsewhere(stack)}`)
   await checkBuildOrigin(context, loaded)
-  const { withBuilder } = await import('../images/builder.ts')
+  const { withBuilder } = await import('../../images/builder.ts')
   const { buildServices, pushBuilt } = await import('./build-images.ts')
   return await withBuilder(context, async (builder) => {
     const built = await buildServices(context, loaded, { builder, keys, platformOf })

@@ -1,17 +1,17 @@
 // Checks before a deployment that the host names of a stack are free, and that their secrets exist.
 
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import type { Finding } from '../../../core/compose/place.ts'
-import { namespaceLabel, scopedName, secretName } from '../../../core/compose/stack-json.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import type { Finding } from '../../../../core/compose/place.ts'
+import { namespaceLabel, scopedName, secretName } from '../../../../core/compose/stack-json.ts'
 import {
   formatRoute,
   hostRoutesOf,
   hostSecretsOf,
-} from '../../../core/object/domains/host-labels.ts'
-import type { Labels } from '../../../core/object/meta.ts'
-import { versionLabel } from '../../../core/object/secret.ts'
-import type { ServiceJson } from '../api-json.ts'
-import type { CommandContext } from '../command.ts'
+} from '../../../../core/object/domains/host-labels.ts'
+import type { Labels } from '../../../../core/object/meta.ts'
+import { versionLabel } from '../../../../core/object/secret.ts'
+import type { ServiceJson } from '../../api-json.ts'
+import type { CommandContext } from '../../command.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { findObjects } from './secret-versions.ts'
 

@@ -1,19 +1,19 @@
 // Reads a single Compose file, and formats messages with their file name and line number.
 
-import { CodedError } from '../../../core/base/error.ts'
-import { limits } from '../../../core/base/limits.ts'
-import { decodeTextFile } from '../../../core/base/text-file.ts'
-import { isUnsetNote } from '../../../core/compose/interpolate.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { limits } from '../../../../core/base/limits.ts'
+import { decodeTextFile } from '../../../../core/base/text-file.ts'
+import { isUnsetNote } from '../../../../core/compose/interpolate.ts'
 import {
   type DocumentPath,
   type Finding,
   formatPlace,
   placeOf,
-} from '../../../core/compose/place.ts'
-import { isMapping } from '../../../core/compose/reader.ts'
-import type { CliIo } from '../cli-io.ts'
-import { exitError } from '../command.ts'
-import { writeWarning } from '../messages.ts'
+} from '../../../../core/compose/place.ts'
+import { isMapping } from '../../../../core/compose/reader.ts'
+import type { CliIo } from '../../cli-io.ts'
+import { exitError } from '../../command.ts'
+import { writeWarning } from '../../messages.ts'
 import { parseYaml, type YamlText } from './yaml.ts'
 
 /** The maximum size of a Compose file. Handwritten files are far smaller. */

@@ -2,11 +2,11 @@
 // The file's image would downgrade a service that follows a version pattern, and resolving a followed
 // tag again would bypass the schedule and could bring back an image that was rolled back.
 
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import { imageLabel } from '../../../core/compose/stack-json.ts'
-import { imagePolicyOf, versionOf } from '../../../core/object/image-policy.ts'
-import { imageName, parseImage } from '../../../core/spec/image.ts'
-import type { ServiceSpecJson } from '../api-json.ts'
+import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { imageLabel } from '../../../../core/compose/stack-json.ts'
+import { imagePolicyOf, versionOf } from '../../../../core/object/image-policy.ts'
+import { imageName, parseImage } from '../../../../core/spec/image.ts'
+import type { ServiceSpecJson } from '../../api-json.ts'
 
 /**
  * Returns the running image if the file's image line is unchanged and the service's policy could
