@@ -379,6 +379,30 @@ t.test('a task that cannot be scheduled reports the reason', async (t) => {
   )
 })
 
+const hostPort = {
+  protocol: 'tcp',
+  targetPort: 8080,
+  publishedPort: 9500,
+  publishMode: 'host',
+} as const
+
+const oneForEachNode: readonly (readonly [string, SpecChange])[] = [
+  ['host-mode port already in use on 1 node', { endpoint: { mode: 'vip', ports: [hostPort] } }],
+  ['max replicas per node limit exceed', { task: { placement: { maxReplicas: 1 } } }],
+]
+for (const [reason, more] of oneForEachNode) {
+  t.test(`a second replica stays pending with the reason "${reason}"`, async (t) => {
+    const cluster = new SmallCluster()
+    const id = create(cluster, spec('web', 'good', 2, more))
+    cluster.advance(10_000)
+    const states = lines(cluster, id).map((line) => line.replace(/^web\.\d good |: .*/g, ''))
+    t.strictSame(states.toSorted(), [
+      `running/pending no suitable node (${reason})`,
+      'running/running',
+    ])
+  })
+}
+
 t.test('a service that is removed leaves no task and no container', async (t) => {
   const cluster = new SmallCluster()
   const id = create(cluster, spec('web', 'good', 3))

@@ -214,8 +214,6 @@ t.test('invalid commands fail with the same messages as in Docker Swarm', async 
 t.test('a task that cannot be scheduled reports the reason', async (t) => {
   await node.create('e7', '--constraint', 'node.labels.x==y', web1)
   await node.create('e8', '--reserve-memory', '900g', web1)
-  await node.create('e9', '-p', 'published=9500,target=8080,mode=host', '--replicas', '2', web1)
-  await node.create('e10', '--replicas', '2', '--replicas-max-per-node', '1', web1)
   await node.create('e11', '--reserve-cpu', '900', web1)
   await node.awaitPs(
     'e7',
@@ -224,15 +222,6 @@ t.test('a task that cannot be scheduled reports the reason', async (t) => {
   await node.awaitPs('e7', /no node satisfies node\.labels\.x==y"/)
   await node.awaitPs('e8', /Pending .*"no suitable node \(insufficient resources on 1 node\)/)
   await node.awaitPs('e11', /Pending .*"no suitable node \(insufficient resources on 1 node\)/)
-  await node.awaitPs(
-    'e9',
-    /Pending .*"no suitable node \(host-mode port already in use on 1 node\)/,
-  )
-  await node.awaitPs('e10', /Pending .*"no suitable node \(max replicas per node limit exceed\)/)
-  await node.awaitRunning('e9', { count: 2, timeoutMs: 1 }).then(
-    () => t.fail('both tasks of e9 run on one port'),
-    () => t.pass('one task of e9 stays pending'),
-  )
 
   await node.must('node', 'update', '--label-add', 'x=y', 'n1')
   await node.awaitRunning('e7', { count: 1 })
