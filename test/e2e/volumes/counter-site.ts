@@ -6,6 +6,9 @@
 //   n3   a worker with the built-in runtime behind NAT, so that rounds from n2 are relayed
 
 import type { Test } from 'tap'
+import type { NodeJson, VolumeJson } from '../../../agent/cli/api-json.ts'
+import { formatStatus } from '../../../agent/cli/status/status.ts'
+import { applyChange, type OverviewChange } from '../../../core/status/overview.ts'
 import { startAgent } from '../../support/agent.ts'
 import { tail } from '../../support/daemon.ts'
 import { startEngine } from '../../support/engine.ts'
@@ -53,11 +56,7 @@ export class CounterSite extends Cluster {
   async startCounter(name: string, place: number, ...flags: readonly string[]): Promise<void> {
     const others = this.lab.hosts.filter((_, index) => index !== place)
     const setOthers = (availability: string): Promise<unknown> =>
-      Promise.all(
-        others.map((host) =>
-          this.must(n1, 'node', 'update', '--availability', availability, host.name),
-        ),
-      )
+      Promise.all(others.map(({ name }) => this.#setAvailability(name, availability)))
     const mount = flags.includes('--mount') ? [] : ['--mount', `source=${name},target=/data`]
     await setOthers('pause')
     await this.must(
@@ -110,20 +109,25 @@ export class CounterSite extends Cluster {
 
   /** Waits until the managers know of a complete copy on a node. */
   async awaitCopy(place: number, volume: string): Promise<void> {
-    const pattern = new RegExp(
-      `^.* ${volume} .*copy on ${this.lab.host(place).name} \\([^)]* old\\)`,
-      'im',
-    )
-    await this.until(`copy of ${volume}`, async () =>
-      pattern.test(await this.must(n1, 'volume', 'ls')),
-    )
+    const pattern = new RegExp(`^copy on ${this.lab.host(place).name} \\([^)]* old\\)`)
+    await this.until(`copy of ${volume}`, async () => {
+      const listed = await this.agent(n1).json({ path: '/skep/volumes' })
+      return (listed as { readonly Volumes: readonly VolumeJson[] }).Volumes.some(
+        ({ Name, Notes = [] }) => Name === volume && Notes.some(({ Text }) => pattern.test(Text)),
+      )
+    })
   }
 
-  /** Waits until the output of `agent status` matches. Its line breaks count as spaces. */
+  /**
+   * Waits until the text of `agent status` matches. Its line breaks count as spaces. The text is
+   * formatted in this process, because starting the CLI for each poll takes more CPU than the cluster.
+   */
   awaitStatus(pattern: RegExp): Promise<RegExpExecArray> {
+    const io = { env: {}, stdout: {} } as Parameters<typeof formatStatus>[1]
     return this.until(`status ${pattern}`, async () => {
-      const { stdout } = await this.cli(n1, 'status')
-      return pattern.exec(stdout.replaceAll(/\s+/g, ' ')) ?? undefined
+      const change = await this.agent(n1).json({ path: '/skep/overview?services=false' })
+      const text = formatStatus(applyChange(undefined, change as OverviewChange), io)
+      return pattern.exec(text.replaceAll(/\s+/g, ' ')) ?? undefined
     })
   }
 
@@ -135,6 +139,16 @@ export class CounterSite extends Cluster {
       return [...shown.map(({ stdout }) => stdout), ...logs].join('\n\n')
     }
     return waitFor({ what, timeoutMs: 120_000, everyMs: 200, describe }, ask)
+  }
+
+  /** Repeats the update if the node's version has changed in the meantime. */
+  #setAvailability(name: string, Availability: string): Promise<boolean> {
+    return this.until(`availability ${Availability} of ${name}`, async () => {
+      const { Spec, Version } = (await this.agent(n1).json({ path: `/nodes/${name}` })) as NodeJson
+      const path = `/nodes/${name}/update?version=${Version?.Index}`
+      await this.agent(n1).json({ method: 'POST', path, body: { ...Spec, Availability } })
+      return true
+    })
   }
 
   async #mountpoint(place: number, name: string): Promise<string> {

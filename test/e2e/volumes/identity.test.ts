@@ -18,6 +18,8 @@ for (const [place, { directory }] of lab.hosts.entries()) {
 
 const update = (name: string, ...flags: string[]): Promise<string> =>
   site.must(n1, 'service', 'update', '--detach', ...flags, name)
+/** The status lists an update as a change in progress until its monitoring period ends. */
+const shortMonitor = ['--update-monitor', '500ms']
 const pinned = (path: string): string[] => [
   '--label',
   'skep.volume.pin=true',
@@ -75,7 +77,7 @@ for (const { name, place, isBound } of selectVariants(disks, disks.slice(0, 1)))
     const loseDisk = async (): Promise<void> => {
       await shell(place, `umount --lazy ${path}`)
       await site.agent(place).restart()
-      await update(name, '--force')
+      await update(name, '--force', ...shortMonitor)
       await site.awaitStatus(
         /not mounted.*is waiting.*repair the disk.* old, .*mv --force.*volume restore.*volume accept/,
       )
@@ -274,7 +276,7 @@ t.test('a replaced directory without copies or backups is accepted with a note',
   await shell(n3, `mkdir ${path}; touch ${path}/old`)
   await site.startCounter('checkout', n3, ...pinned(path))
   await shell(n3, `mv ${path} ${path}.old; mkdir ${path}`)
-  await update('checkout', '--force')
+  await update('checkout', '--force', ...shortMonitor)
   await site.awaitCounting(n3, path)
   await site.awaitStatus(/no problems.*checkout on n3 was recently replaced/)
 })
