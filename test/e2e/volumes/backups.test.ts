@@ -36,7 +36,7 @@ async function createIdle(name: string, ...flags: readonly string[]): Promise<vo
   await manager.mustCli(
     ...['service', 'create', '--detach', '--no-resolve-image', '--name', name],
     ...['--constraint', 'node.hostname==n1', '--stop-grace-period', '0s', ...flags],
-    ...['skep/shell:1', 'sleep', '100000'],
+    ...['--update-monitor', '500ms', 'skep/shell:1', 'sleep', '100000'],
   )
   await cluster.awaitRunning(name, 1, { timeoutMs })
 }
@@ -76,9 +76,19 @@ await createIdle(
   ...['--label', 'skep.backup.command=echo partial; echo "no such database" >&2; exit 3'],
 )
 const pause = { 'skep.volume.pause': '20s' }
+const sqlite = await startDatabase(cluster, {
+  kind: 'sqlite',
+  place: 2,
+  imagePlaces: [1, 2],
+  labels: pause,
+  flags: ['--health-cmd', 'test ! -e /data/poison', '--health-interval', '1s'],
+})
+// A write load takes much CPU time, so each load runs only during the cases of its database.
+await sqlite.stopLoad()
 const postgres = await startDatabase(cluster, {
   kind: 'postgres',
   place: 1,
+  imagePlaces: [1],
   labels: pause,
   flags: [
     '--health-cmd',
@@ -88,12 +98,6 @@ const postgres = await startDatabase(cluster, {
     '--health-retries',
     '60',
   ],
-})
-const sqlite = await startDatabase(cluster, {
-  kind: 'sqlite',
-  place: 2,
-  labels: pause,
-  flags: ['--health-cmd', 'test ! -e /data/poison', '--health-interval', '1s'],
 })
 
 t.test('PostgreSQL is backed up under load, tested and restored', async (t) => {
@@ -155,13 +159,15 @@ t.test("the manual's recipe restores a dump into a database that has its tables"
     code: 1,
     stderr: /holds the output of a command.*--output FILE/,
   })
+  await manager.mustCli('service', 'rm', 'postgres')
 })
 
 t.test('a test restore starts the backed up files, not the live ones', async (t) => {
   const run = (...command: readonly string[]): Promise<string> =>
     manager.mustCli('exec', 'sqlite.1', ...command)
   const check = 'test ! -e /data/poison || test -e /live'
-  await manager.mustCli('service', 'update', '--health-cmd', check, 'sqlite')
+  await manager.mustCli('service', 'update', '--update-monitor=1s', '--health-cmd', check, 'sqlite')
+  await sqlite.startLoad()
   await run('touch', '/live', '/data/poison')
   await backUp('sqlite-data')
   await run('rm', '/data/poison')
@@ -203,6 +209,7 @@ t.test('a backup outlives its node, and restic can restore it too', async (t) =>
   await sqlite.awaitPlace(1)
   await sqlite.check(t, before)
   await sqlite.stopLoad()
+  await manager.mustCli('service', 'rm', 'sqlite')
 })
 
 t.test('a pinned directory survives a full target and a damaged backup', async (t) => {

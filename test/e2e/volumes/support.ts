@@ -67,6 +67,8 @@ export interface DatabaseOptions {
   readonly name?: string
   /** The index of the node on which the database starts. No constraint keeps it there. */
   readonly place: number
+  /** The indexes of the nodes that get the image. The default is all nodes. */
+  readonly imagePlaces?: readonly number[]
   /** A volume name, or a directory that exists on that node. The default is NAME-data. */
   readonly source?: string
   readonly labels?: Readonly<Record<string, string>>
@@ -122,14 +124,14 @@ export function parseContents(output: string): Contents {
   return { fault: isConsistent ? '' : fault, ids: new Set(ids) }
 }
 
-/** Loads the image on all nodes, creates the service and its tables, and starts the write load. */
+/** Loads the image, creates the service and its tables, and starts the write load. */
 export async function startDatabase(cluster: Cluster, options: DatabaseOptions): Promise<Database> {
   const { kind, name = kind, place, source = `${name}-data`, labels = {}, flags = [] } = options
   const { image, target, port: targetPort } = kinds[kind]
-  const { port = targetPort } = options
+  const { port = targetPort, imagePlaces = [...cluster.agents.keys()] } = options
   const applications =
     kind === 'postgres' ? await applicationsOf(`  image: ${postgresImage}`) : undefined
-  for (const agent of cluster.agents) {
+  for (const agent of imagePlaces.map((index) => cluster.agent(index))) {
     await (applications ? loadApplications(agent, applications) : importImage(agent, sqliteImage()))
   }
   const isPinned = source.startsWith('/')
