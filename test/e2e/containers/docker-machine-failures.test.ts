@@ -32,7 +32,7 @@ async function awaitNewTask(service: string, seen: Set<string>): Promise<string>
 
 t.test('restarts of Docker use up no restart attempts, and crashes do', async (t) => {
   await cli(
-    'service create --detach --name web --restart-condition on-failure --restart-max-attempts 1 skep/shell:1',
+    'service create --detach --name web --restart-condition on-failure --restart-max-attempts 1 --restart-delay 500ms skep/shell:1',
   )
   const seen = new Set<string>()
   await awaitNewTask('web', seen)

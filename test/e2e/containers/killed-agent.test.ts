@@ -155,7 +155,7 @@ t.test('uninstalling a killed agent restores the original state of the host', as
   writeFileSync(word, 'horse')
   await must('secret', 'create', 'word', word)
   const wishes = ['--network', 'six', '--publish', '8080:80', '--secret', 'word']
-  const service = ['--name', 'last', ...wishes, 'shell:1']
+  const service = ['--name', 'last', '--update-monitor=1ms', ...wishes, 'shell:1']
   await must('service', 'create', '--quiet', ...service, 'sleep', '1009')
   t.match(await hostState(), /skep-forward[\s\S]*skep-ingress/)
   remember()

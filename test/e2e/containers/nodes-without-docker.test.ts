@@ -114,7 +114,7 @@ t.test(
       )
       t.match(page, 'ddd-web version 1.0')
     }
-    const asks = 'while :; do wget -qO- http://web:8080/; sleep 0.5; done'
+    const asks = "trap 'exit 0' TERM; while :; do wget -qO- http://web:8080/; sleep 0.5; done"
     await one.mustCli(
       ...['service', 'create', '--detach', '--name', 'asker', '--network', 'comb'],
       ...['skep/shell:1', 'sh', '-c', asks],

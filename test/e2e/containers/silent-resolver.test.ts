@@ -47,7 +47,7 @@ t.test(
     await agent.mustCli(...network, '10.30.0.0/24', '--internal', 'inner')
     await agent.mustCli(...network, '10.31.0.0/24', 'outer')
     const create = ['service', 'create', '--network', 'inner', '--name']
-    await agent.mustCli(...create, 'db', 'skep/shell:1')
+    await agent.mustCli(...create, 'db', '--update-monitor=1ms', 'skep/shell:1')
     const script = 'ping -c 1 tasks.db; cat /etc/resolv.conf; echo done; sleep 1000'
     const outputOf = async (name: string, ...more: readonly string[]): Promise<string> => {
       await agent.mustCli(...create, name, '--detach', ...more, 'skep/shell:1', 'sh', '-c', script)

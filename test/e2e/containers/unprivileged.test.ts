@@ -54,7 +54,7 @@ $docker run --rm --privileged --tty ${web} tty
 $docker run --rm --cap-add ALL ${web} true
 $docker run --rm --cap-add SYS_TIME ${web} true 2>&1 || true
 $docker run --rm --user 1000 ${web} id -u
-${agent} service create --name web ${web}`
+${agent} service create --name web --update-monitor 1ms ${web}`
   const [, root = ''] = / (\S+) cgroup2 /.exec(readFileSync('/proc/mounts', 'utf8')) ?? []
   const script = `cgroup=${root}/${lab.label}; inside=$1; ${enter}`
   const ended = await lab.host(0).run(['bash', '-euc', script, 'bash', inside], timeoutMs)
