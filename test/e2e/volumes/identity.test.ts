@@ -221,8 +221,9 @@ for (const place of selectVariants([n2, n3], [n2])) {
     t.match((await site.cli(n1, 'volume', 'backups', 'promt')).stderr, 'Check the name')
     await site.inVolume(place, name, 'touch later')
     const hasLater = async () => /later/.test(await site.inVolume(other, name, 'ls'))
-    await site.until('the later file in the copy', hasLater)
+    // A new interval starts a round at once, which ends the long rest after the backup's pause.
     await update(name, '--label-add', 'skep.volume.interval=1h')
+    await site.until('the later file in the copy', hasLater)
     const restore = async (): Promise<void> => {
       const said = await site.must(n1, 'volume', 'restore', name)
       await site.must(n1, 'volume', 'discard', /\w+_before-[\d-]+/.exec(said)?.[0] ?? '')
