@@ -86,6 +86,7 @@ t.test('a commit that lacks a grant is deployed once the grant is allowed', asyn
   t.strictSame(site.run(5).images(), first)
   site.cluster.submit({ type: 'stack.allow', stack, grants: ['port:80/tcp'] })
   t.strictSame(site.run(70).images(), { web: 'good:2' })
+  t.match(site.inbox.texts(), [/could not deploy commit c2.*port:80\/tcp/s])
   t.equal(site.inbox.texts().length, 1)
 })
 

@@ -16,7 +16,6 @@ const environment = ['SITE=$SITE']
 const web = (tag: string, more = {}): object => webService(tag, { ports, environment, ...more })
 const follow = ['stack', 'follow', 'shop', site.url, '-c', 'shop/compose.yml']
 const flags = ['--env', 'SITE=berlin', '--auth-secret', 'git-token', '--every', '1h']
-const failedCommits: string[] = []
 const old = webService('1.0', { environment: ['NOTE=$FORGOTTEN'] })
 let good = repository.commit(composeFile({ web: web('1.0'), old }))
 
@@ -39,11 +38,6 @@ async function awaitFailure(commit: string): Promise<string> {
       Summary.includes(text) && !Summary.includes('returning') && Deploying === null,
   )
   return source.Summary
-}
-
-async function awaitAlert(commit: string): Promise<string> {
-  failedCommits.push(commit)
-  return await waitFor({ what: 'the alert', timeoutMs }, async () => site.alertsAbout(commit)[0])
 }
 
 async function images(index = 0): Promise<readonly string[]> {
@@ -102,7 +96,7 @@ t.test('an invalid or empty commit, or one that needs a grant, changes nothing',
   t.match(await awaitFailure(await push({ web: web('2.0', { port: 1 }) })), /compose\.yml.*port/)
   t.match(await awaitFailure(await push({})), /service/)
   const commit = await push({ web: web('1.0', { ports: [...ports, '8001:8080'] }) })
-  t.match(await awaitAlert(commit), 'port:8001/tcp')
+  t.match(await awaitFailure(commit), 'port:8001/tcp')
   t.equal(await cluster.must(0, 'audit'), before)
   await cluster.must(0, 'stack', 'allow', 'shop', 'port:8001/tcp')
   await awaitGood(commit)
@@ -146,13 +140,11 @@ t.test('the stack returns to a good commit that the server no longer has', async
   repository.git('reflog', 'expire', '--expire=now', '--all')
   repository.git('gc', '--prune=now')
   await cluster.cli(0, 'stack', 'sync', 'shop')
-  t.match(await awaitAlert(commit), RegExp(`(runs|is returning to) commit ${good.slice(0, 7)}`))
+  const alert = await waitFor({ what: 'the alert', timeoutMs }, () => site.alertsAbout(commit)[0])
+  t.match(alert, RegExp(`(runs|is returning to) commit ${good.slice(0, 7)}`))
   await awaitFailure(commit)
   t.strictSame(await images(), ['shop_db shop:1.0', 'shop_web shop:1.0'])
-  t.strictSame(
-    failedCommits.map((each) => site.alertsAbout(each).length),
-    [1, 1],
-  )
+  t.equal(site.alertsAbout(commit).length, 1)
 })
 
 t.test('unfollow leaves the services running, and rm also unfollows', async (t) => {
