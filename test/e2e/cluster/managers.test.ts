@@ -73,8 +73,9 @@ t.test('a demoted leader transfers leadership first', async (t) => {
   t.not(await cluster.leader(other), leader)
   await cluster.must(other, 'node', 'promote', name)
   await awaitManager(name, 'Reachable', other)
+  // The others can list the node as reachable shortly before it serves commands itself.
   await cluster.awaitNodes((lines) => lines.every(({ status }) => status === 'Ready'), {
-    index: other,
+    index: leader,
   })
 })
 
