@@ -38,7 +38,7 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
       if (isRolledBack(service)) return updateFailure(service)
       if (isTaskChange(spec, runningService(draft, service).spec)) return undefined
     }
-    // Nobody watches a commit, so its services get the longer monitoring period even without an update.
+    // No user watches a commit, so its services get the longer monitoring period even without an update.
     const { updateStatus: _status, unattended: _unattended, ...plain } = service
     const isUnattended = rollout.intent === 'commit'
     const monitorMs = monitorMsOf(

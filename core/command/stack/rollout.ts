@@ -14,7 +14,7 @@
 // 2. A revision becomes good only when every service that it awaits has proved itself with that
 //    revision's tasks (core/stack/awaited.ts and history.ts).
 // 3. A failure is acted on once, in the entry that records it. A return that is not possible then is never
-//    attempted later, when nobody expects it and the failed revision may have written data for days.
+//    attempted later, when no operator expects it and the failed revision may have written data for days.
 // 4. A return is never followed by another return, so a stack cannot alternate between two revisions.
 // 5. A return gives its author no privilege that the stack did not have immediately before.
 
@@ -184,7 +184,7 @@ function applyBatch(scope: RolloutScope, history: StackHistory, done: number): r
   const { cursor: _cursor, ...rollout } = history.rollout
   const actor = actorOf(scope, rollout)
   const context = { ...scope.context, stack, intent: rollout.intent, actor }
-  // Each batch is planned anew, because the services and the author's grants may have changed.
+  // Each batch is planned again, because the services and the author's grants may have changed.
   const state = stackStateOf(draft, stack, actor.rights.role === 'deploy')
   const content = contentOf(draft, currentRevision(history))
   const plan = planRollout(draft, history, state, content)
@@ -213,7 +213,7 @@ function planRollout(
   content: StackContent,
 ): StackPlan {
   const { intent, isRepeating, replaced } = history.rollout
-  // Nobody reviews a return, so it must not drop a protection that the failed revision has added.
+  // No user reviews a return, so it must not drop a protection that the failed revision has added.
   const undone = intent === 'return' ? specsIn(draft, history, replaced) : []
   const plan = planStack(state, content, { intent, isRepeating, undone })
   // No manager has checked the plan of a return, and a secret may have been removed since any other check.
@@ -262,7 +262,7 @@ function withWarnings(
     const kept = storedWarnings([...(rollout.warnings ?? []), ...plan.warnings])
     return { ...history, rollout: { ...rollout, warnings: kept } }
   }
-  // The warnings of a rollback are about the way back, and not about the revision.
+  // The warnings of a rollback describe that rollback, and not the revision.
   if (isBackward(rollout.intent)) return history
   const lasting = warnings.filter((each) => !notes.includes(each))
   const all = storedWarnings([...currentRevision(history).warnings, ...lasting])
@@ -312,7 +312,7 @@ function failCommit({ draft, stack }: RolloutScope, history: StackHistory, reaso
   )
 }
 
-/** Returns the revision to which the stack returns by itself after its rollout has failed. */
+/** Returns the revision to which the stack returns automatically after its rollout has failed. */
 function returnTarget(scope: RolloutScope, history: StackHistory): number | undefined {
   const { current, rollout } = history
   // A return is guarded only if one of its batches was refused. Even then it is final (invariant 4).
@@ -325,7 +325,7 @@ function returnTarget(scope: RolloutScope, history: StackHistory): number | unde
   return target === current ? undefined : target
 }
 
-/** Reports whether nobody has taken over from the rollout. A return would overwrite that party's work. */
+/** Reports whether no user or later commit has taken over. A return would overwrite their changes. */
 function isInCharge({ draft, stack }: RolloutScope, rollout: Rollout): boolean {
   // A user who changes an awaited service by hand is repairing it.
   if (rollout.intent !== 'commit') return !rollout.isAltered
@@ -333,7 +333,7 @@ function isInCharge({ draft, stack }: RolloutScope, rollout: Rollout): boolean {
   const source = draft.get('stack', stack)?.source
   if (source === undefined) return false
   // The source may have abandoned this commit for another one. Its services then remain leftovers until a
-  // commit succeeds. If there are none, the stack was followed anew, or an older leader has deployed since.
+  // commit succeeds. If there are none, the stack was followed again, or an older leader has deployed since.
   return isOf(source, rollout) || Object.keys(source.leftovers).length > 0
 }
 

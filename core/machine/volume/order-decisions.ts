@@ -79,7 +79,7 @@ function reportsOfPrimary(order: PrimaryOrder, { cause }: Failure): FailurePlan[
 
 /**
  * The report makes the leader abandon the promotion and stop counting the copy. A passing fault, such
- * as a slow engine, must not cost a good copy, so only a refusal is reported at once.
+ * as a slow engine, must not cost a good copy, so only a refusal is reported immediately.
  */
 function reportsOfPromotion(
   { id, epoch }: CopyOrder,

@@ -87,7 +87,7 @@ t.test('the wording of earlier releases is decoded without loss', async (t) => {
   }
 })
 
-t.test('other errors are no waits', async (t) => {
+t.test('other errors are not waits', async (t) => {
   for (const error of [undefined, '', 'no suitable node', 'task: timed out waiting for a lock'])
     t.equal(parseTaskWait(error), undefined)
 })

@@ -90,13 +90,13 @@ const cases: readonly (readonly [string, Service, readonly ClusterObject[], stri
       undefined,
     ],
     [
-      'a run that ended before the outdated task began is no sharing',
+      'a run that ended before the outdated task began does not count as sharing',
       db,
       [moved, running, earlier({ state: 'failed', atMs: 10 })],
       'stop',
     ],
     [
-      'a run on other data is no sharing',
+      'a run on other data does not count as sharing',
       db,
       [moved, running, earlier({}, writer('shop_db', { data: [] }))],
       'stop',

@@ -87,7 +87,12 @@ const conflicts: readonly (readonly [string, ServiceSpec, ServiceSpec, boolean, 
     false,
   ],
   ['an external volume may be shared', specOf('copy_db', external), db, false],
-  ['a service without replicas is no first writer', copy, specOf('shop_db', scaledToZero), false],
+  [
+    'a service without replicas is not a first writer',
+    copy,
+    specOf('shop_db', scaledToZero),
+    false,
+  ],
   ['a stack does not conflict with itself', db, db, false],
   [
     'a service outside a stack is not refused',

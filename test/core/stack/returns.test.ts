@@ -124,7 +124,7 @@ t.test('a failed commit is not undone after "stack unfollow"', async (t) => {
   t.equal(outcomeOf(site), 'commit to 2 failed: good, failed')
 })
 
-t.test('a failed commit is not undone after the stack has been followed anew', async (t) => {
+t.test('a failed commit is not undone after the stack has been followed again', async (t) => {
   const site = beforeFailure()
   site.isReachable = false
   site.follow()

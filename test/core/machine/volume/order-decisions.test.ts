@@ -84,7 +84,7 @@ const failures = [
   ['a copy that refuses waits for the next round', copy, refusal, 1, [], stop],
   ['a full disk is a refusal', copy, new CodedError('disk-full', error), 1, [], stop],
   ['a missing feature is a refusal', copy, new CodedError('not-supported', error), 1, [], stop],
-  ['a bug is no refusal', copy, new TypeError(error), 1, [], retry(500)],
+  ['a bug is not a refusal', copy, new TypeError(error), 1, [], retry(500)],
   ['a promotion survives three faults', promote, fault, 3, [], retry(2_000)],
   ['the fourth fault abandons a promotion', promote, fault, 4, [abandoned], retry(4_000)],
   ['an abandoned promotion repeats its report', promote, fault, 5, [abandoned], retry(8_000)],
