@@ -42,7 +42,8 @@ export const locationUses: Readonly<Record<string, readonly string[]>> = {
 
 /** `ownProgram()` in this file returns the command line of the agent's entry point. */
 const starter = 'agent/base/child.ts'
-const entryPoint = 'agent/main.ts'
+/** These files choose the code for a command line. The first passes other commands to the second. */
+const entryPoints = ['agent/main.ts', 'agent/run-command.ts']
 
 /** Matches the entries of the root directory that are output or belong to other programs. */
 const ignoredPattern = /^(\.git|\.tap|node_modules|dist|tmp|.*\.log)$/
@@ -93,7 +94,8 @@ export class Checkout {
       if (inputs.size === this.#files.size) break
       for (const next of cached(this.#named, file, () => this.#namedBy(file))) inputs.add(next)
     }
-    if (inputs.has(starter)) inputs.add(entryPoint)
+    if (inputs.has(starter))
+      for (const file of entryPoints.flatMap((path) => this.#filesAt(path))) inputs.add(file)
     return [...inputs].sort()
   }
 
@@ -116,7 +118,7 @@ export class Checkout {
       ...files,
       ...(locationUses[file] ?? located).flatMap((path) => this.#filesAt(path)),
     ]
-    if (file === starter) return all.filter((path) => path !== entryPoint)
+    if (file === starter) return all.filter((path) => !entryPoints.includes(path))
     return /\bownProgram\(/.test(code) ? [...all, ...this.#startedBy(code)] : all
   }
 
@@ -125,18 +127,16 @@ export class Checkout {
    * but a hidden command such as `__access-paths` loads only a small part of the entry point's imports.
    */
   #startedBy(code: string): readonly string[] {
-    const commands = Array.from(
-      code.matchAll(/\bownProgram\(\)(?:, '(__[\w-]+)')?/g),
-      ([, name]) => name,
-    )
-    const text = this.read(entryPoint).toString()
-    const paths = [
-      ...commands.map(
-        (name) => new RegExp(`'${name}'\\) \\{\\n.*import\\('(.+)'\\)`).exec(text)?.[1],
-      ),
-      ...Array.from(text.matchAll(/ from '(\..+)'$/gm), ([, path]) => path),
-    ]
-    return paths.map((path) => (path === undefined ? entryPoint : join(dirname(entryPoint), path)))
+    return [...code.matchAll(/\bownProgram\(\)(?:, '(__[\w-]+)')?/g)].flatMap(([, command]) => {
+      const paths: string[] = []
+      for (const file of entryPoints) {
+        const text = this.read(file).toString()
+        const [, own] = new RegExp(`'${command}'\\).*\\n.*import\\('(.+?)'\\)`).exec(text) ?? []
+        paths.push(...Array.from(text.matchAll(/ from '(\..+)'$/gm), ([, path = '']) => path))
+        if (own !== undefined) return [...paths, own].map((path) => join('agent', path))
+      }
+      return entryPoints.flatMap((path) => this.#filesAt(path))
+    })
   }
 }
 

@@ -34,11 +34,15 @@ const files = {
       await import('./paths-program.ts')
     }
     await import('./commands.ts')`,
+  'agent/base/copy.ts': "import './child.ts'\nstart([...ownProgram(), '__copy'])",
+  'agent/run-command.ts': "if (args[0] === '__copy')\n  return import('./copy-program.ts')",
+  'agent/copy-program.ts': '',
   'agent/always.ts': '',
   'agent/paths-program.ts': '',
   'agent/commands.ts': '',
   'test/a.test.ts': `import '../core/a.ts'
     import '../agent/base/paths.ts'
+    import '../agent/base/copy.ts'
     import './support/fixture.ts'
     import './support/state.ts'
     spawn(join(${here}.dirname, 'child.program.ts'))`,
@@ -76,6 +80,7 @@ const edits = [
   ["the agent's entry point", 'agent/main.ts', true],
   ['an import of the entry point', 'agent/always.ts', true],
   ['the hidden command that is started', 'agent/paths-program.ts', true],
+  ['a hidden command of the second entry point', 'agent/copy-program.ts', true],
   ['another command of the agent', 'agent/commands.ts', false],
   ['the lock file', 'package-lock.json', true],
   ['a file of which only types are imported', 'core/types.ts', false],
