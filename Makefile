@@ -55,8 +55,8 @@ site: setup ## let disks, nodes and backup targets fail under a real database, a
 machines: setup ## test deployment, reboot, power failure and upgrade on virtual machines (needs root; KINDS=... selects machines)
 	@MACHINES="$(KINDS)" $(NODE) scripts/test/test.ts machines
 
-soak: setup ## run or resume the list of long tests, and print a table of its parts (needs root; ONLY=... selects parts, RESTART=1 starts again)
-	@$(NODE) scripts/test/soak.ts --seconds $(SECONDS) $(if $(SEED),--seed $(SEED)) $(if $(RESTART),--restart) $(ONLY)
+soak: setup ## run or resume the list of long tests, and print a table of its parts (needs root; ONLY=... selects parts, RESTART=1 starts again, SECONDS=n is the fuzzers' total time)
+	@$(NODE) scripts/test/soak.ts --seconds $(SECONDS) $(if $(SEED),--seed $(SEED)) $(if $(filter 1,$(RESTART)),--restart) $(ONLY)
 
 mutants: setup ## plant bugs in Raft and in the code that guards data, and check that the tests find each (ONLY=... selects subjects)
 	@$(NODE) scripts/test/mutants.ts $(ONLY)

@@ -19,7 +19,7 @@ export interface Job {
   readonly env: Readonly<Record<string, string>>
   /**
    * The TAP output of a `test` decides its result. A `check` of the whole repository and a
-   * `program` each count as one test, decided by the exit code. A program's output is shown at once.
+   * `program` each count as one test, decided by the exit code. A program's output is shown immediately.
    */
   readonly type: 'test' | 'check' | 'program'
   readonly timeoutMs: number

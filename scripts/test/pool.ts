@@ -56,7 +56,7 @@ export class Pool {
   }
 }
 
-/** Returns a function that tells which share of the CPU time was idle since its last call. */
+/** Returns a function that reports which share of the CPU time was idle since its last call. */
 function watchIdleShare(): () => number {
   let last = { idleMs: 0, allMs: 0 }
   return () => {

@@ -65,7 +65,8 @@ export class Runner {
   /** Returns a message for the end of the log if programs are missing. */
   async run(steps: readonly Step[]): Promise<string | undefined> {
     useOwnPrograms()
-    const installed = installNeeds(steps)
+    const installed = installNeeds(steps.flatMap(({ jobs }) => jobs).filter(this.#isSelected))
+    if (process.env['AGENT_BIN']) await this.#provideAgent()
     const running: Promise<unknown>[] = []
     let built: Promise<unknown> | undefined
     for (const step of steps) {
@@ -73,10 +74,10 @@ export class Runner {
       if (step.name !== 'check') await installed
       const reason = skipReasonOf(step.phase)
       if (reason !== undefined) {
-        for (const job of step.jobs) this.#skip(job, reason)
+        for (const job of step.jobs.filter(this.#isSelected)) this.#skip(job, reason)
         continue
       }
-      if (step.jobs.some(usesAgent)) {
+      if (step.jobs.filter(this.#isSelected).some(usesAgent)) {
         // Only the runner and the test of the build write the executable, and nothing uses it then.
         await built
         await this.#provideAgent()
@@ -95,15 +96,19 @@ export class Runner {
     return result
   }
 
-  async #runStep({ phase, jobs }: Step): Promise<unknown> {
+  readonly #isSelected = (job: Job): boolean => this.#options.isSelected?.(job) !== false
+
+  async #runStep({ name, phase, jobs }: Step): Promise<unknown> {
     const runs = new Map(jobs.map((job) => [job, this.#runOf(job)]))
     for (const [job, run] of this.#options.isReusing && !isCi ? runs : []) {
       const pass = this.#passes.find(run)
       if (pass !== undefined) this.reused.set(job, pass.ms)
     }
-    const due = jobs.filter(
-      (job) => !this.reused.has(job) && this.#options.isSelected?.(job) !== false,
-    )
+    const due = jobs.filter((job) => !this.reused.has(job) && this.#isSelected(job))
+    if (phase.batches !== undefined && due.length > 0)
+      console.log(
+        `     ${name}: ${due.length} of ${jobs.length} files run, and report at the end of each batch`,
+      )
     const count = Math.min(phase.batches ?? due.length, due.length)
     const shares = Array.from({ length: count }, (_, share) =>
       due.filter((_job, index) => index % count === share),
@@ -179,10 +184,10 @@ function isShortJob({ type, file }: Job): boolean {
  * Installs the programs that the selected tests need. Returns a message for the end of the log if
  * that was not possible. A run of checks, unit tests and simulations installs nothing.
  */
-async function installNeeds(steps: readonly Step[]): Promise<string | undefined> {
-  const files = steps.flatMap(({ jobs }) => jobs.map(({ file }) => file))
+async function installNeeds(jobs: readonly Job[]): Promise<string | undefined> {
+  const files = jobs.map(({ file }) => file)
   if (!files.some((file) => file === buildTest || needsAgent(file))) return undefined
-  const isShort = steps.every(({ jobs }) => jobs.every(isShortJob))
+  const isShort = jobs.every(isShortJob)
   const needs = isShort ? shortNeeds : testNeeds
   if (process.getuid?.() !== 0) {
     const missing = await missingPackages(needs)

@@ -1,5 +1,5 @@
 // Lists the parts of `make soak`. The short parts come first, so that an early interruption still
-// covers much. Each part's name tells how to run it alone.
+// covers much. Each part's name shows how to run it alone.
 
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -26,8 +26,7 @@ export function openCheckout(t: Test) {
     mkdirSync(dirname(join(directory, path)), { recursive: true })
     symlinkSync(join(root, path), join(directory, path))
   }
-  for (const path of ['scripts/test', 'test/support/seeds.ts'])
-    cpSync(join(root, path), join(directory, path), { recursive: true })
+  cpSync(join(root, 'scripts/test'), join(directory, 'scripts/test'), { recursive: true })
   for (const path of linked) link(path)
   // The checkout has its own passes, and shares only the compiled code.
   const packages = readdirSync(join(root, 'node_modules')).filter((name) => name !== '.cache')

@@ -59,7 +59,7 @@ for (const signal of ['SIGINT', 'SIGKILL']) {
     const first = await checkout.run([soak])
     t.strictSame(first.starts, [1, 1, 0])
     t.not(first.code, 0)
-    if (signal === 'SIGINT') t.strictSame(tableOf(first), ['passed', 'not run', 'not run'])
+    if (signal === 'SIGINT') t.strictSame(tableOf(first), ['passed', 'interrupted', 'not run'])
     const second = await checkout.run([soak])
     t.strictSame([second.starts, second.code], [[1, 2, 1], 0])
   })
@@ -68,10 +68,16 @@ for (const signal of ['SIGINT', 'SIGKILL']) {
 t.test('a selection runs only its parts, and counts towards the whole run', async (t) => {
   const checkout = openList(t, ['', ''])
   const first = await checkout.run([soak, 'part-1'])
-  t.strictSame([tableOf(first), first.code], [['not run', 'passed'], 0])
+  t.strictSame([tableOf(first), first.code], [['passed'], 0])
+  t.match(first.stdout, /^1 of 2 parts have not passed yet/m)
   const wrong = await checkout.run([soak, '--restart', 'part-7'])
   t.match(wrong, { code: 2, stderr: /no part has "part-7"/ })
-  t.strictSame(tableOf(await checkout.run([soak, 'part-0'])), ['passed', 'passed earlier'])
+  const short = await checkout.run([soak, '--restart', '--seconds', '0'])
+  t.match(short, { code: 2, stderr: /SECONDS is "0"/ })
+  const word = await checkout.run([soak, '--seed', 'abc'], { SEED: 'abc' })
+  t.match(word, { code: 2, stderr: /^soak: SEED is "abc"/ })
+  const last = await checkout.run([soak, 'part-0'])
+  t.strictSame([last.starts, last.lastLine], [[1, 1], '2 passed, 0 failed'])
 })
 
 t.test('a restart or an edit repeats a part that has passed', async (t) => {
