@@ -162,7 +162,7 @@ export const phases: Readonly<Record<string, Phase>> = {
   long: {
     paths: ['test/long', ...soakTests, ...variantTests],
     concurrency: 1,
-    timeoutMs: 25 * minuteMs,
+    timeoutMs: 60 * minuteMs, // Some files repeat a long story for each release.
     needsRoot: true,
   },
   // `make machines` selects the kinds of machine with MACHINES.
