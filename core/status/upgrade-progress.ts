@@ -113,6 +113,12 @@ export function crashNotes(view: View, upgrade: Upgrade): readonly string[] {
   ]
 }
 
+/** Reports whether nodes were left out, and no node has the new file. */
+export function isFutile(nodes: readonly NodeProgress[]): boolean {
+  const has = (state: NodeProgress['State']): boolean => nodes.some(({ State }) => State === state)
+  return (has('unable') || has('postponed')) && !has('done')
+}
+
 function summaryOf(
   view: View,
   upgrade: Upgrade,
@@ -136,6 +142,7 @@ function summaryOf(
   if (Nodes.length === 0 && upgrade.rollbackOf !== undefined) {
     return 'The rollback is complete. No node had installed the new file, so no node was changed.'
   }
+  if (isFutile(Nodes)) return `The ${noun} has ended without changing any node.`
   const rest =
     upgrade.nodeIds === undefined
       ? ''

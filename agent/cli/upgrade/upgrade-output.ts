@@ -2,7 +2,11 @@
 // upgraded too, so a failed request is repeated.
 
 import { record, text } from '../../../core/base/loose-json.ts'
-import type { NodeProgress, UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import {
+  isFutile,
+  type NodeProgress,
+  type UpgradeProgress,
+} from '../../../core/status/upgrade-progress.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { interruptible, pollPatiently } from '../interruptible.ts'
 import { writeLine } from '../messages.ts'
@@ -49,10 +53,11 @@ export async function followUpgrade(
     return 130
   }
   if (flags.isSet('format')) writeProgress(context, last)
-  const has = (state: NodeProgress['State']): boolean =>
-    last.Nodes.some(({ State }) => State === state)
-  const isFutile = (has('unable') || has('postponed')) && !has('done')
-  if (isCancellation ? last.State === 'cancelled' : last.State === 'completed' && !isFutile) {
+  if (
+    isCancellation
+      ? last.State === 'cancelled'
+      : last.State === 'completed' && !isFutile(last.Nodes)
+  ) {
     write({ id: '', message: last.Message })
     return 0
   }

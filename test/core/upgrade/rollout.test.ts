@@ -349,6 +349,15 @@ t.test('nodes that cannot be upgraded are named, and do not block the others', a
   t.match(statusOf(fleet).notes, [/left out w1, w2 and w3/])
 })
 
+t.test('an upgrade that leaves out every node is not called complete', async (t) => {
+  const fleet = new Fleet(['m1', 'w1'])
+  for (const name of ['m1', 'w1']) fleet.agent(name).obstacle = 'its executable is read-only'
+  fleet.run(500)
+  fleet.start([good])
+  t.equal(fleet.finish(), 'completed')
+  t.equal(fleet.progress.Message, 'The upgrade has ended without changing any node.')
+})
+
 t.test('a bad request is rejected and stores nothing', async (t) => {
   const fleet = new Fleet(['m1', 'm2'])
   const arm = fileOf('2.0.0', { platform: 'arm64' })
