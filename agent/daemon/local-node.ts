@@ -136,8 +136,8 @@ export class LocalNode {
     if (request.forceNewCluster) return this.#recoverByInit(request)
     return this.#change(async () => {
       this.#checkFree()
-      const addresses = this.#addresses(request)
-      const node = await createCluster(this.#options, { ...request, ...identityOf(addresses) })
+      const addresses = this.#newAddresses(request)
+      const node = await createCluster(this.#options, { ...request, ...addresses })
       return await this.#adopt(node)
     })
   }
@@ -180,10 +180,7 @@ export class LocalNode {
     return this.#change(async () => {
       this.#checkFree()
       const { stateDirectory, clock } = this.#options
-      const addresses = {
-        ...identityOf(this.#addresses(request)),
-        configured: addressesOf(this.#options),
-      }
+      const addresses = this.#newAddresses(request)
       const { nodeId, unlockKey } = await restoreBackup(
         stateDirectory,
         { bytes: request.bytes, key: parseUnlockKey(request.unlockKey), addresses },
@@ -201,11 +198,11 @@ export class LocalNode {
     if (request.isReadmission === true) return this.#change(() => this.#readmit(request))
     return this.#change(async () => {
       this.#checkFree()
-      const addresses = this.#addresses(request)
+      const addresses = this.#newAddresses(request)
       this.#joiningNode ??= makeJoiningNode(this.#options.clock)
       const { node, warnings } = await joinCluster(
         this.#options,
-        { ...request, ...identityOf(addresses) },
+        { ...request, ...addresses },
         this.#joiningNode,
       )
       this.#joiningNode = undefined
@@ -336,6 +333,18 @@ export class LocalNode {
   }
 
   /** Resolves the addresses of a request, with the daemon's flags as defaults. */
+  /**
+   * Returns the addresses of a new identity. A node follows only a default address that differs from
+   * `configured`, so that is read first. At boot, the machine can get its address between the two reads,
+   * and in the other order the node would advertise 127.0.0.1 forever.
+   */
+  #newAddresses(
+    request: OwnAddressFlags,
+  ): ReturnType<typeof identityOf> & { readonly configured: ReturnType<typeof addressesOf> } {
+    const configured = addressesOf(this.#options)
+    return { configured, ...identityOf(this.#addresses(request)) }
+  }
+
   #addresses(request: OwnAddressFlags): OwnAddresses {
     return ownAddresses(request, this.#options.configured)
   }

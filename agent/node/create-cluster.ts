@@ -23,7 +23,6 @@ import { realDisk } from '../storage/disk.ts'
 import { makeUnlockKey } from '../storage/keystore.ts'
 import { ClusterNode } from './node.ts'
 import type { NodeOptions } from './node-options.ts'
-import { addressesOf } from './own-addresses.ts'
 import type { InitRequest } from './requests.ts'
 
 const leaderMsMax = 120_000
@@ -32,6 +31,8 @@ const lookMs = 50
 export interface CreateClusterRequest extends InitRequest {
   readonly listenOn: string
   readonly managerAddress: string
+  /** The daemon's own addresses, read before the others. */
+  readonly configured: NonNullable<NodeIdentity['configured']>
   readonly addressNotes?: AddressNotes
   readonly address: string
 }
@@ -80,7 +81,7 @@ export async function createCluster(
       managerAddress,
       epoch,
       ...defined({ dataPathAddress, addressNotes }),
-      configured: addressesOf(options),
+      configured: request.configured,
       clusterKey: clusterKey.publicKey,
       formerKeys: [],
       successions: [],

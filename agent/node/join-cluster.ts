@@ -30,7 +30,6 @@ import { makeManagerKeys, type StoredManagerKeys } from '../storage/keystore.ts'
 import { saveMembers } from '../storage/members.ts'
 import { ClusterNode } from './node.ts'
 import type { NodeOptions } from './node-options.ts'
-import { addressesOf } from './own-addresses.ts'
 
 export interface JoinRequest {
   readonly token: string
@@ -48,6 +47,8 @@ export interface JoinRequest {
   readonly address: string
   readonly dataPathAddress?: string
   readonly addressNotes?: NodeIdentity['addressNotes']
+  /** The daemon's own addresses, read before the addresses above. */
+  readonly configured: Addresses
   readonly availability: 'active' | 'pause' | 'drain'
 }
 
@@ -86,9 +87,6 @@ export async function joinCluster(
   const { clock, stateDirectory: directory } = options
   const token = parseJoinToken(request.token)
   const addresses = managersOf(request, token.addresses)
-  // The default address is read together with the request's addresses. At boot, the machine may get
-  // its address during the join, and the node follows only a default that differs from this one.
-  const configured = addressesOf(options)
   const place = { disk: realDisk, directory }
   const peers = createJoiningPeers(options)
   let node: ClusterNode | undefined
@@ -102,7 +100,7 @@ export async function joinCluster(
     // Release the port, because the new node is about to listen on it.
     await peers.close()
     const isManager = grant.role === 'manager'
-    const identity = identityOf(joining.nodeId, { request, reply, grant, configured })
+    const identity = identityOf(joining.nodeId, { request, reply, grant })
     const initialState = isManager ? joinState(grant.epoch) : undefined
     if (initialState === undefined) await managerKeys.remove()
     else {
@@ -186,7 +184,6 @@ function identityOf(
     readonly request: JoinRequest
     readonly reply: CallReply
     readonly grant: JoinGrant
-    readonly configured: Addresses
   },
 ): NodeIdentity {
   const { request, reply, grant } = of
@@ -200,7 +197,7 @@ function identityOf(
     listenAddress: request.listenOn,
     managerAddress: request.managerAddress,
     ...defined({ dataPathAddress, addressNotes: request.addressNotes }),
-    configured: of.configured,
+    configured: request.configured,
     epoch: grant.epoch,
     clusterKey,
     formerKeys: [],

@@ -19,6 +19,12 @@ const cases: readonly {
   { name: 'unchanged addresses are kept', inUse: machine, now: machine, want: machine },
   { name: 'the node follows a new DHCP address', inUse: machine, now: moved, want: moved },
   {
+    name: 'an address that appeared during the join is kept',
+    inUse: moved,
+    now: moved,
+    want: moved,
+  },
+  {
     name: 'a custom port is kept with a new DHCP address',
     inUse: { listen: '0.0.0.0:2378', advertise: '10.0.0.5:2378' },
     now: moved,
