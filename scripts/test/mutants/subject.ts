@@ -8,6 +8,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { availableParallelism, tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { mapConcurrently, type ProcessResult, run } from '../../process.ts'
+import { root, runnerCache } from '../jobs.ts'
 import { Passes, type Run } from '../passes.ts'
 import { findTestFiles } from '../suites.ts'
 import { type ConditionMutant, findMutants, instrument, plant } from './conditions.ts'
@@ -44,8 +45,6 @@ interface Survey {
   readonly reached: ReadonlySet<string>
 }
 
-const root = join(import.meta.dirname, '../../..')
-const cache = join(root, 'node_modules/.cache/skep')
 const surveyMsMax = 20 * 60_000
 
 export function mutantsOf({ sources }: Subject): readonly Mutant[] {
@@ -58,7 +57,7 @@ export function isSameMutant(mutant: Mutant, { file, condition, value }: Harmles
 
 /** Prints each survivor. Throws if a test fails without a mutant. */
 export async function testSubject(subject: Subject): Promise<SubjectResult> {
-  const kills = new Passes(root, join(cache, 'kills'))
+  const kills = new Passes(root, join(runnerCache, 'kills'))
   const sources = new Map(subject.sources.map((file) => [file, read(file)]))
   const all = mutantsOf(subject)
   const tests = subject.tests.flatMap(findTestFiles)
@@ -114,7 +113,7 @@ async function runTest(
       ...process.env,
       MUTANT_DIRECTORY: directory,
       MUTANT_REPORT: report,
-      NODE_COMPILE_CACHE: join(cache, 'compile'),
+      NODE_COMPILE_CACHE: join(runnerCache, 'compile'),
       TAP_BAIL: '1',
       TAP_TIMEOUT: '0',
     }
