@@ -76,7 +76,7 @@ export function awaitedAfterBatch(
 /** Reports whether the service gets tasks that have not yet been seen to work. */
 function needsProof(service: Service, before: Service | undefined): boolean {
   if (before === undefined) return true
-  // An update that is under way or has paused has not shown that its spec works, whoever started it.
+  // An update that is under way or has paused has not shown that its spec works, whatever its origin.
   if (!(before.updateStatus?.state ?? 'completed').endsWith('completed')) return true
   // Most services of a large stack are untouched, and comparing their specs would slow down each batch.
   if (before.specVersion === service.specVersion) return false

@@ -61,7 +61,7 @@ function obstacleIn(slot: readonly TaskJson[]): Obstacle | undefined {
   return { type: count >= failuresMin ? 'failing' : 'restarting', task: failed }
 }
 
-/** Reports whether the error describes a wait that lasts until somebody acts. */
+/** Reports whether the error describes a wait that lasts until an operator acts. */
 function isBlocking(error: string): boolean {
   const wait = parseTaskWait(error)
   if (wait === undefined) return parseUnplaced(error)?.type === 'unsuitable'

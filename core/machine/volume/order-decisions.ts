@@ -211,6 +211,6 @@ export function decideAfterRound(round: EndedRound): 'record-age' | 'plan-again'
   if (!round.wasComplete) return 'wait'
   if (round.isReceived) return 'record-age'
   // A round that has merely failed leaves the copy complete. Otherwise the copy has refused to be
-  // overwritten, and the steps must set it aside and tell the managers to stop counting it.
+  // overwritten, and the steps must set it aside and report that it no longer counts.
   return round.isComplete ? 'wait' : 'plan-again'
 }

@@ -83,16 +83,19 @@ t.test('a bug during a return is reported as a bug, and not as a refusal', async
   t.throws(() => site.run(30), /the part shop\/lost/)
 })
 
-t.test('the audit trail tells the steps of a return from those of its author', async (t) => {
-  const site = new Site().settle({ web: 'good:1' }).settle({ web: 'crash:100' }, guarded)
-  const updates = site.cluster.view
-    .all('audit')
-    .filter(({ command }) => command === 'service.update')
-  t.strictSame(Object.fromEntries(updates.map(({ image, who }) => [image?.to, who])), {
-    'crash:100': 'local socket',
-    'good:1': 'rollback for local socket',
-  })
-})
+t.test(
+  'the audit trail distinguishes the steps of a return from those of its author',
+  async (t) => {
+    const site = new Site().settle({ web: 'good:1' }).settle({ web: 'crash:100' }, guarded)
+    const updates = site.cluster.view
+      .all('audit')
+      .filter(({ command }) => command === 'service.update')
+    t.strictSame(Object.fromEntries(updates.map(({ image, who }) => [image?.to, who])), {
+      'crash:100': 'local socket',
+      'good:1': 'rollback for local socket',
+    })
+  },
+)
 
 t.test('a manual rollback takes no protection from a service that no longer runs', async (t) => {
   const [data, labels] = [['shop_data'], { 'skep.backup.schedule': '@daily' }]

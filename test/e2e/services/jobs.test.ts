@@ -95,15 +95,18 @@ t.test('options that jobs do not support are rejected as in Swarm', async (t) =>
   }
 })
 
-t.test('a scheduled job is not run at once, and the CLI prints the time of its run', async (t) => {
-  const hour = (new Date().getUTCHours() + 12) % 24
-  const schedule = ['--label', `skep.schedule=0 ${hour} * * *`, '--mode', 'replicated-job']
-  const created = await node.agent.cli(...create, 's1', ...schedule, shell, 'true')
-  t.match(created.stderr, /Service s1 has a schedule and first runs at \d{4}-.*:00Z/)
-  t.match(created.stdout, /job is scheduled; its next run is at \d{4}-.*:00Z\n$/)
-  t.match(await node.agent.mustCli('service', 'inspect', '--pretty', 's1'), /Next run:\t\d{4}-/)
-  t.same(await node.tasks('s1'), [])
-})
+t.test(
+  'a scheduled job is not run immediately, and the CLI prints the time of its run',
+  async (t) => {
+    const hour = (new Date().getUTCHours() + 12) % 24
+    const schedule = ['--label', `skep.schedule=0 ${hour} * * *`, '--mode', 'replicated-job']
+    const created = await node.agent.cli(...create, 's1', ...schedule, shell, 'true')
+    t.match(created.stderr, /Service s1 has a schedule and first runs at \d{4}-.*:00Z/)
+    t.match(created.stdout, /job is scheduled; its next run is at \d{4}-.*:00Z\n$/)
+    t.match(await node.agent.mustCli('service', 'inspect', '--pretty', 's1'), /Next run:\t\d{4}-/)
+    t.same(await node.tasks('s1'), [])
+  },
+)
 
 t.test(
   'a service waits for its migration job, and keeps its old task if the job fails',

@@ -221,7 +221,7 @@ for (const place of selectVariants([n2, n3], [n2])) {
     t.match((await site.cli(n1, 'volume', 'backups', 'promt')).stderr, 'Check the name')
     await site.inVolume(place, name, 'touch later')
     const hasLater = async () => /later/.test(await site.inVolume(other, name, 'ls'))
-    // A new interval starts a round at once, which ends the long rest after the backup's pause.
+    // A new interval starts a round immediately, which ends the long rest after the backup's pause.
     await update(name, '--label-add', 'skep.volume.interval=1h')
     await site.until('the later file in the copy', hasLater)
     const restore = async (): Promise<void> => {

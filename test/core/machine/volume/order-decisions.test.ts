@@ -88,7 +88,7 @@ const failures = [
   ['a promotion survives three faults', promote, fault, 3, [], retry(2_000)],
   ['the fourth fault abandons a promotion', promote, fault, 4, [abandoned], retry(4_000)],
   ['an abandoned promotion repeats its report', promote, fault, 5, [abandoned], retry(8_000)],
-  ['a refusal abandons a promotion at once', promote, refusal, 1, [abandoned], retry(500)],
+  ['a refusal abandons a promotion immediately', promote, refusal, 1, [abandoned], retry(500)],
   ['a drop is retried even after a refusal', drop, refusal, 1, [], retry(500)],
   ['the wait never exceeds 30 seconds', drop, fault, 2_000, [], retry(30_000)],
 ] as const
@@ -184,7 +184,7 @@ const complete: VolumeRecord = { groupId: id, epoch, state: 'complete' }
 for (const [name, primaryId, peerId, want] of [
   ['a drop asks the primary that its order names', n1, n2, n1],
   ["the drop of a released leader asks the record's peer", undefined, n2, n2],
-  ['a drop that knows no primary asks nobody', undefined, undefined, undefined],
+  ['a drop that knows no primary asks no node', undefined, undefined, undefined],
   ['a node does not confirm its own drop', n3, n2, undefined],
 ] as const) {
   t.test(name, async (t) => {
@@ -215,7 +215,7 @@ for (const [name, wasComplete, isReceived, isComplete, want] of [
   ['a failed first round waits for the next one', false, false, false, 'wait'],
   ['a later round dates the copy', true, true, true, 'record-age'],
   ['a failed round leaves a complete copy and its age alone', true, false, true, 'wait'],
-  ['a copy that has refused a round is set aside at once', true, false, false, 'plan-again'],
+  ['a copy that has refused a round is set aside immediately', true, false, false, 'plan-again'],
 ] as const) {
   t.test(name, async (t) => {
     t.equal(decideAfterRound({ wasComplete, isComplete, isReceived }), want)
