@@ -74,7 +74,7 @@ t.test('a manager keeps working with a thousand half-open connections', async (t
 
 t.test('a worker behind NAT joins although it cannot accept connections', async (t) => {
   edgeHost.putBehindNat()
-  const page = `http://${edgeHost.address}:2377/`
+  const page = `http://${edgeHost.publicAddress}:2377/`
   await t.rejects(cluster.lab.host(0).fetch(page, 2_000), /timed out|No route|refused/i)
   await cluster.must(edge, 'join', await cluster.must(0, 'token', 'worker', '-q'))
   await cluster.awaitNodes(

@@ -12,9 +12,9 @@
 // A host with isolation 'machine' also has its own pid, mount and UTS namespaces and its own init.
 // Killing the init kills everything on the host immediately, like a power failure. A host with
 // isolation 'network' has only a network namespace. No host can reach a public registry, and an
-// attempt fails immediately instead of timing out.
+// attempt fails immediately instead of timing out. `putBehindNat` puts a router (lab-router.ts)
+// between a host and its port.
 
-import { type SpawnSyncReturns, spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -23,6 +23,8 @@ import { useOwnPrograms } from '../../scripts/lab/packages.ts'
 import { type ProcessResult, run } from '../../scripts/process.ts'
 import { Daemon, tail } from './daemon.ts'
 import { directoryOf, labelOfLab, removeAll, removeStale } from './lab-cleanup.ts'
+import { addCable, configure, type End, ip, iptables, runIn } from './lab-commands.ts'
+import { addRouter, type NatKind, type Router } from './lab-router.ts'
 import { loggedBugs } from './logged-bugs.ts'
 import { describeLongestPause } from './pauses.ts'
 import { waitFor } from './wait.ts'
@@ -60,8 +62,6 @@ interface Underlay {
 const near: Underlay = { bridge: 'br0', subnet: '10.99.0', subnet6: 'fd99::' }
 const far: Underlay = { bridge: 'br1', subnet: '10.98.0', subnet6: 'fd98::' }
 const gateway = `${near.subnet}.1`
-/** The inside address of the NAT router in front of a hidden host. */
-const inside = '10.97.0.1'
 const wireProgram = join(import.meta.dirname, 'programs/delay-wire.program.ts')
 const registryNames = 'registry-1.docker.io auth.docker.io index.docker.io'
 /** The demo, `make chaos` and the benchmarks also open labs, but they print their own reports. */
@@ -213,13 +213,14 @@ export class Lab {
     // The switch's namespace also acts as the router between the two subnets.
     const forwards = ['ipv4/ip_forward', 'ipv6/conf/all/forwarding']
     const script = forwards.map((key) => `echo 1 >/proc/sys/net/${key}`).join('; ')
-    must('nsenter', [`--net=/run/netns/${name}`, '--', 'sh', '-ec', script])
+    runIn(name, 'sh', '-ec', script)
   }
 }
 
 export class Host {
   readonly name: string
-  readonly address: string
+  /** The address on the switch. It differs from `address` only behind NAT. */
+  readonly publicAddress: string
   readonly address6: string
   readonly directory: string
   readonly namespace: string
@@ -227,8 +228,7 @@ export class Host {
   readonly lab: Lab
   readonly #port: string
   readonly #root: string | undefined
-  /** The namespace of the NAT router in front of this host, if `putBehindNat` was called. */
-  #router: string | undefined
+  #router: Router | undefined
   readonly #underlay: Underlay
   #init: Daemon | undefined
   #boots = 0
@@ -244,7 +244,7 @@ export class Host {
     this.#root = plan.root
     this.name = `n${plan.number}`
     this.#underlay = plan.underlay
-    this.address = `${plan.underlay.subnet}.${10 + plan.number}`
+    this.publicAddress = `${plan.underlay.subnet}.${10 + plan.number}`
     this.address6 = `${plan.underlay.subnet6}${10 + plan.number}`
     this.directory = join(plan.lab.directory, this.name)
     this.namespace = plan.lab.namespace(this.name)
@@ -252,6 +252,11 @@ export class Host {
     this.#port = `p${plan.number}`
     mkdirSync(this.directory, { recursive: true })
     this.#plugIn()
+  }
+
+  /** The address of the host's own interface. */
+  get address(): string {
+    return this.#router?.hostAddress ?? this.publicAddress
   }
 
   /** The number of times that the host was powered on. It is always 0 with isolation 'network'. */
@@ -359,12 +364,15 @@ export class Host {
 
   /**
    * Replaces the network namespace of a host that is powered off. As after a real boot, the links,
-   * firewall rules and connections of the previous boot are gone.
+   * firewall rules and connections of the previous boot are gone, and a cut is repaired. A NAT router
+   * keeps running.
    */
   resetNetwork(): void {
-    ip('-n', this.lab.namespace('sw'), 'link', 'delete', this.#port)
+    const { namespace, device } = this.#peer
+    ip('-n', namespace, 'link', 'delete', device)
     ip('netns', 'delete', this.namespace)
     this.#plugIn()
+    this.repair()
   }
 
   /**
@@ -383,10 +391,11 @@ export class Host {
    * restore the link.
    */
   impair(netem: string): void {
-    const enter = [`--net=/run/netns/${this.lab.namespace('sw')}`, '--', 'tc', 'qdisc']
+    const qdisc = (...words: readonly string[]): void =>
+      runIn(this.lab.namespace('sw'), 'tc', 'qdisc', ...words)
     const target = ['dev', this.#port, 'root']
-    if (netem === '') must('nsenter', [...enter, 'delete', ...target])
-    else must('nsenter', [...enter, 'replace', ...target, 'netem', ...netem.split(' ')])
+    if (netem === '') qdisc('delete', ...target)
+    else qdisc('replace', ...target, 'netem', ...netem.split(' '))
   }
 
   /** Blocks all incoming and outgoing UDP, as many corporate firewalls do. */
@@ -429,21 +438,20 @@ export class Host {
     const queue = ['root', 'tbf', 'rate', rate, 'burst', '16kb', 'latency', '400ms']
     for (const [namespace, device] of [
       [this.namespace, 'eth0'],
-      [this.#router ?? this.lab.namespace('sw'), this.#port],
+      [this.lab.namespace('sw'), this.#port],
     ] as const) {
-      const tc = ['tc', 'qdisc', 'replace', 'dev', device, ...queue]
-      must('nsenter', [`--net=/run/netns/${namespace}`, '--', ...tc])
+      runIn(namespace, 'tc', 'qdisc', 'replace', 'dev', device, ...queue)
     }
     for (const chain of ['INPUT', 'OUTPUT']) {
       const match = ['--match', 'statistic', '--mode', 'random', '--probability', String(loss)]
-      this.#iptables(this.namespace, '--insert', chain, ...match, '--jump', 'DROP')
+      iptables(this.namespace, '--insert', chain, ...match, '--jump', 'DROP')
     }
   }
 
   /** Chooses the congestion control of sockets that are opened from now on. */
   congest(name: string): void {
     const script = `echo ${name} >/proc/sys/net/ipv4/tcp_congestion_control`
-    must('nsenter', [`--net=/run/netns/${this.namespace}`, '--', 'sh', '-ec', script])
+    runIn(this.namespace, 'sh', '-ec', script)
   }
 
   /**
@@ -457,7 +465,6 @@ export class Host {
   }): Promise<void> {
     const middle = this.lab.namespace('sw')
     const number = Number(this.name.slice(1))
-    const port = this.#router === undefined ? this.#port : `w${number}`
     const [near, far, bridge] = [`l${number}n`, `l${number}f`, `lb${number}`]
     const values = [line.bitsPerSecond, line.delayMs, line.loss].map(String)
     const wire = new Daemon({
@@ -478,45 +485,32 @@ export class Host {
     ip('-n', middle, 'link', 'set', bridge, 'up')
     ip('-n', middle, 'link', 'set', near, 'master', bridge, 'up')
     ip('-n', middle, 'link', 'set', far, 'master', this.#underlay.bridge, 'up')
-    ip('-n', middle, 'link', 'set', port, 'master', bridge)
+    ip('-n', middle, 'link', 'set', this.#port, 'master', bridge)
   }
 
   /**
-   * Puts a NAT router between this host and the switch. The host keeps its address and can open
-   * connections, but cannot accept any.
-   *
-   *   br0 -- wan 10.99.0.(100 + n), masquerade -- pN -- eth0 10.99.0.(10 + n)
+   * Puts a NAT router between this host and the switch, even while the host runs. The host gets a
+   * private address and loses its IPv6 address.
    */
-  putBehindNat(): void {
-    const [own, middle] = [this.namespace, this.lab.namespace('sw')]
-    const router = this.lab.namespace(`${this.name}-rt`)
-    const { bridge, subnet } = this.#underlay
-    const number = Number(this.name.slice(1))
-    this.#router = router
-    ip('netns', 'add', router)
-    ip('-n', middle, 'link', 'set', this.#port, 'netns', router)
-    ip(
-      ...['link', 'add', 'wan', 'netns', router, 'type', 'veth'],
-      ...['peer', 'name', `w${number}`, 'netns', middle],
-    )
-    ip('-n', middle, 'link', 'set', `w${number}`, 'master', bridge, 'up')
-    ip('-n', router, 'link', 'set', 'lo', 'up')
-    ip('-n', router, 'addr', 'add', `${subnet}.${100 + number}/24`, 'dev', 'wan')
-    ip('-n', router, 'link', 'set', 'wan', 'up')
-    ip('-n', router, 'addr', 'add', `${inside}/24`, 'dev', this.#port)
-    ip('-n', router, 'link', 'set', this.#port, 'up')
-    ip('-n', router, 'route', 'add', `${this.address}/32`, 'dev', this.#port)
-    const forward = 'echo 1 >/proc/sys/net/ipv4/ip_forward'
-    must('nsenter', [`--net=/run/netns/${router}`, '--', 'sh', '-ec', forward])
-    const nat = ['--table', 'nat', '--append', 'POSTROUTING', '--out-interface', 'wan']
-    this.#iptables(router, ...nat, '--jump', 'MASQUERADE')
-    ip('-n', own, 'addr', 'flush', 'dev', 'eth0')
-    ip('-n', own, 'addr', 'add', `${this.address}/32`, 'dev', 'eth0')
-    ip('-n', own, 'route', 'replace', 'default', 'via', inside, 'dev', 'eth0', 'onlink')
+  putBehindNat(kind: NatKind = 'shop'): void {
+    const namespace = `${this.namespace}-rt`
+    this.#router = addRouter(namespace, kind, this.publicAddress)
+    ip('-n', this.lab.namespace('sw'), 'link', 'set', this.#port, 'netns', namespace)
+    ip('-n', namespace, 'link', 'set', this.#port, 'name', 'lan')
+    ip('-n', this.namespace, 'addr', 'flush', 'dev', 'eth0')
+    this.#configureLink()
+    addCable({ namespace, device: 'wan' }, this.#switchPort)
+    this.#joinSwitch({ namespace, device: 'wan' })
   }
 
-  #iptables(namespace: string, ...words: readonly string[]): void {
-    must('nsenter', [`--net=/run/netns/${namespace}`, '--', 'iptables', '--wait', ...words])
+  get #switchPort(): End {
+    return { namespace: this.lab.namespace('sw'), device: this.#port }
+  }
+
+  /** The other end of the host's cable. */
+  get #peer(): End {
+    const router = this.#router
+    return router === undefined ? this.#switchPort : { namespace: router.namespace, device: 'lan' }
   }
 
   #filterUdp(action: '--insert' | '--delete'): void {
@@ -525,41 +519,41 @@ export class Host {
       ['OUTPUT', '--out-interface'],
     ] as const) {
       const match = [flag, 'eth0', '--protocol', 'udp', '--jump', 'DROP']
-      this.#iptables(this.namespace, action, chain, ...match)
+      iptables(this.namespace, action, chain, ...match)
     }
   }
 
   #filter(way: 'in' | 'out', action: '--insert' | '--delete'): void {
     const [chain = '', flag = ''] =
       way === 'in' ? ['INPUT', '--in-interface'] : ['OUTPUT', '--out-interface']
-    this.#iptables(this.namespace, action, chain, flag, 'eth0', '--jump', 'DROP')
+    iptables(this.namespace, action, chain, flag, 'eth0', '--jump', 'DROP')
   }
 
   #plugIn(): void {
-    const own = this.namespace
-    const distant = this.lab.namespace('sw')
-    ip('netns', 'add', own)
-    ip(
-      'link',
-      'add',
-      'eth0',
-      'netns',
-      own,
-      'type',
-      'veth',
-      'peer',
-      'name',
-      this.#port,
-      'netns',
-      distant,
-    )
-    ip('-n', own, 'link', 'set', 'lo', 'up')
-    ip('-n', own, 'addr', 'add', `${this.address}/24`, 'dev', 'eth0')
-    ip('-n', own, 'addr', 'add', `${this.address6}/64`, 'dev', 'eth0', 'nodad')
-    ip('-n', own, 'link', 'set', 'eth0', 'up')
-    ip('-n', distant, 'link', 'set', this.#port, 'master', this.#underlay.bridge, 'up')
-    ip('-n', own, 'route', 'add', 'default', 'via', `${this.#underlay.subnet}.1`)
+    ip('netns', 'add', this.namespace)
+    ip('-n', this.namespace, 'link', 'set', 'lo', 'up')
+    addCable({ namespace: this.namespace, device: 'eth0' }, this.#peer)
+    this.#configureLink()
     if (this.isolation === 'network') this.#refuseNameServers()
+  }
+
+  /** Configures both ends of the host's cable. */
+  #configureLink(): void {
+    const own = { namespace: this.namespace, device: 'eth0' }
+    if (this.#router === undefined) {
+      ip('-n', this.namespace, 'addr', 'add', `${this.address6}/64`, 'dev', 'eth0', 'nodad')
+      this.#joinSwitch(own)
+    } else {
+      configure(this.#peer, this.#router.gateway)
+      configure(own, this.address, this.#router.gateway)
+    }
+  }
+
+  /** Configures both ends of the cable that leads from the switch to the host or to its router. */
+  #joinSwitch(end: End): void {
+    const { bridge, subnet } = this.#underlay
+    ip('-n', this.lab.namespace('sw'), 'link', 'set', this.#port, 'master', bridge, 'up')
+    configure(end, this.publicAddress, `${subnet}.1`)
   }
 
   /**
@@ -641,14 +635,3 @@ trap : TERM INT
 touch "$folder/ready"
 while :; do sleep infinity & wait; done
 `
-
-function ip(...args: readonly string[]): void {
-  must('ip', args)
-}
-
-function must(command: string, args: readonly string[]): void {
-  const result: SpawnSyncReturns<string> = spawnSync(command, args, { encoding: 'utf8' })
-  if (result.status === 0) return
-  const why = result.error?.message ?? result.stderr.trim()
-  throw new Error(`${command} ${args.join(' ')}: ${why}`)
-}

@@ -9,7 +9,7 @@ import { startAgent } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { startEngine } from '../../support/engine.ts'
 import { importImage, webImage } from '../../support/images/images.ts'
-import { type Isolation, openLab } from '../../support/lab.ts'
+import { type Host, type Isolation, openLab } from '../../support/lab.ts'
 import { leftovers, removeStale } from '../../support/lab-cleanup.ts'
 import { waitFor } from '../../support/wait.ts'
 
@@ -84,6 +84,44 @@ t.test('a disconnected host is unreachable until it is reconnected', async (t) =
   await waitFor({ what: 'response from n2', timeoutMs: 10_000 }, async () => {
     return (await a.run(ping)).code === 0
   })
+})
+
+t.test('only a cloud host accepts connections through NAT, also after a boot', async (t) => {
+  const lab = await openLab({ hosts: 3 })
+  t.teardown(() => lab.close())
+  const [cloud, shop, otherShop] = [lab.host(0), lab.host(1), lab.host(2)]
+  cloud.putBehindNat('cloud')
+  for (const host of [shop, otherShop]) host.putBehindNat('shop')
+  const reaches = async (from: Host, address: string): Promise<boolean> =>
+    (await from.run(['busybox', 'ping', '-c', '1', '-W', '1', address])).code === 0
+  const check = async (): Promise<void> => {
+    const paths = await Promise.all([
+      reaches(shop, cloud.publicAddress),
+      reaches(otherShop, cloud.publicAddress),
+      reaches(shop, cloud.address),
+      reaches(cloud, cloud.publicAddress),
+      reaches(cloud, shop.publicAddress),
+      reaches(shop, otherShop.publicAddress),
+    ])
+    t.strictSame(paths, [true, true, false, false, false, false])
+  }
+  await check()
+  shop.cut()
+  t.notOk(await reaches(shop, cloud.publicAddress), 'a cut disconnects the router')
+  for (const host of lab.hosts) {
+    await host.powerOff()
+    host.resetNetwork()
+    await host.powerOn()
+  }
+  await waitFor({ what: 'uplink of n2', timeoutMs: 10_000 }, () =>
+    reaches(shop, cloud.publicAddress),
+  )
+  await check()
+  const addresses = await Promise.all(lab.hosts.map((host) => host.run(['hostname', '-I'])))
+  t.strictSame(
+    addresses.map(({ stdout }) => stdout.trim()),
+    ['10.0.0.4', '192.168.1.10', '192.168.1.10'],
+  )
 })
 
 t.test('the next run removes the leftovers of a killed run', async (t) => {
