@@ -33,13 +33,15 @@ export const hasEngine = isInPath('dockerd')
 export interface StagePlan {
   readonly hosts: number
   readonly farHosts: number
+  /** The names of the machines that have no Docker engine, even if Docker is installed. */
+  readonly withoutEngine?: readonly string[]
 }
 
 /** Creates the machines without starting an agent. Requires root. */
 export async function openStage(agentPath: string, plan: StagePlan): Promise<Stage> {
   const lab = await openLab(plan)
   try {
-    await Promise.all(lab.hosts.map(prepareHost))
+    await Promise.all(lab.hosts.map((host) => prepareHost(host, plan)))
     if (!hasEngine) await writeImages(lab.host(0))
     return new Stage(lab, agentPath)
   } catch (error) {
@@ -48,11 +50,11 @@ export async function openStage(agentPath: string, plan: StagePlan): Promise<Sta
   }
 }
 
-async function prepareHost(host: Host): Promise<void> {
+async function prepareHost(host: Host, plan: StagePlan): Promise<void> {
   const ownVarLib = join(host.directory, 'var-lib')
   mkdirSync(ownVarLib)
   await mountOver(host, ownVarLib, '/var/lib')
-  if (!hasEngine) return
+  if (!hasEngine || plan.withoutEngine?.includes(host.name)) return
   const engine = await startEngine(host)
   await mustRun(host, ['ln', '-s', engine.socket, '/run/docker.sock'])
   for (const version of versions) await importImage(engine, webImage(version))

@@ -1,0 +1,90 @@
+// Provides the machines of a reader who has just downloaded Skep, and follows a page of the manual there.
+//
+// The lab has no registry, so the nginx images are stand-ins. `sudo` and `make` are stand-ins too,
+// because the test already runs as root and the executable is already built.
+
+import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import type { Test } from 'tap'
+import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
+import { openStage, type Stage, type StagePlan } from '../../../scripts/demo/stage.ts'
+import { savedImage } from '../../support/images/image-store.ts'
+import { imageArchive } from '../../support/images/images.ts'
+import type { Host } from '../../support/lab.ts'
+import { parseSteps, runCommand } from './manual-page.ts'
+
+const root = join(import.meta.dirname, '../../..')
+/** Commands that change nothing. They are repeated until the cluster has reached the shown state. */
+const readOnly = /^(curl |sudo agent (status|\w+ (ls|ps|services|logs))\b)/
+
+const nginxScript = `#!/bin/sh
+html=/usr/share/nginx/html
+mkdir -p $html
+[ -e $html/index.html ] || echo '<title>Welcome to nginx!</title>' > $html/index.html
+trap 'exit 0' TERM
+httpd -f -p 80 -h $html & wait
+`
+
+const agentPath = resolve(process.env['AGENT_BIN'] || (await freshAgent()))
+
+export async function openReaderStage(t: Test, plan: StagePlan): Promise<Stage> {
+  const stage = await openStage(agentPath, plan)
+  t.teardown(() => stage.close())
+  await Promise.all(stage.hosts.map(prepareMachine))
+  return stage
+}
+
+/** Runs the commands of a page, and returns everything that they have printed. */
+export async function followPage(t: Test, stage: Stage, page: string): Promise<string> {
+  const steps = parseSteps(page)
+  t.ok(
+    steps.some(({ type }) => type === 'command'),
+    'the page has commands',
+  )
+  let token = 'TOKEN'
+  let printed = ''
+  for (const step of steps) {
+    if (step.type === 'file') {
+      writeFileSync(join(stage.host().directory, 'home', step.name), step.content)
+      continue
+    }
+    const command = { ...step, text: step.text.replace('TOKEN', token) }
+    const output = await runCommand(stage, command, readOnly)
+    t.pass(`n${step.machine}$ ${step.text}`)
+    printed += output
+    token = /SWMTKN-\S+/.exec(output)?.[0] ?? token
+    if (/\bagent init\b/.test(step.text)) await loadImages(stage, page)
+  }
+  return printed
+}
+
+/** Gives the machine an empty /usr/local/bin, so that the page has to install `agent` there. */
+async function prepareMachine(host: Host): Promise<void> {
+  const path = (name: string): string => join(host.directory, name)
+  mkdirSync(path('local-bin'))
+  const { code, stderr } = await host.run(['mount', '--bind', path('local-bin'), '/usr/local/bin'])
+  if (code !== 0) throw new Error(`cannot mount /usr/local/bin on ${host.name}: ${stderr}`)
+  rmSync(path('bin/agent'))
+  mkdirSync(path('home/dist'))
+  for (const name of ['home/agent', 'home/dist/agent']) symlinkSync(agentPath, path(name))
+  const standIns = {
+    sudo: 'exec "$@"',
+    make: `for target; do grep -q "^$target:" '${root}/Makefile' || exit 2; done`,
+  }
+  for (const [name, script] of Object.entries(standIns)) {
+    writeFileSync(path(`bin/${name}`), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  }
+}
+
+/** Loads a stand-in for each nginx image on the page. Other nodes fetch them from the first node. */
+async function loadImages(stage: Stage, page: string): Promise<void> {
+  const files = [{ path: 'nginx', mode: 0o755, content: nginxScript }]
+  const layers = [imageArchive({ name: 'nginx', tag: '', command: [], files })]
+  const archive = join(stage.host().directory, 'image.tar')
+  for (const name of new Set(page.match(/nginx:\d+\.\d+/g))) {
+    const config = { Cmd: ['/nginx'], Labels: { name } }
+    writeFileSync(archive, savedImage({ layers, names: [name], config }))
+    const text = `agent image load --input ${archive}`
+    await runCommand(stage, { type: 'command', machine: 1, text, shown: [] }, readOnly)
+  }
+}
