@@ -282,7 +282,7 @@ class Keeper {
       while (this.#isDirty && !this.#closing.signal.aborted) {
         this.#isDirty = false
         const { networks, nodes } = this.#state
-        if (networks.size > 0 && this.#plane === undefined) await this.#openPlane()
+        if (networks.size + nodes.size > 0 && this.#plane === undefined) await this.#openPlane()
         this.#updateNodes(nodes)
         for (const [id, network] of networks) this.#keep(id, network)
         for (const id of this.#faults.keys()) if (!networks.has(id)) this.#clearFault(id)

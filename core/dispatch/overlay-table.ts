@@ -57,7 +57,7 @@ export class OverlayTable {
   readonly #nodes = new Map<NodeId, OverlayNode>()
   /**
    * The nodes that can relay overlay traffic. Every node that is on an overlay network is told
-   * about these relays.
+   * about these relays, and the relays are told about every node that shares a network with another.
    */
   readonly #relays = new Set<NodeId>()
   /** The nodes whose agents are restarting. */
@@ -318,10 +318,13 @@ export class OverlayTable {
       const left = [...(moved.get(nodeId) ?? [])].filter(
         (id) => this.#memberships.get(nodeId)?.has(id) !== true,
       )
+      // A network's second node makes its first node relevant to the relays.
+      const isRelayAffected = this.#relays.has(nodeId) && concerned.size > 0
+      const isAll = moved.has(nodeId) || changedNodes.has(nodeId) || isRelayAffected
       const change = {
         networks: networks.get(nodeId) ?? [],
         removedNetworks: left,
-        ...this.#nodeDifference(nodeId, moved.has(nodeId) ? undefined : concerned),
+        ...this.#nodeDifference(nodeId, isAll ? undefined : concerned),
       }
       const count = change.networks.length + left.length
       if (count + change.nodes.length + change.removedNodes.length > 0) changes.set(nodeId, change)
@@ -340,7 +343,7 @@ export class OverlayTable {
       if (was?.isManager === true || this.#relays.has(id)) return new Set(this.#sent.keys())
       for (const networkId of this.#memberships.get(id) ?? []) networks.add(networkId)
     }
-    const listeners = new Set<NodeId>(moved.keys())
+    const listeners = new Set<NodeId>([...moved.keys(), ...this.#relays])
     for (const id of networks) {
       for (const nodeId of this.#networks.get(id)?.members.keys() ?? []) listeners.add(nodeId)
     }
@@ -387,7 +390,7 @@ export class OverlayTable {
   /**
    * Returns the updates about other nodes that the node `nodeId` has not received yet. Only the
    * nodes in `others` are checked. If `others` is undefined, all nodes are checked, which is needed
-   * when `nodeId` has joined or left a network.
+   * when `nodeId` is a relay, has changed its role, or has joined or left a network.
    */
   #nodeDifference(
     nodeId: NodeId,
@@ -396,8 +399,10 @@ export class OverlayTable {
     const [nodes, removedNodes]: [OverlayNode[], NodeId[]] = [[], []]
     const sent = this.#sent.get(nodeId)
     if (sent === undefined) return { nodes, removedNodes }
-    for (const id of others ?? new Set([...this.#wantedNodes(nodeId).keys(), ...sent.keys()])) {
-      const node = this.#isWanted(nodeId, id) ? this.#nodes.get(id) : undefined
+    const wanted = others === undefined ? this.#wantedNodes(nodeId) : undefined
+    for (const id of others ?? new Set([...(wanted?.keys() ?? []), ...sent.keys()])) {
+      const isWanted = wanted?.has(id) ?? this.#isWanted(nodeId, id)
+      const node = isWanted ? this.#nodes.get(id) : undefined
       if (node === undefined) {
         if (sent.delete(id)) removedNodes.push(id)
       } else if (sent.get(id) !== node) {
@@ -416,12 +421,16 @@ export class OverlayTable {
 
   /**
    * Returns the nodes that a node must know about: all nodes on its networks, including itself, and
-   * all relays.
+   * all relays. A relay also knows the nodes of every network that spans several nodes.
    */
   #wantedNodes(nodeId: NodeId): Map<NodeId, OverlayNode> {
     const wanted = new Map<NodeId, OverlayNode>()
-    const memberships = this.#memberships.get(nodeId)
-    if (memberships === undefined) return wanted
+    const relayed = this.#relays.has(nodeId) ? [...this.#networks] : []
+    const memberships = [
+      ...(this.#memberships.get(nodeId) ?? []),
+      ...relayed.flatMap(([id, { members }]) => (members.size > 1 ? [id] : [])),
+    ]
+    if (memberships.length === 0) return wanted
     const add = (id: NodeId): void => {
       const node = this.#nodes.get(id)
       if (node !== undefined) wanted.set(id, node)

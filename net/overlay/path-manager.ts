@@ -48,7 +48,6 @@ const bulkIdleMs = 10_000
  * peer between two calls of `tick`.
  */
 const bulkPieces = 1_000
-const relaysTried = 3
 /**
  * The minimum interval between pings that are triggered by the peer's traffic instead of by a
  * timer.
@@ -186,13 +185,11 @@ export class PathManager {
   /**
    * Sends the first handshake message (hello) through managers that might be able to relay it to
    * the peer. If this node has no session with such a manager yet, it requests a handshake with
-   * that manager.
+   * that manager. All managers are tried, because the two nodes may have only one in common.
    */
   #sendThroughRelays(peer: OverlayPeer, bytes: Uint8Array): void {
-    let tried = 0
     for (const via of this.#options.peers()) {
-      if (via === peer || via.node?.isManager !== true || tried === relaysTried) continue
-      tried++
+      if (via === peer || via.node?.isManager !== true) continue
       if (via.current === undefined) {
         this.#options.report({ type: 'handshake-wanted', peer: via.id })
       } else this.#handshakes.sendThrough(via, peer.tag, bytes)
