@@ -103,6 +103,9 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   // Other nodes connect to this port. It is harmless if a node reports a wrong port, because the
   // handshake verifies the node's identity (core/dispatch/node-hosts.ts).
   listenPort: own,
+  // Other nodes dial these addresses only in addition to those that they know. A node has one address
+  // for each manager, so it cannot outvote the other nodes (core/store/outside-addresses.ts).
+  outsideAddresses: (all) => [...new Map(all.map((each) => [each.id, each])).values()],
   // A node that reports false routes can exclude only itself from a network, never another node
   // (core/allocate/networks.ts).
   network: condensedRoutes,
@@ -114,8 +117,9 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   findings: own,
   missingAddresses: own,
   floating: own,
-  // This field causes only warnings, and contains no text.
+  // These fields cause only warnings, and contain no text.
   unansweredTasks: own,
+  unreachableNodes: own,
   deafPorts: (ports, draft) => {
     const published = ports.filter((port) => isPublished(draft, port))
     return published.length === 0 ? undefined : published

@@ -312,11 +312,12 @@ function dropoutsAfter(
  */
 function troubleTimes(
   { troublesSinceMs: known }: Node,
-  { fullDisk, deafPorts = [], findings = [] }: NodeDescription,
+  { fullDisk, unreachableNodes, deafPorts = [], findings = [] }: NodeDescription,
   nowMs: number,
 ): Pick<Node, 'troublesSinceMs'> {
   const keys = [
     ...(fullDisk === undefined ? [] : [troubleKeyOf.disk()]),
+    ...(unreachableNodes === undefined ? [] : [troubleKeyOf.overlay()]),
     ...deafPorts.map(troubleKeyOf.port),
     ...findings.filter(({ level }) => level === 'fault').map(troubleKeyOf.finding),
   ]

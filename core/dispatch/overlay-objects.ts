@@ -45,6 +45,7 @@ export function overlayNodeOf(view: View, node: Node): OverlayNode {
   return {
     id: node.id,
     addresses: dataPathHostsOf(node),
+    ...(network?.dataPathAddress === undefined ? {} : { hasDataPathAddress: true }),
     ...portsOf(view, network),
     key: node.keys.worker,
     hasAes: network?.hasAes ?? false,

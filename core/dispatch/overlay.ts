@@ -5,8 +5,8 @@
 //   manager: objects --differences--> OverlayChange --session--> worker: applyOverlay --> keeper
 //
 // A node is told about a network while the node has an attached container or an unfinished task on
-// that network. A node is told about another node while the two share a network, or if the other
-// node can relay traffic.
+// that network. A node is told about another node while the two share a network, or if one of them
+// can relay the other's traffic.
 
 import { endpointMac } from '../allocate/mac.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
@@ -100,6 +100,8 @@ export interface OverlayNode {
    * its session connected.
    */
   readonly addresses: readonly string[]
+  /** Set if the node has asked for traffic at one address only (--data-path-addr). */
+  readonly hasDataPathAddress?: true
   /** The UDP port for overlay traffic. */
   readonly port: number
   /** The TCP port for overlay traffic. The default is the same number as `port`. */

@@ -2,6 +2,7 @@
 // in-process session of a manager's own worker, and in the simulator.
 
 import type { ConfigId, SecretId, TaskId } from '../base/id.ts'
+import type { OutsideAddress } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import type { UpgradeOrder } from '../object/upgrade.ts'
 import type { StorageOrders } from '../object/volume/storage-order.ts'
@@ -35,6 +36,11 @@ export interface Assignments {
   readonly sites?: SiteChange
   /** The floating addresses that this node may hold. An absent field means the same as for `sites`. */
   readonly floating?: readonly string[]
+  /**
+   * The managers' outside addresses. An absent field means that the node keeps those that it has,
+   * because a released leader does not know them.
+   */
+  readonly outsideAddresses?: readonly OutsideAddress[]
   /** All orders for this node's volume groups. An absent field means the same as for `sites`. */
   readonly storage?: StorageOrders
   /**

@@ -4,6 +4,7 @@
 
 import type { Bugs } from '../base/bugs.ts'
 import { defined } from '../base/defined.ts'
+import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
 import { assignmentChanges, completeAssignments } from '../dispatch/assignments.ts'
 import { assignmentsWhenLocked, changesOffline } from '../dispatch/files.ts'
@@ -13,9 +14,10 @@ import { completeMesh } from '../dispatch/mesh-changes.ts'
 import { OverlayTable } from '../dispatch/overlay-table.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
 import { orderChanges, orderOf } from '../dispatch/upgrade-orders.ts'
-import { nodeName } from '../object/node.ts'
+import { nodeName, type OutsideAddress } from '../object/node.ts'
 import { upgradeId } from '../object/upgrade.ts'
 import type { Applied } from '../store/change.ts'
+import { changesOutsideAddresses, outsideAddressesOf } from '../store/outside-addresses.ts'
 import type { ManagerContext } from './manager-context.ts'
 import { noChange, PathFeed } from './path-feed.ts'
 import type { Retries, Work } from './retries.ts'
@@ -27,6 +29,7 @@ interface Feeds {
   readonly hosts: HostFeed
   readonly paths: PathFeed
   readonly storage: OrderFeed
+  outsideAddresses: readonly OutsideAddress[]
 }
 
 export class Assigner {
@@ -117,6 +120,7 @@ export class Assigner {
       hosts: new HostFeed(committed, bugs),
       paths: new PathFeed(() => committed),
       storage: new OrderFeed(committed, { bugs, previous: this.#feeds?.storage }),
+      outsideAddresses: outsideAddressesOf(committed),
     }
     this.#isStale = false
     for (const nodeId of this.#open) this.#assignAll(nodeId, nowMs)
@@ -133,6 +137,7 @@ export class Assigner {
     for (const [nodeId, change] of orderChanges(applied)) {
       if (this.#open.has(nodeId)) this.#assign(nodeId, change)
     }
+    if (changesOutsideAddresses(applied)) this.#shareAddresses(feeds)
     const storage = feeds.storage.take(applied)
     if (changesOffline(applied)) {
       // The setting that decides which secrets may be stored on disk has changed. Incremental
@@ -150,6 +155,13 @@ export class Assigner {
     for (const [nodeId, orders] of storage) {
       if (isOpen(nodeId)) this.#assign(nodeId, { ...noChange, storage: orders })
     }
+  }
+
+  #shareAddresses(feeds: Feeds): void {
+    const outsideAddresses = outsideAddressesOf(this.#context.store.committed)
+    if (equal(outsideAddresses, feeds.outsideAddresses)) return
+    feeds.outsideAddresses = outsideAddresses
+    for (const nodeId of this.#open) this.#assign(nodeId, { ...noChange, outsideAddresses })
   }
 
   #assignAll(id: NodeId, nowMs: number): void {
@@ -174,6 +186,7 @@ export class Assigner {
       paths: feeds.paths.complete(nodeId),
       upgrade: order && { order },
       storage: feeds.storage.complete(nodeId),
+      outsideAddresses: feeds.outsideAddresses,
     })
     this.#assign(nodeId, { ...completeAssignments(committed, nodeId, parts), ...others })
   }

@@ -101,6 +101,18 @@ export interface NodeRoute {
   readonly interface: string
 }
 
+/** An address that leads to a manager which does not advertise it (core/store/outside-addresses.ts). */
+export interface OutsideAddress {
+  readonly id: NodeId
+  /** The address as host:port. */
+  readonly address: string
+}
+
+export const outsideAddressesMax = 16
+
+/** A node that reports this many unreachable nodes is isolated, and further IDs would add nothing. */
+export const unreachableNodesMax = 16
+
 /** A published port on which this node cannot listen. The other nodes still serve the port. */
 export interface UnavailablePort {
   readonly port: number
@@ -144,6 +156,7 @@ export interface Finding {
  */
 export const troubleKeyOf = {
   disk: (): string => 'disk',
+  overlay: (): string => 'overlay',
   port: ({ port, protocol }: UnavailablePort): string => `port:${port}/${protocol}`,
   finding: ({ text }: Finding): string => {
     const bug = parseBug(text)
@@ -197,6 +210,10 @@ export interface NodeDescription {
    * its networks.
    */
   readonly network?: NetworkDescription
+  /** The addresses at which this node has reached managers, apart from the advertised ones. */
+  readonly outsideAddresses?: readonly OutsideAddress[]
+  /** The nodes on this node's overlay networks that are up, but do not respond on any path. */
+  readonly unreachableNodes?: readonly NodeId[]
   /** The published ports on which the node cannot listen. Absent if there are none. */
   readonly deafPorts?: readonly UnavailablePort[]
   /** The tasks, on any node, that do not answer this node's proxy. Absent if there are none. */

@@ -25,6 +25,7 @@ import { findLabelNotes } from './label-notes.ts'
 import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
+import { findReachConditions } from './reach-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findSocketConditions } from './socket-conditions.ts'
 import { findSourceConditions } from './source-conditions.ts'
@@ -55,6 +56,7 @@ const finders: readonly Finder[] = [
   { area: 'node certificates', kinds: ['node'], find: findTrustConditions },
   { area: 'nodes', kinds: ['leader', 'managers', 'node'], find: findNodeConditions },
   { area: 'node roles', kinds: ['node-left', 'node-unknown', 'role'], find: findMemberConditions },
+  { area: 'paths between nodes', kinds: ['overlay'], find: findReachConditions },
   { area: 'join tokens', kinds: ['join-token'], find: findTokenConditions },
   { area: 'access keys', kinds: ['access-key'], find: findKeyConditions },
   { area: 'the rest of the cluster', kinds: ['cluster'], find: findVerdictConditions },

@@ -79,6 +79,11 @@ export const conditionKinds = {
     // A node that does not respond is soon marked as down.
     alert: undefined,
   },
+  /** A node is ready, but other nodes have no path to it on an overlay network. */
+  overlay: {
+    summary: 'a node cannot be reached on overlay networks',
+    alert: { delayMs: minuteMs, over: 'can be reached again', was: 'could not be reached' },
+  },
   /** A node has left the cluster, but it is still listed and has not been drained. */
   'node-left': {
     summary: 'a node has left',

@@ -44,12 +44,15 @@ import {
   type NodeDescription,
   type NodeResources,
   type NodeRoute,
+  type OutsideAddress,
+  outsideAddressesMax,
   type PathReport,
   type Platform,
   pathKinds,
   reportedPaths,
   type UnavailablePort,
   unavailablePortsMax,
+  unreachableNodesMax,
 } from '../../core/object/node.ts'
 import type { ClockReading } from '../../core/object/node-clock.ts'
 import type { OpenPort } from '../../core/object/service.ts'
@@ -322,6 +325,16 @@ const floatingReport = struct<FloatingReport>('floating', {
 
 const route = struct<NodeRoute>('route', { destination: shown(nameMax), interface: shown(nameMax) })
 
+const managerAddress = refine(text(300), (address) => {
+  if (parseNodeAddress(address) !== undefined) return address
+  throw invalid('address', `is ${address}, must be HOST:PORT`)
+})
+
+export const readOutsideAddresses = list(
+  struct<OutsideAddress>('outside', { id, address: managerAddress }),
+  outsideAddressesMax,
+)
+
 const nodeNetwork = struct<NetworkDescription>('network', {
   addresses: refine(ipAddresses(64), (addresses) => addresses.slice(0, hostsMax)),
   dataPathAddress: optional(shown(textMax)),
@@ -393,6 +406,8 @@ const nodeDescription = struct<NodeDescription>('description', {
   stateLevel: optional(stateLevel),
   hasSlotAddresses: optional(flag),
   listenPort: optional(portNumber),
+  outsideAddresses: optional(readOutsideAddresses),
+  unreachableNodes: optional(list(id<NodeId>, unreachableNodesMax, 'node')),
   deafPorts: optional(list(unavailablePort, unavailablePortsMax)),
   unansweredTasks: optional(unansweredTasks),
   missingAddresses: optional(ipAddresses(missingAddressesMax)),
@@ -523,11 +538,6 @@ const nodeVolumes = struct<NodeVolumes>('volumes', {
   data: optional(list(readDataReport, limits.volumesPerNodeMax)),
 })
 
-const managerAddress = refine(text(300), (address) => {
-  if (parseNodeAddress(address) !== undefined) return address
-  throw invalid('address', `is ${address}, must be HOST:PORT`)
-})
-
 const clockReading = struct<ClockReading>('clock', {
   wallMs: timeMs,
   isSynchronized: optional(flag),
@@ -617,6 +627,7 @@ const assignments = trusted<Omit<Assignments, 'overlay' | 'mesh'> & Partial<Assi
     mesh: optional(struct('mesh', { services: items, removedServices: items, nodes: items })),
     sites: optional(struct('sites', { sites: items, removedSites: items, blocks: items })),
     floating: optional(ipAddresses(floatingAddressesMax)),
+    outsideAddresses: optional(readOutsideAddresses),
     storage: optional(struct('storage', { groups: items, directories: items })),
     paths: optional(struct('paths', { paths: items, isAwaited: flag })),
   }),

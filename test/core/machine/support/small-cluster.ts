@@ -38,7 +38,12 @@ import {
 import type { WatchedContainer } from '../../../../core/machine/worker-events.ts'
 import { defaultClusterSpec, defaultStopGraceNs } from '../../../../core/object/defaults.ts'
 import { joinKeyOf, type LocalTask } from '../../../../core/object/host-access.ts'
-import type { EnginePlugin, NetworkDescription } from '../../../../core/object/node.ts'
+import type {
+  EnginePlugin,
+  NetworkDescription,
+  NodeDescription,
+  OutsideAddress,
+} from '../../../../core/object/node.ts'
 import { levelOfKind } from '../../../../core/object/object.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
 import type { Listening, Task } from '../../../../core/object/task.ts'
@@ -92,6 +97,8 @@ interface WorkerOptions {
   readonly disk?: VolumeDisk
   readonly aheadMs?: number
   readonly network?: NetworkDescription
+  /** Further fields of the node's description. */
+  readonly reported?: Partial<NodeDescription>
 }
 
 interface Worker {
@@ -124,6 +131,9 @@ interface Worker {
   readonly aheadMs: number
   /** The network description that the node sends when it opens a session. */
   network: NetworkDescription
+  readonly reported: Partial<NodeDescription>
+  /** The managers' outside addresses that the leader has sent last. */
+  outsideAddresses?: readonly OutsideAddress[]
   timerAtMs: number | undefined
 }
 
@@ -304,6 +314,7 @@ export class SmallCluster {
       incarnation: `${++this.#incarnation}`,
       aheadMs: options.aheadMs ?? before?.aheadMs ?? 0,
       network: options.network ?? before?.network ?? plainNetwork,
+      reported: options.reported ?? {},
       timerAtMs: undefined,
     }
     this.#workers.set(id, worker)
@@ -474,6 +485,7 @@ export class SmallCluster {
         stateLevel: this.stateLevel,
         hasSlotAddresses: this.hasSlotAddresses,
         network: worker.network,
+        ...worker.reported,
       },
     })
   }
@@ -580,6 +592,7 @@ export class SmallCluster {
         const worker = this.#workers.get(effect.nodeId)
         const { assignments } = effect
         if (worker !== undefined && !worker.isCut) {
+          if (assignments.outsideAddresses) worker.outsideAddresses = assignments.outsideAddresses
           this.#at(this.nowMs, () =>
             this.#work(worker, { type: 'assigned', nowMs: this.nowMs, assignments }),
           )

@@ -1,0 +1,110 @@
+// Finds nodes that have a session, but cannot reach each other or some of the managers.
+
+import { parseNodeAddress } from '../base/address.ts'
+import { isRestarting } from '../object/agent-restart.ts'
+import { isPrivateName } from '../object/domains/host-name.ts'
+import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
+import { outsideAddressesOf } from '../store/outside-addresses.ts'
+import type { View } from '../store/view.ts'
+import type { FoundCondition } from './condition.ts'
+import { formatNames } from './wording.ts'
+
+export function findReachConditions(view: View): readonly FoundCondition[] {
+  return [...unreachableNodes(view), ...unknownManagers(view)]
+}
+
+/**
+ * Both ends of a broken path report each other. The node with the most broken paths is blamed first,
+ * so that one isolated node is one problem.
+ */
+function unreachableNodes(view: View): readonly FoundCondition[] {
+  const missed = new Map<Node, Set<Node>>()
+  const add = (node: Node, other: Node): void => {
+    missed.set(node, (missed.get(node) ?? new Set<Node>()).add(other))
+  }
+  for (const node of view.all('node').filter(isExpected)) {
+    for (const id of node.description?.unreachableNodes ?? []) {
+      const other = view.get('node', id)
+      if (other === undefined || other.id === node.id || !isExpected(other)) continue
+      add(node, other)
+      add(other, node)
+    }
+  }
+  const found: FoundCondition[] = []
+  const rank = (node: Node): number =>
+    2 * (missed.get(node)?.size ?? 0) + (node.managerAddress === undefined ? 1 : 0)
+  for (const node of [...missed.keys()].sort((a, b) => rank(b) - rank(a) || byName(a, b))) {
+    const others = [...(missed.get(node) ?? [])].sort(byName)
+    if (others.length > 0) found.push(unreachable(node, others))
+    for (const other of others) missed.get(other)?.delete(node)
+  }
+  return found
+}
+
+function isExpected(node: Node): boolean {
+  return node.status.state === 'ready' && !isRestarting(node)
+}
+
+function unreachable(node: Node, others: readonly Node[]): FoundCondition {
+  const name = nodeName(node)
+  const times = [node, ...others].flatMap(
+    ({ troublesSinceMs }) => troublesSinceMs?.[troubleKeyOf.overlay()] ?? [],
+  )
+  return {
+    id: `overlay:${node.id}`,
+    kind: 'overlay',
+    subject: name,
+    nodeId: node.id,
+    title: `${name} cannot be reached on overlay networks`,
+    message: `${name} is Ready, but its containers cannot reach those on ${formatNames(others.map(nodeName))}, directly or through a manager.`,
+    help: `Check that a firewall does not block the managers' TCP port, and that all of these nodes can connect to one manager. If ${name} needs a manager's public address, run "agent reconnect ADDRESS" on ${name}. Managers before version 0.4.0 relay only for networks on which they run a task.`,
+    follows: [],
+    sinceMs: times.length > 0 ? Math.min(...times) : node.updatedAtMs,
+    isUrgent: true,
+  }
+}
+
+/**
+ * A node that reaches one manager through NAT probably needs an outside address for the others too.
+ * This is only a note, because a route to their private addresses may exist.
+ */
+function unknownManagers(view: View): readonly FoundCondition[] {
+  const known = outsideAddressesOf(view)
+  const behindNat = known.flatMap(({ id, address }) => {
+    const manager = view.get('node', id)
+    const isOwn = manager?.description?.network?.addresses.includes(hostOf(address)) === true
+    return manager === undefined || isOwn ? [] : [manager]
+  })
+  const isPrivate = ({ managerAddress, status }: Node): boolean =>
+    managerAddress !== undefined && status.state !== 'down' && isPrivateName(hostOf(managerAddress))
+  const [first] = behindNat
+  if (first === undefined) return []
+  const unknown = view
+    .all('node')
+    .filter((node) => isPrivate(node) && !known.some(({ id }) => id === node.id))
+    .sort(byName)
+  if (unknown.length === 0) return []
+  const names = formatNames(unknown.map(nodeName))
+  return [
+    {
+      id: 'managers:outside',
+      kind: 'managers',
+      subject: names,
+      title: `${names} may be unreachable through NAT`,
+      message: `Some nodes reach ${nodeName(first)} through NAT, but know only the private address of ${names}, so they cannot switch to another manager.`,
+      help: `On one of those nodes, run "agent reconnect ADDRESS" with the public address of ${names}.`,
+      follows: [],
+      sinceMs: first.updatedAtMs,
+      isUrgent: false,
+      isNote: true,
+    },
+  ]
+}
+
+function hostOf(address: string): string {
+  return parseNodeAddress(address)?.host ?? ''
+}
+
+function byName(a: Node, b: Node): number {
+  return `${nodeName(a)} ${a.id}` < `${nodeName(b)} ${b.id}` ? -1 : 1
+}
