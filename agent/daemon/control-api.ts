@@ -12,6 +12,7 @@ import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import type { MachineState } from '../../core/object/node.ts'
 import type { Applied } from '../../core/store/change.ts'
+import { outsideAddressesOf } from '../../core/store/outside-addresses.ts'
 import type { View } from '../../core/store/view.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
 import { signSuccession } from '../../net/secure/certificate.ts'
@@ -123,9 +124,11 @@ export class LocalControlApi implements ControlApi {
     }
     const { nodeId, clusterId, address } = node.identity
     const known = { ...common, nodeId, clusterId, nodeAddress: address }
-    const remoteManagers = node.trust
-      .managers()
-      .map(({ id, managerAddress = '' }) => ({ nodeId: id, address: managerAddress }))
+    const found = node.identity.addressNotes?.managers?.found ?? []
+    const remoteManagers = node.trust.managers().map(({ id, managerAddress = '' }) => ({
+      nodeId: id,
+      address: found.find((each) => each.id === id)?.address ?? managerAddress,
+    }))
     if (node.isLocked) {
       const error = swarmTexts.isLocked
       return { ...known, state: 'locked', isManager: false, error, remoteManagers: [] }
@@ -282,13 +285,18 @@ export class LocalControlApi implements ControlApi {
   }
 
   #formatToken(secret: string, prefix?: 'SKEPKEY'): string {
-    const cluster = this.stale().view.cluster()
+    const { view } = this.stale()
+    const cluster = view.cluster()
     if (cluster === undefined) throw new CodedError('not-in-swarm', swarmTexts.notPart)
     const digest = clusterDigest(cluster.key.publicKey)
-    const addresses = this.#local
-      .member()
-      .trust.managers()
-      .flatMap(({ managerAddress }) => parseNodeAddress(managerAddress ?? '') ?? [])
+    const addresses = [
+      ...this.#local
+        .member()
+        .trust.managers()
+        .map(({ managerAddress = '' }) => managerAddress),
+      ...outsideAddressesOf(view).map(({ address }) => address),
+    ]
+      .flatMap((text) => parseNodeAddress(text) ?? [])
       .slice(0, joinAddressesMax)
     return formatJoinToken({ digest, secret, addresses }, prefix)
   }

@@ -1,7 +1,15 @@
 // Defines what a node remembers about addresses in its identity file, apart from the addresses that
-// it uses. Released agents ignore these notes.
+// it uses. An agent ignores the notes that it does not know.
 
+import type { OutsideAddress } from '../../core/object/node.ts'
 import { list, optional, struct, text } from '../../net/wire/check.ts'
+import { readOutsideAddresses } from '../../net/wire/session-messages.ts'
+
+/** The addresses of managers that are not in the member table (agent/node/peer-addresses.ts). */
+export interface ManagerAddresses {
+  readonly found: readonly OutsideAddress[]
+  readonly shared: readonly OutsideAddress[]
+}
 
 export interface AddressNotes {
   /** The interfaces that init, join or restore named instead of an IP address. */
@@ -17,8 +25,12 @@ export interface AddressNotes {
   readonly ownHosts?: readonly string[]
   /** The host:port that this node advertised before its last change of address. */
   readonly formerAddress?: string
-  /** The managers' addresses that were given to `agent reconnect`, as host:port, newest first. */
+  /**
+   * The addresses that a search for the managers tries, as host:port, newest first. They were given to
+   * `agent join` or `agent reconnect`, or have led to a manager.
+   */
   readonly contacts?: readonly string[]
+  readonly managers?: ManagerAddresses
 }
 
 /** The maximum number of contacts. It equals the maximum number of addresses in a join token. */
@@ -34,4 +46,28 @@ export const readAddressNotes = struct<AddressNotes>('addressNotes', {
   ownHosts: optional(list(shortText, 3, 'value')),
   formerAddress: optional(shortText),
   contacts: optional(list(shortText, contactsMax, 'value')),
+  managers: optional(
+    struct<ManagerAddresses>('managers', {
+      found: readOutsideAddresses,
+      shared: readOutsideAddresses,
+    }),
+  ),
 })
+
+/** Returns the notes with these addresses as the newest contacts. */
+export function withContacts(
+  notes: AddressNotes | undefined,
+  addresses: readonly string[],
+): AddressNotes {
+  const all = new Set([...addresses, ...(notes?.contacts ?? [])])
+  return { ...notes, contacts: [...all].slice(0, contactsMax) }
+}
+
+/** The found addresses also become contacts, which version 0.3.0 uses after a rollback. */
+export function withManagers(
+  notes: AddressNotes | undefined,
+  managers: ManagerAddresses,
+): AddressNotes {
+  const found = managers.found.map(({ address }) => address)
+  return { ...withContacts(notes, found), managers }
+}

@@ -20,12 +20,13 @@ import {
   emptyOverlay,
   type NetworkState,
   type OverlayEndpoint,
+  type OverlayNode,
   type OverlayState,
 } from '../../core/dispatch/overlay.ts'
 import type { Task } from '../../core/object/task.ts'
 import { takeDescriptor } from '../../net/linux/sockets/socket.ts'
 import { hasErrno } from '../../net/native/ffi.ts'
-import type { DataPlane } from '../../net/overlay/plane.ts'
+import type { DataPlane, SilenceListener } from '../../net/overlay/plane.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { ContainerServices } from './container-services.ts'
@@ -35,6 +36,8 @@ import { SilentEndpoints } from './silent-endpoints.ts'
 export interface OverlayKeeper {
   /** Applies the latest overlay state that this node has received. */
   readonly setState: (state: OverlayState) => void
+  /** Passes the nodes to the data plane again, because `locate` may give other results. */
+  readonly followAddresses: () => void
   /**
    * Resolves when the networks exist in the kernel and in the engine, so that a container can be
    * created on them. Throws `failed-precondition` with the reason, `engine` or `conflict`. Throws
@@ -89,9 +92,12 @@ export interface OverlayKeeperOptions {
   readonly ownId: NodeId
   readonly executor: Pick<Executor, 'ensureNetwork' | 'removeNetwork' | 'networks'>
   readonly links: OverlayLinks
-  /** Opens the data plane. It is called when the node gets its first network. */
+  /** Opens the data plane. It is called when the node gets its first network, or has to relay. */
   readonly openPlane: (udpPort: number | undefined) => Promise<DataPlane>
   readonly services: ContainerServices
+  /** Completes a node's addresses with those that only this node knows. */
+  readonly locate?: (node: OverlayNode) => OverlayNode
+  readonly onSilence?: SilenceListener
   readonly clock: Clock
   readonly log: Log
 }
@@ -123,6 +129,7 @@ export function createOverlayKeeper(options: OverlayKeeperOptions): OverlayKeepe
   const keeper = new Keeper(options)
   return {
     setState: (state) => keeper.setState(state),
+    followAddresses: () => keeper.followAddresses(),
     ready: (networks, signal) => keeper.ready(networks, signal),
     started: (container) => keeper.started(container),
     ended: (id) => options.services.detach(id),
@@ -169,6 +176,11 @@ class Keeper {
     // A cleanup that is already scheduled is not postponed, because frequent updates could
     // otherwise delay it forever.
     if (this.#hasUnwanted() && this.#cancelSweep === undefined) this.#sweepSoon(lingerMs)
+  }
+
+  followAddresses(): void {
+    this.#toldNodes = undefined
+    this.#updateNodes(this.#state.nodes)
   }
 
   async ready(networks: readonly NetworkId[], signal: AbortSignal): Promise<void> {
@@ -297,7 +309,8 @@ class Keeper {
 
   #updateNodes(nodes: OverlayState['nodes']): void {
     if (this.#plane === undefined || nodes === this.#toldNodes) return
-    this.#plane.setNodes([...nodes.values()].filter(({ id }) => id !== this.#options.ownId))
+    const { ownId, locate = (node) => node } = this.#options
+    this.#plane.setNodes([...nodes.values()].filter(({ id }) => id !== ownId).map(locate))
     this.#toldNodes = nodes
   }
 
@@ -315,7 +328,8 @@ class Keeper {
 
   #followSilence(nodeId: NodeId, isSilent: boolean): void {
     if (this.#closing.signal.aborted) return
-    const { services, log } = this.#options
+    const { services, onSilence, log } = this.#options
+    onSilence?.(nodeId, isSilent)
     log('info', isSilent ? 'overlay.node-avoided' : 'overlay.node-restored', { node: nodeId })
     this.#silent.set(nodeId, isSilent)
     services.setState(this.#silent.filter(this.#state))

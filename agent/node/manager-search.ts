@@ -4,7 +4,7 @@
 //
 //   the addresses of all managers   \
 //   this node's former address       |    handshake: which       the node is also dialed
-//   the addresses from `reconnect`   +--> member is there?  -->  at that address
+//   the contacts (address-notes.ts)  +--> member is there?  -->  at that address
 //   responses to a broadcast query  /                            (peer-addresses.ts)
 //
 // None of these addresses is trusted. An address is used only after a member has authenticated
@@ -93,6 +93,20 @@ export class ManagerSearch {
     }
     this.#discovery?.setLinks(discoveryLinks(identity(), machine()))
     this.#check()
+  }
+
+  /** Finds out which managers are at the contacts that have not led to one yet. */
+  visitContacts(): void {
+    const { identity, trust } = this.#options
+    const { contacts = [], managers } = identity().addressNotes ?? {}
+    const known = [
+      ...trust.managers().map(({ managerAddress }) => managerAddress),
+      ...(managers?.found ?? []).map(({ address }) => address),
+    ]
+    for (const text of contacts) {
+      const address = known.includes(text) ? undefined : parseNodeAddress(text)
+      if (address !== undefined) this.#verify(address)
+    }
   }
 
   /** Follows a change of this machine's addresses. A disconnected node searches immediately. */

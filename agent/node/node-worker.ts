@@ -8,7 +8,12 @@ import { reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { emptyHostTable, type HostTable } from '../../core/dispatch/host-table.ts'
 import { type MeshNode, noMeshChange } from '../../core/dispatch/mesh.ts'
-import { emptyOverlay, noOverlayChange, type OverlayState } from '../../core/dispatch/overlay.ts'
+import {
+  emptyOverlay,
+  noOverlayChange,
+  type OverlayNode,
+  type OverlayState,
+} from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import { planShutdown } from '../../core/machine/task-order.ts'
 import { WorkerMachine } from '../../core/machine/worker.ts'
@@ -38,6 +43,7 @@ import {
   createStandaloneContainers,
   type StandaloneContainers,
 } from '../network/standalone-containers.ts'
+import { UnreachableNodes } from '../network/unreachable-nodes.ts'
 import { AuthClient } from '../outbound/auth-client.ts'
 import { realDisk } from '../storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../storage/locking-store.ts'
@@ -75,6 +81,8 @@ export interface NodeWorkerParts {
   readonly onReport: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
   /** Called with the worker nodes that accept peer connections. */
   readonly onMeshNodes: (nodes: readonly MeshNode[]) => void
+  /** Adds the addresses at which this node reaches a manager. */
+  readonly locate: (node: OverlayNode) => OverlayNode
 }
 
 /** How long a leaving node waits for active connections to its published ports. */
@@ -89,6 +97,7 @@ const progressPauseMsPerNode = 200
 export class NodeWorker {
   readonly executor: Executor
   readonly networks: OverlayKeeper
+  readonly unreachable: UnreachableNodes
   readonly standalone: StandaloneContainers
   readonly description: DescriptionKeeper
   readonly paths: PathWatch
@@ -163,6 +172,7 @@ export class NodeWorker {
       onChange: traffic.noteDnsChange,
       isServedOn: () => traffic.isServedOn,
     })
+    this.unreachable = new UnreachableNodes(clock, parts.onChange)
     this.networks = createOverlayKeeper({
       ownId,
       executor,
@@ -171,6 +181,8 @@ export class NodeWorker {
       links: createOverlayLinks(),
       openPlane: (udpPort) => this.#openPlane(udpPort),
       services: names,
+      locate: parts.locate,
+      onSilence: (nodeId, isSilent) => this.unreachable.setSilent(nodeId, isSilent),
     })
     const steady = withoutSteps(clock)
     this.#accessLogs = new AccessLogs({
@@ -311,6 +323,7 @@ export class NodeWorker {
   async close(): Promise<void> {
     this.lease.close()
     this.paths.close()
+    this.unreachable.close()
     this.#authClient.close()
     this.host.close()
     await Promise.all([
@@ -426,6 +439,7 @@ export class NodeWorker {
         setState: (state) => {
           this.#overlay = state
           networks.setState(state)
+          this.unreachable.setNodes(state.nodes)
           this.standalone.setState(state)
         },
       },

@@ -10,11 +10,17 @@ import type { Duplex } from 'node:stream'
 import { present } from '../../core/base/assert.ts'
 import { incidentMs } from '../../core/base/bugs.ts'
 import { defined } from '../../core/base/defined.ts'
+import { equal } from '../../core/base/equal.ts'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
-import type { FoundPath, MachineState, ManagerStatus } from '../../core/object/node.ts'
+import type {
+  FoundPath,
+  MachineState,
+  ManagerStatus,
+  OutsideAddress,
+} from '../../core/object/node.ts'
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { Task } from '../../core/object/task.ts'
 import { heartbeatMsOf } from '../../core/object/traffic-profile.ts'
@@ -29,6 +35,7 @@ import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import { createKeyService } from '../access/key-service.ts'
 import { levelFeatures, version } from '../base/version.ts'
 import type { NamedVolumes } from '../containers/executor.ts'
+import { withManagers } from '../keys/address-notes.ts'
 import { eraseState, type NodeIdentity } from '../keys/identity.ts'
 import { KeyRotation } from '../keys/key-rotation.ts'
 import type { ManagerKeys } from '../keys/manager-keys.ts'
@@ -63,7 +70,7 @@ import type { NodeOptions, NodeParts } from './node-options.ts'
 import { createUpgradeParts, type UpgradeParts } from './node-upgrade-parts.ts'
 import type { NodeStorage } from './node-volumes.ts'
 import { NodeWorker } from './node-worker.ts'
-import { createPeerAddresses, type PeerAddresses } from './peer-addresses.ts'
+import { PeerAddresses } from './peer-addresses.ts'
 import { PeerServices } from './peer-services.ts'
 import { reconnect } from './reconnect.ts'
 import type { Reconnection, RecoveryPlan } from './requests.ts'
@@ -107,6 +114,9 @@ export class ClusterNode {
   readonly #lifecycle: ManagerLifecycle
   readonly #membership: Membership
   #heartbeatMs = 0
+  #sessionFailure: string | undefined
+  /** The managers' outside addresses that were in the last request for a session. */
+  #reportedAddresses: readonly OutsideAddress[] = []
   readonly #recovery: ManagerRecovery
   readonly #lostNodes: LostNodeCaller
   readonly #serviceImages: ServiceImages
@@ -159,11 +169,13 @@ export class ClusterNode {
       log,
     })
     this.#peers = this.#createPeers()
-    this.#addresses = createPeerAddresses({
+    this.#addresses = new PeerAddresses({
       ownId,
       trust,
       peers: this.#peers,
       dropConnections: (isStale) => this.#dropConnections(isStale),
+      saved: identity.addressNotes?.managers,
+      onChange: () => this.#followManagerAddresses(),
     })
     this.#ownAddresses = this.#createAddressFollower()
     this.#search = this.#createSearch()
@@ -201,6 +213,7 @@ export class ClusterNode {
       onChange: () => this.#session.renew(),
       onReport: (reports, volumes) => this.#session.report(reports, volumes),
       onMeshNodes: (nodes) => this.#addresses.setNodes(nodes),
+      locate: (node) => this.#addresses.locate(node),
     })
     this.#tableCatchUp = this.#createTableCatchUp()
     this.#epochs = this.#createEpochExchange()
@@ -327,6 +340,14 @@ export class ClusterNode {
     return this.#membership.trouble ?? this.#trustRepair.trouble
   }
 
+  /** The reason why this node has no session, or undefined if it has one. */
+  get disconnection(): string | undefined {
+    if (this.#session.isOpen) return undefined
+    const isDescribed = this.#worker.description.peek() !== undefined
+    const failure = isDescribed ? this.#sessionFailure : 'the container engine does not respond'
+    return this.trouble ?? failure ?? 'no manager has responded'
+  }
+
   /** The nodes that have recently failed to authenticate with this manager. */
   get untrustedNodes(): readonly NodeId[] {
     return this.#trustRepair.untrustedNodes()
@@ -356,6 +377,7 @@ export class ClusterNode {
     this.#worker.description.engineFound()
     this.#upgrades.start()
     this.#session.start()
+    this.#search.visitContacts()
   }
 
   /**
@@ -691,6 +713,7 @@ export class ClusterNode {
         onRumor: (host) => this.#clones.checkRumor(host),
       },
       onKeyRefused: (id, address) => this.#epochs.start(id, address),
+      onDialed: (id, address, ip) => this.#addresses.noteDialed(id, address, ip),
       onPeerUp: () => this.#clones.noteAdmission(),
       onPeerDown: (id) => {
         this.#session.peerDown(id)
@@ -773,12 +796,14 @@ export class ClusterNode {
       onAssign: (assignments) => {
         this.#worker.assign(assignments)
         this.#upgrades.assign(assignments)
+        if (assignments.outsideAddresses) this.#addresses.setShared(assignments.outsideAddresses)
       },
       onTable: (change) => {
         if (!this.trust.takeChange(change)) this.#session.renew()
       },
       onReached: (isReached, silentMs) => {
         host.setReached(isReached, silentMs)
+        this.#worker.unreachable.setSession(isReached)
         this.#clones.noteAdmission()
       },
       onLease: (sentAtMs, heartbeatMs) => {
@@ -787,6 +812,7 @@ export class ClusterNode {
       },
       onRefused: (manager, error, isFinal) => this.#membership.refused(manager, error, isFinal),
       onFailed: (error) => {
+        this.#sessionFailure = error.message
         this.#trustRepair.sessionFailed(error)
         this.#tableCatchUp.ask()
       },
@@ -964,7 +990,15 @@ export class ClusterNode {
     const described = this.#worker.description.describe()
     if (described === undefined) return undefined
     this.#worker.lease.endRestart()
-    const { description, fault } = described
+    const { fault } = described
+    const { found } = this.#addresses.managers
+    const { ids } = this.#worker.unreachable
+    this.#reportedAddresses = found
+    const description = {
+      ...described.description,
+      ...(found.length > 0 && { outsideAddresses: found }),
+      ...(ids.length > 0 && { unreachableNodes: ids }),
+    }
     const { address, managerAddress } = this.identity
     const keys = this.#managerKeys
     const epoch = this.#manager?.machine.raft.epoch ?? this.identity.epoch
@@ -1008,6 +1042,21 @@ export class ClusterNode {
   #isConnected(): boolean {
     const raft = this.#manager?.machine.raft
     return this.#session.isOpen && (raft === undefined || raft.leaderId !== undefined)
+  }
+
+  /** Uses the managers' outside addresses for overlays, reports them, and saves them. */
+  #followManagerAddresses(): void {
+    if (this.#closing.signal.aborted) return
+    this.#worker.networks.followAddresses()
+    if (!equal(this.#addresses.managers.found, this.#reportedAddresses)) this.#session.renew()
+    this.#changeIdentity((identity) => {
+      const { managers } = this.#addresses
+      const { addressNotes: notes } = identity
+      const isSaved = equal(notes?.managers, managers) || this.#closing.signal.aborted
+      return isSaved ? identity : { ...identity, addressNotes: withManagers(notes, managers) }
+    }).catch((error: unknown) => {
+      this.#options.log('warn', 'node.address-not-saved', { reason: reasonOf(error) })
+    })
   }
 
   #dropConnections(isStale: IsStale): void {

@@ -7,7 +7,7 @@ import { type Address, formatAddress } from '../../net/cluster/tcp.ts'
 import { joinPort, parseJoinToken } from '../../net/secure/join-token.ts'
 import { splitHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
-import { contactsMax } from '../keys/address-notes.ts'
+import { contactsMax, withContacts } from '../keys/address-notes.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
 import type { Trust } from '../keys/trust.ts'
 import type { ManagerSearch } from './manager-search.ts'
@@ -44,11 +44,11 @@ export async function reconnect(
   const results = await examineAll()
   // An address that has not responded is kept too, because its manager may still be starting.
   const useful = results.filter(({ type }) => type !== 'other-cluster' && type !== 'self')
-  await parts.changeIdentity((identity) => {
-    const notes = identity.addressNotes ?? {}
-    const all = new Set([...useful.map(({ address }) => address), ...(notes.contacts ?? [])])
-    return { ...identity, addressNotes: { ...notes, contacts: [...all].slice(0, contactsMax) } }
-  })
+  const contacts = useful.map(({ address }) => address)
+  await parts.changeIdentity((identity) => ({
+    ...identity,
+    addressNotes: withContacts(identity.addressNotes, contacts),
+  }))
   const has = (type: AddressResult['type']): boolean => results.some((each) => each.type === type)
   const waitMs = has('manager') ? connectMsMax : has('refused') ? refusedMsMax : 0
   const deadlineMs = clock.steadyMs() + waitMs

@@ -25,7 +25,7 @@ export interface NodeStreamsOptions {
   readonly ownId: NodeId
   readonly peers: Pick<
     Peers,
-    'request' | 'openStream' | 'peer' | 'isStreamable' | 'setAddresses' | 'setFoundAddress'
+    'request' | 'openStream' | 'peer' | 'isStreamable' | 'setAddresses' | 'setFoundAddresses'
   >
   readonly managers: () => readonly NodeId[]
   readonly isManager: () => boolean
@@ -178,11 +178,11 @@ class StreamOpener {
   ): Promise<MuxStream> {
     const { peers } = this.#options
     const isUnknown = !peers.isStreamable(nodeId)
-    if (isUnknown) peers.setFoundAddress(nodeId, address)
+    if (isUnknown) peers.setFoundAddresses(nodeId, [address])
     try {
       return await peers.openStream(nodeId, kind, header, { signal })
     } finally {
-      if (isUnknown) peers.setFoundAddress(nodeId, undefined)
+      if (isUnknown) peers.setFoundAddresses(nodeId, [])
     }
   }
 

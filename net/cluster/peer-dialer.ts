@@ -78,10 +78,10 @@ export class PeerDialer {
   readonly handshakeTimeout: AdaptiveTimeout
   readonly #options: PeerDialerOptions
   readonly #dials = new Map<ConnectionClass, Promise<Connection>>()
-  /** The recorded addresses, followed by the found address. */
+  /** The recorded addresses, followed by the found addresses. */
   #addresses: readonly Address[] = []
   #recorded: readonly Address[] = []
-  #found: Address | undefined
+  #found: readonly Address[] = []
   /** Aborts when the peer gets a new address, so that a dial does not wait for an outdated one. */
   #outdated = new AbortController()
   #failures = 0
@@ -109,9 +109,9 @@ export class PeerDialer {
     this.#updateAddresses()
   }
 
-  /** Sets the address at which the peer was last found. It is dialed after the recorded ones. */
-  setFoundAddress(address: Address | undefined): void {
-    this.#found = address
+  /** Sets the addresses at which the peer was found. They are dialed after the recorded ones. */
+  setFoundAddresses(addresses: readonly Address[]): void {
+    this.#found = addresses
     this.#updateAddresses()
   }
 
@@ -231,7 +231,7 @@ export class PeerDialer {
   }
 
   #updateAddresses(): void {
-    const all = [...this.#recorded, ...(this.#found === undefined ? [] : [this.#found])]
+    const all = [...this.#recorded, ...this.#found]
     const next = new Map(all.map((address) => [formatAddress(address), address]))
     const before = this.#addresses.map(formatAddress)
     if (before.join() === [...next.keys()].join()) return

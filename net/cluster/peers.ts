@@ -69,6 +69,8 @@ export interface PeersOptions {
    * of them may have an outdated member table.
    */
   readonly onKeyRefused?: (nodeId: NodeId, address: Address) => void
+  /** Called when a member has authenticated at a dialed address. `ip` is the address of its host. */
+  readonly onDialed?: (nodeId: NodeId, address: Address, ip: string) => void
   readonly clones?: CloneHooks
   /** Called when a handler throws an unexpected error, which indicates a bug. */
   readonly onFault: (error: unknown, streamKind?: string) => void
@@ -125,8 +127,8 @@ export interface Peers {
    * dialed this node.
    */
   readonly setAddresses: (nodeId: NodeId, addresses: readonly Address[]) => void
-  /** Sets the address at which a search has found the node. It is dialed after the known ones. */
-  readonly setFoundAddress: (nodeId: NodeId, address: Address | undefined) => void
+  /** Sets the addresses at which the node was found. They are dialed after the known ones. */
+  readonly setFoundAddresses: (nodeId: NodeId, addresses: readonly Address[]) => void
   /** Returns the certificate of the member at the address. Rejects with the error of the dial. */
   readonly identify: (address: Address) => Promise<Certificate>
   /** Connects to a node that is known to be up, and replaces a connection that has fallen silent. */
@@ -320,8 +322,8 @@ class PeerTable implements Peers {
     this.#ensurePeer(nodeId).dialer.setAddresses(addresses)
   }
 
-  setFoundAddress(nodeId: NodeId, address: Address | undefined): void {
-    this.#ensurePeer(nodeId).dialer.setFoundAddress(address)
+  setFoundAddresses(nodeId: NodeId, addresses: readonly Address[]): void {
+    this.#ensurePeer(nodeId).dialer.setFoundAddresses(addresses)
   }
 
   identify(address: Address): Promise<Certificate> {
@@ -498,7 +500,7 @@ class PeerTable implements Peers {
       else mux.destroy(error)
     }
     peer.dialer.setAddresses([])
-    peer.dialer.setFoundAddress(undefined)
+    peer.dialer.setFoundAddresses([])
     this.#peers.delete(nodeId)
   }
 
@@ -584,7 +586,7 @@ class PeerTable implements Peers {
   }
 
   async #dialMember(address: Address, want: DialedMember): Promise<Connection> {
-    const { identity, trust, clock: timers, handlers, onKeyRefused } = this.#options
+    const { identity, trust, clock: timers, handlers, onKeyRefused, onDialed } = this.#options
     const { connectionClass: lane, nodeId, signal, timeoutMs } = want
     const initiator = { type: 'member' as const, identity: identity(), trust, lane, nodeId }
     const { stream, socket } = await dialStream(address, initiator, {
@@ -599,6 +601,7 @@ class PeerTable implements Peers {
     const refusal = await this.#refuseClone(stream, how)
     // The refusal is about the peer. Its code and detail must not look like a refusal of this node.
     if (refusal !== undefined) throw new CodedError('unavailable', refusal.message)
+    onDialed?.(nodeId, address, socket.remoteAddress ?? address.host)
     return this.#connections.open(stream, how).opened
   }
 

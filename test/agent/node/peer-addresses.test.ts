@@ -1,41 +1,104 @@
-// Tests what happens to connections and found addresses when another node changes its address.
+// Tests at which addresses other nodes are dialed, and what happens when those addresses change.
 
 import t from 'tap'
-import { createPeerAddresses } from '../../../agent/node/peer-addresses.ts'
+import type { ManagerAddresses } from '../../../agent/keys/address-notes.ts'
+import { PeerAddresses } from '../../../agent/node/peer-addresses.ts'
+import type { OverlayNode } from '../../../core/dispatch/overlay.ts'
 import type { MemberTable } from '../../../core/dispatch/table.ts'
+import { formatAddress } from '../../../net/cluster/tcp.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
 
-t.test('only the connections to an address that their node has given up are dropped', async (t) => {
-  const [moving, other] = [nodeIdOf(2), nodeIdOf(3)]
-  let managerAddress = '10.0.0.2:2377'
-  let found: string | undefined
-  let open = [
-    { nodeId: moving, localHost: '10.0.0.1', remoteHost: '10.0.0.2' },
-    { nodeId: moving, localHost: '10.0.0.1', remoteHost: '10.0.0.9' },
-    { nodeId: other, localHost: '10.0.0.1', remoteHost: '10.0.0.2' },
-  ]
-  const [, ...working] = open
-  const addresses = createPeerAddresses({
+const [manager, other] = [nodeIdOf(2), nodeIdOf(3)]
+const advertised = { host: '10.0.0.2', port: 2377 }
+const outside = { host: '203.0.113.7', port: 2377 }
+const overlayNode = {
+  id: manager,
+  addresses: ['10.0.0.2'],
+  port: 2377,
+  isManager: true,
+} as OverlayNode
+
+function open(saved?: ManagerAddresses) {
+  const world = {
+    managerAddress: formatAddress(advertised),
+    found: [] as readonly string[],
+    changes: 0,
+    connections: [
+      { nodeId: manager, localHost: '10.0.0.1', remoteHost: '10.0.0.2' },
+      { nodeId: manager, localHost: '10.0.0.1', remoteHost: '10.0.0.9' },
+      { nodeId: other, localHost: '10.0.0.1', remoteHost: '10.0.0.2' },
+    ],
+  }
+  const rows = () => [{ id: manager, managerAddress: world.managerAddress }]
+  const addresses = new PeerAddresses({
     ownId: nodeIdOf(1),
-    trust: { table: () => ({ rows: [{ id: moving, managerAddress }] }) as unknown as MemberTable },
+    trust: { table: () => ({ rows: rows() }) as unknown as MemberTable },
     peers: {
       setAddresses: () => undefined,
-      setFoundAddress: (_id, address) => {
-        found = address?.host
+      setFoundAddresses: (_id, found) => {
+        world.found = found.map(formatAddress)
       },
     },
     dropConnections: (isStale) => {
-      open = open.filter((ends) => !isStale(ends))
+      world.connections = world.connections.filter((ends) => !isStale(ends))
     },
+    saved,
+    onChange: () => void world.changes++,
   })
   addresses.followTable()
-  addresses.setFound(moving, { host: '10.0.0.9', port: 2377 })
-  found = undefined
+  return { world, addresses }
+}
+
+t.test('only the connections to an address that their node has given up are dropped', async (t) => {
+  const { world, addresses } = open()
+  const [, ...working] = world.connections
+  addresses.setFound(manager, { host: '10.0.0.9', port: 2377 })
+  world.found = []
   addresses.followTable()
-  t.equal(found, '10.0.0.9', 'the found address is set again after a disconnect')
-  t.equal(open.length, 3)
-  managerAddress = '10.0.0.9:2377'
+  t.same(world.found, ['10.0.0.9:2377'], 'the found address is set again after a disconnect')
+  t.equal(world.connections.length, 3)
+  world.managerAddress = '10.0.0.9:2377'
   addresses.followTable()
-  t.same(open, working)
-  t.equal(found, undefined)
+  t.same(world.connections, working)
+  t.same(world.found, [])
+})
+
+t.test("a manager's outside address survives a restart and a new private address", async (t) => {
+  const first = open()
+  first.addresses.noteDialed(manager, outside, outside.host)
+  first.addresses.setShared([{ id: manager, address: 'skep.example:2377' }])
+  const { world, addresses } = open(first.addresses.managers)
+  t.equal(world.changes, 0, 'nothing has to be saved again')
+  world.managerAddress = '10.0.0.9:2377'
+  addresses.followTable()
+  t.same(world.found, ['203.0.113.7:2377', 'skep.example:2377'])
+})
+
+t.test('a connection at the advertised address changes nothing', async (t) => {
+  const { world, addresses } = open()
+  addresses.noteDialed(manager, advertised, advertised.host)
+  addresses.setFound(manager, advertised)
+  addresses.setShared([])
+  t.equal(world.changes, 0)
+  t.equal(addresses.locate(overlayNode), overlayNode)
+})
+
+t.test('overlay traffic goes to the IP address and port that a host name has led to', async (t) => {
+  const { addresses } = open()
+  addresses.noteDialed(manager, { host: 'skep.example', port: 12_377 }, outside.host)
+  const hosts = [outside.host, advertised.host]
+  t.same(addresses.locate(overlayNode), { ...overlayNode, addresses: hosts, port: 12_377 })
+  t.has(addresses.locate({ ...overlayNode, port: 4789, tcpPort: 2377 }), {
+    port: 4789,
+    tcpPort: 12_377,
+  })
+})
+
+t.test("a shared address does not bypass a manager's data path address", async (t) => {
+  const { addresses } = open()
+  addresses.setShared([{ id: manager, address: formatAddress(outside) }])
+  t.same(addresses.locate(overlayNode).addresses, [outside.host, advertised.host])
+  t.same(addresses.locate({ ...overlayNode, hasDataPathAddress: true }).addresses, [
+    advertised.host,
+  ])
 })

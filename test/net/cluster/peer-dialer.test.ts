@@ -109,10 +109,10 @@ t.test('a connection that fails immediately counts as a failed dial', async (t) 
 t.test('a found address is dialed after the recorded one, and never replaces it', async (t) => {
   const { dialer } = makeDialer()
   const found = { host: '192.0.2.9', port: 2377 }
-  dialer.setFoundAddress(found)
+  dialer.setFoundAddresses([found])
   dialer.setAddresses([address])
   t.same(dialer.addresses, [address, found])
-  dialer.setFoundAddress(address)
+  dialer.setFoundAddresses([address])
   t.same(dialer.addresses, [address])
 })
 
