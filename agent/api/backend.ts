@@ -74,7 +74,7 @@ export interface ControlApi {
   readonly submit: (command: Command) => Promise<CommandAnswer>
   /** Implements POST /swarm/init and returns the ID of the new node. */
   readonly init: (request: InitRequest) => Promise<NodeId>
-  /** Implements POST /swarm/join. Resolves with any warnings once the node is a member. */
+  /** Implements POST /swarm/join. Resolves with any warnings once the node is connected. */
   readonly join: (request: JoinCall) => Promise<readonly string[]>
   /** Stores a join request, which the agent repeats in the background until it succeeds. */
   readonly deferJoin: (request: DeferredJoin) => Promise<void>

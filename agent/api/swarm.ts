@@ -105,7 +105,7 @@ function headerText(request: IncomingMessage, name: string): string {
 }
 
 /**
- * POST /swarm/join joins a cluster and responds once this node is a member. With `readmit=1`, a node
+ * POST /swarm/join joins a cluster and responds once this node is connected. With `readmit=1`, a node
  * that is already part of the cluster restores its trust and keeps its ID.
  */
 export async function joinSwarm(call: ClusterRequestContext): Promise<void> {

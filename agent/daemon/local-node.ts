@@ -17,7 +17,7 @@ import type { NodeId } from '../../core/base/id.ts'
 import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { JoinCall, RecoverCall, RestoreCall } from '../api/backend.ts'
-import { formatHostPort } from '../base/addresses.ts'
+import { formatHostPort, splitHostPort } from '../base/addresses.ts'
 import { asStartup } from '../base/startup-files.ts'
 import type { AddressNotes } from '../keys/address-notes.ts'
 import { discardUnreadableState } from '../keys/identity.ts'
@@ -37,9 +37,7 @@ import type { JoinRetries } from './deferred-join.ts'
 import { hasDeferredJoin, removeDeferredJoin, saveDeferredJoin } from './deferred-join-file.ts'
 import { type OwnAddresses, type OwnAddressFlags, ownAddresses } from './local-address.ts'
 
-/**
- * How long init and join wait for the new node to become ready. After this time they return anyway.
- */
+/** How long init and join wait for the new node to become ready. A join then fails without a session. */
 const readyMsMax = 15_000
 
 export class LocalNode {
@@ -199,14 +197,17 @@ export class LocalNode {
     return this.#change(async () => {
       this.#checkFree()
       const addresses = this.#newAddresses(request)
+      const isAddressDefault =
+        !request.advertiseAddress && splitHostPort(this.#options.configured.advertise).host === ''
       this.#joiningNode ??= makeJoiningNode(this.#options.clock)
       const { node, warnings } = await joinCluster(
         this.#options,
-        { ...request, ...addresses },
+        { ...request, ...addresses, isAddressDefault },
         this.#joiningNode,
       )
       this.#joiningNode = undefined
       await this.#adopt(node)
+      await checkConnected(node)
       return warnings
     })
   }
@@ -296,6 +297,7 @@ export class LocalNode {
     }
     const warnings = await readmitNode(this.#options, request, { node, reopen })
     await this.member().ready(readyMsMax)
+    await checkConnected(this.member())
     return warnings
   }
 
@@ -332,7 +334,6 @@ export class LocalNode {
     }
   }
 
-  /** Resolves the addresses of a request, with the daemon's flags as defaults. */
   /**
    * Returns the addresses of a new identity. A node follows only a default address that differs from
    * `configured`, so that is read first. At boot, the machine can get its address between the two reads,
@@ -345,9 +346,19 @@ export class LocalNode {
     return { configured, ...identityOf(this.#addresses(request)) }
   }
 
+  /** Resolves the addresses of a request, with the daemon's flags as defaults. */
   #addresses(request: OwnAddressFlags): OwnAddresses {
     return ownAddresses(request, this.#options.configured)
   }
+}
+
+/** Throws `unavailable` if a node that the cluster has admitted has no session after a second wait. */
+async function checkConnected(node: ClusterNode): Promise<void> {
+  if (node.disconnection !== undefined) await node.ready(readyMsMax)
+  const reason = node.disconnection
+  if (reason === undefined) return
+  const text = `the cluster has admitted this node, but the node is not connected after ${(2 * readyMsMax) / 1_000} s: ${reason}; it keeps trying in the background, so do not join again, and check it with "agent status"`
+  throw new CodedError('unavailable', text)
 }
 
 /** Converts addresses to the form in which a node's identity file stores them. */

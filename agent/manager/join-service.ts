@@ -15,7 +15,9 @@ import { isJoiningWith, stateOfToken } from '../../core/object/access/credential
 import type { Epoch } from '../../core/raft/types.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Newcomer, PeerHandlers } from '../../net/cluster/connection.ts'
+import { probeJoiningNode } from '../../net/cluster/join-probe.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
+import { type Address, formatAddress } from '../../net/cluster/tcp.ts'
 import {
   type CertificateRole,
   certificateBytesMax,
@@ -27,7 +29,17 @@ import {
 } from '../../net/secure/certificate.ts'
 import { keyBytes } from '../../net/secure/crypto.ts'
 import { successionsMax } from '../../net/secure/handshake.ts'
-import { bytes, id, list, oneOf, optional, shown, struct, text } from '../../net/wire/check.ts'
+import {
+  bytes,
+  flag,
+  id,
+  list,
+  oneOf,
+  optional,
+  shown,
+  struct,
+  text,
+} from '../../net/wire/check.ts'
 import { readEpoch } from '../../net/wire/raft-messages.ts'
 import { stateLevel } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
@@ -59,6 +71,11 @@ export interface JoinRequestMessage {
    * 1.
    */
   readonly stateLevel?: number
+  /**
+   * True if the user has not chosen `managerAddress`. The node then answers probes (join-probe.ts), and
+   * accepts another address in the grant.
+   */
+  readonly isAddressDefault?: boolean
 }
 
 /** The request of a node that wants to keep its ID. It connects with its current worker key. */
@@ -76,6 +93,8 @@ export interface JoinGrant {
   readonly managerCertificate: Uint8Array
   readonly table: Uint8Array
   readonly epoch: Epoch
+  /** The address that a new manager must advertise, because its default address is behind NAT. */
+  readonly managerAddress?: string
   /** Warnings to show to the operator. */
   readonly warnings: readonly string[]
 }
@@ -87,6 +106,7 @@ const readJoinRequest = struct<JoinRequestMessage>('join', {
   address: shown(256),
   availability: oneOf('active', 'pause', 'drain'),
   stateLevel: optional(stateLevel),
+  isAddressDefault: optional(flag),
 })
 
 const readReadmitRequest = struct<ReadmitRequestMessage>('readmit', {
@@ -105,6 +125,7 @@ export const readGrant = struct<JoinGrant>('grant', {
   managerCertificate: bytes({ max: 1024 }),
   table: bytes({ max: 8 * 1024 * 1024 }),
   epoch: readEpoch,
+  managerAddress: optional(text(300)),
   warnings: (value) => (Array.isArray(value) ? value.map(String) : []),
 })
 
@@ -128,8 +149,8 @@ export interface JoinServiceParts {
 }
 
 /**
- * The sum of these two timeouts must be less than 4.5 s, which is how long the joining node waits
- * for a response.
+ * The sum of these two timeouts must be less than 4.5 s, which is how long the oldest released node
+ * waits for a response.
  */
 const probeMsMax = 1_500
 const answerMsMax = 2_500
@@ -152,24 +173,23 @@ async function admit(
 ): Promise<JoinGrant> {
   const { request, tokens, clock, log } = parts
   const { machine, leaderClient, tags } = parts.manager()
-  const { nodeId: id, managerAddress, availability } = request
+  const { nodeId: id, availability } = request
   const { role, key, secret } = joining
   const isManager = role === 'manager'
   tags.check(id)
   const address = request.address === '' ? joining.host : request.address
   const checkToken = () => checkNamedToken(leaderClient, { secret, id, address })
-  if (isManager) {
-    // An expired token must not make this manager connect to an address.
-    checkToken()
-    await checkReachable(managerAddress, parts)
-  }
+  // An expired token must not make this manager connect to an address.
+  if (isManager) checkToken()
+  const managerAddress = isManager ? await findManagerAddress(request, joining, parts) : undefined
+  const isReplaced = managerAddress !== undefined && managerAddress !== request.managerAddress
   const command: Command = {
     type: 'node.join',
     id,
     role,
     availability,
     keys: { worker: key, ...(isManager ? { manager: request.managerKey } : {}) },
-    ...(isManager ? { managerAddress } : {}),
+    ...defined({ managerAddress }),
     address,
     ...defined({ stateLevel: request.stateLevel }),
   }
@@ -187,8 +207,13 @@ async function admit(
     managerCertificate: isManager ? sign('manager', request.managerKey) : new Uint8Array(0),
     table: signTableOf(machine).signed,
     epoch: machine.raft.epoch,
-    warnings,
+    ...(isReplaced && { managerAddress }),
+    warnings: isReplaced ? [...warnings, natWarning(request, managerAddress)] : warnings,
   }
+}
+
+function natWarning({ managerAddress }: JoinRequestMessage, instead: string): string {
+  return `This manager advertises ${instead}, because the cluster cannot reach it at ${managerAddress}. If that public address changes, set the new one with --advertise-addr.`
 }
 
 async function readmit(
@@ -268,23 +293,41 @@ function managerTokenWarning(view: View, secret: string): string {
 }
 
 /**
- * Checks that the new manager accepts connections at its address. Throws `failed-precondition`, or
- * `unavailable` with Swarm's text.
+ * Returns the address at which the new manager accepts connections. In place of a default address, it
+ * may be the address from which the request came. Throws `failed-precondition`, or `unavailable` with
+ * Swarm's text.
  */
-async function checkReachable(managerAddress: string, { peers }: JoinServiceParts): Promise<void> {
+async function findManagerAddress(
+  { nodeId, managerAddress, isAddressDefault }: JoinRequestMessage,
+  { host }: Newcomer,
+  { peers, clock }: JoinServiceParts,
+): Promise<string> {
   const address = parseNodeAddress(managerAddress)
   if (address === undefined) {
     const text =
       'a manager needs an address that the other managers can reach; set one with --listen-addr'
     throw new CodedError('failed-precondition', text)
   }
-  try {
-    await peers.probe(address, probeMsMax)
-  } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-    const text = `could not connect to prospective new cluster member using its advertised address: ${error.message}; use --advertise-addr to set an address that the managers can reach, and open its port in the firewall`
-    throw new CodedError('unavailable', text, { cause: error })
+  const probe = async (to: Address): Promise<CodedError | undefined> => {
+    try {
+      if (isAddressDefault === true) await probeJoiningNode(to, { nodeId, timers: clock })
+      else await peers.probe(to, probeMsMax)
+      return undefined
+    } catch (error) {
+      if (!(error instanceof CodedError)) throw error
+      return error
+    }
   }
+  const failure = await probe(address)
+  if (failure === undefined) return managerAddress
+  const seen = { host, port: address.port }
+  const isBehindNat = isAddressDefault === true && host !== address.host
+  if (isBehindNat && (await probe(seen)) === undefined) return formatAddress(seen)
+  const remedy = isBehindNat
+    ? `this machine is behind NAT, so forward TCP port ${address.port} of ${host} to it, or join with the worker token`
+    : 'use --advertise-addr to set an address that the managers can reach, and open its port in the firewall'
+  const text = `could not connect to prospective new cluster member using its advertised address: ${failure.message}; ${remedy}`
+  throw new CodedError('unavailable', text, { cause: failure })
 }
 
 /**

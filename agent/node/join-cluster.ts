@@ -6,14 +6,20 @@ import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { makeId, type NodeId } from '../../core/base/id.ts'
 import { seededRandom } from '../../core/base/random.ts'
+import { isPrivateName } from '../../core/object/domains/host-name.ts'
+import { outsideAddressesMax } from '../../core/object/node.ts'
 import { joinState } from '../../core/raft/bootstrap.ts'
+import { answerJoinProbes } from '../../net/cluster/join-probe.ts'
 import type { CallOptions, CallReply } from '../../net/cluster/newcomer-call.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
+import type { OtherProtocol } from '../../net/cluster/protocol-detection.ts'
+import { formatAddress } from '../../net/cluster/tcp.ts'
 import { type KeyPair, makeExchangeKeys } from '../../net/secure/crypto.ts'
 import { type JoinAddress, joinPort, parseJoinToken } from '../../net/secure/join-token.ts'
-import { parseHostPort } from '../base/addresses.ts'
+import { parseHostPort, splitHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
 import { stateLevel, version } from '../base/version.ts'
+import { type AddressNotes, withContacts, withManagers } from '../keys/address-notes.ts'
 import {
   type Addresses,
   eraseState,
@@ -45,6 +51,8 @@ export interface JoinRequest {
    * manager is used.
    */
   readonly address: string
+  /** True if the user has not chosen the two addresses above. */
+  readonly isAddressDefault: boolean
   readonly dataPathAddress?: string
   readonly addressNotes?: NodeIdentity['addressNotes']
   /** The daemon's own addresses, read before the addresses above. */
@@ -88,7 +96,7 @@ export async function joinCluster(
   const token = parseJoinToken(request.token)
   const addresses = managersOf(request, token.addresses)
   const place = { disk: realDisk, directory }
-  const peers = createJoiningPeers(options)
+  const peers = createJoiningPeers(options, answerJoinProbes(joining.nodeId))
   let node: ClusterNode | undefined
   try {
     await markUnfinished(directory)
@@ -128,8 +136,12 @@ export async function joinCluster(
 }
 
 /** Creates the temporary peer connections of a machine that is not a member yet. */
-export function createJoiningPeers({ clock, log, onFatal }: NodeOptions): Peers {
+export function createJoiningPeers(
+  { clock, log, onFatal }: NodeOptions,
+  others?: OtherProtocol,
+): Peers {
   return createPeers({
+    ...defined({ others }),
     identity: () => {
       throw new CodedError('internal', 'a joining node has no identity')
     },
@@ -158,7 +170,7 @@ async function requestToJoin(
   },
 ): Promise<CallReply> {
   const { request, joining } = of
-  const { address, availability } = request
+  const { address, availability, isAddressDefault } = request
   // Listen before sending the request, because managers test whether they can reach a new manager.
   // A failure to listen is not fatal yet, because a worker does not need to listen, and the node's
   // role is unknown until the response arrives.
@@ -170,6 +182,7 @@ async function requestToJoin(
     address,
     availability,
     stateLevel,
+    isAddressDefault,
   }
   try {
     return await askUntilAnswered(peers, { ...of.call, body }, of.clock)
@@ -190,13 +203,16 @@ function identityOf(
   const { clusterKey, successions } = reply
   const { dataPathAddress } = request
   const manager = { certificate: grant.managerCertificate, memberId: nodeId }
+  const address = request.address === '' ? reply.localHost : request.address
   return {
     nodeId,
     clusterId: reply.certificate.clusterId,
-    address: request.address === '' ? reply.localHost : request.address,
+    address:
+      grant.managerAddress === undefined ? address : splitHostPort(grant.managerAddress).host,
     listenAddress: request.listenOn,
-    managerAddress: request.managerAddress,
-    ...defined({ dataPathAddress, addressNotes: request.addressNotes }),
+    managerAddress: grant.managerAddress ?? request.managerAddress,
+    ...defined({ dataPathAddress }),
+    addressNotes: withJoinAddresses(request.addressNotes, { request, reply }),
     configured: request.configured,
     epoch: grant.epoch,
     clusterKey,
@@ -205,6 +221,22 @@ function identityOf(
     certificate: grant.certificate,
     ...(grant.role === 'manager' ? { manager } : {}),
   }
+}
+
+/** Remembers the address at which the manager has responded, and the others that the user has given. */
+export function withJoinAddresses(
+  notes: AddressNotes | undefined,
+  {
+    request,
+    reply,
+  }: { readonly request: Pick<JoinRequest, 'remoteAddresses'>; readonly reply: CallReply },
+): AddressNotes {
+  const { found = [], shared = [] } = notes?.managers ?? {}
+  const { nodeId: id } = reply.certificate
+  const given = request.remoteAddresses.map((text) => formatAddress(parseHostPort(text, joinPort)))
+  const others = found.filter((each) => each.id !== id).slice(0, outsideAddressesMax - 1)
+  const met = { id, address: formatAddress(reply.address) }
+  return withManagers(withContacts(notes, given), { found: [met, ...others], shared })
 }
 
 /** Starts listening. If the address is unavailable, returns the error instead of throwing it. */
@@ -237,11 +269,24 @@ export async function askUntilAnswered(
         const text = `${error.message}; the token belongs to another cluster, or "agent ca --rotate" has revoked it: get a new token from a manager`
         throw new CodedError(error.code, text, { cause: error })
       }
+      if (error instanceof CodedError && error.detail['isUnsent'] === true)
+        throw withNatAdvice(error, call)
       const isLost = error instanceof CodedError && error.detail['isLost'] === true
       if (!isLost || clock.steadyMs() + retryMs * 2 > deadlineMs) throw error
       await clock.sleep(retryMs)
     }
   }
+}
+
+function withNatAdvice(
+  error: CodedError,
+  { addresses, token }: Omit<CallOptions, 'timeoutMs'>,
+): CodedError {
+  const isPrivateDefault = ({ host }: JoinAddress): boolean =>
+    isPrivateName(host) && token.addresses.some((each) => each.host === host)
+  if (!addresses.every(isPrivateDefault)) return error
+  const text = `${error.message}; this is a private address, so if the manager is in a cloud or behind NAT, specify its public address: "agent join TOKEN PUBLIC-ADDRESS"`
+  return new CodedError(error.code, text, { cause: error })
 }
 
 /** Returns the addresses to dial: those of the request, or else those of the token. */

@@ -20,6 +20,7 @@ import {
   createJoiningPeers,
   type JoinRequest,
   managersOf,
+  withJoinAddresses,
 } from './join-cluster.ts'
 import type { ClusterNode } from './node.ts'
 import type { NodeOptions } from './node-options.ts'
@@ -29,7 +30,7 @@ type ReadmitRequest = Pick<JoinRequest, 'token' | 'remoteAddresses' | 'availabil
 /** The part of a node's state that a manager replaces when it re-admits the node. */
 interface Renewal {
   readonly trust: Required<
-    Pick<NodeIdentity, 'clusterKey' | 'successions' | 'certificate' | 'epoch'>
+    Pick<NodeIdentity, 'clusterKey' | 'successions' | 'certificate' | 'epoch' | 'addressNotes'>
   >
   readonly table: Uint8Array
   readonly warnings: readonly string[]
@@ -58,7 +59,7 @@ export async function readmitNode(
 async function requestRenewal(
   options: NodeOptions,
   request: ReadmitRequest,
-  { nodeId, clusterId, certificate, successions, address }: NodeIdentity,
+  { nodeId, clusterId, certificate, successions, address, addressNotes }: NodeIdentity,
 ): Promise<Renewal> {
   const token = parseJoinToken(request.token)
   const addresses = managersOf(request, token.addresses)
@@ -82,6 +83,7 @@ async function requestRenewal(
       successions: reply.successions,
       certificate: grant.certificate,
       epoch: grant.epoch,
+      addressNotes: withJoinAddresses(addressNotes, { request, reply }),
     }
     return { trust, table: grant.table, warnings: grant.warnings }
   } finally {

@@ -2,7 +2,7 @@
 // and uses the first of several addresses at which a manager responds.
 
 import { assert } from '../../core/base/assert.ts'
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import { withDeadline } from '../base/abort.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import type { Certificate, Succession } from '../secure/certificate.ts'
@@ -19,6 +19,8 @@ export interface CallReply {
   readonly certificate: Certificate
   readonly clusterKey: Uint8Array
   readonly successions: readonly Succession[]
+  /** The address at which that manager responded. */
+  readonly address: Address
   /** The local address of the socket. Other nodes see this address unless there is a NAT. */
   readonly localHost: string
 }
@@ -47,7 +49,10 @@ export interface CallContext {
 
 const noHandlers = { messages: {}, requests: {}, streams: {}, guests: {} }
 
-/** Sends the request. Rejects with the manager's error, with `unavailable` or with `timeout`. */
+/**
+ * Sends the request. Rejects with the manager's error, with `unavailable` or with `timeout`. The
+ * detail `isUnsent` means that no connection was made.
+ */
 export async function callAsNewcomer(call: CallOptions, context: CallContext): Promise<CallReply> {
   const { addresses, keys, token, timeoutMs } = call
   const { clock } = context
@@ -59,9 +64,15 @@ export async function callAsNewcomer(call: CallOptions, context: CallContext): P
       const dialed = await dialFirst(addresses, {
         timers: clock,
         signal,
-        attempt: (address, signal) =>
-          dialStream(address, { type: 'guest', keys, token }, { timers: clock, signal }),
+        attempt: async (address, signal) => ({
+          ...(await dialStream(address, { type: 'guest', keys, token }, { timers: clock, signal })),
+          address,
+        }),
         dispose: ({ stream }) => stream.destroy(),
+      }).catch((error: unknown) => {
+        if (!(error instanceof CodedError) || !hasCode(error, 'unavailable', 'timeout')) throw error
+        const detail = { ...error.detail, isUnsent: true }
+        throw new CodedError(error.code, error.message, { detail, cause: error })
       })
       const leftMs = (): number =>
         Math.max(1, Math.ceil(startedAtMs + timeoutMs - clock.steadyMs()))
@@ -75,7 +86,7 @@ export async function callAsNewcomer(call: CallOptions, context: CallContext): P
 }
 
 async function request(
-  { stream, socket }: DialedStream,
+  { stream, socket, address }: DialedStream & { readonly address: Address },
   { kind, body, signal }: CallOptions,
   context: CallContext & { readonly leftMs: () => number },
 ): Promise<CallReply> {
@@ -97,5 +108,5 @@ async function request(
     // so it is closed without that frame.
     .finally(() => stream.close())
   const { certificate, clusterKey, successions } = proof
-  return { value, certificate, clusterKey, successions, localHost }
+  return { value, certificate, clusterKey, successions, address, localHost }
 }

@@ -223,6 +223,7 @@ export const coreTests: readonly string[] = [
   'test/e2e/network/ingress.test.ts',
   'test/e2e/network/names-and-vips.test.ts',
   'test/e2e/network/published-ports.test.ts',
+  'test/e2e/quick-start.test.ts',
   'test/e2e/services/self-healing.test.ts',
   'test/e2e/services/services.test.ts',
   'test/e2e/services/updates.test.ts',

@@ -20,6 +20,8 @@ const defaultStartTimeoutMs = 60_000
 export interface AgentOptions {
   /** If this is absent, the agent gets no --docker-host and finds no engine. */
   readonly engine?: Engine
+  /** By default, the agent is told to listen on the host's address and to advertise it. */
+  readonly hasAddressFlags?: false
   /** Additional flags for `agent daemon`. */
   readonly flags?: readonly string[]
   readonly env?: Readonly<Record<string, string>>
@@ -98,7 +100,7 @@ export class Agent {
    */
   async start(): Promise<void> {
     const { address } = this.host
-    const { engine, flags, env } = this.#options
+    const { engine, flags, env, hasAddressFlags = true } = this.#options
     mkdirSync(this.stateDirectory, { recursive: true })
     this.#earlierLogLength = this.log().length
     const daemon = this.host.start(
@@ -107,7 +109,9 @@ export class Agent {
         ...this.#command,
         'daemon',
         ...['--state-dir', this.stateDirectory, '--socket', this.socket],
-        ...['--listen-addr', `${address}:2377`, '--advertise-addr', address],
+        ...(hasAddressFlags
+          ? ['--listen-addr', `${address}:2377`, '--advertise-addr', address]
+          : []),
         ...(engine === undefined ? [] : ['--docker-host', engine.url]),
         ...(flags ?? []),
       ],

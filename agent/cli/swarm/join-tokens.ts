@@ -1,6 +1,8 @@
 // Implements `swarm join-token` and `token`, which print the command that adds a node to the
 // cluster.
 
+import { parseNodeAddress } from '../../../core/base/address.ts'
+import { isPrivateName } from '../../../core/object/domains/host-name.ts'
 import type { ClusterJson, InfoJson, NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine } from '../messages.ts'
@@ -28,6 +30,9 @@ export function showToken(context: CommandContext): Promise<undefined> {
   }
   return showTokenLines(context, (role, nodeId) => writeJoinLines(context, { role, nodeId }))
 }
+
+const natAdvice =
+  "On a machine outside this private network, add this manager's public address to the command.\n"
 
 type Role = 'worker' | 'manager'
 
@@ -81,4 +86,7 @@ export async function writeJoinLines(
     io.stdout,
     `To add a ${join.role} to this swarm, run the following command:\n\n    ${command}\n`,
   )
+  // Scripts read the command from this output, so only a terminal gets the advice.
+  const isPrivate = isPrivateName(parseNodeAddress(address)?.host ?? '')
+  if (io.stdout.isTty && join.isDockerForm !== true && isPrivate) writeLine(io.stdout, natAdvice)
 }
