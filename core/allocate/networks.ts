@@ -39,11 +39,11 @@ import {
   vniOption,
 } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
+import { routesOf, subnetsOf } from '../object/node-routes.ts'
 import { isEnded, type Task, taskName } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
 import type { View } from '../store/view.ts'
 import { holdsAddresses } from './addresses.ts'
-import { routesOf, subnetsOf } from './routes.ts'
 
 /** The first VNI to allocate. Swarm uses 4096 for its ingress network, which Skep does not have. */
 const vniFirst = 4_097

@@ -8,12 +8,12 @@
 // returns the value to store, and drops the parts that only a malicious worker would report.
 
 import { mayUseMac } from '../allocate/mac.ts'
-import { condensedRoutes } from '../allocate/routes.ts'
 import { plainAddress } from '../base/address.ts'
 import { isHostPort } from '../object/domains/host-route.ts'
 import { webUiName } from '../object/domains/web-ui-name.ts'
 import { isLeased } from '../object/lease.ts'
 import type { NodeDescription, UnavailablePort } from '../object/node.ts'
+import { condensedRoutes } from '../object/node-routes.ts'
 import {
   isWanted,
   stateRank,

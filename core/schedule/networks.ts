@@ -1,8 +1,8 @@
 // Checks whether a node can attach a task to the task's overlay networks.
 
-import { conflictingRoute } from '../allocate/routes.ts'
 import { isNodeNetwork } from '../object/network.ts'
 import { type Node, nodeName } from '../object/node.ts'
+import { conflictingRoute } from '../object/node-routes.ts'
 import type { Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 

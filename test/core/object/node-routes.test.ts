@@ -1,7 +1,7 @@
 // Tests which of a node's routes the managers store.
 
 import t from 'tap'
-import { condensedRoutes } from '../../../core/allocate/routes.ts'
+import { condensedRoutes } from '../../../core/object/node-routes.ts'
 import { plainNetwork } from '../machine/support/small-cluster.ts'
 
 function condensed(...routes: readonly string[]): readonly string[] {

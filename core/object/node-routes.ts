@@ -4,8 +4,8 @@
 
 import { type Cidr, overlaps, parseCidr } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
-import type { Network } from '../object/network.ts'
-import type { NetworkDescription, Node } from '../object/node.ts'
+import type { Network } from './network.ts'
+import type { NetworkDescription, Node } from './node.ts'
 
 export interface OccupiedSubnet {
   readonly subnet: Cidr
