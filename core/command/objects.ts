@@ -3,9 +3,16 @@
 
 import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
-import { type Config, encryptedLabel, type Secret, versionLabel } from '../object/secret.ts'
+import {
+  type Config,
+  encryptedLabel,
+  type Secret,
+  type SecretSpec,
+  versionLabel,
+} from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
 import { backupPolicyOf } from '../object/volume/storage-labels.ts'
+import { alertTargetWarnings } from '../spec/alert-target.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
@@ -46,7 +53,11 @@ export function createSecret(
   checkAuthSecret(draft, spec)
   checkAlertSecret(draft, spec)
   const { id } = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
-  return { id, warnings: objectLabelWarnings('secret', spec) }
+  return { id, warnings: secretWarnings(spec) }
+}
+
+function secretWarnings(spec: SecretSpec): readonly string[] {
+  return [...objectLabelWarnings('secret', spec), ...alertTargetWarnings(spec)]
 }
 
 export function createConfig(
@@ -83,7 +94,10 @@ export function updateSecret(
     refuseDefaultDnsSecret(draft, secret)
   }
   draft.put<Secret>({ ...secret, spec: { ...secret.spec, labels: command.spec.labels } })
-  return { id: secret.id, warnings: objectLabelWarnings('secret', command.spec) }
+  return {
+    id: secret.id,
+    warnings: secretWarnings({ ...secret.spec, labels: command.spec.labels }),
+  }
 }
 
 export function updateConfig(

@@ -107,6 +107,20 @@ export function urlOfTarget({ data }: Pick<SecretSpec, 'data'>): string {
 const urlForm =
   /^https?:\/\/(?:(?:[\w.~!$&'()*+,;=:-]|%[\da-f]{2})*@)?(\[[\da-f:.]+\]|[\w.-]+)(?::(\d{1,5}))?([/?][!-~]*)?$/i
 
+/** Matches the hosts of the workflows (Power Automate) that receive the webhooks of Teams. */
+const teamsHost = /\.(logic\.azure\.(com|us)|api\.powerplatform\.com)$/i
+
+/** Warns about a target that would accept alerts without showing them. */
+export function alertTargetWarnings(spec: SecretSpec): readonly string[] {
+  const format = spec.labels[alertLabel] ?? ''
+  if (!formats.includes(format) || format === 'alive') return []
+  const [, host = ''] = urlForm.exec(urlOfTarget(spec)) ?? []
+  if (!teamsHost.test(host)) return []
+  return [
+    `The alert target ${spec.name} looks like a workflow of Microsoft Teams, which accepts every alert but posts only cards. Unless your workflow reads the format ${format}, set ${alertLabel} to the template for Teams in the manual's page on monitoring.`,
+  ]
+}
+
 /** Validates the content of a secret that is an alert target. */
 export function* checkAlertTarget(spec: SecretSpec): Generator<Problem, void, undefined> {
   if (!isAlertTarget(spec)) return

@@ -5,6 +5,7 @@
 import { statusMessage } from '../../../core/alert/message.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { alertLabel, isAlertTarget } from '../../../core/object/alert.ts'
+import { alertTargetWarnings } from '../../../core/spec/alert-target.ts'
 import { clusterName } from '../../../core/status/cluster-name.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { findSecret } from '../../../core/store/query.ts'
@@ -48,5 +49,6 @@ export async function sendTestAlert(call: ClusterRequestContext): Promise<void> 
       `cannot deliver the test alert to ${spec.name}: ${fault.reason}`,
     )
   }
-  sendJson(call, 200, { Name: spec.name })
+  const warnings = alertTargetWarnings(spec)
+  sendJson(call, 200, { Name: spec.name, ...(warnings.length > 0 && { Warnings: warnings }) })
 }

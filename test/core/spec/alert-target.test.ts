@@ -1,7 +1,10 @@
 // Tests which secrets are valid alert targets, and the error messages for invalid targets.
 
+import { readFileSync } from 'node:fs'
 import t from 'tap'
+import { requestOf } from '../../../core/alert/request.ts'
 import { encodeText } from '../../../core/base/text.ts'
+import { alertTargetWarnings } from '../../../core/spec/alert-target.ts'
 import { validateSecret, validateSecretChange } from '../../../core/spec/validate.ts'
 
 function specOf(format: string, content: string | Uint8Array = 'https://h.example/s3cr3t') {
@@ -47,6 +50,40 @@ t.test("invalid targets are rejected without revealing the secret's content", as
     const error = t.throws(() => validateSecret(specOf(format, content)), want)
     t.notMatch(String(error), 's3cr3t')
   }
+})
+
+t.test("a workflow of Teams causes a warning, unless it has the manual's template", async (t) => {
+  const manual = readFileSync(new URL('../../../docs/monitoring.md', import.meta.url), 'utf8')
+  const [, template = ''] = /'skep\.alert=(.*AdaptiveCard.*)'/.exec(manual) ?? []
+  for (const url of [
+    'https://prod-1.westeurope.logic.azure.com:443/workflows/s3cr3t/triggers/manual/paths/invoke',
+    'https://default1.2.environment.api.powerplatform.com/powerautomate/automations/s3cr3t',
+  ]) {
+    const [warning] = alertTargetWarnings(specOf('webhook', url))
+    t.match(warning, 'phone looks like a workflow of Microsoft Teams')
+    t.notMatch(warning, 's3cr3t')
+    validateSecret(specOf(template, url))
+    t.same(alertTargetWarnings(specOf(template, url)), [])
+  }
+  t.same(alertTargetWarnings(specOf('webhook', 'https://h.example/a.logic.azure.com')), [])
+  const text = 'web.1 has failed: "a\\b"\nagent service logs web'
+  const { headers, body = '' } = requestOf(template, {
+    id: 'a',
+    state: 'begun',
+    cluster: 'berlin',
+    subject: 'web.1',
+    title: 'web.1 fails',
+    sinceMs: 0,
+    isUrgent: true,
+    text,
+    conditions: [],
+  })
+  t.equal(headers['Content-Type'], 'application/json')
+  const content = { type: 'AdaptiveCard', body: [{ type: 'TextBlock', wrap: true, text }] }
+  t.has(JSON.parse(body), {
+    type: 'message',
+    attachments: [{ contentType: 'application/vnd.microsoft.card.adaptive', content }],
+  })
 })
 
 t.test("a label that is added later is checked against the secret's content", async (t) => {
