@@ -4,6 +4,7 @@ import { parseResolvConf, type ResolvConf } from '../../net/dns/resolv-conf.ts'
 import { readTextOrEmpty } from '../base/async-files.ts'
 import type { Clock } from '../base/clock.ts'
 import { readTextAtStartup } from '../base/startup-files.ts'
+import { loadResolversAtStartup } from '../containers/known-resolvers.ts'
 
 const lookMs = 2_000
 
@@ -24,6 +25,7 @@ export class HostResolvers {
   #isLooking = false
 
   constructor(options: HostResolversOptions) {
+    loadResolversAtStartup()
     this.#options = options
     this.#path = options.path ?? '/etc/resolv.conf'
     this.#text = readTextAtStartup(this.#path)

@@ -1,12 +1,17 @@
 // Reads this node's addresses and routes from the kernel, so that the node can report them to the
 // managers.
 //
-// The subnet allocator avoids the reported routes, so that an overlay never hides a network that
-// the node is connected to. Routes of the agent's own overlay devices are excluded.
+// The subnet allocator avoids everything that is reported, so that an overlay never hides a
+// network that the node uses. Routes of the agent's own overlay devices are excluded.
 
-import type { NetworkDescription, NodeRoute } from '../../core/object/node.ts'
+import { isRemoteUnicast, parseIp } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
+import { type NetworkDescription, type NodeRoute, surroundingsMax } from '../../core/object/node.ts'
+import { widestRoutes } from '../../core/object/node-routes.ts'
 import { Netlink } from '../../net/linux/netlink/netlink.ts'
 import { type Route, RT_TABLE_MAIN } from '../../net/linux/netlink/route.ts'
+import { hasErrno } from '../../net/native/ffi.ts'
+import { knownResolvers } from '../containers/known-resolvers.ts'
 import { isOverlayLink } from './overlay-links.ts'
 
 /**
@@ -44,14 +49,54 @@ export function readNodeNetwork(
       .filter(({ scope, isFloating }) => scope === 'global' && isFloating !== true)
       .filter(({ index }) => !isContainerLink(names.get(index) ?? ''))
       .map(({ cidr }) => cidr.split('/', 1)[0] ?? '')
-    const addresses = [...new Set([advertised, ...reachable])].slice(0, addressesMax)
-    const routes = netlink
-      .routes({ table: RT_TABLE_MAIN })
-      .flatMap((route) => routesIn(route, names))
-    return { ...rest, addresses, routes: distinct(routes) }
+    const addresses = [...new Set([advertised, ...reachable])]
+    const all = netlink.routes().filter(({ index = 0 }) => !isOverlayLink(names.get(index) ?? ''))
+    const routesOf = (isWanted: (table: number) => boolean): readonly NodeRoute[] =>
+      distinct(all.filter(({ table }) => isWanted(table)).flatMap((each) => routesIn(each, names)))
+    const tables = policyTables(netlink)
+    const policyRoutes = widestRoutes(
+      routesOf((table) => tables.has(table)),
+      surroundingsMax,
+    )
+    return {
+      ...rest,
+      addresses: addresses.slice(0, addressesMax),
+      routes: routesOf((table) => table === RT_TABLE_MAIN),
+      ...defined({
+        moreAddresses: reported(addresses.slice(addressesMax)),
+        gateways: reported(all.flatMap(({ gateway }) => gateway ?? [])),
+        resolvers: reported(knownResolvers()),
+        policyRoutes: policyRoutes.length === 0 ? undefined : policyRoutes,
+      }),
+    }
   } finally {
     netlink.close()
   }
+}
+
+/** Returns the tables, other than the main table, in which the kernel looks up every packet. */
+function policyTables(netlink: Netlink): ReadonlySet<number> {
+  try {
+    const general = netlink
+      .rules()
+      .filter(
+        ({ source, mark, inputInterface }) => (source ?? mark ?? inputInterface) === undefined,
+      )
+    return new Set(general.map(({ table }) => table).filter((table) => table !== RT_TABLE_MAIN))
+  } catch (error) {
+    // The kernel was built without policy routing.
+    if (hasErrno(error, 'EOPNOTSUPP', 'EAFNOSUPPORT')) return new Set()
+    throw error
+  }
+}
+
+/** Returns the addresses that a network could cover in a stable order, or undefined for none. */
+function reported(texts: readonly string[]): readonly string[] | undefined {
+  const usable = [...new Set(texts)].filter((text) => {
+    const ip = parseIp(text)
+    return ip !== undefined && isRemoteUnicast(ip) && !text.startsWith('fe80:')
+  })
+  return usable.length === 0 ? undefined : usable.sort().slice(0, surroundingsMax)
 }
 
 /**
@@ -61,8 +106,7 @@ export function readNodeNetwork(
 function routesIn(route: Route, names: ReadonlyMap<number, string>): readonly NodeRoute[] {
   const { destination, type, index } = route
   const name = names.get(index ?? 0) ?? ''
-  const isOther = type !== 'unicast' || isOverlayLink(name)
-  if (isOther || destination.endsWith('/0') || /^f[ef]/.test(destination)) return []
+  if (type !== 'unicast' || destination.endsWith('/0') || /^f[ef]/.test(destination)) return []
   return [{ destination, interface: name }]
 }
 

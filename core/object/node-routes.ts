@@ -5,7 +5,7 @@
 import { type Cidr, overlaps, parseCidr } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
 import type { Network } from './network.ts'
-import type { NetworkDescription, Node } from './node.ts'
+import type { NetworkDescription, Node, NodeRoute } from './node.ts'
 
 export interface OccupiedSubnet {
   readonly subnet: Cidr
@@ -34,13 +34,14 @@ const known = new WeakMap<NetworkDescription, readonly OccupiedSubnet[]>()
 export function routesOf(node: Node): readonly OccupiedSubnet[] {
   const network = node.description?.network
   if (network === undefined) return []
-  const found = known.get(network) ?? readRoutes(network)
+  const found = known.get(network) ?? readRoutes(network.routes)
   known.set(network, found)
   return found
 }
 
-function readRoutes(network: NetworkDescription): readonly OccupiedSubnet[] {
-  return network.routes.flatMap(({ destination, interface: name }) => {
+/** Parses the routes with which a network can conflict, and omits the others. */
+export function readRoutes(routes: readonly NodeRoute[]): readonly OccupiedSubnet[] {
+  return routes.flatMap(({ destination, interface: name }) => {
     const subnet = parseCidr(destination)
     if (subnet === undefined || subnet.prefix < prefixMin || ownInterface.test(name)) return []
     if (unroutable.some((each) => overlaps(each, subnet))) return []
@@ -54,19 +55,23 @@ function readRoutes(network: NetworkDescription): readonly OccupiedSubnet[] {
  * routing table, only the widest routes are kept.
  */
 export function condensedRoutes(network: NetworkDescription): NetworkDescription {
-  const sorted = [...readRoutes(network)].sort(
+  return { ...network, routes: widestRoutes(network.routes, limits.nodeRoutesMax) }
+}
+
+/** Returns at most `countMax` routes that can conflict with a network, none inside another. */
+export function widestRoutes(routes: readonly NodeRoute[], countMax: number): readonly NodeRoute[] {
+  const sorted = [...readRoutes(routes)].sort(
     (a, b) => a.subnet.prefix - b.subnet.prefix || (a.text < b.text ? -1 : 1),
   )
   const kept: OccupiedSubnet[] = []
   for (const route of sorted) {
-    if (kept.length === limits.nodeRoutesMax) break
+    if (kept.length === countMax) break
     if (!kept.some(({ subnet }) => overlaps(subnet, route.subnet))) kept.push(route)
   }
-  const routes = kept.map(({ text }) => {
+  return kept.map(({ text }) => {
     const [destination = '', name = ''] = text.split(' on ')
     return { destination, interface: name }
   })
-  return { ...network, routes }
 }
 
 const subnets = new WeakMap<Network['ipam'], readonly Cidr[]>()

@@ -87,6 +87,15 @@ export interface NetworkDescription {
   readonly dataPathAddress?: string
   /** The node's local routes, which the subnet allocator avoids. */
   readonly routes: readonly NodeRoute[]
+  // The next four fields are absent if they are empty, or if the agent or its manager is too old.
+  /** The interface addresses that `addresses` has no room for. */
+  readonly moreAddresses?: readonly string[]
+  /** The next hops of all routes, including the default routes. */
+  readonly gateways?: readonly string[]
+  /** The host's DNS servers. */
+  readonly resolvers?: readonly string[]
+  /** The routes of other tables that apply to all packets, such as those of Tailscale. */
+  readonly policyRoutes?: readonly NodeRoute[]
   /** The port for overlay traffic, for both UDP and TCP. */
   readonly port: number
   /** True if the node's CPU has AES instructions. */
@@ -94,6 +103,9 @@ export interface NetworkDescription {
   /** The reasons why the node cannot use overlay networks, such as "no /dev/net/tun: ...". */
   readonly missing: readonly string[]
 }
+
+/** The maximum length of each optional list in a `NetworkDescription`. */
+export const surroundingsMax = 64
 
 export interface NodeRoute {
   /** The destination in CIDR notation. */
