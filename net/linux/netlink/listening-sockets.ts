@@ -30,6 +30,7 @@ export interface ListeningSocket {
   readonly isIp6Only?: true
 }
 
+const TCP_ESTABLISHED = 1
 const TCP_CLOSE = 7
 const TCP_LISTEN = 10
 const INET_DIAG_SKV6ONLY = 11
@@ -103,6 +104,16 @@ export function unconnectedUdpSockets(pid: number): readonly ListeningSocket[] |
   return readTables(`/proc/${pid}/net/udp`, TCP_CLOSE)
 }
 
+/** Lists the addresses to which this namespace has TCP connections. It is empty after an error. */
+export function connectedPeers(): readonly Ip[] {
+  const sockets = readTables('/proc/self/net/tcp', TCP_ESTABLISHED) ?? []
+  // A socket that listens on "::" shows its IPv4 clients in ::ffff:0:0/96.
+  return sockets.map(({ ip }) =>
+    ip.value >> 32n === 0xffffn ? { version: 4, value: ip.value & 0xffff_ffffn } : ip,
+  )
+}
+
+/** Returns the local end of each socket in a state, or the remote end of each connection. */
 function readTables(path: string, wanted: number): readonly ListeningSocket[] | undefined {
   const ip4 = readTable(path, wanted)
   // A kernel without IPv6 has no such file.
@@ -115,13 +126,13 @@ function readTable(path: string, wanted: number): readonly ListeningSocket[] | u
     fd = openSync(path, 'r')
     const sockets: ListeningSocket[] = []
     for (const line of linesOf(fd)) {
-      const [, local = '', , state, , , , , , inode = ''] = line.trim().split(/\s+/)
+      const [, local = '', remote = '', state, , , , , , inode = ''] = line.trim().split(/\s+/)
       if (local === 'local_address') continue
       if (Number.parseInt(state ?? '', 16) !== wanted) {
         if (wanted === TCP_LISTEN) break
         continue
       }
-      const [address = '', port = ''] = local.split(':')
+      const [address = '', port = ''] = (wanted === TCP_ESTABLISHED ? remote : local).split(':')
       const ip = parseAddress(address)
       if (ip !== undefined) sockets.push({ ip, port: Number.parseInt(port, 16), inode })
     }

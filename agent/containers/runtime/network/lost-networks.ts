@@ -13,6 +13,7 @@ import {
   subnetOf,
 } from '../../../../core/base/address.ts'
 import type { ResolvedConfig } from '../container.ts'
+import { localPrefixes } from './local-subnets.ts'
 import { defaultNetworkOn, type RuntimeNetwork } from './network.ts'
 
 /** The network settings with which a container was created. */
@@ -29,11 +30,7 @@ type Subnet = RuntimeNetwork['subnets'][number]
 
 /** The length of a node-local network's ID. The IDs of overlay networks are shorter. */
 const localIdLength = 64
-/**
- * Matches the subnets that the runtime assigns automatically, 172.17.0.0/16 to 172.31.0.0/16. Other
- * subnets are assumed to be /24.
- */
-const givenPattern = /^172\.(1[7-9]|2\d|3[01])\./
+/** The prefix lengths of the subnets that the runtime assigns, and the guess for other subnets. */
 const prefixes = { given: 16, asked: 24 } as const
 
 export function networksOf(users: readonly NetworkUser[]): readonly RuntimeNetwork[] {
@@ -70,7 +67,11 @@ function subnetOfAll(addresses: readonly string[]): Subnet | undefined {
   const ips = addresses.map(parseIp).filter((ip): ip is Ip => ip?.version === 4)
   const [ip] = ips
   if (ip === undefined) return undefined
-  let prefix: number = givenPattern.test(formatIp(ip)) ? prefixes.given : prefixes.asked
+  // An address in 192.168.0.0/16 much more likely comes from a subnet that the user chose.
+  const isGiven = localPrefixes.some(
+    (each) => each !== '192.168' && formatIp(ip).startsWith(`${each}.`),
+  )
+  let prefix: number = isGiven ? prefixes.given : prefixes.asked
   while (!ips.every((each) => containsIp({ ip, prefix }, each))) prefix -= 1
   const gateway = offsetIp(firstIp({ ip, prefix }), 1) ?? ip
   return { subnet: formatCidr(subnetOf({ ip, prefix })), gateway: formatIp(gateway) }

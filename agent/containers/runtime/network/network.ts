@@ -8,9 +8,12 @@
 import { formatIp, overlaps, parseCidr, parseIp } from '../../../../core/base/address.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import type { NetworkId } from '../../../../core/base/id.ts'
+import { connectedPeers } from '../../../../net/linux/netlink/listening-sockets.ts'
 import { Netlink } from '../../../../net/linux/netlink/netlink.ts'
 import { RT_TABLE_MAIN } from '../../../../net/linux/netlink/route.ts'
 import { setSysctl } from '../../../../net/linux/sysctl.ts'
+import { knownResolvers } from '../../known-resolvers.ts'
+import { choosePrefix, localPrefixes } from './local-subnets.ts'
 
 /** A network that containers can join. */
 export interface RuntimeNetwork {
@@ -49,8 +52,6 @@ export const mtuOption = 'com.docker.network.driver.mtu'
 
 /** The bridge of the default network, which is used by containers that specify no network. */
 const ownBridge = 'skep0'
-/** The candidate subnets for new networks. The first unused candidate is chosen. */
-const ownSubnets = [...Array.from({ length: 15 }, (_, index) => `172.${17 + index}`), '192.168']
 
 /** Creates and configures a network's bridge. Reports whether anything had to be changed. */
 export function createBridgeNetwork(network: RuntimeNetwork): boolean {
@@ -156,22 +157,20 @@ export function defaultNetworkOn(subnet: RuntimeNetwork['subnets'][number]): Run
 }
 
 /**
- * Returns a subnet that overlaps neither the host's routes nor the given networks. Throws
- * `failed-precondition`.
+ * Returns a subnet that overlaps neither the host's routes nor the given networks. If possible, it
+ * also avoids the host's gateways and resolvers, and the peers of its connections, such as managers
+ * and administrators. Throws `failed-precondition`.
  */
 export function chooseSubnet(others: readonly RuntimeNetwork[]): RuntimeNetwork['subnets'][number] {
   const netlink = new Netlink()
   try {
-    const routes = netlink
-      .routes({ version: 4 })
-      .map(({ destination }) => destination)
-      .filter((destination) => !destination.startsWith('0.0.0.0/'))
-    const taken = [...routes, ...others.flatMap(subnetsOf)]
-    const prefix = ownSubnets.find(
-      (each) => !taken.some((other) => overlap(`${each}.0.0/16`, other)),
-    )
+    const routes = netlink.routes({ version: 4 })
+    const taken = [...routes.map(({ destination }) => destination), ...others.flatMap(subnetsOf)]
+    const named = [...routes.flatMap(({ gateway }) => gateway ?? []), ...knownResolvers()]
+    const known = [...named.flatMap((text) => parseIp(text) ?? []), ...connectedPeers()]
+    const prefix = choosePrefix(taken, known)
     if (prefix !== undefined) return { subnet: `${prefix}.0.0/16`, gateway: `${prefix}.0.1` }
-    const text = `no subnet is available for containers: all of ${ownSubnets.join(', ')} are in use`
+    const text = `no subnet is available for containers: all of ${localPrefixes.join(', ')} are in use; remove unused networks, or specify --subnet`
     throw new CodedError('failed-precondition', text)
   } finally {
     netlink.close()

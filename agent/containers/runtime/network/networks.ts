@@ -16,6 +16,7 @@ import { closeFd } from '../../../../net/native/ffi.ts'
 import { readTextOrEmpty } from '../../../base/async-files.ts'
 import type { Forwarding } from '../../../firewall/forwarding.ts'
 import type { ContainerEndpoint } from '../../container-config.ts'
+import { loadResolversAtStartup } from '../../known-resolvers.ts'
 import { resolverOptions } from '../../resolver-options.ts'
 import type { ResolvedConfig } from '../container.ts'
 import { type ForwardedPort, holdPorts } from './host-ports.ts'
@@ -80,6 +81,7 @@ export class Networks {
   #written: readonly RuntimeNetwork[] | undefined
 
   constructor(options: NetworksOptions) {
+    loadResolversAtStartup()
     this.#options = options
     this.#list = new NetworkList(options)
   }
