@@ -2,7 +2,6 @@
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../core/base/error.ts'
-import { record } from '../../core/base/loose-json.ts'
 import type { JoinSecrets } from '../../core/object/cluster.ts'
 import { defaultClusterSpec } from '../../core/object/defaults.ts'
 import {
@@ -27,27 +26,12 @@ import {
   sendWarnings,
 } from './http/request-context.ts'
 import { readView } from './read-view.ts'
-import { engineInfo } from './system.ts'
 import { clusterTls, isRotating } from './tls.ts'
 
 /** POST /swarm/init creates a cluster and responds with the node's ID. */
 export async function initSwarm(call: ClusterRequestContext): Promise<void> {
   const request = parseSwarmInit(await readJson(call), defaultClusterSpec)
-  const isFree = request.defaultAddressPool.length > 0 || !(await isEngineInSwarm(call))
-  const pool = isFree ? {} : { defaultAddressPool: poolBesideSwarm }
-  sendJson(call, 200, await call.api.backend.init({ ...request, ...pool }))
-}
-
-/**
- * The default address pool if the engine is also in a Docker swarm. The engine rejects overlapping
- * networks, and a swarm allocates subnets from 10.0.0.0 upward. This pool therefore starts far
- * above the swarm's subnets.
- */
-const poolBesideSwarm = ['10.128.0.0/9']
-
-async function isEngineInSwarm(call: ClusterRequestContext): Promise<boolean> {
-  const swarm = record((await engineInfo(call))?.['Swarm'])
-  return swarm['LocalNodeState'] === 'active'
+  sendJson(call, 200, await call.api.backend.init(request))
 }
 
 /**

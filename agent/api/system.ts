@@ -171,7 +171,7 @@ function missingKeyWarnings(backend: ControlApi): readonly string[] {
 }
 
 /** Returns the engine's /info, or undefined if the engine is absent or unreachable. */
-export async function engineInfo(call: ClusterRequestContext): Promise<Document | undefined> {
+async function engineInfo(call: ClusterRequestContext): Promise<Document | undefined> {
   const { engine } = call.api
   const facts = await engine.facts()
   if (facts === undefined) return undefined

@@ -2,15 +2,14 @@
 // that the user specifies are checked against all other networks and the managers' routes. If the
 // user specifies no subnet, a free subnet is taken from the cluster's address pools.
 //
-// The allocator avoids subnets that overlap a worker's routes, but only while other subnets are
-// free. The reason is that workers are not trusted and could report a route to any address. If a
-// worker's route does overlap a network, only that worker is excluded from the network (see
-// conflictingRoute).
+// A free subnet is kept away from everything that the nodes use (`ranks`), as far as the pool allows.
+// A worker's reports never block an allocation, because workers are not trusted and could report a
+// route to any address. core/store/collisions.ts handles the networks that do collide.
 //
-//   pool      10.0.0.0/8
-//             |-- other networks, routes of nodes --|  free  |-- ...
-//                                                   ^ the first free subnet after the newest network,
-//                                                     so that a released subnet is not reused soon
+//   range     |-- other networks, surroundings of nodes --|  free  |-- ...
+//                                                         ^ the first free subnet after the newest
+//                                                           network, so that a released subnet is not
+//                                                           reused soon
 
 import {
   type Cidr,
@@ -29,7 +28,6 @@ import {
 } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
-import type { ClusterId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import {
   type IpamConfig,
@@ -38,28 +36,35 @@ import {
   vniMax,
   vniOption,
 } from '../object/network.ts'
-import { nodeName } from '../object/node.ts'
-import { routesOf, subnetsOf } from '../object/node-routes.ts'
+import { type Node, nodeName } from '../object/node.ts'
+import { subnetsOf } from '../object/node-routes.ts'
+import { neighbourhoodOf, surroundingsOf } from '../object/surroundings.ts'
 import { isEnded, type Task, taskName } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
 import type { View } from '../store/view.ts'
 import { holdsAddresses } from './addresses.ts'
+import { explicitPoolOf, prefix6, rangesOf } from './pools.ts'
 
 /** The first VNI to allocate. Swarm uses 4096 for its ingress network, which Skep does not have. */
 const vniFirst = 4_097
-const builtinPool = '10.0.0.0/8'
-/** The prefix length of every automatically allocated IPv6 subnet. */
-const prefix6 = 64
+
+/** How important it is to avoid an obstacle. If no subnet is free, the highest rank is ignored. */
+const ranks = {
+  /** Other networks, and the main routes of managers. An overlap is refused. */
+  firm: 0,
+  /** Everything else that a manager uses. */
+  manager: 1,
+  /** Everything that a worker uses, and a network that the same stack is replacing. */
+  worker: 2,
+} as const
 
 /** A subnet that is already in use, with a description of its owner for error messages. */
 interface Obstacle {
   readonly subnet: Cidr
   readonly text: string
-  /**
-   * True for a route that a worker reported, and for the subnet of a network that the same stack is
-   * replacing. Such a subnet is avoided if possible, but never blocks an allocation.
-   */
-  readonly isAvoidable?: boolean
+  readonly rank: number
+  /** The range around a node's address or route, which is avoided too if there is room. */
+  readonly around?: Cidr
 }
 
 /**
@@ -72,17 +77,19 @@ export function allocateNetwork(view: View, spec: NetworkSpec): Pick<Network, 'i
     const subnet = parseCidr(config.subnet ?? '')
     return subnet === undefined ? [] : [{ config, subnet: subnetOf(subnet) }]
   })
-  const firm = obstacles.filter(({ isAvoidable }) => isAvoidable !== true)
+  const firm = obstacles.filter(({ rank }) => rank === ranks.firm)
   for (const { subnet } of given) checkFree(spec, subnet, firm)
   const of = (version: Ip['version']): readonly IpamConfig[] => {
     const named = given.filter(({ subnet }) => subnet.ip.version === version)
     if (named.length > 0) return named.map(({ config, subnet }) => withGateway(subnet, config))
     if (version === 6 && !spec.ipv6) return []
-    const asked = given.map(({ subnet }) => ({ subnet, text: '' }))
-    const subnet =
-      pick(view, version, [...obstacles, ...asked]) ?? pick(view, version, [...firm, ...asked])
-    if (subnet === undefined) throw exhausted(view, version, firm)
-    return [withGateway(subnet, {})]
+    for (const rankMax of [ranks.worker, ranks.manager, ranks.firm]) {
+      const avoided = obstacles.filter(({ rank }) => rank <= rankMax)
+      const widened = avoided.map((each) => ({ ...each, subnet: each.around ?? each.subnet }))
+      const subnet = pick(view, version, widened) ?? pick(view, version, avoided)
+      if (subnet !== undefined) return [withGateway(subnet, {})]
+    }
+    throw exhausted(view, version, firm)
   }
   return { ipam: [...of(4), ...of(6)], vni: allocateVni(view, spec) }
 }
@@ -93,27 +100,39 @@ function obstaclesOf(view: View, stack: string | undefined): readonly Obstacle[]
       subnetsOf(network).map((subnet) => ({
         subnet,
         text: `${formatCidr(subnet)} of network ${network.spec.name}`,
+        rank: ranks.firm,
       })),
     ),
     ...subnetsHeldByTasks(view).map(({ task, ...held }) => ({
       ...held,
-      isAvoidable: stack !== undefined && task.serviceLabels[namespaceLabel] === stack,
+      rank:
+        stack !== undefined && task.serviceLabels[namespaceLabel] === stack
+          ? ranks.worker
+          : ranks.firm,
     })),
-    ...view.all('node').flatMap((node) =>
-      routesOf(node).map(({ subnet, text }) => ({
-        subnet,
-        text: `route ${text} of node ${nodeName(node)}`,
-        isAvoidable: node.spec.role === 'worker',
-      })),
-    ),
+    ...view.all('node').flatMap(obstaclesOfNode),
   ]
+}
+
+function obstaclesOfNode(node: Node): readonly Obstacle[] {
+  return surroundingsOf(node).map(({ type, subnet, text }) => {
+    const asManager = type === 'route' ? ranks.firm : ranks.manager
+    return {
+      subnet,
+      text: `${text} of node ${nodeName(node)}`,
+      rank: node.spec.role === 'worker' ? ranks.worker : asManager,
+      around: neighbourhoodOf(subnet),
+    }
+  })
 }
 
 /**
  * Returns the subnets that tasks still use although the network has been removed. Such a subnet
  * stays reserved until its last task has stopped.
  */
-function subnetsHeldByTasks(view: View): readonly (Obstacle & { readonly task: Task })[] {
+function subnetsHeldByTasks(
+  view: View,
+): readonly (Omit<Obstacle, 'rank'> & { readonly task: Task })[] {
   return view.all('task').flatMap((task) =>
     task.networks
       .filter(({ networkId }) => view.get('network', networkId) === undefined)
@@ -160,10 +179,26 @@ function pick(
   version: Ip['version'],
   obstacles: readonly Obstacle[],
 ): Cidr | undefined {
-  const pools = poolsOf(view, version)
   const prefix = prefixOf(view, version)
   const newest = newestNetwork(view)
   const last = newest && subnetsOf(newest).find(({ ip }) => ip.version === version)
+  for (const pools of rangesOf(view.cluster(), version)) {
+    const found = pickFrom(pools, { prefix, obstacles, last })
+    if (found !== undefined) return found
+  }
+  return undefined
+}
+
+/** Returns the first free subnet after `last`, which is the subnet of the newest network. */
+function pickFrom(
+  pools: readonly Cidr[],
+  options: {
+    readonly prefix: number
+    readonly obstacles: readonly Obstacle[]
+    readonly last: Cidr | undefined
+  },
+): Cidr | undefined {
+  const { prefix, obstacles, last } = options
   const from = pools.findIndex((pool) => last !== undefined && overlaps(pool, last))
   // The search starts in the newest network's pool and wraps around.
   const turns = pools.map((_, at) => pools[(Math.max(0, from) + at) % pools.length] as Cidr)
@@ -171,7 +206,7 @@ function pick(
   const start = last !== undefined && from >= 0 ? lastIp(last).value + 1n : undefined
   for (const pool of turns) {
     const isFirst = pool === first
-    const skipped = firstIp(pool).value + (1n << BigInt(ipBits(version) - prefix))
+    const skipped = firstIp(pool).value + (1n << BigInt(ipBits(pool.ip.version) - prefix))
     const found = firstFree(pool, {
       prefix,
       obstacles,
@@ -193,36 +228,16 @@ function prefixOf(view: View, version: Ip['version']): number {
 }
 
 function exhausted(view: View, version: Ip['version'], obstacles: readonly Obstacle[]): CodedError {
-  const [pools, prefix] = [poolsOf(view, version), prefixOf(view, version)]
+  const [pools, prefix] = [rangesOf(view.cluster(), version).flat(), prefixOf(view, version)]
+  const explicit = explicitPoolOf(view.cluster(), version)
+  const place = explicit.length > 0 ? explicit.map(formatCidr).join(', ') : 'the private ranges'
   const inWay = obstacles.filter(({ subnet }) => pools.some((pool) => overlaps(pool, subnet)))
   const widest = [...inWay].sort((a, b) => a.subnet.prefix - b.subnet.prefix)[0]
   const who = widest === undefined ? '' : ` (the largest is ${widest.text})`
   return new CodedError(
     'resource-exhausted',
-    `could not find an available, non-overlapping address pool: no /${prefix} of ${pools.map(formatCidr).join(', ')} is free, because ${inWay.length} networks and manager routes overlap it${who}; remove unused networks, or specify --subnet`,
+    `could not find an available, non-overlapping address pool: no /${prefix} of ${place} is free, because ${inWay.length} networks and manager routes overlap it${who}; remove unused networks, specify --subnet, or change the pool with "agent swarm update --default-addr-pool CIDR"`,
   )
-}
-
-function poolsOf(view: View, version: Ip['version']): readonly Cidr[] {
-  const cluster = view.cluster()
-  const pools = (cluster?.defaultAddressPool ?? [])
-    .flatMap((text) => parseCidr(text) ?? [])
-    .filter((pool) => pool.ip.version === version && (version === 4 || pool.prefix <= prefix6))
-    .map(subnetOf)
-  if (pools.length > 0) return pools
-  const builtin = version === 4 ? parseCidr(builtinPool) : localPool(cluster?.id)
-  return builtin === undefined ? [] : [builtin]
-}
-
-/**
- * Returns the cluster's unique local IPv6 prefix within fd00::/8 (RFC 4193). The 40-bit global ID
- * in the prefix is derived from the random cluster ID. Two clusters therefore have different
- * prefixes, which matters if they are connected later.
- */
-function localPool(id: ClusterId | undefined): Cidr {
-  let bits = 0n
-  for (const digit of id ?? '') bits = (bits * 36n + BigInt(Number.parseInt(digit, 36))) % 2n ** 40n
-  return { ip: { version: 6, value: (0xfdn << 120n) | (bits << 80n) }, prefix: 48 }
 }
 
 /**
@@ -233,7 +248,7 @@ export function firstFree(
   pool: Cidr,
   options: {
     readonly prefix: number
-    readonly obstacles: readonly Obstacle[]
+    readonly obstacles: readonly Pick<Obstacle, 'subnet'>[]
     readonly fromValue: bigint
   },
 ): Cidr | undefined {

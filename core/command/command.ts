@@ -230,6 +230,12 @@ export type Command =
       readonly spec: ConfigSpec
     }
   | { readonly type: 'config.remove'; readonly id: ConfigId }
+  /** Sets the pool of future networks. An empty pool is the default, and an absent field is kept. */
+  | {
+      readonly type: 'address-pool.set'
+      readonly defaultAddressPool?: readonly string[]
+      readonly subnetSize?: number
+    }
   | { readonly type: 'network.create'; readonly spec: NetworkSpec }
   | { readonly type: 'network.remove'; readonly id: NetworkId }
   /** Allocates a network address for a standalone container on the node. */

@@ -18,6 +18,7 @@ import { specsInUse } from '../object/service.ts'
 import { isEnded, isWanted } from '../object/task.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateNetwork } from '../spec/validate.ts'
+import { cutOffFault, findCollisions, formatCovered } from '../store/collisions.ts'
 import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
@@ -44,25 +45,28 @@ export function createNetwork(
     spec,
     ...allocateNetwork(draft, spec),
   })
-  const warnings = [...objectLabelWarnings('network', spec), ...nodesWithout(draft, network)]
+  const warnings = [...objectLabelWarnings('network', spec), ...collisionWarnings(draft, network)]
   return { id: network.id, warnings }
 }
 
-/**
- * Returns a warning about the nodes that cannot use the network. A node cannot use the network if
- * one of the node's routes overlaps it.
- */
-function nodesWithout(draft: Draft, network: Network): readonly string[] {
-  const without = draft.all('node').flatMap((node) => {
-    const route = conflictingRoute(node, network)
-    return route === undefined ? [] : [`${nodeName(node)} (${route.text})`]
-  })
-  if (without.length === 0) return []
-  const names = without.slice(0, namedMax).join(', ')
-  const more = without.length > namedMax ? ` and ${without.length - namedMax} more` : ''
-  return [
-    `Network ${network.spec.name} overlaps the routes of these nodes, which cannot run tasks on it: ${names}${more}.`,
-  ]
+/** Warns about the nodes whose routes overlap the network, and about its other collisions. */
+function collisionWarnings(draft: Draft, network: Network): readonly string[] {
+  const routes: string[] = []
+  const others: string[] = []
+  for (const collision of findCollisions(draft, [network])) {
+    const route = conflictingRoute(collision.node, network)
+    if (route === undefined) others.push(formatCovered(collision))
+    else routes.push(`${nodeName(collision.node)} (${route.text})`)
+  }
+  const { name } = network.spec
+  const ofRoutes = `Network ${name} overlaps the routes of these nodes, which cannot run tasks on it: ${listSome(routes)}.`
+  const ofOthers = `Network ${name} collides with ${listSome(others)}. A node cannot both run this network and reach other machines in its subnet, so choose another subnet.`
+  return [...(routes.length > 0 ? [ofRoutes] : []), ...(others.length > 0 ? [ofOthers] : [])]
+}
+
+function listSome(texts: readonly string[]): string {
+  const more = texts.length > namedMax ? ` and ${texts.length - namedMax} more` : ''
+  return `${texts.slice(0, namedMax).join(', ')}${more}`
 }
 
 /** Removes a network. Throws `failed-precondition` if a service, task or container still uses it. */
@@ -102,7 +106,7 @@ function inUse(network: string, user: string): CodedError {
 /**
  * Allocates an address for a standalone container. Repeating the request returns the same
  * attachment. Throws `not-found`, `permission-denied` (the network is not attachable),
- * `resource-exhausted` or `conflict`.
+ * `failed-precondition` (the network would cut the node off), `resource-exhausted` or `conflict`.
  */
 export function createAttachment(
   draft: Draft,
@@ -126,6 +130,10 @@ export function createAttachment(
         each.nodeId === nodeId && each.containerId === containerId && each.networkId === network.id,
     )
   if (had !== undefined) return { id: had.id, warnings: [] }
+  const fault = cutOffFault(draft, node, network)
+  if (fault !== undefined) {
+    throw new CodedError('failed-precondition', `${fault}: use a network with another subnet`)
+  }
   const count = draft.all('attachment').filter((each) => each.nodeId === nodeId).length
   if (count >= limits.attachmentsPerNodeMax) {
     const text = `node ${nodeName(node)} has reached the limit of ${count} containers on cluster networks: disconnect some of its containers`

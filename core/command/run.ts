@@ -9,6 +9,7 @@ import { recordJob, startAudit } from './access/audit.ts'
 import { runAuthored } from './access/authored.ts'
 import { createKey, removeKey } from './access/key.ts'
 import { allowGrants, denyGrants } from './access/stack.ts'
+import { setAddressPool } from './address-pool.ts'
 import { setAgeSeed } from './age-seed.ts'
 import { storeAlertState } from './alerts.ts'
 import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluster.ts'
@@ -121,6 +122,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'config.create': createConfig,
   'config.update': updateConfig,
   'config.remove': removeConfig,
+  'address-pool.set': setAddressPool,
   'network.create': createNetwork,
   'network.remove': endingStack('network', removeNetwork),
   'attachment.create': createAttachment,

@@ -15,7 +15,7 @@ import { isEnded, isHeldNewVersion, isUp, type Task } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
 import { hasBetterNodeForGuests } from '../schedule/guests.ts'
 import { isAtHome } from '../schedule/home.ts'
-import { networkFault } from '../schedule/networks.ts'
+import { hasLostNetwork } from '../schedule/networks.ts'
 import { isStranded } from '../schedule/shared-network.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { groupOn } from '../store/volume-groups.ts'
@@ -148,7 +148,7 @@ export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): 
   // Network problems do not cause a pending task to be evicted. The scheduler handles them and
   // reports why the task is waiting.
   const isPlaced = task.status.state !== 'pending'
-  if (isPlaced && networkFault(pass.draft, node, task) !== undefined) return false
+  if (isPlaced && hasLostNetwork(pass.draft, node, task)) return false
   if (isPlaced && isStranded(pass.draft, task)) return false
   if (
     isPlaced &&

@@ -2,6 +2,7 @@
 // uses it or a selected stack owns it. An import of the whole Swarm copies the other objects too.
 
 import { firstFree } from '../allocate/networks.ts'
+import { firstRange } from '../allocate/pools.ts'
 import { type Cidr, firstIp, formatCidr, overlaps, parseCidr, subnetSize } from '../base/address.ts'
 import { equal } from '../base/equal.ts'
 import { shellWord } from '../base/shell-word.ts'
@@ -10,7 +11,7 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import { isNodeNetwork, mtuOption, type NetworkSpec } from '../object/network.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
-import { validateConfig, validateNetwork, validateSecret } from '../spec/validate.ts'
+import { builtinPool, validateConfig, validateNetwork, validateSecret } from '../spec/validate.ts'
 import { check, conflictText, hostnameOf, type PlanContext } from './context.ts'
 import { isRunning, type SecretFile, type Seen, type SeenNetwork } from './snapshot.ts'
 
@@ -89,7 +90,7 @@ function planNetwork(context: PlanContext, { spec }: SeenNetwork): NetworkSpec |
 
 /**
  * Chooses the subnets of the networks that have none. Skep and Swarm both start at the beginning of
- * their pools, and a Docker engine cannot have the same subnet twice. Skep continues after its
+ * an explicit pool, and a Docker engine cannot have the same subnet twice. Skep continues after its
  * newest network, so later deployments avoid Swarm's subnets too.
  */
 function withSubnets(
@@ -103,20 +104,26 @@ function withSubnets(
   const obstacles = cidrs([
     ...[...swarm.networks, ...cluster.networks].flatMap(({ subnets }) => subnets),
     ...cluster.nodes.map(({ status }) => `${status.address}/16`),
-  ]).map((subnet) => ({ subnet, text: '' }))
+  ]).map((subnet) => ({ subnet }))
   const others = specs
     .filter((spec) => !hasSubnet(spec))
     .map((spec) => {
-      const fromValue = pool === undefined ? 0n : firstIp(pool).value + (subnetSize(pool) / 4n) * 3n
+      const fromValue = pool === undefined ? 0n : startOf(pool)
       const subnet = pool && firstFree(pool, { prefix: cluster.subnetPrefix, obstacles, fromValue })
       if (subnet === undefined) return spec
-      obstacles.push({ subnet, text: '' })
+      obstacles.push({ subnet })
       return {
         ...spec,
         ipam: { ...spec.ipam, configs: [{ subnet: formatCidr(subnet) }, ...spec.ipam.configs] },
       }
     })
   return [...specs.filter(hasSubnet), ...others]
+}
+
+/** Returns an address that is far from the beginning of the pool. */
+function startOf(pool: Cidr): bigint {
+  const [rare] = builtinPool.includes(formatCidr(pool)) ? cidrs([firstRange]) : []
+  return rare?.ip.value ?? firstIp(pool).value + (subnetSize(pool) / 4n) * 3n
 }
 
 function cidrs(texts: readonly string[]): readonly Cidr[] {

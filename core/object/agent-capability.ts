@@ -67,6 +67,8 @@ export const agentCapabilities = {
   'update-label': level(4, 'automatic image updates'),
 
   // core/schedule/features.ts says which tasks need these settings, and which runtimes have them.
+  /** As the leader, the node can change the pool, and has the fallback of the default pool. */
+  'address-pool': plugin,
   'cdi-devices': plugin,
   /** The node mounts the agent's socket in place of Docker's. */
   'cluster-socket': plugin,

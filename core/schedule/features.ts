@@ -90,6 +90,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'address-pool',
+    label: 'changes of the address pool',
+    key: 'networks',
+    // Only managers need it, and no task does.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'port-checks',
     label: 'checks of the ports on which a task listens',
     key: 'ports',

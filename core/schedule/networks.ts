@@ -1,16 +1,46 @@
 // Checks whether a node can attach a task to the task's overlay networks.
 
-import { isNodeNetwork } from '../object/network.ts'
+import { isNodeNetwork, type Network } from '../object/network.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { conflictingRoute } from '../object/node-routes.ts'
 import type { Task } from '../object/task.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { cutOffFault, routeFault } from '../store/collisions.ts'
 import type { View } from '../store/view.ts'
 
-/** Returns the reason why the node cannot provide the task's networks, or undefined if it can. */
-export function networkFault(
-  view: Pick<View, 'get'>,
-  node: Node,
-  task: Pick<Task, 'spec'>,
+type NetworkUser = Pick<Task, 'spec'>
+
+/** Returns the reason why a new task cannot have its networks on the node, or undefined if it can. */
+export function networkFault(view: View, node: Node, task: NetworkUser): string | undefined {
+  return firstFault({ view, node, task }, (network) => cutOffFault(view, node, network))
+}
+
+/**
+ * Reports whether a task that is already on the node has to leave. Most collisions stop no task,
+ * because the node has the network already and may work well enough.
+ */
+export function hasLostNetwork(view: View, node: Node, task: NetworkUser): boolean {
+  return firstFault({ view, node, task }, (network) => routeFault(node, network)) !== undefined
+}
+
+/** Returns the task's colliding networks, if they keep it from every node that it could use. */
+export function blockingNetworks(
+  view: View,
+  task: Pick<Task, 'spec' | 'nodeId'>,
+): readonly Network[] {
+  const networks = task.spec.networks.flatMap(({ target }) => view.get('network', target) ?? [])
+  if (networks.length === 0) return []
+  const constraints = parseConstraints(task.spec.placement?.constraints ?? [])
+  const blocking = view
+    .all('node')
+    .filter(({ status, spec }) => status.state === 'ready' && spec.availability === 'active')
+    .filter((node) => (task.nodeId ?? node.id) === node.id && matchesNode(constraints, node))
+    .map((node) => networks.find((network) => cutOffFault(view, node, network)))
+  return blocking.includes(undefined) ? [] : networks.filter((each) => blocking.includes(each))
+}
+
+function firstFault(
+  { view, node, task }: { readonly view: View; readonly node: Node; readonly task: NetworkUser },
+  faultOf: (network: Network) => string | undefined,
 ): string | undefined {
   const networks = task.spec.networks.filter(({ target }) => !isNodeNetwork(target))
   if (networks.length === 0) return undefined
@@ -23,9 +53,8 @@ export function networkFault(
   }
   for (const { target } of networks) {
     const network = view.get('network', target)
-    const route = network === undefined ? undefined : conflictingRoute(node, network)
-    if (route === undefined) continue
-    return `network ${network?.spec.name} overlaps ${route.text} of node ${nodeName(node)}`
+    const fault = network && faultOf(network)
+    if (fault !== undefined) return fault
   }
   return undefined
 }

@@ -224,6 +224,21 @@ export function formatSwarm(
   }
 }
 
+type AddressPoolChange = Partial<Pick<Cluster, 'defaultAddressPool' | 'subnetSize'>>
+
+const addressPoolJson = object<AddressPoolChange>({
+  defaultAddressPool: given('DefaultAddrPool', strings),
+  subnetSize: given('SubnetSize', uint32),
+})
+
+/** Parses the body of POST /skep/address-pool. Throws `bad-request`. */
+export function parseAddressPool(body: unknown): AddressPoolChange {
+  const change = parseAs(addressPoolJson, body)
+  if (change.defaultAddressPool !== undefined || change.subnetSize !== undefined) return change
+  const text = 'the body must set DefaultAddrPool (a list of subnets) or SubnetSize (a number)'
+  throw new CodedError('bad-request', text)
+}
+
 /** The parameters of POST /swarm/init. */
 export interface SwarmInit {
   readonly listenAddress?: string

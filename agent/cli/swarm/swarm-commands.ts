@@ -168,6 +168,16 @@ export const swarmCommands: readonly CliCommand[] = [
         default: 'true',
       },
       {
+        name: 'default-addr-pool',
+        kind: 'list',
+        help: 'Address pool of future networks in CIDR format ("" restores the default)',
+      },
+      {
+        name: 'default-addr-pool-mask-length',
+        kind: 'uint32',
+        help: 'Subnet mask length of future networks',
+      },
+      {
         name: 'host-labels',
         kind: 'string',
         help: 'Serve the host names in the labels of a reverse proxy, instead of that proxy ("traefik", "caddy", "none")',

@@ -10,6 +10,7 @@ import { readUint } from '../flags/number.ts'
 import { parseAddressRanges, parseNodeAddress } from '../flags/swarm.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 import { acmeRequest, checkAcmeKnown, sendAcme } from './acme.ts'
+import { addressPoolRequest, sendAddressPool } from './address-pool.ts'
 import { clusterSpec, getCluster, updateCluster } from './cluster-spec.ts'
 import { prepareHostLabels } from './host-labels.ts'
 import { writeJoinLines } from './join-tokens.ts'
@@ -183,15 +184,17 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   const caCert = cluster.TLSInfo?.TrustRoot ?? ''
   const spec = await clusterSpec(cluster.Spec ?? {}, { flags, io, caCert })
   const acme = await acmeRequest(context, { isNewCluster: false })
+  const pool = addressPoolRequest(flags)
   const setHostLabels = flags.isSet('host-labels') ? await prepareHostLabels(context) : undefined
-  // The ACME settings and the --host-labels setting are sent before the cluster spec, because they
+  // The pool, the ACME settings and --host-labels are sent before the cluster spec, because they
   // are the most likely to be rejected. Each of these requests changes the version of the cluster
   // object. The ACME server is set before --host-labels, because --host-labels can add host names
   // whose certificates are requested from that server.
+  if (pool !== undefined) await sendAddressPool(context, pool)
   if (acme !== undefined) await sendAcme(context, acme)
   await setHostLabels?.()
-  if ((acme ?? setHostLabels) === undefined) await updateCluster(api, cluster, { spec })
-  else if (flags.given().some(({ name }) => !/^(acme|host-labels)/.test(name))) {
+  if ((pool ?? acme ?? setHostLabels) === undefined) await updateCluster(api, cluster, { spec })
+  else if (flags.given().some(({ name }) => !/^(acme|host-labels|default-addr-pool)/.test(name))) {
     const changed = await getCluster(api)
     await updateCluster(api, equal(changed.Spec, cluster.Spec) ? changed : cluster, { spec })
   }

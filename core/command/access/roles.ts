@@ -72,6 +72,7 @@ export const authorOfCommand: {
   'volumes.report': 'admin',
   'tasks.report': 'admin',
   'upgrade.change': 'admin',
+  'address-pool.set': 'admin',
   'host-labels.set': 'admin',
   'web-ui.enable': 'admin',
   'web-ui.disable': 'admin',

@@ -98,7 +98,7 @@ t.test(
       IPAM: {
         Driver: 'default',
         Options: null,
-        Config: [{ Subnet: '10.0.1.0/24', Gateway: '10.0.1.1' }],
+        Config: [{ Subnet: '10.56.1.0/24', Gateway: '10.56.1.1' }],
       },
       Containers: null,
       Options: { 'com.docker.network.driver.overlay.vxlanid_list': '4097' },
@@ -109,7 +109,7 @@ t.test(
     body.TaskTemplate.Networks = [{ Target: 'uber-net', Aliases: ['www'] }]
     const { ID } = await api.json('POST', '/services/create', body)
     const service = await api.json('GET', `/services/${ID}`)
-    t.same(service.Endpoint.VirtualIPs, [{ NetworkID: Id, Addr: '10.0.1.2/24' }])
+    t.same(service.Endpoint.VirtualIPs, [{ NetworkID: Id, Addr: '10.56.1.2/24' }])
     const tasks = await api.json('GET', '/tasks')
     t.same(
       tasks.map(({ NetworksAttachments: [first] }: Json) => [
@@ -140,7 +140,7 @@ t.test(
     const body = serviceBody('web')
     body.TaskTemplate.Networks = [{ Target: Id }]
     await api.json('POST', '/services/create', body)
-    const container = { Name: 'web.1.x', IPv4Address: '10.0.1.3/24' }
+    const container = { Name: 'web.1.x', IPv4Address: '10.56.1.3/24' }
     engine.push({
       Name: 'below',
       Id: 'd'.repeat(64),
@@ -160,7 +160,7 @@ t.test(
       Containers: { abc: container },
       Labels: {},
       Peers: [{ Name: NodeID.slice(0, 12), IP: '127.0.0.1' }],
-      Services: { web: { VIP: '10.0.1.2', Tasks: [{ EndpointIP: '10.0.1.3' }] } },
+      Services: { web: { VIP: '10.56.1.2', Tasks: [{ EndpointIP: '10.56.1.3' }] } },
     })
     t.notOk('Services' in (await api.json('GET', '/networks/uber-net')))
   },
@@ -263,8 +263,8 @@ t.test('an invalid network is rejected with the reason', async (t) => {
     [overlay('host'), '403 operation is not permitted on predefined host network'],
     [overlay('a b'), `${invalid}name must be valid as a DNS name component`],
     [
-      overlay('x', config('10.0.1.128/25')),
-      `${invalid}Pool overlaps with other one on this address space: 10.0.1.128/25 of network x overlaps 10.0.1.0/24 of network first; choose another --subnet`,
+      overlay('x', config('10.56.1.128/25')),
+      `${invalid}Pool overlaps with other one on this address space: 10.56.1.128/25 of network x overlaps 10.56.1.0/24 of network first; choose another --subnet`,
     ],
     [
       overlay('x', config('172.17.1.0/24')),

@@ -1,15 +1,11 @@
 // Tests the cluster's API routes over a socket, including the exact messages that clients see.
 
-import { mkdtempSync, rmSync } from 'node:fs'
 import { type IncomingMessage, request } from 'node:http'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
 import { waitFor } from '../../support/wait.ts'
 import { type Json, serviceBody, startApi, startCluster } from './api.ts'
 import { logged } from './memory-backend.ts'
-import { startUpstream } from './upstream.ts'
 
 t.test("a node outside a cluster rejects cluster requests with Docker's messages", async (t) => {
   const api = await startApi()
@@ -29,28 +25,20 @@ t.test("a node outside a cluster rejects cluster requests with Docker's messages
   t.same(JSON.parse(left.body), { message: 'This node is not part of a swarm' })
 })
 
-t.test("a cluster uses a different address pool if the engine's own Swarm is active", async (t) => {
-  const directory = mkdtempSync(join(tmpdir(), 'skep-beside-'))
-  const engineSocket = join(directory, 'engine.sock')
-  let state = 'active'
-  const upstream = await startUpstream(engineSocket, {
-    answer: (_, response) => response.end(JSON.stringify({ Swarm: { LocalNodeState: state } })),
-  })
-  t.teardown(async () => {
-    await upstream.close()
-    rmSync(directory, { recursive: true, force: true })
-  })
-  const poolOf = async (body: Json): Promise<Json> => {
-    const api = await startApi({ engineSocket })
-    await api.json('POST', '/swarm/init', body)
-    const { DefaultAddrPool } = await api.json('GET', '/swarm')
-    await api.close()
-    return DefaultAddrPool
+t.test('a change of the address pool is checked, and needs current managers', async (t) => {
+  const api = await startApi()
+  t.teardown(api.close)
+  await api.json('POST', '/swarm/init', {})
+  const set = (body: Json) => api.ask('POST', '/skep/address-pool', body)
+  const many = Array.from({ length: 65 }, (_, index) => `10.${index}.0.0/16`)
+  for (const body of [
+    ...[{}, [], { DefaultAddrPool: 'x' }, { DefaultAddrPool: ['x'] }, { DefaultAddrPool: many }],
+    ...[{ SubnetSize: 0 }, { SubnetSize: 30 }, { DefaultAddrPool: ['10.20.0.0/25'] }],
+  ]) {
+    t.match(await set(body), { status: 400 }, JSON.stringify(body).slice(0, 40))
   }
-  t.same(await poolOf({}), ['10.128.0.0/9'])
-  t.same(await poolOf({ DefaultAddrPool: ['10.20.0.0/16'] }), ['10.20.0.0/16'])
-  state = 'inactive'
-  t.same(await poolOf({}), ['10.0.0.0/8'])
+  t.match(await set({ DefaultAddrPool: ['10.20.0.0/16'] }), { body: /upgrade the agent of n1/ })
+  t.same((await api.json('GET', '/swarm')).DefaultAddrPool, ['10.0.0.0/8'])
 })
 
 t.test(

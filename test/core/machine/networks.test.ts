@@ -12,7 +12,9 @@ import type { NetworkSpec } from '../../../core/object/network.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
 import { isEnded, type Task } from '../../../core/object/task.ts'
 import { trafficProfileLabel } from '../../../core/object/traffic-profile.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { Store } from '../../../core/store/store.ts'
+import { routes as routesTo } from '../status/network-objects.ts'
 import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
 
 function networkSpec(name: string, more: Partial<NetworkSpec> = {}): NetworkSpec {
@@ -123,14 +125,14 @@ t.test(
     cluster.startWorker('n3')
     const net = makeNetwork(cluster, 'uber-net')
     const network = cluster.view.get('network', net)
-    t.same(network?.ipam, [{ subnet: '10.0.1.0/24', gateway: '10.0.1.1' }])
+    t.same(network?.ipam, [{ subnet: '10.56.1.0/24', gateway: '10.56.1.1' }])
     t.equal(network?.vni, 4097)
     const web = makeService(cluster, serviceSpec('web', [net], { replicas: 2 }))
     t.same(serviceOf(cluster, web).endpoint.virtualIps, [
-      { networkId: net, address: '10.0.1.2/24' },
+      { networkId: net, address: '10.56.1.2/24' },
     ])
     cluster.advance(1_000)
-    t.same(addresses(tasks(cluster, web)), ['10.0.1.3/24', '10.0.1.4/24'])
+    t.same(addresses(tasks(cluster, web)), ['10.56.1.3/24', '10.56.1.4/24'])
     const on = tasks(cluster, web).map(({ nodeId }) => String(nodeId))
     for (const hostname of on) {
       const { overlay } = cluster.worker(hostname)
@@ -143,13 +145,13 @@ t.test(
           isServing,
         ]),
         [
-          ['10.0.1.3', '02:42:0a:00:01:03', true],
-          ['10.0.1.4', '02:42:0a:00:01:04', true],
+          ['10.56.1.3', '02:42:0a:38:01:03', true],
+          ['10.56.1.4', '02:42:0a:38:01:04', true],
         ],
       )
       t.same(
         [...(state?.services.values() ?? [])],
-        [{ id: web, name: 'web', aliases: [], vips: ['10.0.1.2'] }],
+        [{ id: web, name: 'web', aliases: [], vips: ['10.56.1.2'] }],
       )
     }
     checkTold(t, cluster, ['n1', 'n2', 'n3'])
@@ -174,46 +176,46 @@ t.test(
 )
 
 t.test(
-  'subnet allocation skips conflicting routes, and names them when the pool is exhausted',
+  'subnet allocation skips conflicting routes, and names them when no range is left',
   async (t) => {
     const cluster = new SmallCluster()
     cluster.startWorker('n1', {
       network: {
         ...plainNetwork,
         routes: [
-          { destination: '10.0.0.0/15', interface: 'lan0' },
-          { destination: '10.2.1.0/24', interface: 'sk-abcdefghij' },
+          { destination: '10.56.0.0/15', interface: 'lan0' },
+          { destination: '10.58.1.0/24', interface: 'sk-abcdefghij' },
           { destination: '128.0.0.0/1', interface: 'vpn0' },
         ],
       },
     })
     const first = makeNetwork(cluster, 'first')
-    t.equal(cluster.view.get('network', first)?.ipam[0]?.subnet, '10.2.0.0/24')
+    t.equal(cluster.view.get('network', first)?.ipam[0]?.subnet, '10.58.0.0/24')
     const second = makeNetwork(cluster, 'second')
     t.equal(
       cluster.view.get('network', second)?.ipam[0]?.subnet,
-      '10.2.1.0/24',
+      '10.58.1.0/24',
       "the route of Skep's own bridge is not a conflict",
     )
     cluster.submit({ type: 'network.remove', id: first })
     const third = makeNetwork(cluster, 'third')
     t.equal(
       cluster.view.get('network', third)?.ipam[0]?.subnet,
-      '10.2.2.0/24',
+      '10.58.2.0/24',
       'a freed subnet is not reused immediately',
     )
-    t.throws(() => makeNetwork(cluster, 'x', subnets('10.1.0.0/16')), {
+    t.throws(() => makeNetwork(cluster, 'x', subnets('10.57.0.0/16')), {
       message:
-        'Pool overlaps with other one on this address space: 10.1.0.0/16 of network x overlaps route 10.0.0.0/15 on lan0 of node n1; choose another --subnet',
+        'Pool overlaps with other one on this address space: 10.57.0.0/16 of network x overlaps route 10.56.0.0/15 on lan0 of node n1; choose another --subnet',
     })
-    cluster.startWorker('n1', {
-      network: { ...plainNetwork, routes: [{ destination: '10.0.0.0/8', interface: 'wg0' }] },
-    })
+    const wide = routesTo('10.0.0.0/8', '172.16.0.0/12', '192.168.0.0/16')
+    cluster.startWorker('n1', { network: { ...plainNetwork, routes: wide } })
     t.throws(() => makeNetwork(cluster, 'x'), {
       code: 'resource-exhausted',
-      message: /no \/24 of 10.0.0.0\/8 is free.*route 10.0.0.0\/8 on wg0 of node n1.*--subnet/,
+      message:
+        /no \/24 of the private ranges is free.*route 10.0.0.0\/8 on tun0 of node n1.*--subnet/,
     })
-    makeNetwork(cluster, 'far', subnets('192.168.7.0/24'))
+    makeNetwork(cluster, 'far', subnets('198.18.7.0/24'))
   },
 )
 
@@ -224,14 +226,14 @@ t.test("a worker's conflicting routes keep a network off that worker only", asyn
   const first = makeNetwork(cluster, 'first')
   t.equal(
     cluster.view.get('network', first)?.ipam[0]?.subnet,
-    '10.128.0.0/24',
+    '10.192.1.0/24',
     'the allocator avoids the route',
   )
   const all = ['10.0.0.0/9', '10.128.0.0/9', '172.16.0.0/12', '192.168.0.0/16', 'fd00::/8']
   const routes = all.map((destination) => ({ destination, interface: 'lan0' }))
   cluster.startWorker('n2', { network: { ...plainNetwork, routes } })
   const second = makeNetwork(cluster, 'second')
-  t.equal(cluster.view.get('network', second)?.ipam[0]?.subnet, '10.128.1.0/24')
+  t.equal(cluster.view.get('network', second)?.ipam[0]?.subnet, '10.56.1.0/24')
   const spec = networkSpec('third', subnets('10.7.0.0/24'))
   const { id, warnings } = cluster.submit({ type: 'network.create', spec })
   t.same(warnings, [
@@ -248,6 +250,44 @@ t.test("a worker's conflicting routes keep a network off that worker only", asyn
   )
 })
 
+t.test(
+  'a subnet that covers a gateway causes a warning, and its node attaches nothing',
+  async (t) => {
+    const cluster = new SmallCluster()
+    cluster.startWorker('n2', { network: { ...plainNetwork, gateways: ['10.7.0.1'] } })
+    const spec = networkSpec('own', { attachable: true, ...subnets('10.7.0.0/24') })
+    const { id, warnings } = cluster.submit({ type: 'network.create', spec })
+    t.same(warnings, [
+      'Network own collides with the gateway 10.7.0.1 of node n2. A node cannot both run this network and reach other machines in its subnet, so choose another subnet.',
+    ])
+    const container = { networkId: asId<NetworkId>(id), containerId: 'c', name: 'c', aliases: [] }
+    t.throws(
+      () => cluster.submit({ type: 'attachment.create', nodeId: asId<NodeId>('n2'), ...container }),
+      { code: 'failed-precondition', message: /would cut n2 off.*gateway 10\.7\.0\.1/ },
+    )
+  },
+)
+
+t.test('a new pool applies to future networks, once all managers support it', async (t) => {
+  const cluster = new SmallCluster()
+  const subnetOf = (id: NetworkId) => cluster.view.get('network', id)?.ipam[0]?.subnet
+  const setPool = (...defaultAddressPool: readonly string[]) =>
+    cluster.submit({ type: 'address-pool.set', defaultAddressPool }).warnings
+  const first = makeNetwork(cluster, 'first')
+  t.throws(() => setPool('10.20.0.0/16'), { code: 'failed-precondition', message: /agent of n1/ })
+  cluster.plugins = reportedFeatures('docker')
+  cluster.startWorker('n1')
+  const level = cluster.view.cluster()?.stateLevel
+  t.match(setPool('192.168.0.0/24'), [/inside the route 192.168.0.0\/24 on eth0 of node n1/])
+  t.same(setPool('10.20.0.0/16'), [])
+  cluster.submit({ type: 'address-pool.set', subnetSize: 26 })
+  t.equal(subnetOf(makeNetwork(cluster, 'second')), '10.20.0.64/26')
+  setPool()
+  t.equal(subnetOf(makeNetwork(cluster, 'third')), '10.56.0.64/26')
+  t.equal(subnetOf(first), '10.56.1.0/24')
+  t.equal(cluster.view.cluster()?.stateLevel, level)
+})
+
 t.test('an IPv6 network gets its own subnet of fd00::/8', async (t) => {
   const cluster = new SmallCluster()
   const net = makeNetwork(cluster, 'six', { ipv6: true })
@@ -256,14 +296,14 @@ t.test('an IPv6 network gets its own subnet of fd00::/8', async (t) => {
   const web = makeService(cluster, serviceSpec('web', [net]))
   cluster.advance(1_000)
   const [v4, v6] = tasks(cluster, web)[0]?.networks[0]?.addresses ?? []
-  t.equal(v4, '10.0.1.3/24')
+  t.equal(v4, '10.56.1.3/24')
   t.equal(v6, `${six?.subnet?.replace('/64', '')}3/64`)
   const vips = serviceOf(cluster, web).endpoint.virtualIps.map(({ address }) => address)
-  t.same(vips, ['10.0.1.2/24', `${six?.subnet?.replace('/64', '')}2/64`])
+  t.same(vips, ['10.56.1.2/24', `${six?.subnet?.replace('/64', '')}2/64`])
   const other = makeNetwork(cluster, 'own', { ipv6: true, ...subnets('fd00:1::/64') })
   t.same(
     cluster.view.get('network', other)?.ipam.map(({ subnet }) => subnet),
-    ['10.0.2.0/24', 'fd00:1::/64'],
+    ['10.56.2.0/24', 'fd00:1::/64'],
   )
 })
 
@@ -303,7 +343,7 @@ t.test(
         .sort(),
       ['n1', 'n2'],
     )
-    const routes = [{ destination: '10.0.0.0/22', interface: 'eth0' }]
+    const routes = [{ destination: '10.56.0.0/22', interface: 'eth0' }]
     cluster.startWorker('n2', { network: { ...plainNetwork, routes } })
     cluster.advance(5_000)
     t.same(
@@ -320,7 +360,7 @@ t.test(
     const errors = living(cluster, web).map(({ status }) => status.error)
     t.match(errors[0], /^no suitable node \(network not available on 2 nodes\): /)
     t.match(errors[0], /node n1 does not support overlay networks: no \/dev\/net\/tun: x/)
-    t.match(errors[0], /network uber-net overlaps 10.0.0.0\/22 on eth0 of node n2/)
+    t.match(errors[0], /network uber-net overlaps 10.56.0.0\/22 on eth0 of node n2/)
   },
 )
 
@@ -333,15 +373,15 @@ t.test(
     cluster.advance(1_000)
     const vips = (): readonly string[] =>
       serviceOf(cluster, web).endpoint.virtualIps.map(({ address }) => address)
-    t.same(vips(), ['10.0.1.2/24'])
+    t.same(vips(), ['10.56.1.2/24'])
     update(cluster, web, serviceSpec('web', [one, two]))
     cluster.advance(10_000)
-    t.same(vips(), ['10.0.1.2/24', '10.0.2.2/24'])
+    t.same(vips(), ['10.56.1.2/24', '10.56.2.2/24'])
     t.equal(living(cluster, web)[0]?.networks.length, 2)
     update(cluster, web, serviceSpec('web', [two]))
-    t.same(vips(), ['10.0.1.2/24', '10.0.2.2/24'], 'the old task still uses the network')
+    t.same(vips(), ['10.56.1.2/24', '10.56.2.2/24'], 'the old task still uses the network')
     cluster.advance(10_000)
-    t.same(vips(), ['10.0.2.2/24'])
+    t.same(vips(), ['10.56.2.2/24'])
     t.throws(() => cluster.submit({ type: 'network.remove', id: two }), {
       code: 'failed-precondition',
       message: `network ${two} is in use by service ${web}`,
@@ -517,14 +557,14 @@ t.test(
     })
     const id = attach('n2', net)
     t.equal(attach('n2', net), id, 'a repeated request returns the same attachment')
-    t.throws(() => attach('n1', net, ['10.0.1.2']), {
+    t.throws(() => attach('n1', net, ['10.56.1.2']), {
       code: 'conflict',
       message: 'Address already in use',
     })
-    attach('n1', net, ['10.0.1.77'])
+    attach('n1', net, ['10.56.1.77'])
     cluster.advance(10)
     const endpoint = cluster.worker('n1').overlay.networks.get(net)?.endpoints.get(id)
-    t.match(endpoint, { addresses: ['10.0.1.2'], names: ['tool', 'hammer'], isServing: true })
+    t.match(endpoint, { addresses: ['10.56.1.2'], names: ['tool', 'hammer'], isServing: true })
     cluster.submit({
       type: 'attachment.update',
       nodeId: asId<NodeId>('n2'),

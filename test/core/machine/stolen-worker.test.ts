@@ -272,7 +272,7 @@ const message = fc.oneof(
   }),
   fc.record({
     type: fc.constant('attach' as const),
-    wanted: fc.constantFrom([], ['10.0.1.2'], ['10.0.1.99'], ['zz']),
+    wanted: fc.constantFrom([], ['10.56.1.2'], ['10.56.1.99'], ['zz']),
     name: text,
   }),
   fc.record({ type: fc.constant('attachment' as const), isOwn: fc.boolean(), name: text, mac }),

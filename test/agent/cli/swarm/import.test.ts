@@ -614,7 +614,7 @@ t.test(
       [
         { Labels: { disk: 'ssd' } },
         { Name: 'chosen', IPAM: { Config: [{ Subnet: '10.0.9.0/24' }] } },
-        { Name: 'auto', IPAM: { Config: [{ Subnet: '10.192.0.0/24' }] } },
+        { Name: 'auto', IPAM: { Config: [{ Subnet: '10.56.0.0/24' }] } },
         { Name: 'motd', Data: 'YQ==', Templating: { Name: 'golang' } },
         { Name: 'key', Data: 'AP8K' },
       ],

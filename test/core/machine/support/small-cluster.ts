@@ -196,7 +196,7 @@ export class SmallCluster {
         managerAddress: '10.0.0.1:2377',
         availability: 'active',
       },
-      defaultAddressPool: ['10.0.0.0/8'],
+      defaultAddressPool: [],
       subnetSize: 24,
       dataPathPort: 2377,
     })

@@ -1,0 +1,144 @@
+// Finds the networks whose subnets cover something that a node uses, and decides where such a network
+// must not be installed.
+//
+//   the network covers                         consequence
+//   a route of the node                        its tasks leave the node (core/schedule/networks.ts)
+//   an address or a gateway of the node        the node gets no new task or container on the network
+//   the address of every manager               no worker gets one
+//   the address from which a node connects     no manager gets one
+//   a resolver, or a policy route              it is only reported
+//
+// Everything that a worker reports can exclude only that worker.
+
+import { type Cidr, firstIp, formatCidr, formatIp, lastIp, overlaps } from '../base/address.ts'
+import type { NodeId } from '../base/id.ts'
+import { fixedAddressesOf } from '../object/fixed-address.ts'
+import type { Network } from '../object/network.ts'
+import { hasLeft, type Node, nodeName } from '../object/node.ts'
+import { conflictingRoute, subnetsOf } from '../object/node-routes.ts'
+import { linksOf, type Surrounding, surroundingsOf } from '../object/surroundings.ts'
+import type { View } from './view.ts'
+
+export interface Collision {
+  readonly network: Network
+  readonly subnet: Cidr
+  readonly node: Node
+  readonly covered: Surrounding
+}
+
+/** Returns the first collision of each of the networks with each node. */
+export function findCollisions(view: View, networks: readonly Network[]): readonly Collision[] {
+  if (networks.length === 0) return []
+  const overlapping = indexSubnets(networks)
+  const nodes = view.all('node').filter((node) => !hasLeft(node))
+  return nodes.flatMap((node) => {
+    const found = new Map<Network, Collision>()
+    for (const covered of surroundingsOf(node)) {
+      for (const { network, subnet } of overlapping(covered.subnet)) {
+        if (found.has(network) || isServedBy(view, network, covered)) continue
+        found.set(network, { network, subnet, node, covered })
+      }
+    }
+    return [...found.values()]
+  })
+}
+
+/** Describes the node's side of a collision, as in "the gateway 10.0.0.1 of node n2". */
+export function formatCovered({ node, covered }: Pick<Collision, 'node' | 'covered'>): string {
+  return `the ${covered.text} of node ${nodeName(node)}`
+}
+
+/** A host may deliberately use a DNS server that has a fixed address on the network. */
+function isServedBy(view: View, { ipam }: Network, { type, subnet }: Surrounding): boolean {
+  if (type !== 'resolver') return false
+  const address = formatIp(subnet.ip)
+  return (
+    ipam.some(({ gateway }) => gateway === address) ||
+    view.all('service').some(({ spec }) => fixedAddressesOf(spec.labels).includes(address))
+  )
+}
+
+type NetworkSubnet = Pick<Collision, 'network' | 'subnet'>
+
+/**
+ * Returns a function that finds the subnets that overlap a range. A binary search is possible
+ * because networks never overlap each other, and is needed for thousands of nodes and networks.
+ */
+function indexSubnets(networks: readonly Network[]): (range: Cidr) => readonly NetworkSubnet[] {
+  const keyOf = ({ version, value }: Cidr['ip']): bigint => (BigInt(version) << 128n) | value
+  const sorted = networks
+    .flatMap((network) =>
+      subnetsOf(network).map((subnet) => ({ network, subnet, last: keyOf(lastIp(subnet)) })),
+    )
+    .sort((a, b) => (a.last < b.last ? -1 : 1))
+  return (range) => {
+    const first = keyOf(firstIp(range))
+    let [from, to] = [0, sorted.length]
+    while (from < to) {
+      const middle = (from + to) >> 1
+      if ((sorted[middle]?.last ?? first) < first) from = middle + 1
+      else to = middle
+    }
+    const isOverlapping = (each?: NetworkSubnet): boolean =>
+      each !== undefined && overlaps(each.subnet, range)
+    while (isOverlapping(sorted[to])) to++
+    return sorted.slice(from, to)
+  }
+}
+
+/**
+ * Returns the reason why installing the network would cut the node off from its local network or
+ * from the cluster, or undefined if it would not.
+ */
+export function cutOffFault(view: View, node: Node, network: Network): string | undefined {
+  const fault = routeFault(node, network)
+  if (fault !== undefined) return fault
+  const own = surroundingsOf(node).filter(({ type }) => type === 'address' || type === 'gateway')
+  const covered = findCovered(network, own)
+  const lost = covered === undefined ? findLostLink(view, node, network) : { node, covered }
+  if (lost === undefined) return undefined
+  const subnets = subnetsOf(network).map(formatCidr).join(', ')
+  return `network ${network.spec.name} (${subnets}) would cut ${nodeName(node)} off, because it covers ${formatCovered(lost)}`
+}
+
+/** Returns a reason if the network overlaps a route in the node's main table. */
+export function routeFault(node: Node, network: Network): string | undefined {
+  const route = conflictingRoute(node, network)
+  return route && `network ${network.spec.name} overlaps ${route.text} of node ${nodeName(node)}`
+}
+
+function findCovered(network: Network, among: readonly Surrounding[]): Surrounding | undefined {
+  return among.find((each) => subnetsOf(network).some((subnet) => overlaps(subnet, each.subnet)))
+}
+
+/**
+ * The manager that was last found to stay reachable. The scheduler asks about every worker, and this
+ * hint saves it a pass over all nodes each time. The hint is checked before it is believed.
+ */
+const reachableManagers = new WeakMap<View, NodeId>()
+
+/** A manager needs its link to every node, and a worker needs its link to one manager. */
+function findLostLink(
+  view: View,
+  node: Node,
+  network: Network,
+): Pick<Collision, 'node' | 'covered'> | undefined {
+  const coveredLink = (other: Node): Surrounding | undefined => findCovered(network, linksOf(other))
+  const firstLost = (others: readonly Node[]): ReturnType<typeof findLostLink> => {
+    const other = others.find(coveredLink)
+    const covered = other && coveredLink(other)
+    return other && covered && { node: other, covered }
+  }
+  const isManager = (each: Node): boolean => each.spec.role === 'manager'
+  if (isManager(node)) {
+    return firstLost(view.all('node').filter(({ status }) => status.state !== 'down'))
+  }
+  const isReachable = (each?: Node): boolean =>
+    each !== undefined && isManager(each) && coveredLink(each) === undefined
+  if (isReachable(view.get('node', reachableManagers.get(view) ?? ''))) return undefined
+  const managers = view.all('node').filter(isManager)
+  const reachable = managers.find(isReachable)
+  if (reachable === undefined) return firstLost(managers)
+  reachableManagers.set(view, reachable.id)
+  return undefined
+}
