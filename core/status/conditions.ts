@@ -24,6 +24,7 @@ import type { ConditionKind } from './kinds.ts'
 import { findLabelNotes } from './label-notes.ts'
 import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
+import { findNetworkConditions } from './network-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findReachConditions } from './reach-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
@@ -63,6 +64,7 @@ const finders: readonly Finder[] = [
   { area: 'machines', kinds: ['disk', 'machine', 'port', 'address'], find: findMachineConditions },
   { area: 'bugs', kinds: ['bug'], find: findBugConditions },
   { area: 'floating addresses', kinds: ['address'], find: findFloatingConditions },
+  { area: 'networks', kinds: ['network'], find: findNetworkConditions },
   { area: 'clocks', kinds: ['clock'], find: findClockConditions },
   {
     area: 'services',

@@ -192,6 +192,11 @@ export const conditionKinds = {
     summary: 'a floating address is not working',
     alert: { delayMs: minuteMs, over: 'is held by one node again', was: 'was not working' },
   },
+  /** The subnet of an overlay network covers an address, a resolver or a route of a node. */
+  network: {
+    summary: 'the subnet of a network collides with the network of a node',
+    alert: { delayMs: minuteMs, over: 'no longer has a collision', was: 'had a collision' },
+  },
   /** A task may have been moved away from its data before the cluster tracked volumes. */
   volume: {
     summary: 'a task may be separated from its data',

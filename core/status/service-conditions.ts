@@ -14,6 +14,7 @@ import type { Service } from '../object/service.ts'
 import { isExcused, isUp, type Task, type TaskState } from '../object/task.ts'
 import { awaitedService, parseTaskWait } from '../object/task-wait.ts'
 import { claimsOf, staysWithData } from '../object/volume/volume.ts'
+import { blockingNetworks } from '../schedule/networks.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { decideRestart, stableMs } from '../schedule/restart-policy.ts'
@@ -358,6 +359,7 @@ function tasksWait(
       causeIds: [
         ...volumes.map((each) => lossId(each.nodeId, each.name)),
         ...(node === undefined ? [] : [`node:${node.id}`]),
+        ...(isPending ? blockingNetworks(view, task).map(({ id }) => `network:${id}`) : []),
         ...(other === undefined ? [] : [`task-fails:${other.id}`, `task-waits:${other.id}`]),
         ...(isDirty(service, task) ? [] : [`update:${service.id}`]),
       ],
