@@ -15,7 +15,7 @@ import { type OccupiedSubnet, readRoutes, routesOf } from './node-routes.ts'
 
 /** An address, as a subnet of one address, or a route. `text` reads like "gateway 10.0.0.1". */
 export interface Surrounding extends OccupiedSubnet {
-  readonly type: 'address' | 'gateway' | 'resolver' | 'route' | 'policy route'
+  readonly type: 'address' | 'gateway' | 'manager address' | 'resolver' | 'route' | 'policy route'
 }
 
 /** Returns everything that the node uses, with its own addresses first. */
@@ -23,11 +23,13 @@ export const surroundingsOf = memoized((node: Node): readonly Surrounding[] => {
   const network = node.description?.network
   const { addresses = [], moreAddresses = [], gateways = [], resolvers = [] } = network ?? {}
   const own = [...addresses, ...moreAddresses, network?.dataPathAddress ?? '']
+  const outside = (node.description?.outsideAddresses ?? []).map(({ address }) => hostOf(address))
   const routes = (type: Surrounding['type'], found: readonly OccupiedSubnet[]): Surrounding[] =>
     found.map(({ subnet, text }) => ({ type, subnet, text: `${type} ${text}` }))
   return [
     ...addressesAs('address', [...sessionAddresses(node), ...own]),
     ...addressesAs('gateway', gateways),
+    ...addressesAs('manager address', outside),
     ...addressesAs('resolver', resolvers),
     ...routes('route', routesOf(node)),
     ...routes('policy route', readRoutes(network?.policyRoutes ?? [])),
@@ -43,7 +45,11 @@ export const linksOf = memoized((node: Node): readonly Surrounding[] =>
 )
 
 function sessionAddresses({ managerAddress = '', status }: Node): readonly string[] {
-  return [parseNodeAddress(managerAddress)?.host ?? '', status.address ?? '']
+  return [hostOf(managerAddress), status.address ?? '']
+}
+
+function hostOf(address: string): string {
+  return parseNodeAddress(address)?.host ?? ''
 }
 
 function addressesAs(type: Surrounding['type'], texts: readonly string[]): readonly Surrounding[] {

@@ -4,6 +4,7 @@
 //   the network covers                         consequence
 //   a route of the node                        its tasks leave the node (core/schedule/networks.ts)
 //   an address or a gateway of the node        the node gets no new task or container on the network
+//   its address for a manager behind NAT       the same
 //   the address of every manager               no worker gets one
 //   the address from which a node connects     no manager gets one
 //   a resolver, or a policy route              it is only reported
@@ -86,6 +87,8 @@ function indexSubnets(networks: readonly Network[]): (range: Cidr) => readonly N
   }
 }
 
+const neededTypes: readonly Surrounding['type'][] = ['address', 'gateway', 'manager address']
+
 /**
  * Returns the reason why installing the network would cut the node off from its local network or
  * from the cluster, or undefined if it would not.
@@ -93,7 +96,7 @@ function indexSubnets(networks: readonly Network[]): (range: Cidr) => readonly N
 export function cutOffFault(view: View, node: Node, network: Network): string | undefined {
   const fault = routeFault(node, network)
   if (fault !== undefined) return fault
-  const own = surroundingsOf(node).filter(({ type }) => type === 'address' || type === 'gateway')
+  const own = surroundingsOf(node).filter(({ type }) => neededTypes.includes(type))
   const covered = findCovered(network, own)
   const lost = covered === undefined ? findLostLink(view, node, network) : { node, covered }
   if (lost === undefined) return undefined

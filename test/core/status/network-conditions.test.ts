@@ -1,6 +1,7 @@
 // Tests how collisions between networks and nodes are reported, and which nodes they exclude.
 
 import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
 import type { Node } from '../../../core/object/node.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import { hasLostNetwork, networkFault } from '../../../core/schedule/networks.ts'
@@ -73,12 +74,16 @@ t.test('one route is one problem, with the other networks and the pending tasks'
 t.test('a node gets no new task on a network that would cut it off', async (t) => {
   const inside = { observed: '10.0.1.4' }
   const [w, lost] = [nodeWith('w', 'worker'), nodeWith('x', 'worker', inside)]
+  const outsideAddresses = [{ id: m.id, address: '10.0.1.4:2377' }]
+  const description = { ...present(w.description, 'the description'), outsideAddresses }
+  const behindNat = { status: w.status, description }
   const table: readonly (readonly [string, readonly Node[], string])[] = [
     ['a reported address', [m, w, nodeWith('x', 'worker', { addresses: ['10.0.1.4'] })], 'x'],
     ['a gateway', [m, nodeWith('x', 'worker', { gateways: ['10.0.1.1'] })], 'x'],
     ['a resolver', [m, nodeWith('x', 'worker', { resolvers: ['10.0.1.2'] })], ''],
     ["a worker's session", [m, w, lost], 'm x'],
     ['a node that is down', [m, { ...lost, status: { ...lost.status, state: 'down' } }], 'x'],
+    ['a manager behind NAT', [m, w, { ...lost, ...behindNat }], 'x'],
     ['the only manager', [{ ...m, managerAddress: '10.0.1.4:2377' }, w], 'm w'],
     ['one of two managers', [m, nodeWith('x', 'manager', inside), w], 'm x'],
   ]
