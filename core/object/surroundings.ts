@@ -36,10 +36,7 @@ export const surroundingsOf = memoized((node: Node): readonly Surrounding[] => {
   ]
 })
 
-/**
- * Returns the addresses between which the node and the managers communicate. A worker cannot choose
- * them by sending a false description.
- */
+/** Returns the addresses that the node advertises. */
 export const linksOf = memoized((node: Node): readonly Surrounding[] =>
   addressesAs('address', sessionAddresses(node)),
 )

@@ -6,7 +6,7 @@
 //   an address or a gateway of the node        the node gets no new task or container on the network
 //   its address for a manager behind NAT       the same
 //   the address of every manager               no worker gets one
-//   the address from which a node connects     no manager gets one
+//   the address of one manager                 no manager gets one
 //   a resolver, or a policy route              it is only reported
 //
 // Everything that a worker reports can exclude only that worker.
@@ -120,7 +120,10 @@ function findCovered(network: Network, among: readonly Surrounding[]): Surroundi
  */
 const reachableManagers = new WeakMap<View, NodeId>()
 
-/** A manager needs its link to every node, and a worker needs its link to one manager. */
+/**
+ * A manager needs its link to every manager, and a worker needs its link to one. A worker's address
+ * excludes no manager, because it may be false, or a private address behind NAT.
+ */
 function findLostLink(
   view: View,
   node: Node,
@@ -134,7 +137,7 @@ function findLostLink(
   }
   const isManager = (each: Node): boolean => each.spec.role === 'manager'
   if (isManager(node)) {
-    return firstLost(view.all('node').filter(({ status }) => status.state !== 'down'))
+    return firstLost(view.all('node').filter((it) => isManager(it) && it.status.state !== 'down'))
   }
   const isReachable = (each?: Node): boolean =>
     each !== undefined && isManager(each) && coveredLink(each) === undefined

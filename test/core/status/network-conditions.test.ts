@@ -74,6 +74,7 @@ t.test('one route is one problem, with the other networks and the pending tasks'
 t.test('a node gets no new task on a network that would cut it off', async (t) => {
   const inside = { observed: '10.0.1.4' }
   const [w, lost] = [nodeWith('w', 'worker'), nodeWith('x', 'worker', inside)]
+  const other = nodeWith('x', 'manager', inside)
   const outsideAddresses = [{ id: m.id, address: '10.0.1.4:2377' }]
   const description = { ...present(w.description, 'the description'), outsideAddresses }
   const behindNat = { status: w.status, description }
@@ -81,11 +82,11 @@ t.test('a node gets no new task on a network that would cut it off', async (t) =
     ['a reported address', [m, w, nodeWith('x', 'worker', { addresses: ['10.0.1.4'] })], 'x'],
     ['a gateway', [m, nodeWith('x', 'worker', { gateways: ['10.0.1.1'] })], 'x'],
     ['a resolver', [m, nodeWith('x', 'worker', { resolvers: ['10.0.1.2'] })], ''],
-    ["a worker's session", [m, w, lost], 'm x'],
-    ['a node that is down', [m, { ...lost, status: { ...lost.status, state: 'down' } }], 'x'],
+    ["a worker's advertised address", [m, w, lost], 'x'],
+    ['a manager that is down', [m, { ...other, status: { ...other.status, state: 'down' } }], 'x'],
     ['a manager behind NAT', [m, w, { ...lost, ...behindNat }], 'x'],
     ['the only manager', [{ ...m, managerAddress: '10.0.1.4:2377' }, w], 'm w'],
-    ['one of two managers', [m, nodeWith('x', 'manager', inside), w], 'm x'],
+    ['one of two managers', [m, other, w], 'm x'],
   ]
   for (const [name, nodes, excluded] of table) {
     const view = viewOf([cluster(), back, ...nodes])
