@@ -35,25 +35,39 @@ export interface Owner {
   readonly stateDirectory: string
 }
 
+/** A traffic process, and the agent's end of the channel to it. */
+export interface Attachment {
+  readonly pid: number
+  readonly end: ChannelEnd
+}
+
 /**
- * Starts a traffic process, and returns its ID. `onExit` receives a phrase such as "was killed by
- * SIGKILL". Throws if the process cannot be started.
+ * Starts a traffic process. `onExit` receives a phrase such as "was killed by SIGKILL". Throws if the
+ * process cannot be started.
+ *
+ * A process exits if it has neither work nor an agent. The channel is therefore in the mailbox before
+ * the process exists, and it does not matter how long the agent is delayed afterwards.
  */
 export function startProcess(
   { socketPath, stateDirectory, build }: Owner & { readonly build: string },
   onExit: (how: string) => void,
-): number {
+): Attachment {
   const path = mailboxOf(socketPath, 'new')
   rmSync(path, { force: true })
   const fd = openPathSocket('bind', path)
+  let end: ChannelEnd | undefined
   try {
+    end = offerChannel(path)
     const args = [trafficCommand, socketPath, build, resolve(stateDirectory)]
     const pid = startIndependent([...ownProgram(), ...args], {
       fd,
       onExit,
     })
     renameSync(path, mailboxOf(socketPath, pid))
-    return pid
+    return { pid, end }
+  } catch (error) {
+    for (const own of end ?? []) closeFd(own)
+    throw error
   } finally {
     closeFd(fd)
     rmSync(path, { force: true })
@@ -80,9 +94,19 @@ export function trafficDirectories(socketPath: string): readonly string[] {
   return findProcesses(socketPath).flatMap((pid) => ownerOf(pid)?.stateDirectory || [])
 }
 
-/** Offers a new channel to the process, and returns the agent's end. Throws with the errno. */
-export function attachTo(socketPath: string, pid: number): ChannelEnd {
-  const mailbox = openPathSocket('connect', mailboxOf(socketPath, pid))
+/** Attaches to the process of an earlier agent. Returns undefined if it has ended. Throws with the errno. */
+export function attachTo(socketPath: string, pid: number): Attachment | undefined {
+  try {
+    return { pid, end: offerChannel(mailboxOf(socketPath, pid)) }
+  } catch (error) {
+    if (hasErrno(error, 'ECONNREFUSED', 'ENOENT')) return undefined
+    throw error
+  }
+}
+
+/** Sends a new channel to a mailbox, and returns the agent's end. Throws with the errno. */
+function offerChannel(path: string): ChannelEnd {
+  const mailbox = openPathSocket('connect', path)
   try {
     const { own, other } = openChannelEnds()
     try {

@@ -16,7 +16,15 @@ import {
   unclaimedSockets,
 } from '../../net/linux/sockets/kept-sockets.ts'
 import type { Clock } from '../base/clock.ts'
-import { endProcess, endStrays, findProcesses, type Owner, startProcess } from './mailbox.ts'
+import {
+  type Attachment,
+  attachTo,
+  endProcess,
+  endStrays,
+  findProcesses,
+  type Owner,
+  startProcess,
+} from './mailbox.ts'
 import type { Fate } from './messages.ts'
 import {
   copyHeldSockets,
@@ -102,7 +110,9 @@ export class Supervisor {
     }
     for (const pid of findProcesses(socketPath)) {
       try {
-        this.#attach(pid)
+        const attachment = attachTo(socketPath, pid)
+        if (attachment === undefined) await endProcess(socketPath, pid, clock)
+        else this.#supervise(attachment)
       } catch (error) {
         this.#logFailure(pid, `cannot be adopted: ${reasonOf(error)}`)
         await endProcess(socketPath, pid, clock)
@@ -188,25 +198,23 @@ export class Supervisor {
   #start(): void {
     const { clock, log } = this.#options
     if (!this.#mayStart) return
-    let pid: number | undefined
     try {
       const started = startProcess(this.#options, (how) => {
-        this.#exits.set(started, how)
-        clock.after(minuteMs, () => this.#exits.delete(started))
+        this.#exits.set(started.pid, how)
+        clock.after(minuteMs, () => this.#exits.delete(started.pid))
       })
-      pid = started
-      this.current = this.#attach(pid)
-      log('info', 'traffic.started', { pid })
+      this.current = this.#supervise(started)
+      log('info', 'traffic.started', { pid: started.pid })
     } catch (error) {
-      // A process that no agent has attached to exits within a second.
-      this.#noteFailure(this.#logFailure(pid, `cannot be started: ${reasonOf(error)}`))
+      this.#noteFailure(this.#logFailure(undefined, `cannot be started: ${reasonOf(error)}`))
     }
   }
 
-  #attach(pid: number): TrafficProcess {
+  #supervise({ pid, end }: Attachment): TrafficProcess {
     const { socketPath, build, services, clock, log, onChange } = this.#options
     const one: TrafficProcess = new TrafficProcess({
       pid,
+      end,
       socketPath,
       services,
       clock,
@@ -298,6 +306,8 @@ export class Supervisor {
     if (isCurrent) this.#mayStart = false
     await one.kill()
     if (!wasKnown) return
+    // The idle process of an earlier agent may have decided to exit just before the channel arrived.
+    if (!isCurrent && one.hello === undefined && how === undefined) return
     if (how === undefined && !this.#exits.has(one.pid))
       await this.#options.clock.sleep(exitStatusMs)
     const reason = this.#logFailure(

@@ -16,7 +16,7 @@ import { closeFd } from '../../net/native/ffi.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import { Channel } from './channel.ts'
-import { attachTo, endProcess } from './mailbox.ts'
+import { type Attachment, endProcess } from './mailbox.ts'
 import {
   type Hello,
   isErrorEvent,
@@ -39,8 +39,7 @@ export interface TrafficServices {
   readonly askOutside: AskOutside
 }
 
-export interface TrafficProcessOptions {
-  readonly pid: number
+export interface TrafficProcessOptions extends Attachment {
   readonly socketPath: string
   readonly clock: Clock
   readonly log: Log
@@ -87,15 +86,15 @@ export class TrafficProcess {
   #isClosed = false
   #crash: string | undefined
 
-  /** Attaches to the process. Throws with the errno. */
+  /** Takes ownership of the channel's end. */
   constructor(options: TrafficProcessOptions) {
-    const { pid, socketPath, clock, services } = options
+    const { pid, end, clock, services } = options
     this.pid = pid
     this.greeted = this.#greeting.promise
     this.#options = options
     this.#outside = new OutsideCalls(services.askOutside, (command) => this.send(command))
     this.#channel = new Channel({
-      end: attachTo(socketPath, pid),
+      end,
       isAgent: true,
       clock,
       onMessage: (message, fds) => this.#receive(message, fds),

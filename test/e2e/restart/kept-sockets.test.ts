@@ -7,6 +7,7 @@ import t, { type Test } from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { agentCommand } from '../../support/agent.ts'
 import { tail } from '../../support/daemon.ts'
+import { withSyscallFaults } from '../../support/fuzz/syscall-faults.ts'
 import type { Host } from '../../support/lab.ts'
 import { releasedCommand, selectReleases } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -261,6 +262,36 @@ for (const [signal, reason] of [
     )
   })
 }
+
+t.test(
+  'a new traffic process waits for an agent that is delayed just after starting it',
+  async (t) => {
+    const agent = cluster.agent(1)
+    const [pid = ''] = await awaitTrafficCount(n2, 1)
+    const [tracePath, from] = [join(n2.directory, 'trace'), agent.log().length]
+    // The agent renames the mailbox when the process exists.
+    await withSyscallFaults(
+      present(agent.pid, 'the pid'),
+      'rename,?renameat:delay_exit=3s:when=1',
+      {
+        tracePath,
+        work: async () => {
+          await n2.run(['kill', '-KILL', pid])
+          await waitFor({ what: 'a successor', ...patience }, () =>
+            agent.log().includes('traffic.started', from),
+          )
+        },
+      },
+    )
+    await awaitEcho('single', [n2])
+    t.match(readFileSync(tracePath, 'utf8'), /traffic\.new.*DELAYED/s)
+    const failures = agent
+      .log()
+      .slice(from)
+      .match(/traffic\.failed.*/g)
+    t.equal(failures?.length, 1, `only the killed process has failed: ${failures}`)
+  },
+)
 
 t.test('the next agent ends a traffic process that it cannot reach', async (t) => {
   const agent = cluster.agent(1)

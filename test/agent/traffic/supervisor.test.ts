@@ -1,0 +1,59 @@
+// Tests the adoption of an earlier agent's traffic process. test/e2e/restart has the real processes.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdirSync, renameSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { systemClock } from '../../../agent/base/clock.ts'
+import { trafficCommand } from '../../../agent/traffic/mailbox.ts'
+import { Supervisor } from '../../../agent/traffic/supervisor.ts'
+import { emptyTables } from '../../../agent/traffic/tables.ts'
+import { openPathSocket } from '../../../net/linux/sockets/descriptor-passing.ts'
+import { closeFd } from '../../../net/native/ffi.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
+
+t.test('a process that exits just as the next agent attaches has not failed', async (t) => {
+  const stateDirectory = scratchDirectory(t)
+  const socketPath = join(stateDirectory, 'agent.sock')
+  const fd = openPathSocket('bind', `${socketPath}.traffic.new`)
+  // This stand-in discards the channel, and exits without a hello.
+  const words = ['-c', 'head -c 1 <&3', trafficCommand, socketPath, 'build', stateDirectory]
+  const child = spawn('sh', words, { stdio: ['ignore', 'ignore', 'ignore', fd] })
+  t.teardown(() => child.kill())
+  const exited = once(child, 'exit')
+  closeFd(fd)
+  renameSync(`${socketPath}.traffic.new`, `${socketPath}.traffic.${child.pid}`)
+  const events: string[] = []
+  const pauses: Promise<void>[] = []
+  const unused = (): never => {
+    throw new Error('the process asks for nothing')
+  }
+  const supervisor = new Supervisor({
+    socketPath,
+    stateDirectory,
+    build: 'build',
+    tables: () => ({ tables: emptyTables, isComplete: true }),
+    services: { wantTunnel: unused, relay: unused, onAccess: unused, askOutside: unused },
+    isOnTrial: () => false,
+    isMemoryShort: () => false,
+    startCpuMs: () => 0,
+    onChange: () => undefined,
+    clock: {
+      ...systemClock,
+      sleep: async (ms) => {
+        pauses.push(systemClock.sleep(ms))
+        await pauses.at(-1)
+      },
+    },
+    log: (_level, event) => void events.push(event),
+  })
+  await supervisor.adopt()
+  await exited
+  do await pauses.shift()
+  while (await new Promise((resolve) => setImmediate(() => resolve(pauses.length > 0))))
+  t.same(events, [])
+  t.equal(supervisor.processes.size, 0)
+  t.same(readdirSync(stateDirectory), [], 'the mailbox is removed')
+  await supervisor.close('end')
+})
