@@ -106,7 +106,7 @@ export async function explainError(
     .replace(dockerRecovery, 'run "agent recover" on a remaining manager')
     .split('\n')
     .flatMap((line) => [line, ...own.flatMap((hint) => hintFor(hint, line))])
-  if (message.includes('does not have a leader') && !joinCommands.includes(command))
+  if (message.includes('too few managers are online') && !joinCommands.includes(command))
     lines.push('Run "agent status" to see which managers are unreachable or locked.')
   return [...lines, ...(needsManager.test(message) ? await managerHint(api) : [])].join('\n')
 }

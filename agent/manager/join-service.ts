@@ -158,7 +158,7 @@ const answerMsMax = 2_500
 export function createJoinService(parts: JoinServiceParts): JoinService {
   const tokens = createTokenCheck(parts.leaderClient, parts.clock)
   return {
-    admitGuest: (secret) => withLeaderTimeout(parts.clock, tokens.atHandshake(secret)),
+    admitGuest: (secret) => withLeaderTimeout(parts, tokens.atHandshake(secret)),
     handlers: {
       join: (node, body) => admit(node, { ...parts, tokens, request: readJoinRequest(body) }),
       readmit: (node, body) =>
@@ -196,7 +196,7 @@ async function admit(
   const submitted = tokens
     .atRequest(secret)
     .then(() => leaderClient.submit({ ...command, ...defined({ tokenId: checkToken() }) }))
-  const { warnings } = await withLeaderTimeout(clock, submitted)
+  const { warnings } = await withLeaderTimeout(parts, submitted)
   for (const warning of warnings) log('warn', 'join.warning', { node: id, warning })
   const cluster = clusterOf(machine)
   const sign = (as: CertificateRole, publicKey: Uint8Array): Uint8Array =>
@@ -247,7 +247,7 @@ async function readmit(
     )
     return tokenRole
   }
-  const tokenRole = await withLeaderTimeout(clock, submit())
+  const tokenRole = await withLeaderTimeout(parts, submit())
   log('info', 'join.readmitted', { node: id, host, token: tokenRole })
   const node = { id, role: 'worker', key, nowMs: clock.nowMs() } as const
   return {
@@ -334,9 +334,12 @@ async function findManagerAddress(
  * Waits for the leader's response, with a timeout. This timeout is shorter than the joining node's
  * own timeout, so that the node learns the reason for the failure.
  */
-function withLeaderTimeout<T>(clock: Clock, answer: Promise<T>): Promise<T> {
+function withLeaderTimeout<T>(
+  { clock, leaderClient }: JoinServiceParts,
+  answer: Promise<T>,
+): Promise<T> {
   return new Promise((resolve, reject) => {
-    const cancel = clock.after(answerMsMax, () => reject(noLeader()))
+    const cancel = clock.after(answerMsMax, () => reject(leaderClient()?.lateError() ?? noLeader()))
     answer.then(resolve, reject).finally(cancel)
   })
 }

@@ -19,7 +19,7 @@
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
-import { noLeader } from '../../core/base/no-leader.ts'
+import { noLeader, noLeaderSentence } from '../../core/base/no-leader.ts'
 import { hourMs } from '../../core/base/time.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { LeaderTime, WrongClock } from '../../core/object/node-clock.ts'
@@ -39,6 +39,7 @@ import {
   trusted,
 } from '../../net/wire/check.ts'
 import type { Clock } from '../base/clock.ts'
+import { describeDelay, hasQuorum } from './delay-cause.ts'
 import type { ManagerHost } from './manager-host.ts'
 import type { Leader } from './session-router.ts'
 
@@ -53,6 +54,7 @@ export interface LeaderClientOptions {
     | 'time'
     | 'wrongClocks'
     | 'dispatch'
+    | 'delayFacts'
   >
   readonly peers: Pick<Peers, 'request' | 'peer' | 'isNear'>
   readonly leader: () => Leader
@@ -201,6 +203,19 @@ export class LeaderClient {
     return { view: this.#view, ageMs }
   }
 
+  /** Returns the `no-leader` error for a request that has waited too long. It names the cause. */
+  lateError(): CodedError {
+    const { host, leader } = this.#options
+    const [{ type }, facts] = [leader(), host.delayFacts()]
+    if (type === 'other') return slowLeader('it has not responded in time')
+    if (!hasQuorum(facts)) return noLeader()
+    const text =
+      type === 'self'
+        ? `the request took too long: ${describeDelay(facts)}`
+        : `${noLeaderSentence} The election has not finished, because ${describeDelay(facts)}.`
+    return new CodedError('no-leader', text)
+  }
+
   get #view(): View {
     return this.#datedView(this.#options.host.time().timeline)
   }
@@ -317,7 +332,7 @@ export class LeaderClient {
       }
       const longElectionMs = Math.min(slowFactor * electionMs(), longElectionMsMax)
       const limitMs = Math.max(this.#allow(leaderMsMax), longElectionMs)
-      if (clock.steadyMs() - waitsFromMs() > limitMs) throw refusal ?? noLeader()
+      if (clock.steadyMs() - waitsFromMs() > limitMs) throw refusal ?? this.lateError()
       await clock.sleep(pauseMs)
     }
   }
@@ -353,8 +368,7 @@ export class LeaderClient {
       return readIndexReply(await this.#request(leaderId, 'read-index', options))
     } catch (error) {
       if (!(error instanceof CodedError) || !lostCodes.includes(error.code)) throw error
-      const text = `the leader is overloaded or unreachable (${error.message}). Check "agent status", and try again.`
-      throw new CodedError('no-leader', text, { detail: { isUntried: true } })
+      throw slowLeader(error.message, { isUntried: true })
     }
   }
 
@@ -368,4 +382,9 @@ export class LeaderClient {
     // The user of another manager sees this error if the election outlasts the timeout.
     if (this.#options.leader().type !== 'self') throw noLeader({ isUntried: true })
   }
+}
+
+function slowLeader(reason: string, detail: { readonly isUntried?: true } = {}): CodedError {
+  const text = `the leader is overloaded or unreachable (${reason}). Check "agent status", and try again.`
+  return new CodedError('no-leader', text, { detail })
 }

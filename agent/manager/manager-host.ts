@@ -32,6 +32,7 @@ import type { View } from '../../core/store/view.ts'
 import { isClockSynchronized } from '../../net/linux/clock-sync.ts'
 import type { Clock } from '../base/clock.ts'
 import { hostTimeMs, watchSteps } from '../base/date-watch.ts'
+import { type DelayFacts, describeDelay } from './delay-cause.ts'
 import { createRequestBatcher } from './request-batcher.ts'
 
 /** The storage operations that are needed to run the manager's state machine. */
@@ -79,7 +80,7 @@ interface Request {
   readonly reject: (error: Error) => void
 }
 
-/** How long a request may wait for a quorum. */
+/** How long a request may wait for its commit or its confirmation. */
 const requestMsMax = 10_000
 /**
  * Log appends are merged into one storage operation until the operation reaches this size. The
@@ -110,6 +111,8 @@ export class ManagerHost {
    */
   readonly #unsaved: StorageOperation[] = []
   readonly #indexWaiters = new Set<{ readonly index: number; readonly settle: () => void }>()
+  /** The times at which the unfinished storage operations were started, oldest first. */
+  readonly #savesBeganMs: number[] = []
   #lastRequestId = 0
   #lastSave: Promise<void> = Promise.resolve()
   /**
@@ -282,6 +285,18 @@ export class ManagerHost {
     return this.#options.machine.appliedIndex
   }
 
+  /** Only a leader knows which other voters are reachable. */
+  delayFacts(): DelayFacts {
+    const { machine, clock } = this.#options
+    const voters = machine.raft.membership.members.filter(({ isVoter }) => isVoter)
+    const nowMs = clock.steadyMs()
+    return {
+      voterCount: voters.length,
+      reachableCount: voters.filter(({ id }) => machine.isReachable(id)).length,
+      writeWaitMs: nowMs - (this.#savesBeganMs[0] ?? nowMs),
+    }
+  }
+
   /**
    * Calls the listener with each batch of applied changes. Returns a function that removes the
    * listener.
@@ -330,7 +345,7 @@ export class ManagerHost {
         return
       }
       this.#requests.delete(requestId)
-      const text = `rpc error: code = DeadlineExceeded desc = context deadline exceeded (${what}: no quorum of managers within ${requestMsMax / 1000} s)`
+      const text = `rpc error: code = DeadlineExceeded desc = context deadline exceeded (${what} was not confirmed within ${requestMsMax / 1000} s: ${describeDelay(this.delayFacts())})`
       reject(new CodedError('timeout', text))
     }
   }
@@ -412,8 +427,12 @@ export class ManagerHost {
   #save(operation: StorageOperation): void {
     const saved = this.#options.storage.save(operation)
     this.#lastSave = saved
+    this.#savesBeganMs.push(this.#options.clock.steadyMs())
     saved.then(
-      () => this.#sendPersisted(operation.id),
+      () => {
+        this.#savesBeganMs.shift()
+        this.#sendPersisted(operation.id)
+      },
       (error: unknown) => {
         if (this.#isClosed) return
         this.#options.onFatal(error)

@@ -3,6 +3,9 @@
 
 import { CodedError } from './error.ts'
 
+/** The part of the message that clients search for. */
+export const noLeaderSentence = 'The swarm does not have a leader.'
+
 /**
  * Returns the no-leader error. `isUntried` means that the command certainly had no effect and can
  * be retried.
@@ -10,7 +13,7 @@ import { CodedError } from './error.ts'
 export function noLeader(detail: { readonly isUntried?: true } = {}): CodedError {
   return new CodedError(
     'no-leader',
-    "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.",
+    `${noLeaderSentence} It's possible that too few managers are online. Make sure more than half of the managers are online.`,
     { detail },
   )
 }

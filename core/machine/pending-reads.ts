@@ -45,7 +45,7 @@ export class PendingReads {
     const { requestId } = outcome
     const { raft, emit, stepRaft, follow } = this.#context
     if (this.#outcomes.size >= outcomesMax) {
-      const text = `too many requests are waiting for a quorum of managers (limit: ${outcomesMax}); try again later`
+      const text = `too many requests are waiting for the leader (limit: ${outcomesMax}); try again later`
       const error = new CodedError('resource-exhausted', text, { detail: { isUntried: true } })
       emit({ type: 'refuse', requestId, error })
       return

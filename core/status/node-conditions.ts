@@ -209,6 +209,10 @@ function noLeader(
     isUrgent: true,
     follows: [],
   } as const
+  if (managers.length === 1) {
+    const help = 'The only manager is still starting or is overloaded. Check its load and its disk.'
+    return { ...head, help }
+  }
   const unlock = isLocking
     ? 'A locked manager has no vote, so run "agent unlock" on each manager that has restarted. '
     : ''

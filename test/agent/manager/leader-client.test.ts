@@ -1,6 +1,7 @@
 // Tests how a follower serves its clients, and in particular when it retries a command.
 
 import t from 'tap'
+import { type DelayFacts, describeDelay } from '../../../agent/manager/delay-cause.ts'
 import { LeaderClient } from '../../../agent/manager/leader-client.ts'
 import type { Leader } from '../../../agent/manager/session-router.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -30,6 +31,7 @@ interface Stage {
   answer: unknown
   isConnected: boolean
   isNear: boolean
+  facts: DelayFacts
   /** The node that never responds. */
   unplugged?: NodeId
   /**
@@ -53,6 +55,7 @@ function openStage(slowMs = 0, electionMs = 500 + slowMs): Stage {
       time: () => ({ nowMs: 0, wallMs: 0, timeline: plainTimeline }),
       wrongClocks: () => [],
       dispatch: (...events) => void stage.events.push(...events),
+      delayFacts: () => stage.facts,
     },
     peers: {
       isNear: () => stage.isNear,
@@ -88,6 +91,7 @@ function openStage(slowMs = 0, electionMs = 500 + slowMs): Stage {
     leader: other,
     isConnected: true,
     isNear: false,
+    facts: { voterCount: 3, reachableCount: 1, writeWaitMs: 0 },
     answer: { id: 'x', warnings: [], index: 9, reachable: [nodeIdOf(2)] },
     pass: clock.advance,
     outcome: async (promise) => {
@@ -307,3 +311,32 @@ t.test('a manager that is not ready to lead refuses with the documented error', 
     })
   }
 })
+
+t.test(
+  'a request that is late blames missing managers only if they can be the cause',
+  async (t) => {
+    const stage = openStage()
+    const late = (leader: Leader, facts: DelayFacts): string => {
+      Object.assign(stage, { leader, facts })
+      t.equal(stage.client.lateError().code, 'no-leader')
+      return stage.client.lateError().message
+    }
+    const only = { voterCount: 1, reachableCount: 1, writeWaitMs: 0 }
+    const three = { ...only, voterCount: 3 }
+    t.match(late({ type: 'none' }, three), /^The swarm .* too few managers are online/)
+    t.match(late(other, three), /^the leader is overloaded or unreachable/)
+    t.match(late({ type: 'self' }, three), /too few managers are online/)
+    t.match(late({ type: 'self' }, { ...three, voterCount: 2 }), /too few managers are online/)
+    t.match(
+      late({ type: 'self' }, { ...three, reachableCount: 2 }),
+      /are reachable, but they are slow/,
+    )
+    t.match(late({ type: 'self' }, only), /the only manager is overloaded/)
+    t.match(describeDelay(three), /^no quorum of managers \(1 of 3 reachable\)/)
+    late({ type: 'none' }, { ...only, writeWaitMs: 5_200 })
+    t.has((await stage.outcome(stage.client.submit(command))).error, {
+      message:
+        'The swarm does not have a leader. The election has not finished, because the only manager is overloaded or has a slow disk, and has waited 5 s for a write; check the load and the disk of that machine.',
+    })
+  },
+)

@@ -148,6 +148,30 @@ t.test('each request has its own deadline, although they share one timer', async
   host.close()
 })
 
+t.test('a single manager with a stalled disk blames the disk, and not a quorum', async (t) => {
+  const stage = await openStage()
+  stage.pass(60_000)
+  stage.isStuck = true
+  const refused = stage.host.submit(makeConfig('late')).catch((error: unknown) => error)
+  await settled()
+  stage.pass(10_000)
+  t.has(await refused, {
+    code: 'timeout',
+    message:
+      'rpc error: code = DeadlineExceeded desc = context deadline exceeded (config.create was not confirmed within 10 s: the only manager is overloaded or has a slow disk, and has waited 10 s for a write; check the load and the disk of that machine)',
+  })
+  stage.host.close()
+})
+
+t.test('a single manager that gets no CPU reports that it is overloaded', async (t) => {
+  const { host, pass } = await openStage()
+  const refused = host.submit(makeConfig('late')).catch((error: unknown) => error)
+  // Only timers run, so the command is not even started.
+  pass(10_000)
+  t.match(await refused, { code: /^timeout$/, message: /10 s: the only manager is overloaded; / })
+  host.close()
+})
+
 t.test('an event that changes no deadline creates no timer', async (t) => {
   const { host, timersMade } = await openStage()
   const before = timersMade()

@@ -153,6 +153,14 @@ const table: readonly {
     want: [...unreachableLines, readOnlyLine],
   },
   {
+    name: 'a single manager that is not the leader yet is not told to recover',
+    given: three.slice(0, 1),
+    circumstances: { leaderlessSinceMs: minutesAgo(1) },
+    want: [
+      '! The cluster has had no leader since 03:11. Containers keep running, but you cannot make changes.',
+    ],
+  },
+  {
     name: 'the loss of the leader is listed first',
     given: [...three, manager('n3', downFor(14))],
     circumstances: { leaderlessSinceMs: minutesAgo(1) },
