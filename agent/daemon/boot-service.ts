@@ -13,6 +13,7 @@ import {
   type ServicePlan,
   scriptServes,
 } from './init-script.ts'
+import { removeExemption } from './needrestart.ts'
 import { hasSystemd, isUnit, type ScriptInit, scriptInit, scriptPid } from './own-service.ts'
 import { unitName } from './service-unit.ts'
 import {
@@ -90,6 +91,8 @@ export function bootService(): BootService | undefined {
  * Stops the agent and removes its service from every supported init system. Reports whether a
  * service existed.
  */
-export function removeBootService(): boolean {
-  return [removeUnit(), removeScript()].includes(true)
+export async function removeBootService(): Promise<boolean> {
+  const hadService = [removeUnit(), removeScript()].includes(true)
+  await removeExemption()
+  return hadService
 }

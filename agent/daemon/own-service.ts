@@ -56,6 +56,11 @@ export function isUnit(pid: number | 'self'): boolean {
   return hasSystemd() && readFileSync(`/proc/${pid}/cgroup`, 'utf8').includes(`/${unitName}`)
 }
 
+/** Reports whether this process belongs to the service that `agent init` installs. */
+export function isBootService(): boolean {
+  return isUnit('self') || scriptPid() === process.pid
+}
+
 /**
  * Returns the name and the Restart= setting of the systemd service whose main process is this
  * process. The service may be one that the user wrote.

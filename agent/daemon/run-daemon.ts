@@ -31,7 +31,8 @@ import { endAllTraffic } from '../traffic/mailbox.ts'
 import type { Fate } from '../traffic/messages.ts'
 import { type Daemon, type DaemonOptions, startDaemon } from './daemon.ts'
 import { logPathIn, openLogFile } from './log-file.ts'
-import { isMachineStopping, renewUnit, stopMarkOf } from './own-service.ts'
+import { exemptFromRestarts } from './needrestart.ts'
+import { isBootService, isMachineStopping, renewUnit, stopMarkOf } from './own-service.ts'
 import { type Handover, takeHandover } from './replace/handover.ts'
 import { LocalInstallation } from './replace/installation.ts'
 import { replaceProcess, type Successor } from './replace/replace-process.ts'
@@ -282,8 +283,16 @@ async function closeInTime(
   await Promise.race([daemon.close(why).then(finishVolatileWrites), late.promise]).finally(cancel)
 }
 
-/** Updates an outdated systemd unit. A failure is only logged, because the old unit still works. */
+/**
+ * Updates the files of a service that an earlier release has installed. A failure is only logged,
+ * because the service still works.
+ */
 async function renew(log: Log): Promise<void> {
+  try {
+    if (isBootService()) await exemptFromRestarts()
+  } catch (error) {
+    log('warn', 'needrestart.not-configured', { error: reasonOf(error) })
+  }
   try {
     if (await renewUnit()) log('info', 'unit.renewed', {})
   } catch (error) {

@@ -15,6 +15,7 @@ import { isListening } from '../base/sockets.ts'
 import { type BootService, bootService, removeBootService } from '../daemon/boot-service.ts'
 import { isAlive, isServiceTaken } from '../daemon/find-daemon.ts'
 import { logPathIn } from '../daemon/log-file.ts'
+import { exemptFromRestarts } from '../daemon/needrestart.ts'
 import { stopMarkOf } from '../daemon/own-service.ts'
 import { saveStartFlags } from '../daemon/start-flags.ts'
 import { stopDaemon } from '../daemon/stop-daemon.ts'
@@ -101,11 +102,10 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
       `The agent will not start again after a reboot. To start it at boot, make your init system run "${formatShellWords(command)}".`,
     )
   } else {
-    service.install({
-      command: startableCommand(flags, say),
-      logPath,
-      markPath: stopMarkOf(socketPath),
-    })
+    const startable = startableCommand(flags, say)
+    // After a failure, the agent tries again and logs the reason.
+    await exemptFromRestarts().catch(() => undefined)
+    service.install({ command: startable, logPath, markPath: stopMarkOf(socketPath) })
     say(`Started the agent as ${service.name}; it starts automatically at boot.`)
   }
   const isBackground = typeof service === 'string'
@@ -157,7 +157,7 @@ export async function undoEnsureDaemon(options: EnsureDaemonOptions): Promise<vo
   const { flags, clock, say } = options
   // Remove the boot service only if this command installed it. Any other service belongs to another
   // agent.
-  if (typeof serviceFor(options) !== 'string') removeBootService()
+  if (typeof serviceFor(options) !== 'string') await removeBootService()
   await stopDaemon(flags['state-dir'] ?? defaultStateDirectory, clock)
   say('Stopped the agent that this command started.')
 }

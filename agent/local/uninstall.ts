@@ -63,7 +63,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   if (await isListening(socketPath)) await leave()
   if (hasOtherService) {
     say('Kept the service, because it belongs to an agent with another state directory.')
-  } else if (removeBootService()) say('Removed the service.')
+  } else if (await removeBootService()) say('Removed the service.')
   if (await stopDaemon(stateDirectory, clock)) say('Stopped the agent.')
   const leftovers = mayHaveOtherAgent ? [] : await removeLeftovers(stateDirectory)
   for (const path of leftovers) say(`Removed ${path}.`)

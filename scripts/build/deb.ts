@@ -2,9 +2,9 @@
 // completions, man pages, manual and licences. `apt install ./skep_*.deb` installs the agent, and
 // `agent init` or `agent join` starts it.
 //
-// Upgrading the package restarts the agent while the containers keep running. Removing the package
-// stops the containers but keeps the state, so the node rejoins its cluster when the package is
-// installed again. Purging the package deletes all state except volumes.
+// Upgrading the package restarts the agent while the containers keep running and a manager stays
+// unlocked. Removing the package stops the containers but keeps the state, so the node rejoins its
+// cluster when the package is installed again. Purging the package deletes all state except volumes.
 
 import {
   copyFileSync,
@@ -18,6 +18,8 @@ import {
 import { dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { gzipSync } from 'node:zlib'
+import { defaultSocket } from '../../agent/base/daemon-flags.ts'
+import { needrestartPath, needrestartText } from '../../agent/daemon/needrestart.ts'
 import { extraFilesOf } from '../../agent/daemon/replace/executable-paths.ts'
 import { unitText } from '../../agent/daemon/service-unit.ts'
 import { licenseFile } from './licenses.ts'
@@ -64,11 +66,12 @@ fi
   postinst: `#!/bin/sh
 set -e
 if [ "$1" = configure ]; then
+  # A reload runs "agent restart", which keeps a manager unlocked. Early releases lack that command.
   if ${hasSystemd}; then
     systemctl daemon-reload
-    systemctl try-restart skep.service
+    systemctl try-reload-or-restart skep.service || systemctl try-restart skep.service
   elif [ -x ${initScript} ]; then
-    ${initScript} try-restart
+    ${program} restart --socket ${defaultSocket} 2>/dev/null || ${initScript} try-restart
   fi
 fi
 `,
@@ -118,6 +121,8 @@ export async function packDebian(arch: Architecture, directory: string): Promise
     add(program, '', 0o755)
     copyFileSync(executable, join(work, program))
     add('/usr/lib/systemd/system/skep.service', unitText([program, 'daemon']))
+    add(needrestartPath, needrestartText)
+    add('/DEBIAN/conffiles', `${needrestartPath}\n`)
     for (const [shell, path] of Object.entries(completions)) {
       const source = join(root, 'agent/main.ts')
       add(path, await must(process.execPath, [source, 'completion', shell]))

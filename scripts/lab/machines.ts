@@ -90,6 +90,14 @@ export const machineKinds = {
       ...['nfs-kernel-server', 'samba', 'rsyslog'],
     ],
   },
+  needrestart: {
+    about: 'Debian 12 with needrestart 3.6, as in Ubuntu 24.04',
+    release: 'bookworm',
+    base: [
+      ...['linux-image-cloud-amd64', 'systemd-sysv', 'libpam-systemd', 'dbus', 'udev', 'kmod'],
+      ...['iproute2', 'nftables', 'openssh-server', 'procps', 'needrestart'],
+    ],
+  },
   selinux: {
     about: 'Debian 13 with SELinux enforced',
     release: 'trixie',
@@ -106,11 +114,12 @@ export type MachineName = keyof typeof machineKinds
 
 /** These kinds are tested separately, in test/machines/other-inits.test.ts. */
 export const otherInits = ['sysvinit', 'selinux', 'arm64'] as const satisfies readonly MachineName[]
-/** The kind `servers` is used only by test/machines/drivers.test.ts. */
-export type UsualMachine = Exclude<MachineName, (typeof otherInits)[number] | 'servers'>
+/** Each of these kinds is used by one test only: drivers.test.ts and system-updates.test.ts. */
+const singleUse = ['servers', 'needrestart'] as const satisfies readonly MachineName[]
+export type UsualMachine = Exclude<MachineName, (typeof otherInits | typeof singleUse)[number]>
 
 export function isUsualMachine(name: MachineName): name is UsualMachine {
-  return name !== 'servers' && !otherInits.some((other) => other === name)
+  return ![...otherInits, ...singleUse].some((other) => other === name)
 }
 
 /** The files and options from which qemu starts a machine. */

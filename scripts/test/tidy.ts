@@ -480,6 +480,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       // allowed to run it.
       ...['agent/cli/process-io.ts', 'agent/daemon/unit-installer.ts', 'agent/local/selinux.ts'],
       ...['agent/daemon/init-script.ts', 'agent/daemon/own-service.ts'],
+      'agent/daemon/needrestart.ts',
       'agent/client/unpack-files.ts',
     ],
   },

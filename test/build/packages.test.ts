@@ -108,6 +108,9 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const about = ['skep.service', 'man1/agent-service-create.1.gz', 'completions/agent', 'copyright']
   const files = await must(['dpkg', '-L', 'skep'], host)
   for (const file of about) t.match(files, file)
+  const exemption = '/etc/needrestart/conf.d/skep.conf'
+  const conffiles = await must(['dpkg-query', '--show', `--showformat=\${Conffiles}`, 'skep'], host)
+  t.match(conffiles, exemption, 'the package exempts the agent from needrestart')
   const documents = '/usr/share/doc/skep'
   t.same(missingPages(host.pathOf(documents)), [], 'the package contains the manual')
   t.match(await must(['/usr/bin/agent', '--help'], host), `${documents}/docs`)
@@ -135,6 +138,7 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   t.match(await must(findUnits, host), 'multi-user.target.wants', 'the unit stays enabled')
   await must(['apt-get', 'purge', '--yes', 'skep'], host)
   t.equal(await must(findUnits, host), '', 'a purge removes the unit and its link')
+  t.equal((await host.run(['test', '-e', exemption])).code, 1, 'a purge removes the exemption')
   const left = await must(['find', '/var/lib/skep', '-maxdepth', '3'], host)
   t.match(left, /\/runtime\/volumes\/kept$/m, 'volumes stay after a purge')
   t.notMatch(left, /node\.state|images/, 'a purge removes the state and the images')

@@ -63,6 +63,16 @@ t.test('with SELinux enforcing, the unit uses an executable that systemd may sta
   t.equal(readFileSync(place, 'utf8'), 'something else')
 })
 
+t.test(
+  'a restart or a stop of another unit, such as Docker, does not reach the agent',
+  async (t) => {
+    t.notMatch(
+      unitText(['/usr/bin/agent', 'daemon']),
+      /^(Requires|Requisite|BindsTo|PartOf|StopPropagatedFrom)=/m,
+    )
+  },
+)
+
 t.test('a reload of the unit restarts the agent on the same socket', async (t) => {
   const reloadOf = (...words: readonly string[]) => /^ExecReload=(.*)$/m.exec(unitText(words))?.[1]
   t.equal(reloadOf('/usr/bin/agent', 'daemon', '--state-dir', '/srv'), '/usr/bin/agent restart')

@@ -84,6 +84,8 @@ async function live(t: Test, root: string): Promise<void> {
     said,
     /Started the agent as a service of (sysvinit|OpenRC); it starts automatically at boot/,
   )
+  const exemption = '/etc/needrestart/conf.d/skep.conf'
+  await must(host, `rm ${exemption}`)
   await must(host, `${agent} image load -i ${images}`)
   const mount = '--mount type=volume,source=notes,target=/notes'
   await must(
@@ -117,6 +119,9 @@ async function live(t: Test, root: string): Promise<void> {
   await must(host, 'service skep restart')
   await waitFor({ what: 'an agent', timeoutMs: waitMs }, () => must(host, `${agent} info`))
   t.equal(await keeperPid(), before, 'restarting the agent does not restart containers')
+  await waitFor({ what: 'the restored exemption', timeoutMs: waitMs }, () =>
+    must(host, `grep override_rc ${exemption}`),
+  )
 
   /** Restarts the service so that it runs a shell command before the agent. */
   const restartAfter = (line: string): Promise<string> =>
@@ -151,7 +156,8 @@ async function live(t: Test, root: string): Promise<void> {
   await keeperPid()
   t.equal(await must(host, 'cat /var/lib/skep/runtime/volumes/notes/_data/log'), 'told\ntold')
   await must(host, `${agent} uninstall --force --remove-volumes`)
-  const left = 'ls -d /etc/init.d/skep /etc/rc?.d/*skep /etc/runlevels/*/skep /run/skep*'
+  const left =
+    'ls -d /etc/init.d/skep /etc/rc?.d/*skep /etc/runlevels/*/skep /run/skep* /etc/needrestart'
   t.equal(await must(host, `${left} 2>/dev/null || true`), '')
 
   // The state directory is a relative link to a directory that has other files.
