@@ -10,7 +10,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId, VolumeGroupId } from '../../core/base/id.ts'
 import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
-import type { MachineState } from '../../core/object/node.ts'
+import type { Finding, MachineState } from '../../core/object/node.ts'
 import type { Applied } from '../../core/store/change.ts'
 import { outsideAddressesOf } from '../../core/store/outside-addresses.ts'
 import type { View } from '../../core/store/view.ts'
@@ -76,6 +76,7 @@ export interface LocalControlApiOptions {
   readonly embedded?: Pick<Embedded, 'lacks' | 'rest'> | undefined
   readonly damages: Pick<Damages, 'texts' | 'refresh'>
   readonly machine: MachineWatch
+  readonly engineFindings: () => readonly Finding[]
   readonly bugs: Bugs
   readonly recentLog: RecentLog
   readonly restart: () => Promise<void>
@@ -433,6 +434,7 @@ export class LocalControlApi implements ControlApi {
     return [
       ...ofOverlay,
       ...ofNetworks,
+      ...this.#options.engineFindings().map(({ text, remedy }) => `${text}: ${remedy}`),
       ...this.#uncovered(),
       ...this.#closedPorts(published),
       ...ofContainers,

@@ -23,6 +23,7 @@ import { type BugReports, trackBugs } from '../doctor/bug-reports.ts'
 import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
 import { isMemoryShort, realKernel, watchMemory } from '../doctor/memory-watch.ts'
+import { watchForPodman } from '../doctor/podman.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { loadDockerSettings } from '../outbound/docker-settings.ts'
@@ -138,6 +139,7 @@ async function startParts(
   const runtime = embedded ?? (await import('./docker-runtime.ts')).openDockerRuntime(options)
   const socketMounts = createSocketMounts({ socketPath: config.socketPath, clock, log })
   const checkMemory = watchMemory(log, realKernel, embedded?.shortages)
+  const engineFindings = kind === 'docker' ? watchForPodman(config.engineSocket, options) : () => []
   const longestPauseMs = watchPauses(clock)
   const machine = await createMachineWatch({
     longestPauseMs: () => Math.max(longestPauseMs(), longestDiskStallMs()),
@@ -146,7 +148,8 @@ async function startParts(
     firewall: watchFirewall(() => traffic.status(), clock.steadyMs),
     errors: () => {
       checkMemory()
-      return [errors, damages, socketMounts, bugs].flatMap((each) => each.findings())
+      const found = [errors, damages, socketMounts, bugs].flatMap((each) => each.findings())
+      return [...found, ...engineFindings()]
     },
     clock,
     otherDirectories: runtime.otherDirectories,
@@ -184,6 +187,7 @@ async function startParts(
     embedded,
     damages,
     machine,
+    engineFindings,
     longestPauseMs,
     bugs,
     recentLog,

@@ -1,7 +1,7 @@
 // Chooses the container runtime. Unless a flag selects a runtime, Docker is used if its socket is
-// listening, and the built-in runtime is used otherwise. A cluster member keeps its previous
-// runtime, because that runtime holds its containers. This rule also prevents a node from switching
-// runtimes when Docker starts later than the agent.
+// listening and is not Podman's, and the built-in runtime is used otherwise. A cluster member keeps
+// its previous runtime, because that runtime holds its containers. This rule also prevents a node
+// from switching runtimes when Docker starts later than the agent.
 
 import { join } from 'node:path'
 import type { NodeId } from '../../core/base/id.ts'
@@ -12,6 +12,7 @@ import type { Executor } from '../containers/executor.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
 import type { TaskFiles } from '../containers/task-container.ts'
 import type { VolumeMemory } from '../containers/volume-memory.ts'
+import { isPodman } from '../doctor/podman.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
 
 /** What a node needs from either runtime. */
@@ -51,9 +52,9 @@ export async function chooseRuntime(
       'the runtime is inferred from the contents of the state directory; use --runtime to override it',
   })
   const before = known.type === 'value' ? known.value : guess(config.stateDirectory, files)
-  const kind = config.runtime ?? (isMember ? before : await found(config.engineSocket))
+  const kind = config.runtime ?? (isMember ? before : await found(config.engineSocket, log))
   const isByMemory = config.runtime === undefined && isMember
-  if (isByMemory && kind === 'embedded' && (await found(config.engineSocket)) === 'docker') {
+  if (isByMemory && kind === 'embedded' && (await found(config.engineSocket, log)) === 'docker') {
     const remedy =
       'to switch to Docker, drain this node and restart the agent with --runtime docker'
     log('warn', 'runtime.docker-unused', { engine: config.engineSocket, remedy })
@@ -77,6 +78,8 @@ function guess(stateDirectory: string, files: DurableFiles): RuntimeKind {
 }
 
 /** Detects Docker by connecting to its socket, so a socket-activated Docker counts as present. */
-async function found(socketPath: string): Promise<RuntimeKind> {
-  return (await isListening(socketPath)) ? 'docker' : 'embedded'
+async function found(socketPath: string, log: Log): Promise<RuntimeKind> {
+  if (!(await isPodman(socketPath))) return (await isListening(socketPath)) ? 'docker' : 'embedded'
+  log('info', 'runtime.podman-ignored', { engine: socketPath })
+  return 'embedded'
 }

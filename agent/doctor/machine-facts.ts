@@ -14,6 +14,7 @@ import { exists, readTextOrEmpty } from '../base/async-files.ts'
 import { isListening } from '../base/sockets.ts'
 import { closedPorts } from '../firewall/other-firewalls.ts'
 import type { MachineFacts } from './examine.ts'
+import { isPodman } from './podman.ts'
 
 const modules = ['overlay', 'bridge', 'veth', 'tun', 'nf_tables'] as const
 const controllers = ['memory', 'cpu', 'pids'] as const
@@ -46,7 +47,8 @@ export async function readMachineFacts(at: MachinePaths): Promise<MachineFacts> 
     init: at.init,
     ...(holder === undefined ? {} : { portHolder: { port: at.port, ...holder } }),
     closedPorts: closed(at.port),
-    docker: presence(isDockerThere, hasDocker),
+    // The socket of a stopped Podman remains, and is no reason to restart Docker.
+    docker: presence(isDockerThere && !hasDocker && !(await isPodman(at.dockerSocket)), hasDocker),
     agent: presence(isAgentThere, hasAgent),
     agentWarnings: at.agentWarnings,
   }
