@@ -11,7 +11,10 @@ import { findClosedPorts } from '../firewall/other-firewalls.ts'
 
 /** A large rule set is slow to read, so it is read rarely while it blocks nothing. */
 const keptMs = { open: 5 * minuteMs, blocked: 20_000 }
+/** More ports than this are opened in a loop. */
 const commandsMax = 3
+/** The managers cut a remedy after 1,024 characters, and the loop's body needs some of them. */
+const portListCharactersMax = 700
 
 /** Returns the ports that need a firewall rule, because other machines could reach them here. */
 export function exposedPorts(reports: readonly PortReport[]): readonly number[] {
@@ -48,11 +51,39 @@ function findingsOf(ports: readonly number[]): readonly Finding[] | undefined {
   try {
     const closed = findClosedPorts(ports)
     if (closed.length === 0) return []
-    const commands = closed.slice(0, commandsMax).map(({ command }) => command)
     const names = formatNames(closed.map(({ port }) => `${port}`))
-    return [blockedPortsFinding(names, commands.join('; '))]
+    return [blockedPortsFinding(names, commandForAll(closed))]
   } catch (error) {
     if (error instanceof CodedError) return undefined
     throw error
   }
+}
+
+/** Returns one shell command that opens all ports, or that says how many ports it leaves out. */
+export function commandForAll(closed: ReturnType<typeof findClosedPorts>): string {
+  const [first] = closed
+  if (first === undefined || closed.length <= commandsMax) {
+    return closed.map(({ command }) => command).join('; ')
+  }
+  const words: string[] = []
+  let leftCount = closed.length
+  for (const { from, to } of rangesOf(closed.map(({ port }) => port))) {
+    if (words.join(' ').length >= portListCharactersMax) break
+    words.push(to - from > 1 ? `$(seq ${from} ${to})` : [...new Set([from, to])].join(' '))
+    leftCount -= to - from + 1
+  }
+  // The commands differ only in their port.
+  const body = first.command.replaceAll(new RegExp(`(?<=[ =])${first.port}\\b`, 'g'), '$port')
+  const rest = leftCount === 0 ? '' : ` # "agent status" then shows a command for ${leftCount} more`
+  return `for port in ${words.join(' ')}; do ${body}; done${rest}`
+}
+
+function rangesOf(ports: readonly number[]): readonly { from: number; to: number }[] {
+  const ranges: { from: number; to: number }[] = []
+  for (const port of ports.toSorted((a, b) => a - b)) {
+    const last = ranges.at(-1)
+    if (last?.to === port - 1) last.to = port
+    else ranges.push({ from: port, to: port })
+  }
+  return ranges
 }
