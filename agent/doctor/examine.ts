@@ -63,6 +63,8 @@ const freeBytesLeast = 100 * MB
 const freeBytesSmall = 1024 * MB
 const freeFilesLeast = 10_000
 const kernelLeast = [4, 18] as const
+/** Linux 5.6 added pidfd_getfd and openat2. */
+const kernelSupported = [5, 6] as const
 
 const fault = (text: string, remedy: string): Finding => ({ level: 'fault', text, remedy })
 const limit = (text: string, remedy: string): Finding => ({ level: 'limit', text, remedy })
@@ -76,9 +78,15 @@ const rules: readonly Rule[] = [
   ({ isRoot }) =>
     isRoot ? undefined : limit('some checks require root privileges', 'sudo agent doctor'),
   ({ kernel }) => {
-    if (!isOlder(kernel, kernelLeast)) return undefined
-    const text = `the kernel is ${kernel}, but containers and networks require ${kernelLeast.join('.')} or later`
-    return fault(text, 'upgrade the distribution')
+    if (!isOlder(kernel, kernelSupported)) return undefined
+    const text = `the kernel is ${kernel}, but Skep requires ${kernelSupported.join('.')} or later`
+    const remedy = 'upgrade the distribution'
+    return isOlder(kernel, kernelLeast)
+      ? fault(`${text}, and containers and networks do not work`, remedy)
+      : limit(
+          `${text}; on the built-in runtime, terminals (-t), attaching to a container's input, and mounts below a symbolic link in a volume fail`,
+          remedy,
+        )
   },
   ({ hasModules, missingModules, kernel }) => {
     if (missingModules.length === 0) return undefined

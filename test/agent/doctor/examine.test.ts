@@ -29,6 +29,7 @@ const well: MachineFacts = {
 
 t.test('each problem is reported with a suggested fix', async (t) => {
   t.same(examine(well), [])
+  for (const kernel of ['5.6.0', '5.10.0-33-amd64']) t.same(examine({ ...well, kernel }), [])
   t.equal(formatFindings([]), 'No problems found on this machine.\n')
   const cases: readonly (readonly [Partial<MachineFacts>, string])[] = [
     [
@@ -37,8 +38,10 @@ t.test('each problem is reported with a suggested fix', async (t) => {
     ],
     [
       { kernel: '4.9.0-19-amd64' },
-      'Problem: the kernel is 4.9.0-19-amd64, but containers and networks require 4.18 or later',
+      'Problem: the kernel is 4.9.0-19-amd64, but Skep requires 5.6 or later, and containers and networks do not work',
     ],
+    [{ kernel: '4.18.0-553.el8_10.x86_64' }, 'Warning: the kernel is 4.18.0-553.el8_10.x86_64'],
+    [{ kernel: '5.5.19' }, 'requires 5.6 or later; on the built-in runtime, terminals (-t)'],
     [
       { missingModules: ['tun'] },
       'Problem: required kernel modules are missing: tun.\n  Suggested fix: modprobe --all tun',
