@@ -58,12 +58,14 @@ export async function followPage(t: Test, stage: Stage, page: string): Promise<s
   return printed
 }
 
-/** Gives the machine an empty /usr/local/bin, so that the page has to install `agent` there. */
+/** Gives the machine its own /usr/bin and /usr/local/bin, where the page has to install `agent`. */
 async function prepareMachine(host: Host): Promise<void> {
   const path = (name: string): string => join(host.directory, name)
-  mkdirSync(path('local-bin'))
-  const { code, stderr } = await host.run(['mount', '--bind', path('local-bin'), '/usr/local/bin'])
-  if (code !== 0) throw new Error(`cannot mount /usr/local/bin on ${host.name}: ${stderr}`)
+  const mount = `cd "$0"; mkdir local-bin upper work; mount --bind local-bin /usr/local/bin
+    mount -t overlay overlay /usr/bin -o "lowerdir=/usr/bin,upperdir=$0/upper,workdir=$0/work"
+    rm -f /usr/bin/agent`
+  const { code, stderr } = await host.run(['sh', '-ec', mount, host.directory])
+  if (code !== 0) throw new Error(`cannot mount the programs of ${host.name}: ${stderr}`)
   rmSync(path('bin/agent'))
   mkdirSync(path('home/dist'))
   for (const name of ['home/agent', 'home/dist/agent']) symlinkSync(agentPath, path(name))
