@@ -2,7 +2,15 @@
 // containers, kernel settings and state. Named volumes are kept unless --remove-volumes is given. A
 // new agent with the same state directory can use the kept volumes again.
 
-import { existsSync, lstatSync, readdirSync, realpathSync, rmdirSync, rmSync } from 'node:fs'
+import {
+  existsSync,
+  lstatSync,
+  readdirSync,
+  readlinkSync,
+  realpathSync,
+  rmdirSync,
+  rmSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { formatCount } from '../../core/status/wording.ts'
@@ -29,6 +37,9 @@ import { DurableFiles } from '../storage/durable-files.ts'
 import { foreignListName, foreignNames, isForeignDirectory } from '../storage/foreign-files.ts'
 import { endAllTraffic } from '../traffic/mailbox.ts'
 import type { DaemonFlagValues } from './ensure-daemon.ts'
+
+/** scripts/build/install.sh adds this link if sudo does not search the directory of its target. */
+const sudoLink = { path: '/usr/bin/agent', target: '/usr/local/bin/agent' } as const
 
 export interface UninstallOptions {
   readonly flags: DaemonFlagValues
@@ -103,6 +114,11 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
       `A new agent on this machine can use these volumes. To delete them and their data, run "${command}".`,
     )
   }
+  // While volumes remain, sudo must still find the command that deletes them.
+  if (volumes.length === 0 && !mayHaveOtherAgent && hasSudoLink()) {
+    rmSync(sudoLink.path)
+    say(`Removed the link ${sudoLink.path}.`)
+  }
   if (foreign.length > 0) {
     say(`Kept the files that ${stateDirectory} had before the agent: ${foreign.join(', ')}.`)
   }
@@ -114,6 +130,13 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   const but = kept.length === 0 ? '' : ', except for the data listed above'
   const next = mayHaveOtherAgent ? '' : ' You can now delete this executable.'
   say(`Removed ${removed.join(' and ')}${but}.${next}`)
+}
+
+/** Reports whether the install script's link exists and leads to this executable. */
+function hasSudoLink(): boolean {
+  const { path, target } = sudoLink
+  const isOwn = existsSync(path) && realpathSync(path) === process.execPath
+  return isOwn && lstatSync(path).isSymbolicLink() && readlinkSync(path) === target
 }
 
 /** Removes a file or a directory tree, except for the paths in `kept`. */

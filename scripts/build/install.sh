@@ -118,7 +118,8 @@ find_file() {
 find_installed() {
   agent=
   for path in "$(command -v agent || true)" /usr/local/bin/agent /usr/bin/agent /opt/skep/agent; do
-    [ -e "$path" ] || [ -L "$path" ] || continue
+    # The link of add_sudo_link outlives an executable that was deleted.
+    [ -e "$path" ] || { [ -L "$path" ] && [ "$(readlink "$path")" != /usr/local/bin/agent ]; } || continue
     found=$("$path" --version 2>/dev/null </dev/null) || found=
     case $found in
       "Skep agent version $version") agent=${agent:-$path} ;;
@@ -181,6 +182,19 @@ install_archive() {
   ln -s "$agent" /usr/local/bin/agent
 }
 
+# On the RHEL family, sudo does not search /usr/local/bin. "agent uninstall" removes the link.
+add_sudo_link() {
+  [ -e /usr/local/bin/agent ] && [ ! -e /usr/bin/agent ] && has sudo || return 0
+  # Root's "sudo -V" prints the settings, and works even if sudoers requires a terminal.
+  searched=$(LC_ALL=C sudo -V 2>/dev/null </dev/null | sed -n 's/^Value to override user.s .PATH with: //p')
+  case :$searched: in :: | *:/usr/local/bin:* | *:/usr/local/bin/:*) return 0 ;; esac
+  if ln -s /usr/local/bin/agent /usr/bin/agent 2>/dev/null; then
+    echo 'Added the link /usr/bin/agent, because sudo does not search /usr/local/bin.'
+  else
+    echo 'sudo does not search /usr/local/bin, and /usr/bin/agent cannot be created. Type "sudo /usr/local/bin/agent".'
+  fi
+}
+
 # The agent and its service must not inherit the token.
 unset token
 token=${SKEP_JOIN_TOKEN:-}
@@ -235,6 +249,7 @@ else
   rm -rf "$stage"
   echo "Installed Skep $version as $agent."
 fi
+add_sudo_link
 
 if [ $# = 0 ]; then
   echo 'Run "agent init" to create a cluster, or "agent join TOKEN" to join one.'

@@ -94,6 +94,30 @@ t.test('a machine with glibc but without apt gets the executable', { skip }, asy
   t.equal(await mustShell(host, listInstalled), '/usr/local/bin/agent')
 })
 
+t.test(
+  'the script adds a link only if sudo does not search /usr/local/bin',
+  { skip },
+  async (t) => {
+    // test/long/rhel-habits.test.ts uses the real sudo.
+    const directory = join(host.directory, 'sudo')
+    mkdirSync(directory)
+    t.teardown(() => mustShell(host, 'rm -f /usr/bin/agent'))
+    const installWith = async (searched: string): Promise<string> => {
+      const script = `#!/bin/sh\necho "Value to override user's \\$PATH with: ${searched}"\n`
+      writeFileSync(join(directory, 'sudo'), script, { mode: 0o755 })
+      t.match(await install(`--format executable ${url}/good`, `PATH=${directory}:$PATH`), {
+        code: 0,
+      })
+      return mustShell(host, 'readlink /usr/bin/agent || true')
+    }
+    t.equal(await installWith('/usr/local/bin:/usr/bin'), '')
+    t.equal(await installWith('/sbin:/bin:/usr/sbin:/usr/bin'), '/usr/local/bin/agent')
+    await mustShell(host, 'rm /usr/local/bin/agent')
+    await installWith('/usr/bin')
+    t.equal(await mustShell(host, '/usr/bin/agent'), files.executable, 'a dangling link is reused')
+  },
+)
+
 t.test('a machine with only BusyBox gets the archive', { skip }, async (t) => {
   const enter = await addBusyboxRoot(host)
   t.match(await install(`${url}/good init`, enter), { code: 0, stdout: `${files.archive} init\n` })
@@ -148,7 +172,7 @@ t.test('a truncated script does nothing', { skip }, async (t) => {
 })
 
 t.test('an installed agent is never replaced', { skip }, async (t) => {
-  for (const path of ['/usr/local/bin/agent', '/opt/skep/agent']) {
+  for (const path of ['/usr/local/bin/agent', '/usr/bin/agent', '/opt/skep/agent']) {
     const add = `mkdir -p $(dirname $1); printf '#!/bin/sh\\necho %s\\n' "$2" >$1; chmod +x $1`
     await mustShell(host, add, path, 'Skep agent version 8.0.0')
     t.match(await install(`${url}/good`), { code: 1, stderr: `${path} is Skep 8.0.0` })
