@@ -275,7 +275,7 @@ function becomeContainer(program: ProgramBuilder, plan: LaunchPlan, ends: ChildE
   if (plan.hasInit) takeProfile(program, process)
   takeContext(program, process, writeOwn)
   // Standard input keeps its owner, because it may be the host's /dev/null.
-  becomeUser(program, process, { streams: isTty ? [0, 1, 2] : [1, 2] })
+  becomeUser(program, process, { streams: isTty ? [0, 1, 2] : [1, 2], isInit: plan.hasInit })
   if (plan.hasInit) becomeInit(program, ends.sync, { isTty })
   runProgram(program, process, { diesWithParent: true })
 }

@@ -114,12 +114,13 @@ export function closeFrom(program: ProgramBuilder, first: number): void {
 /**
  * Applies the working directory, user, capabilities and seccomp filter. The container's user
  * becomes the owner of the pipes or terminal in `streams`, because the program could not open
- * /dev/stdout otherwise.
+ * /dev/stdout otherwise. `isInit` means that the process becomes the container's init process,
+ * which never calls execve.
  */
 export function becomeUser(
   program: ProgramBuilder,
   plan: ProcessPlan,
-  { streams }: { readonly streams: readonly number[] },
+  { streams, isInit = false }: { readonly streams: readonly number[]; readonly isInit?: boolean },
 ): void {
   const { directory, uid, gid, groups, limits, capabilities, filter, hasNoNewPrivileges } = plan
   closeFrom(program, controlDescriptor + 1)
@@ -155,10 +156,14 @@ export function becomeUser(
   const header = Buffer.alloc(8)
   header.writeUInt32LE(capabilityVersion)
   const sets = Buffer.alloc(24)
+  // With no_new_privs, execve grants only those capabilities of a file that the process already has
+  // in its permitted set. It clears the rest for a user other than root (capabilities(7)). An init
+  // process would keep them, so it drops them here, as Docker's does through its own execve.
+  const isPermitted = uid === 0 || (hasNoNewPrivileges && !isInit)
   capabilityWords(capabilities).forEach((word, index) => {
     // Only the effective and permitted capability sets are filled. The inheritable set stays empty.
     sets.writeUInt32LE(uid === 0 ? word : 0, index * 12)
-    sets.writeUInt32LE(uid === 0 ? word : 0, index * 12 + 4)
+    sets.writeUInt32LE(isPermitted ? word : 0, index * 12 + 4)
   })
   program.call('capset', [program.bytes(header), program.bytes(sets)])
   // If chdir failed as root, try again as the container's user. A network file system can deny
