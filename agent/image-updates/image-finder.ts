@@ -12,7 +12,12 @@ import {
 import type { Platform } from '../../core/object/node.ts'
 import type { Service } from '../../core/object/service.ts'
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
-import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
+import {
+  formatImage,
+  type ImageReference,
+  parseImage,
+  splitReference,
+} from '../../core/spec/image.ts'
 import { imagePolicyObstacle } from '../../core/spec/image-policy.ts'
 import { hasLogin, parseRegistryAuth } from '../../core/spec/registry-login.ts'
 import type { View } from '../../core/store/view.ts'
@@ -110,7 +115,7 @@ export class ImageFinder {
         (await this.#registry.manifest(running, tag, access)).digest
       if (digest === running.digest || imageUpdates?.rejected.includes(digest)) break
       // The name keeps the user's spelling, such as "docker.io/library/nginx".
-      const name = `${spec.task.container.image.replace(/:[^:]+@.*$/, '')}:${tag}`
+      const name = `${splitReference(spec.task.container.image).repository}:${tag}`
       const image = parseImage(`${name}@${digest}`)
       if (image === undefined) {
         throw new CodedError(

@@ -50,6 +50,19 @@ export function parseImage(text: string): ImageReference | undefined {
 }
 
 /**
+ * Splits a reference as it is written, without checking it or adding defaults. A missing part is
+ * empty. The digest is removed first, because it contains a colon too.
+ */
+export function splitReference(
+  text: string,
+): Readonly<Record<'repository' | 'tag' | 'digest', string>> {
+  const [name = '', digest = ''] = text.split('@')
+  const colon = name.lastIndexOf(':')
+  if (colon <= name.lastIndexOf('/')) return { repository: name, tag: '', digest }
+  return { repository: name.slice(0, colon), tag: name.slice(colon + 1), digest }
+}
+
+/**
  * Returns Docker's error message for an image reference that `parseImage` rejects. The message
  * includes the invalid text.
  */

@@ -8,14 +8,14 @@ import {
   isDownloaded,
   parseLayerReport,
 } from '../../../core/object/image-download.ts'
-import { imageFault, parseImage } from '../../../core/spec/image.ts'
+import { imageFault, parseImage, splitReference } from '../../../core/spec/image.ts'
 import { explainEngine, explainPull, lacksRemedy } from '../../../core/spec/pull-faults.ts'
 import { formatRegistryAuth, parseRegistryAuth } from '../../../core/spec/registry-login.ts'
 import { createRateMeter, formatTransfer } from '../../../core/status/transfer-progress.ts'
 import { daemonPrefix, formatFilters } from '../api.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import { type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
-import { cut, filtersOf } from '../flags/key-value.ts'
+import { filtersOf } from '../flags/key-value.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { confirm, writeLine, writePruned, writeWarning } from '../messages.ts'
 import { inspectAll } from '../output/inspect.ts'
@@ -73,13 +73,13 @@ export async function pullTo(
 ): Promise<void> {
   const { name, isQuiet, platform } = options
   const reference = withDefaultTag(name)
-  const at = reference.includes('@') ? reference.indexOf('@') : reference.lastIndexOf(':')
+  const { repository, tag, digest } = splitReference(reference)
   const auth = await authIfAny(io, name)
   try {
     const answer = await api.stream('POST', '/images/create', {
       query: {
-        fromImage: reference.slice(0, at),
-        tag: reference.slice(at + 1),
+        fromImage: repository,
+        tag: digest || tag,
         platform: platform || undefined,
       },
       headers: { 'X-Registry-Auth': auth },
@@ -205,7 +205,7 @@ export async function tagImage({ api, args }: CommandContext): Promise<undefined
   if (image.digest !== undefined) {
     throw exitError('refusing to create a tag with a digest reference', 1)
   }
-  const { repository, tag } = splitTag(withDefaultTag(target))
+  const { repository, tag } = splitReference(withDefaultTag(target))
   const path = `/images/${encodeURIComponent(source)}/tag`
   await api.post(path, { query: { repo: repository, tag } })
   return undefined
@@ -254,10 +254,14 @@ function rowsOf(
   options: { readonly isFull: boolean; readonly hasDigests: boolean; readonly nowMs: number },
 ): readonly ListRow[] {
   const { isFull, hasDigests, nowMs } = options
-  const digests = (image.RepoDigests ?? []).map((digest) => cut(digest, '@'))
-  const tags = (image.RepoTags ?? []).map(splitTag)
+  // The containerd image store also lists references with a digest among the tags.
+  const all = [...(image.RepoTags ?? []), ...(image.RepoDigests ?? [])].map(splitReference)
+  const digests = all.filter(({ digest }) => digest !== '')
+  const tags = all.filter(({ tag }) => tag !== '')
   const isNameless = tags.every(({ repository }) => repository === nothing)
-  const names = isNameless ? [{ repository: digests[0]?.before ?? nothing, tag: nothing }] : tags
+  const names = isNameless
+    ? [{ repository: digests[0]?.repository ?? nothing, tag: nothing }]
+    : tags
   const ageMs = nowMs - (image.Created ?? 0) * 1000
   return names.map(({ repository, tag }) => ({
     fields: {
@@ -265,19 +269,13 @@ function rowsOf(
       Repository: repository,
       Tag: tag,
       Digest: hasDigests
-        ? (digests.find(({ before }) => before === repository)?.after ?? nothing)
+        ? (digests.find((each) => each.repository === repository)?.digest ?? nothing)
         : nothing,
       CreatedSince: `${formatHumanDuration(ageMs)} ago`,
       CreatedAt: new Date((image.Created ?? 0) * 1000).toISOString(),
       Size: formatDecimalBytes(image.Size ?? 0, 3),
     },
   }))
-}
-
-/** Splits a tagged image name into its repository and its tag. */
-export function splitTag(name: string): { readonly repository: string; readonly tag: string } {
-  const at = name.lastIndexOf(':')
-  return { repository: name.slice(0, at), tag: name.slice(at + 1) }
 }
 
 export async function inspectImages({ api, args, flags, io }: CommandContext): Promise<undefined> {

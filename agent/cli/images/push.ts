@@ -12,7 +12,7 @@
 // archive (agent/api/proxy/pushes.ts), so that a push can resume within a layer.
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
-import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
+import { formatImage, imageFault, parseImage, splitReference } from '../../../core/spec/image.ts'
 import { createRateMeter, formatTransfer } from '../../../core/status/transfer-progress.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
@@ -25,7 +25,7 @@ import { type ProgressWriter, progressWriter } from '../output/progress-lines.ts
 import { truncateId } from '../output/table.ts'
 import { findDockerHost } from './builder.ts'
 import { withDefaultTag } from './image-names.ts'
-import { type ImageJson, readProgress, splitTag } from './images.ts'
+import { type ImageJson, readProgress } from './images.ts'
 
 /**
  * A large image is pushed in several parts. Layers are added to a part until their total size
@@ -373,9 +373,9 @@ async function findLayers(
   const begun = await api.get<readonly ImageJson[]>('/images/json', { query: { filters } })
   const all = await api.get<readonly ImageJson[]>('/images/json')
   const begunIds = new Set(begun.map(({ Id }) => Id))
-  const repositories = new Set(references.map((name) => splitTag(name).repository))
+  const repositories = new Set(references.map((name) => splitReference(name).repository))
   const isVersion = ({ RepoTags }: ImageJson): boolean =>
-    (RepoTags ?? []).some((tag) => repositories.has(splitTag(tag).repository))
+    (RepoTags ?? []).some((tag) => repositories.has(splitReference(tag).repository))
   const others = Map.groupBy(
     all.filter(({ Id }) => !begunIds.has(Id)),
     isVersion,

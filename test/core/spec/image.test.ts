@@ -1,7 +1,7 @@
 // Tests the parsing of valid and invalid image references.
 
 import t from 'tap'
-import { imageFault, parseImage } from '../../../core/spec/image.ts'
+import { imageFault, parseImage, splitReference } from '../../../core/spec/image.ts'
 
 const hub = { domain: 'docker.io' }
 const sha = `sha256:${'0'.repeat(64)}`
@@ -53,5 +53,18 @@ t.test("an invalid reference is explained with Docker's message", async (t) => {
   ] as const
   for (const [text, want] of cases) {
     t.equal(imageFault(text), `invalid reference format: ${want}`, text)
+  }
+})
+
+t.test("the colon of a digest or of a port is not taken for a tag's", async (t) => {
+  for (const repository of ['web', 'localhost:5000/shop/web']) {
+    for (const [suffix, tag, digest] of [
+      ['', '', ''],
+      [':1', '1', ''],
+      [`@${sha}`, '', sha],
+      [`:1@${sha}`, '1', sha],
+    ]) {
+      t.strictSame(splitReference(`${repository}${suffix}`), { repository, tag, digest })
+    }
   }
 })

@@ -12,6 +12,7 @@ import {
   serviceBuild,
 } from '../../../../core/compose/service/build.ts'
 import { scopedName } from '../../../../core/compose/stack-json.ts'
+import { splitReference } from '../../../../core/spec/image.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import {
   type Builder,
@@ -20,7 +21,6 @@ import {
   exportImage,
   withBuilder,
 } from '../../images/builder.ts'
-import { splitTag } from '../../images/images.ts'
 import {
   inspectImage,
   openTarget,
@@ -205,7 +205,7 @@ async function nameOnNode(
   // The built-in runtime would keep an image forever after this request.
   if (there === undefined || !hasDocker) return missing.length === 0
   for (const name of missing) {
-    const { repository: repo, tag } = splitTag(name)
+    const { repository: repo, tag } = splitReference(name)
     await api.post(`/images/${there.Id}/tag`, { query: { repo, tag } })
   }
   return true

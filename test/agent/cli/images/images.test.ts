@@ -273,3 +273,21 @@ t.test('push reads an archive from a pipe, as in -i <(podman save ...)', async (
   ])
   t.match(pushed, { exitCode: 0, err: /^$/ })
 })
+
+t.test('ls shows a reference with a digest as an image without a tag', async (t) => {
+  const pinned = `reg:5000/web@${digest}`
+  const body = [
+    { Id: 'sha256:1', RepoTags: [pinned], RepoDigests: [pinned] },
+    { Id: 'sha256:2', RepoTags: [pinned, 'reg:5000/web:2'], RepoDigests: [] },
+    { Id: 'sha256:3', RepoTags: [], RepoDigests: [pinned] },
+    { Id: 'sha256:4', RepoTags: ['<none>:<none>'], RepoDigests: ['<none>@<none>'] },
+  ]
+  const words = ['ls', '--digests', '--format', '{{.Repository}} {{.Tag}} {{.Digest}}']
+  const { out } = await ask(t, { 'GET /images/json': () => ({ body }) }, ...words)
+  t.strictSame(out.trim().split('\n'), [
+    `reg:5000/web <none> ${digest}`,
+    `reg:5000/web 2 ${digest}`,
+    `reg:5000/web <none> ${digest}`,
+    '<none> <none> <none>',
+  ])
+})
