@@ -143,6 +143,8 @@ export interface ResourcesJson {
     readonly MemoryBytes?: number
     readonly GenericResources?: readonly GenericResourceJson[]
   }
+  readonly SwapBytes?: number
+  readonly MemorySwappiness?: number
 }
 
 export interface RestartPolicyJson {

@@ -25,6 +25,7 @@ import { parseBool, parseFloat32, parseUint, readInt, readSeconds, readUint } fr
 import { parsePorts } from './port.ts'
 import { parsePlacementPreference, parseUlimit } from './process.ts'
 import { parseCredentialSpec, parseFileReference, parseNetwork } from './reference.ts'
+import { parseSwapBytes, parseSwappiness } from './swap.ts'
 import { checkAddressRange, checkExternalCa, checkNodeAddress } from './swarm.ts'
 
 interface KindRow {
@@ -50,6 +51,8 @@ const kinds = {
   seconds: { shown: 'seconds', check: readSeconds },
   decimal: { shown: 'decimal', check: parseNanoCpus },
   bytes: { shown: 'bytes', check: parseMemoryBytes },
+  swap: { shown: 'bytes', check: parseSwapBytes },
+  swappiness: { shown: 'int', check: parseSwappiness },
   filter: { shown: 'filter', check: parseFilter },
   list: listOf(),
   labelList: listOf(checkLabel),

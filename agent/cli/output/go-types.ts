@@ -47,7 +47,8 @@ const structs: Readonly<Record<string, string>> = {
   'swarm.FileTarget': 'Name:string UID:string GID:string Mode:uint32',
   'swarm.SecretReference': 'File:*swarm.FileTarget SecretID:string SecretName:string',
   'swarm.ConfigReference': 'File:*swarm.FileTarget Runtime:any ConfigID:string ConfigName:string',
-  'swarm.ResourceRequirements': 'Limits:*swarm.Limit Reservations:*swarm.Resources',
+  'swarm.ResourceRequirements':
+    'Limits:*swarm.Limit Reservations:*swarm.Resources SwapBytes:*int64 MemorySwappiness:*int64',
   'swarm.Limit': 'NanoCPUs:int64 MemoryBytes:int64 Pids:int64',
   'swarm.Resources': 'NanoCPUs:int64 MemoryBytes:int64 GenericResources:[]any',
   'swarm.RestartPolicy': 'Condition:string Delay:*duration MaxAttempts:*uint64 Window:*duration',

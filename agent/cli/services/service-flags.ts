@@ -67,6 +67,9 @@ const commonFlags: readonly Flag[] = [
   flag('cap-drop', 'list', 'Drop Linux capabilities', { since: '1.41' }),
   flag('limit-cpu', 'decimal', 'Limit CPUs'),
   flag('limit-memory', 'bytes', 'Limit Memory'),
+  // Docker added these fields in API 1.52, but Skep accepts them in every version.
+  flag('memory-swap', 'swap', 'Swap in addition to --limit-memory (-1 for unlimited)'),
+  flag('memory-swappiness', 'swappiness', 'Tune memory swappiness (0-100), -1 to reset to default'),
   flag('reserve-cpu', 'decimal', 'Reserve CPUs'),
   flag('reserve-memory', 'bytes', 'Reserve Memory'),
   flag('limit-pids', 'int', 'Limit maximum number of processes (default 0 = unlimited)', {

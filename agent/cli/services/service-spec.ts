@@ -2,6 +2,7 @@
 // omitted, so that the manager's defaults apply. The caller resolves the names of networks, secrets
 // and configs to IDs.
 
+import { defined } from '../../../core/base/defined.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
 import { parseDuration } from '../../../core/base/time.ts'
 import { splitWords } from '../../../core/base/words.ts'
@@ -32,6 +33,7 @@ import { parseFloat32, readInt, readUint } from '../flags/number.ts'
 import { parsePorts } from '../flags/port.ts'
 import { parseGenericResources, parsePlacementPreference, parseUlimit } from '../flags/process.ts'
 import { parseCredentialSpec, parseNetwork } from '../flags/reference.ts'
+import { parseSwapBytes, parseSwappiness } from '../flags/swap.ts'
 import { compareText } from '../output/natural-order.ts'
 
 /** The inputs from which a service spec is built. */
@@ -206,7 +208,16 @@ function resourcesOf(flags: FlagValues): ResourcesJson {
       MemoryBytes: given(flags, 'reserve-memory', parseMemoryBytes),
       GenericResources: parseGenericResources(flags.all('generic-resource')),
     }),
+    ...swapOf(flags),
   }
+}
+
+/** Returns the swap settings that the flags give. Zero is a value of its own for both. */
+export function swapOf(flags: FlagValues): Pick<ResourcesJson, 'SwapBytes' | 'MemorySwappiness'> {
+  return defined({
+    SwapBytes: given(flags, 'memory-swap', parseSwapBytes),
+    MemorySwappiness: given(flags, 'memory-swappiness', parseSwappiness),
+  })
 }
 
 /** Swarm's default restart policy. The --restart-* flags override its fields. */

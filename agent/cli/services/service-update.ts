@@ -41,6 +41,7 @@ import {
   pruneZeros,
   restartDefaults,
   restartFlags,
+  swapOf,
   swarmHost,
   tidyUpdateConfig,
   updateDefaults,
@@ -309,10 +310,14 @@ function resourcesChange(
     MemoryBytes: given(flags, 'reserve-memory', parseMemoryBytes),
     GenericResources: genericChange(old?.Reservations?.GenericResources ?? [], flags),
   })
-  if (Object.keys(limits).length + Object.keys(reservations).length === 0) return {}
+  const swap = swapOf(flags)
+  if (Object.keys({ ...limits, ...reservations, ...swap }).length === 0) return {}
+  // A swap limit requires a memory limit, so it is removed together with that limit.
+  const { SwapBytes: _, ...withoutSwap } = old ?? {}
   return {
     Resources: {
-      ...old,
+      ...(limits.MemoryBytes === 0 ? withoutSwap : old),
+      ...swap,
       Limits: pruneZeros({ ...old?.Limits, ...limits }),
       Reservations: pruneZeros({ ...old?.Reservations, ...reservations }),
     },

@@ -381,7 +381,12 @@ function secondVersion(root: string): Cgroups {
     lacks: filter === undefined ? lacks : [...lacks, filter],
     canFilterDevices: filter === undefined,
     offers,
-    discarded: (limits) => discardedOf(secondSettings(limits), offers),
+    discarded: (limits) => [
+      ...discardedOf(secondSettings(limits), offers),
+      ...(limits.swappiness === undefined
+        ? []
+        : ['memory swappiness discarded: this node uses cgroup v2, which has no such setting']),
+    ],
     make: ({ id, limits, devices }) => {
       // The cgroup controllers are enabled again, because another program, such as systemd, may
       // have changed them.

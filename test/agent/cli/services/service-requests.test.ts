@@ -219,3 +219,27 @@ t.test('--log-opt without --log-driver succeeds with a warning', async (t) => {
     }
   }
 })
+
+t.test('the swap flags are checked, sent even if zero, and kept by other updates', async (t) => {
+  const Resources = { Limits: { MemoryBytes: 8e6 }, SwapBytes: 5, MemorySwappiness: 6 }
+  const Spec = { Name: 'web', TaskTemplate: { ContainerSpec: {}, Resources } }
+  const server = await startApiServer({ ...routes, 'GET /services/': () => ({ body: { Spec } }) })
+  t.teardown(server.close)
+  const service = (line: string) => run(['-H', server.host, 'service', ...line.split(' ')])
+  for (const [line, swap, swappiness] of [
+    ['create -d web', undefined, undefined],
+    ['create -d --limit-memory 8m --memory-swap 1k --memory-swappiness 100 web', 1024, 100],
+    ['create -d --limit-memory 8m --memory-swap 0 --memory-swappiness 0 web', 0, 0],
+    ['update -d --memory-swap -1 web', -1, 6],
+    ['update -d --memory-swappiness -1 web', 5, -1],
+    ['update -d --limit-memory 16m web', 5, 6],
+    ['update -d --limit-memory 0 web', undefined, 6],
+  ] as const) {
+    t.equal((await service(line)).exitCode, 0, line)
+    const body = server.requests.findLast(({ method }) => method === 'POST')?.body as typeof Spec
+    const { SwapBytes, MemorySwappiness } = body.TaskTemplate.Resources
+    t.strictSame([SwapBytes, MemorySwappiness], [swap, swappiness], line)
+  }
+  t.match((await service('create --memory-swappiness 101 web')).err, 'from 0 to 100')
+  t.match((await service('create --memory-swap -2 web')).err, 'invalid size')
+})
