@@ -3,9 +3,8 @@
 // command, the matching `agent` command is shown instead.
 //
 // The API version is negotiated once. Normally the client calls /_ping, as Docker does. If the
-// command's first request is a GET, the client skips the ping and sends the request without a
-// version in its path. The daemon then responds with its newest version. If that version is newer
-// than the client's, the request is repeated with the client's version.
+// command's first request is a GET, the client skips the ping and sends the request with its own
+// newest version. If the daemon rejects that version, the request is repeated with the daemon's.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
@@ -67,7 +66,7 @@ export class ApiClient {
     this.#nodeId = answer.headers['skep-node']
     this.#agentVersion = answer.headers['skep-version']
     const known = answer.headers['api-version'] ?? apiVersionMin
-    this.#version = compareVersions(known, commandVersionMax) < 0 ? known : commandVersionMax
+    this.#version = commonVersion(known)
     return this.#version
   }
 
@@ -149,20 +148,19 @@ export class ApiClient {
     request: ApiRequest,
   ): Promise<HttpResponse | undefined> {
     if (this.#version !== undefined || method !== 'GET') return undefined
-    const answer = await this.#request(method, path, request)
+    const answer = await this.#request(method, `/v${commandVersionMax}${path}`, request)
     const { 'api-version': version, 'skep-version': agent, 'skep-node': node } = answer.headers
-    if (version === undefined || compareVersions(version, commandVersionMax) > 0) {
-      answer.leave()
-      return undefined
-    }
     // Remember the version only if the agent produced the response itself. A response that the
     // agent forwards from its engine carries the engine's API version, not the agent's.
-    if (agent !== undefined) {
-      this.#version = version
+    if (agent !== undefined && version !== undefined) {
+      this.#version = commonVersion(version)
       this.#nodeId = node
       this.#agentVersion = agent
     }
-    return answer
+    const isKnown = version !== undefined && commonVersion(version) === commandVersionMax
+    if (answer.status !== 400 || isKnown) return answer
+    answer.leave()
+    return undefined
   }
 
   #request(method: string, path: string, request: ApiRequest): Promise<HttpResponse> {
@@ -297,4 +295,9 @@ const codes: Readonly<Record<number, ErrorCode>> = {
 
 function codeOf(status: number): ErrorCode {
   return codes[status] ?? (status >= 500 ? 'internal' : 'bad-request')
+}
+
+/** Returns the newest API version that both this client and the daemon support. */
+function commonVersion(offered: string): string {
+  return compareVersions(offered, commandVersionMax) < 0 ? offered : commandVersionMax
 }

@@ -263,27 +263,26 @@ t.test('colors are used only on a terminal, and not with NO_COLOR', async (t) =>
   t.match(await ask({}), /^WARNING: The cluster has no reachable leader/)
 })
 
-t.test(
-  "the first response sets the API version, and a newer daemon is called again with the client's version",
-  async (t) => {
-    const nodes = () => ({ headers: { 'skep-version': '1', 'skep-node': 'n1-id' }, body: [node] })
-    const info = () => ({ body: { Swarm: { NodeID: 'n1-id' } } })
-    const node = { ID: 'n1-id', Description: { Hostname: 'n1' } }
-    const cases = [
-      { offered: '1.44', asked: [''] },
-      { offered: '9.1', asked: ['', '1.50'] },
-    ]
-    for (const { offered, asked } of cases) {
-      const server = await startApiServer({ 'GET /nodes': nodes, 'GET /info': info }, offered)
-      const { out } = await run(['-H', server.host, 'node', 'ls'])
-      t.match(out, 'n1-id *', `${offered}: the connected node is marked`)
-      const got = server.requests.filter((request) => request.path === '/nodes')
-      t.same(
-        got.map((request) => request.version),
-        asked,
-        offered,
-      )
-      await server.close()
-    }
-  },
-)
+t.test('the first request is repeated only if the daemon rejects its API version', async (t) => {
+  const headers = { 'skep-version': '1', 'skep-node': 'n1-id' }
+  const info = () => ({ body: { Swarm: { NodeID: 'n1-id' } } })
+  const node = { ID: 'n1-id', Description: { Hostname: 'n1' } }
+  const cases = [
+    { offered: '1.44', asked: ['1.50', '1.44'] },
+    { offered: '9.1', asked: ['1.50'] },
+  ]
+  for (const { offered, asked } of cases) {
+    const nodes = ({ version }: { readonly version: string }) =>
+      version > offered ? { headers, status: 400 } : { headers, body: [node] }
+    const server = await startApiServer({ 'GET /nodes': nodes, 'GET /info': info }, offered)
+    const { out } = await run(['-H', server.host, 'node', 'ls'])
+    t.match(out, 'n1-id *', `${offered}: the connected node is marked`)
+    const got = server.requests.filter((request) => request.path === '/nodes')
+    t.same(
+      got.map((request) => request.version),
+      asked,
+      offered,
+    )
+    await server.close()
+  }
+})
