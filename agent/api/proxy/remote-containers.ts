@@ -43,18 +43,19 @@ const nodesMax = 256
  * request goes to the local engine.
  */
 export function createRemoteContainers(backend: ControlApi, local: EngineProxy): RemoteContainers {
-  const engines = new Map<NodeId, EngineProxy>()
+  const engines = new Map<NodeId, { readonly engine: EngineProxy; readonly description: unknown }>()
   const execs = new Map<string, EngineProxy>()
   const remote = (nodeId: NodeId): EngineProxy => {
     const known = engines.get(nodeId)
-    if (known !== undefined) return known
-    const node = backend.stale().view.get('node', nodeId)
+    const description = backend.stale().view.get('node', nodeId)?.description
+    // A proxy remembers the agent's API version, which a rollback of that agent lowers.
+    if (known !== undefined && known.description === description) return known.engine
     const engine = new EngineProxy({
-      name: `node ${node?.description?.hostname ?? nodeId}`,
+      name: `node ${description?.hostname ?? nodeId}`,
       connect: (signal) => backend.openApi(nodeId, signal),
     })
     keep(engines, nodesMax)
-    engines.set(nodeId, engine)
+    engines.set(nodeId, { engine, description })
     return engine
   }
   const agentOf = (nodeId: NodeId): EngineProxy => {
