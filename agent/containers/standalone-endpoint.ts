@@ -66,6 +66,7 @@ export function discardedSettings(config: unknown): readonly string[] {
     LinkLocalIPs: list(record(fields['IPAMConfig'])['LinkLocalIPs']).length > 0,
     GwPriority: number(fields['GwPriority']) !== 0,
     DriverOpts: Object.keys(record(fields['DriverOpts'])).length > 0,
+    Links: list(fields['Links']).length > 0,
   }).flatMap(([name, isAsked]) => (isAsked ? [name] : []))
 }
 

@@ -68,6 +68,10 @@ function checkSupported(body: JsonRecord): void {
   if (!['', 'bridge'].includes(driver)) {
     throw unsupported(`network driver ${driver}`, 'use bridge, or overlay in a cluster')
   }
+  const remedy = 'give the options to the network that the containers use'
+  if (body['ConfigOnly'] === true) throw unsupported('--config-only', remedy)
+  if (text(record(body['ConfigFrom'])['Network']) !== '') throw unsupported('--config-from', remedy)
+  if (body['EnableIPv4'] === false) throw unsupported('--ipv4=false', 'omit the option')
   if (body['EnableIPv6'] === true) {
     throw unsupported('IPv6 on a local network', 'create a cluster network with --driver overlay')
   }

@@ -12,7 +12,14 @@
 //   client 1.42, older engine    anonymous     listed and removed one by one; with `all`, forwarded without that filter
 
 import { CodedError } from '../../../core/base/error.ts'
-import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
+import {
+  type JsonRecord,
+  list,
+  number,
+  record,
+  text,
+  texts,
+} from '../../../core/base/loose-json.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import { decideDestruction } from '../../../core/object/volume/destruction.ts'
 import { findReservation } from '../../../core/object/volume/reservation.ts'
@@ -29,8 +36,21 @@ import {
 } from '../../../core/store/query.ts'
 import { isOlder } from '../../base/api-version.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { isOn, param, sendJson, sendJsonText, sendNothing } from '../http/request-context.ts'
-import { type EngineAnswer, type EngineJsonRequest, engineTimeoutMs, isObject } from './engine.ts'
+import {
+  isOn,
+  param,
+  readBody,
+  sendJson,
+  sendJsonText,
+  sendNothing,
+} from '../http/request-context.ts'
+import {
+  type EngineAnswer,
+  type EngineJsonRequest,
+  engineTimeoutMs,
+  isObject,
+  parseObject,
+} from './engine.ts'
 import { passThrough } from './pass-through.ts'
 
 /** From this API version on, pruning keeps named volumes by default. */
@@ -76,6 +96,25 @@ function readBoolean(word: string): boolean {
   if (/^(0|f|F|false|FALSE|False)$/.test(word)) return false
   const text = `invalid filter 'all': strconv.ParseBool: parsing ${JSON.stringify(word)}: invalid syntax`
   throw new CodedError('bad-request', text)
+}
+
+/** POST /volumes/create */
+export async function createVolume(call: ClusterRequestContext): Promise<void> {
+  const bytes = await readBody(call)
+  refuseClusterVolume(parseObject(bytes.toString('utf8')) ?? {})
+  await passThrough(call.api.engine, call.request, call.response, bytes)
+}
+
+/**
+ * Throws `not-supported` for a request to create one of Swarm's CSI volumes. An engine would create
+ * a local volume instead, or a volume in its own swarm.
+ */
+export function refuseClusterVolume(body: JsonRecord): void {
+  if (!isObject(body['ClusterVolumeSpec'])) return
+  throw new CodedError(
+    'not-supported',
+    'cluster volumes (ClusterVolumeSpec) are not supported: omit --type, --scope, --sharing, --group, --availability, --limit-bytes and --required-bytes; to share files between nodes, use an NFS volume with --opt type=nfs',
+  )
 }
 
 /**

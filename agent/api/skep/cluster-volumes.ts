@@ -51,6 +51,7 @@ import {
   type PrunedVolume,
   pruneEach,
   readVolumePrune,
+  refuseClusterVolume,
   refuseReserved,
   releaseLocalDirectory,
   releaseVolumes,
@@ -366,6 +367,7 @@ function recordedVolume(
 export async function createClusterVolume(call: ClusterRequestContext): Promise<void> {
   const { all, view } = await membersOf(call)
   const body = record(await readJson(call))
+  refuseClusterVolume(body)
   const isChosen = (call.query.get('node') ?? '') !== ''
   const places = view?.get('volume', text(body['Name']))?.places ?? []
   const labels = texts(body['Labels'])

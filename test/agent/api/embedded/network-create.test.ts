@@ -38,6 +38,9 @@ t.test('an unsupported or invalid setting is rejected with an error that names i
   const rows = [
     { given: { Driver: 'macvlan' }, code: 'not-supported', message: /network driver macvlan/ },
     { given: { EnableIPv6: true }, code: 'not-supported', message: /IPv6/ },
+    { given: { ConfigOnly: true }, code: 'not-supported', message: /--config-only/ },
+    { given: { ConfigFrom: { Network: 'lan' } }, code: 'not-supported', message: /--config-from/ },
+    { given: { EnableIPv4: false }, code: 'not-supported', message: /--ipv4/ },
     { given: { Options: { x: 'y' } }, code: 'not-supported', message: /network option x/ },
     { given: withSubnet({ Subnet: '10.5.0.0/16' }), code: 'forbidden', message: /Pool overlaps/ },
     { given: withSubnet({ Subnet: 'fd00::/64' }), code: 'bad-request', message: /invalid subnet/ },
