@@ -11,6 +11,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { readLines } from '../../net/base/streams.ts'
+import { isOlder } from '../base/api-version.ts'
 import { stackEvents } from './access/stack-status.ts'
 import { type ClusterRequestContext, isRestricted, stackOf, unscoped } from './cluster-context.ts'
 import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
@@ -58,7 +59,9 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
   const isPast = until !== undefined && until <= nowMs
 
   const shown = eventsOfClient(call)
-  const merge = startMerge(call, pastEvents(call, { filters, since, until, kinds }).flatMap(shown))
+  const type = contentTypeOf(call)
+  const past = pastEvents(call, { filters, since, until, kinds }).flatMap(shown)
+  const merge = startMerge(call, past, type === sequenceType ? '\x1e' : '')
   const stopListening = isPast
     ? undefined
     : call.api.events.listen((event) => {
@@ -70,7 +73,7 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
       : setTimeout(() => merge.endOurs(), Math.min(until - nowMs, timerMsMax))
   if (isPast) merge.endOurs()
   try {
-    call.response.writeHead(200, { 'Content-Type': 'application/json' })
+    call.response.writeHead(200, { 'Content-Type': type })
     call.response.flushHeaders()
     await copyEngine(call, merge)
     await merge.ended
@@ -81,6 +84,24 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
     merge.close()
   }
   call.response.end()
+}
+
+/** Each event of this type starts with a record separator (RFC 7464). */
+const sequenceType = 'application/json-seq'
+
+/** Returns the format that the client prefers in its Accept header, from API 1.52 on. */
+function contentTypeOf({ request, version }: ClusterRequestContext): string {
+  const accepted = isOlder(version, '1.52') ? [] : (request.headers.accept ?? '').split(',')
+  const [best] = accepted
+    .map((entry) => ({
+      type: entry.replace(/;.*/, '').trim(),
+      weight: Number(/;\s*q=([\d.]+)/.exec(entry)?.[1] ?? 1),
+    }))
+    .filter(
+      ({ type, weight }) => weight > 0 && ['application/x-ndjson', sequenceType].includes(type),
+    )
+    .toSorted((one, other) => other.weight - one.weight)
+  return best?.type ?? 'application/json'
 }
 
 function eventsOfClient(
@@ -125,13 +146,17 @@ interface Merge {
   readonly close: () => void
 }
 
-function startMerge(call: ClusterRequestContext, past: readonly ClusterEvent[]): Merge {
+function startMerge(
+  call: ClusterRequestContext,
+  past: readonly ClusterEvent[],
+  prefix: string,
+): Merge {
   const waiting = [...past]
   const over = Promise.withResolvers<void>()
   call.signal.addEventListener('abort', () => over.resolve(), { once: true })
   const write = (line: string): void => {
     if (call.response.destroyed) return
-    call.response.write(`${line}\n`)
+    call.response.write(`${prefix}${line}\n`)
     if (call.response.writableLength > unreadBytesMax) call.response.destroy()
   }
   const release = (upToMs: number): void => {

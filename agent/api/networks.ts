@@ -6,15 +6,18 @@
 //                  -> an engine network    forwarded to the engine
 //                  -> several networks     rejected with Docker's "ambiguous" error
 
+import { holdsAddresses } from '../../core/allocate/addresses.ts'
+import { addressesOn } from '../../core/allocate/slot-addresses.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
-import { asId, isId } from '../../core/base/id.ts'
-import { record, text, texts } from '../../core/base/loose-json.ts'
+import { asId, isId, type NetworkId } from '../../core/base/id.ts'
+import { number, record, text, texts } from '../../core/base/loose-json.ts'
 import { shellWord } from '../../core/base/shell-word.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import { composeProjectLabel } from '../../core/object/container-labels.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import { objectLabelWarnings } from '../../core/spec/ignored-labels.ts'
 import { isClusterNetwork, parseNetworkSpec } from '../../core/spec/network-json.ts'
+import { formatNetworkStatus, networkStatusVersion } from '../../core/spec/network-status-json.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { isOlder } from '../base/api-version.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
@@ -25,6 +28,7 @@ import { param, readBodyJson, readFlag, sendJson, sendNothing } from './http/req
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from './network-filters.ts'
 import { parseObject } from './proxy/engine.ts'
 import { type EngineNetwork, engineNetworks, pruneEngine } from './proxy/engine-networks.ts'
+import { requireEndpointFields, requireVersion } from './proxy/older-engines.ts'
 import { passBody, passThrough } from './proxy/pass-through.ts'
 
 /** GET /networks lists the cluster's networks first, as Docker does. */
@@ -57,7 +61,7 @@ export async function inspectNetwork(call: ClusterRequestContext): Promise<void>
   const found = await findNetwork(call, scope)
   if (found.type === 'engine') return passThrough(call.api.engine, call.request, call.response)
   const local = call.api.backend.overlay().networks.get(found.network.id)
-  const document = { ...found.network.json }
+  const document = { ...found.network.json, ...statusOf(call, found.network.id) }
   if (local === undefined) return sendJson(call, 200, document)
   const { list } = await reachableNetworks(call, '')
   const helper = list.find(({ helps }) => helps === found.network.id)
@@ -68,6 +72,22 @@ export async function inspectNetwork(call: ClusterRequestContext): Promise<void>
     Peers: peersOf(call, local),
     ...(isVerbose ? { Services: servicesOf(call, local) } : {}),
   })
+}
+
+/** Counts a cluster network's addresses. Only a manager knows all of them. */
+function statusOf(call: ClusterRequestContext, id: NetworkId): object {
+  const { backend } = call.api
+  if (isOlder(call.version, networkStatusVersion) || !backend.state().isManager) return {}
+  const { view } = backend.stale()
+  const tasks = view.tasksOfNetwork(id).filter((task) => holdsAddresses(view, task))
+  const vips = view.all('service').flatMap(({ endpoint }) => endpoint.virtualIps)
+  const attachments = view.all('attachment').filter(({ networkId }) => networkId === id)
+  const used = [
+    ...tasks.flatMap((task) => addressesOn(task, id)),
+    ...vips.filter(({ networkId }) => networkId === id).map(({ address }) => address),
+    ...attachments.flatMap(({ addresses }) => addresses),
+  ]
+  return { Status: formatNetworkStatus(view.get('network', id)?.ipam ?? [], used) }
 }
 
 /**
@@ -89,6 +109,7 @@ export async function createNetwork(call: ClusterRequestContext): Promise<void> 
       const problem = `only an administrator can create the local network ${name}: use the driver overlay`
       throw new CodedError('forbidden', problem)
     }
+    if (record(body)['EnableIPv4'] === false) await requireVersion(call, 'EnableIPv4', '1.48')
     const facts = await engine.facts()
     const isUnchecked =
       facts !== undefined &&
@@ -202,12 +223,19 @@ async function prunable(
 /** POST /networks/{id}/connect connects a standalone container to a network. */
 export async function connectNetwork(call: ClusterRequestContext): Promise<void> {
   const { value: body, bytes } = await readBodyJson(call)
+  const config = record(body)['EndpointConfig']
+  await requireEndpointFields(call, config)
+  const hasPriority = number(record(config)['GwPriority']) !== 0 && !isOlder(call.version, '1.48')
+  if (hasPriority && (await call.api.engine.facts())?.isBuiltIn) {
+    const problem =
+      'the built-in runtime supports --gw-priority only for a new container: create the container with --network name=NETWORK,gw-priority=N'
+    throw new CodedError('not-supported', problem)
+  }
   const found = await findNetwork(call, '')
   if (found.type === 'engine') {
     return passThrough(call.api.engine, call.request, call.response, bytes)
   }
   const container = textOf(body, 'Container')
-  const config = (body as Readonly<Record<string, unknown>>)['EndpointConfig']
   checkAttachable(found.network)
   await call.api.backend.connectContainer({
     networkId: found.network.id,

@@ -76,6 +76,7 @@ const backupSchedule = () => import('./skep/backup-schedule.ts')
 const encryptedSecrets = () => import('./skep/encrypted-secrets.ts')
 const accessLog = () => import('./skep/access-log.ts')
 const overview = () => import('./skep/overview.ts')
+const olderEngines = () => import('./proxy/older-engines.ts')
 const pushes = () => import('./proxy/pushes.ts')
 const webUi = () => import('./skep/web-ui.ts')
 const upgrade = () => import('./skep/upgrade.ts')
@@ -236,6 +237,15 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /networks/{id}/connect', lazy(networks, 'connectNetwork')),
   route('admin', 'POST /networks/{id}/disconnect', lazy(networks, 'disconnectNetwork')),
 
+  route('admin', 'GET /system/df', lazy(olderEngines, 'showDiskUse')),
+  route('admin', 'GET /images/json', lazy(olderEngines, 'listImages')),
+  route('admin', 'GET /images/get', lazy(olderEngines, 'saveImages')),
+  route('admin', 'GET /images/{name*}/get', lazy(olderEngines, 'saveImages')),
+  route('admin', 'GET /images/{name*}/json', lazy(olderEngines, 'inspectImage')),
+  route('admin', 'GET /images/{name*}/history', lazy(olderEngines, 'showImageHistory')),
+  route('admin', 'POST /build/prune', lazy(olderEngines, 'pruneBuilds')),
+
+  route('admin', 'POST /volumes/create', lazy(volumes, 'createVolume')),
   route('admin', 'POST /volumes/prune', lazy(volumes, 'pruneVolumes')),
   route('admin', 'DELETE /volumes/{name}', lazy(volumes, 'removeVolume')),
 

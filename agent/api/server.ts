@@ -11,7 +11,7 @@ import { AssertionError } from '../../core/base/assert.ts'
 import { CodedError, formatError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { Author } from '../../core/object/access/author.ts'
-import { isOlder } from '../base/api-version.ts'
+import { apiVersionNewest } from '../base/api-version.ts'
 import { socketBackend } from './access/authored.ts'
 import type { ControlApi } from './backend.ts'
 import type { ApiContext, Gate } from './cluster-context.ts'
@@ -19,7 +19,7 @@ import { createEventLog } from './event-log.ts'
 import { createHttpListener, type HttpListener } from './http/http-listener.ts'
 import { answerRequest, type Failure, type HttpApi, statusOf } from './http/request-handler.ts'
 import { checkPath, removeStale, setSocketPermissions } from './http/socket-file.ts'
-import { checkVersion, offeredVersion, pathOf, splitVersion } from './http/version.ts'
+import { checkVersion, defaultVersion, pathOf, splitVersion } from './http/version.ts'
 import { EngineProxy } from './proxy/engine.ts'
 import { forwardWhenThawed } from './proxy/exec-turns.ts'
 import { passThrough, passUpgrade, refuseUpgrade } from './proxy/pass-through.ts'
@@ -149,14 +149,15 @@ function httpApi(api: ApiContext, gate: Gate): HttpApi<{ readonly api: ApiContex
 }
 
 /**
- * Returns the requested API version, or the newest offered version by default. Throws `bad-request`
+ * Returns the requested API version, or the default version. Throws `bad-request`
  * for an unsupported version.
  */
 async function negotiateVersion(api: ApiContext, asked: string | undefined): Promise<string> {
-  let offered = offeredVersion(api.engine.known()?.apiVersion)
-  if (asked === undefined) return offered
-  if (isOlder(offered, asked)) offered = offeredVersion((await api.engine.facts())?.apiVersion)
-  checkVersion(asked, offered)
+  if (asked === undefined) {
+    const facts = api.engine.known()
+    return defaultVersion(facts?.isBuiltIn ? undefined : facts?.apiVersion)
+  }
+  checkVersion(asked)
   return asked
 }
 
@@ -169,7 +170,7 @@ function setHeaders(api: ApiContext, response: ServerResponse): void {
   const facts = api.engine.known()
   const { agentVersion, nodeId } = api.backend.state()
   const engineVersion = facts?.version ?? agentVersion
-  response.setHeader('Api-Version', offeredVersion(facts?.apiVersion))
+  response.setHeader('Api-Version', apiVersionNewest)
   response.setHeader('Docker-Experimental', 'false')
   response.setHeader('Ostype', 'linux')
   response.setHeader('Server', `Docker/${engineVersion} (linux)`)

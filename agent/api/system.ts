@@ -9,12 +9,11 @@ import type { Cluster } from '../../core/object/cluster.ts'
 import { defaultClusterSpec } from '../../core/object/defaults.ts'
 import { type ClusterTrust, formatClusterInfo } from '../../core/spec/cluster-json.ts'
 import type { View } from '../../core/store/view.ts'
-import { apiVersionMin } from '../base/api-version.ts'
+import { apiVersionMin, apiVersionNewest } from '../base/api-version.ts'
 import { commit, libraryVersions } from '../base/version.ts'
 import type { ControlApi, LocalState } from './backend.ts'
 import { type ClusterRequestContext, isRestricted } from './cluster-context.ts'
 import { sendJson } from './http/request-context.ts'
-import { offeredVersion } from './http/version.ts'
 import { isObject } from './proxy/engine.ts'
 import { clusterTls, isRotating } from './tls.ts'
 
@@ -33,7 +32,6 @@ const pingTimeoutMs = 1_000
 export async function ping(call: ClusterRequestContext): Promise<void> {
   const { response } = call
   const engine = await pingEngine(call)
-  response.setHeader('Api-Version', offeredVersion(call.api.engine.known()?.apiVersion))
   if (engine.builderVersion !== undefined) {
     response.setHeader('Builder-Version', engine.builderVersion)
   }
@@ -95,14 +93,13 @@ export async function version(call: ClusterRequestContext): Promise<void> {
   const { engine, backend } = call.api
   const { agentVersion } = backend.state()
   const facts = await engine.facts()
-  const offered = offeredVersion(facts?.apiVersion)
   const document: Document = facts?.document ?? ownVersion(agentVersion)
   const parts = Array.isArray(document['Components']) ? (document['Components'] as unknown[]) : []
   const own = {
     Name: 'Skep',
     Version: agentVersion,
     Details: {
-      ApiVersion: offered,
+      ApiVersion: apiVersionNewest,
       MinAPIVersion: apiVersionMin,
       GitCommit: commit,
       ...libraryVersions(),
@@ -111,7 +108,7 @@ export async function version(call: ClusterRequestContext): Promise<void> {
   sendJson(call, 200, {
     ...document,
     Components: [...parts, own],
-    ApiVersion: offered,
+    ApiVersion: apiVersionNewest,
     MinAPIVersion: apiVersionMin,
   })
 }

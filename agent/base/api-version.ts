@@ -7,17 +7,14 @@
  */
 export const apiVersionMin = '1.24'
 
-/**
- * The agent offers at least this API version, even if its engine is older. Docker 29's client
- * requires 1.44, and it can set the OOM score of a service only with 1.46 or newer.
- */
-export const apiVersionFloor = '1.46'
-
-/** The newest API version that the agent's own routes support. */
+/** The API version that the agent and the built-in engine offer, even if Docker is older. */
 export const apiVersionNewest = '1.52'
 
-/** The API version of the built-in engine. */
-export const ownEngineVersion = apiVersionFloor
+/**
+ * The version of the response to a request without a version, unless the node's Docker is newer.
+ * It does not rise with `apiVersionNewest`, because such clients cannot ask for an older format.
+ */
+export const apiVersionDefault = '1.46'
 
 /**
  * The newest API version that the agent normally uses in requests to Docker. A request uses a newer

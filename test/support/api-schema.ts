@@ -53,6 +53,8 @@ const undocumented = [
   /^Services$/,
   // Engines with API 1.48 or later return this field for every requested version.
   /^(\[\]\.)?EnableIPv4$/,
+  // API 1.52 added this field to networks.
+  /^Status$/,
   // The execution driver was configurable before API 1.25.
   /^ExecutionDriver$/,
   // The specification spells this field Id for secrets and configs.

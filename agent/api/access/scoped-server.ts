@@ -29,7 +29,8 @@ const unansweredChecksMax = 60
 /** The number of refusals that are logged for one connection, so that a loop cannot fill the log. */
 const loggedRefusalsMax = 20
 
-const classified = [...routes, ...imageRoutes]
+/** The image routes come first, because one of them replaces a route for administrators. */
+const classified = [...imageRoutes, ...routes]
 const findRestrictedRoute = createRouter(classified)
 
 export interface ScopedServerOptions {

@@ -31,6 +31,7 @@ import type {
   PublishedHostPort,
 } from '../../containers/container-config.ts'
 import { limitsOf } from '../../containers/task-container.ts'
+import { gatewayPriority } from './endpoint-json.ts'
 import { readRestartPolicy } from './restarts.ts'
 
 export interface CreateContext {
@@ -383,7 +384,12 @@ function networkOf(
   const ownPlace = mac === '' ? [] : [{ addresses: [], mac }]
   if (endpoints.length === 0) return { network: 'own', endpoints: ownPlace }
   const onBridge = 'bridge' in places ? [{ addresses: [], mac }] : []
-  return { network: 'own', endpoints: [...endpoints, ...onBridge] }
+  // The first endpoint that has a gateway provides the default route.
+  const priorities = [...names, 'bridge'].map((name) => gatewayPriority(places[name]))
+  const ordered = [...endpoints, ...onBridge]
+    .map((endpoint, at) => ({ endpoint, priority: priorities[at] ?? 0 }))
+    .toSorted((one, other) => other.priority - one.priority)
+  return { network: 'own', endpoints: ordered.map(({ endpoint }) => endpoint) }
 }
 
 // Unsupported options

@@ -5,12 +5,13 @@
 import { join } from 'node:path'
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import { formatHumanDuration, formatTime } from '../../../core/base/time.ts'
+import { isOlder } from '../../base/api-version.ts'
 import { commandOf, type ResolvedConfig } from '../../containers/runtime/container.ts'
 import type { Container } from '../../containers/runtime/containers.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import { formatConfig, formatHostConfig } from './config-json.ts'
 import { formatEndpoints, formatNetworkSettings, networkMode, portRows } from './endpoint-json.ts'
-import type { EngineParts } from './request-context.ts'
+import type { EngineParts, EngineView } from './request-context.ts'
 
 const never = '0001-01-01T00:00:00Z'
 
@@ -25,8 +26,11 @@ export function stateOf(
 }
 
 /** Formats one entry of GET /containers/json. */
-export function formatContainerRow(parts: EngineParts, container: Container): object {
+export function formatContainerRow(call: EngineView, container: Container): object {
+  const { parts } = call
   const { config } = container
+  const health = parts.runtime.health.stateOf(config.id)
+  const Health = { Status: health?.status ?? 'none', FailingStreak: health?.failures ?? 0 }
   return {
     Id: config.id,
     Names: [`/${config.name}`],
@@ -38,8 +42,9 @@ export function formatContainerRow(parts: EngineParts, container: Container): ob
     Labels: config.labels,
     State: stateOf(parts, container),
     Status: statusText(parts, container),
+    ...(isOlder(call.version, '1.52') ? {} : { Health }),
     HostConfig: { NetworkMode: networkMode(parts, config) },
-    NetworkSettings: { Networks: formatEndpoints(parts, container, { hasNames: false }) },
+    NetworkSettings: { Networks: formatEndpoints(call, container, { hasNames: false }) },
     Mounts: formatMounts(parts, config),
   }
 }
@@ -84,7 +89,8 @@ function formatMounts(parts: EngineParts, { id, mounts }: ResolvedConfig): reado
 }
 
 /** Formats the response of GET /containers/{id}/json. */
-export function formatContainer(parts: EngineParts, container: Container): object {
+export function formatContainer(call: EngineView, container: Container): object {
+  const { parts } = call
   const { config, state } = container
   const [path = '', ...args] = commandOf(config)
   const execIds = parts.executions.idsOf(config.id)
@@ -141,6 +147,6 @@ export function formatContainer(parts: EngineParts, container: Container): objec
     GraphDriver: { Name: 'overlay2', Data: { UpperDir: join(directory, 'upper') } },
     Mounts: formatMounts(parts, config),
     Config: formatConfig(parts, config),
-    NetworkSettings: formatNetworkSettings(parts, container),
+    NetworkSettings: formatNetworkSettings(call, container),
   }
 }

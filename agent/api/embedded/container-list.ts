@@ -46,7 +46,7 @@ export async function listContainers(call: EngineRequestContext): Promise<void> 
   const shown = limit > 0 ? found.slice(0, limit) : found
   const hasSizes = isOn(call, 'size')
   const rows = shown.map(async (container) => ({
-    ...formatContainerRow(call.parts, container),
+    ...formatContainerRow(call, container),
     ...(hasSizes ? await sizesOf(call.parts, container.config) : {}),
   }))
   sendJson(call, 200, await Promise.all(rows))

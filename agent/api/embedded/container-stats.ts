@@ -6,6 +6,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import { formatTime } from '../../../core/base/time.ts'
+import { isOlder } from '../../base/api-version.ts'
 import { drained } from '../../base/drained.ts'
 import type { Container } from '../../containers/runtime/containers.ts'
 import type { InterfaceUse } from '../../containers/runtime/processes.ts'
@@ -59,7 +60,9 @@ export async function containerStats(call: EngineRequestContext): Promise<void> 
     const isLast = !isStream && (isSingle || count === 2)
     if (isStream || isLast) {
       const names = { id: config.id, name: `/${container.config.name}` }
-      const json = { ...now, ...names, preread: before.read, precpu_stats: before.cpu_stats }
+      const system = isOlder(call.version, '1.52') ? {} : { os_type: 'linux' }
+      const earlier = { preread: before.read, precpu_stats: before.cpu_stats }
+      const json = { ...now, ...names, ...system, ...earlier }
       // Wait for a slow client instead of buffering samples.
       if (!call.response.write(`${JSON.stringify(json)}\n`)) await drained(call.response)
     }

@@ -21,7 +21,6 @@ import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import { checkLogDriver } from '../../containers/runtime/drivers/log-formats.ts'
 import { resolveConfig } from '../../containers/runtime/resolve-config.ts'
 import { parseSignal } from '../../containers/runtime/signals.ts'
-import { discardedSettings } from '../../containers/standalone-endpoint.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { matchesPrune } from '../network-filters.ts'
 import { parseCreateRequest, readLimits } from './container-create.ts'
@@ -29,6 +28,7 @@ import { requireContainer } from './container-find.ts'
 import { formatContainer, stateOf } from './container-json.ts'
 import { sizesOf } from './disk-use.ts'
 import { readSize } from './exec.ts'
+import { containerWarnings } from './ignored-fields.ts'
 import { allocateEndpoint } from './networks.ts'
 import { nextEvent } from './next-event.ts'
 import type { EngineRequestContext } from './request-context.ts'
@@ -78,29 +78,9 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
     Warnings: [
       ...foreign,
       ...runtime.cgroups.discarded(config.limits),
-      ...endpointWarnings(body['NetworkingConfig']),
-      ...cgroupWarnings(body['HostConfig']),
+      ...containerWarnings(body, config),
     ],
   })
-}
-
-function cgroupWarnings(host: unknown): readonly string[] {
-  const parent = text(record(host)['CgroupParent'])
-  if (parent === '') return []
-  return [`The built-in runtime ignores the parent cgroup ${parent}, so its limits do not apply.`]
-}
-
-/**
- * Returns warnings about unsupported settings of network endpoints. They are warnings rather than
- * errors, because Skep's first release accepted these settings and existing setups must keep
- * working.
- */
-function endpointWarnings(networking: unknown): readonly string[] {
-  const endpoints = Object.values(record(record(networking)['EndpointsConfig']))
-  return [...new Set(endpoints.flatMap(discardedSettings))].map(
-    (name) =>
-      `The endpoint setting ${name} is ignored because the built-in runtime does not support it. Use a node with Docker if you need it.`,
-  )
 }
 
 /**
@@ -126,7 +106,7 @@ function checkName(name: string): void {
 /** GET /containers/{id}/json */
 export async function inspectContainer(call: EngineRequestContext): Promise<void> {
   const container = requireContainer(call, param(call))
-  const json = formatContainer(call.parts, container)
+  const json = formatContainer(call, container)
   const sizes = isOn(call, 'size') ? await sizesOf(call.parts, container.config) : {}
   sendJson(call, 200, { ...json, ...sizes })
 }

@@ -1,14 +1,15 @@
 // Formats a container's networks and ports as JSON for Docker's API.
 
 import type { NetworkId } from '../../../core/base/id.ts'
-import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
+import { type JsonRecord, number, record, text } from '../../../core/base/loose-json.ts'
+import { isOlder } from '../../base/api-version.ts'
 import { sha256Hex } from '../../base/sha256.ts'
 import type { ContainerEndpoint } from '../../containers/container-config.ts'
 import type { ResolvedConfig } from '../../containers/runtime/container.ts'
 import type { Container } from '../../containers/runtime/containers.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import type { RuntimeNetwork } from '../../containers/runtime/network/network.ts'
-import type { EngineParts } from './request-context.ts'
+import type { EngineParts, EngineView } from './request-context.ts'
 
 /** A network as the API names it. The ID of a predefined network is its name. */
 interface NamedNetwork {
@@ -43,8 +44,8 @@ export function networkMode(parts: EngineParts, config: ResolvedConfig): string 
 }
 
 /** Formats NetworkSettings of an inspected container. */
-export function formatNetworkSettings(parts: EngineParts, container: Container): object {
-  const Networks = formatEndpoints(parts, container, { hasNames: true })
+export function formatNetworkSettings(call: EngineView, container: Container): object {
+  const Networks = formatEndpoints(call, container, { hasNames: true })
   const { config, state } = container
   // Docker repeats only the default bridge here. Releases of Skep repeat the first network.
   const first = Networks['bridge'] ?? Object.values(Networks)[0]
@@ -56,7 +57,7 @@ export function formatNetworkSettings(parts: EngineParts, container: Container):
     Bridge: '',
     SandboxID: state.pid === 0 ? '' : config.id,
     SandboxKey: state.pid === 0 ? '' : `/proc/${state.pid}/ns/net`,
-    Ports: portMap(parts, container),
+    Ports: portMap(call.parts, container),
     HairpinMode: false,
     LinkLocalIPv6Address: '',
     LinkLocalIPv6PrefixLen: 0,
@@ -81,12 +82,13 @@ const noAddresses = {
 
 /** Formats the endpoints by network name. Docker's container list omits their DNS names. */
 export function formatEndpoints(
-  parts: EngineParts,
+  { parts, version }: EngineView,
   { config, state }: Container,
   { hasNames }: { readonly hasNames: boolean },
 ): Readonly<Record<string, JsonRecord>> {
   const networking = record(loadCreateRequest(parts, config.id)['NetworkingConfig'])
-  const requested = Object.values(record(networking['EndpointsConfig'])).map(requestedAddress)
+  const asked = record(networking['EndpointsConfig'])
+  const requested = Object.values(asked).map(requestedAddress)
   const entries = networksOf(parts, config).map(({ id, name, driver, endpoint }) => {
     const network = endpoint && parts.runtime.networks.find(endpoint.networkId)
     const [ip4, ip6] = [addressOn(network, endpoint, 4), addressOn(network, endpoint, 6)]
@@ -111,6 +113,9 @@ export function formatEndpoints(
       NetworkID: id,
       ...(state.pid === 0 ? noAddresses : addresses),
       DriverOpts: null,
+      ...(isOlder(version, '1.48')
+        ? {}
+        : { GwPriority: gatewayPriority(asked[name] ?? asked[id]) }),
       DNSNames: hasNames && endpoint?.networkId !== undefined ? [...new Set(dnsNames)] : null,
     }
     return [name, json] as const
@@ -121,6 +126,11 @@ export function formatEndpoints(
 /** Returns the IPv4 address that a client's EndpointSettings ask for, or ''. */
 export function requestedAddress(settings: unknown): string {
   return text(record(record(settings)['IPAMConfig'])['IPv4Address'])
+}
+
+/** Returns the priority in a client's EndpointSettings. The highest provides the default route. */
+export function gatewayPriority(settings: unknown): number {
+  return number(record(settings)['GwPriority'])
 }
 
 export function endpointId(containerId: string, networkId: string): string {

@@ -2,21 +2,22 @@
 
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { parseTime } from '../../../core/base/time.ts'
+import { isOlder } from '../../base/api-version.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
 
 /** Formats one entry of GET /images/json. */
-export function formatImageRow(image: StoredImage): object {
+export function formatImageRow(image: StoredImage, version: string): object {
   const [tags, digests] = namesOf(image)
-  const isNameless = tags.length === 0
+  // Older clients list an untagged image only if it has placeholder names.
+  const hasPlaceholders = tags.length === 0 && isOlder(version, '1.43')
   return {
     Containers: -1,
     Created: createdSeconds(image),
     Id: image.id,
     Labels: record(image.document.json['config'])['Labels'] ?? null,
     ParentId: '',
-    // Older clients list an untagged image only if it has these placeholder names.
-    RepoDigests: isNameless && digests.length === 0 ? ['<none>@<none>'] : digests,
-    RepoTags: isNameless ? ['<none>:<none>'] : tags,
+    RepoDigests: hasPlaceholders && digests.length === 0 ? ['<none>@<none>'] : digests,
+    RepoTags: hasPlaceholders ? ['<none>:<none>'] : tags,
     SharedSize: -1,
     Size: image.sizeBytes,
     VirtualSize: image.sizeBytes,

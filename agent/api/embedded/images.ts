@@ -4,7 +4,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
 import { parseDuration, parseTime } from '../../../core/base/time.ts'
-import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
+import { formatImage, imageFault, parseImage, splitReference } from '../../../core/spec/image.ts'
 import {
   checkFilters,
   matchesLabels,
@@ -13,13 +13,16 @@ import {
   readSwitch,
 } from '../../../core/store/query.ts'
 import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
+import { isOlder } from '../../base/api-version.ts'
 import { drained } from '../../base/drained.ts'
 import { clientPattern } from '../../base/pattern.ts'
 import { type Removed, repositoryOf } from '../../containers/images/image-removal.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
 import type { PullProgress } from '../../containers/images/incoming-image.ts'
 import { parsePlatform } from '../../containers/images/platform.ts'
+import { requirePlatforms } from '../http/platforms.ts'
 import { isOn, param, readJson, sendJson } from '../http/request-context.ts'
+import { countContainers, measureLayers } from './disk-use.ts'
 import { applyChanges } from './image-changes.ts'
 import {
   createdSeconds,
@@ -85,17 +88,23 @@ export async function listImages(call: EngineRequestContext): Promise<void> {
     .map((image) => onlyMatching(image, patterns))
     .filter((image) => patterns.length === 0 || image.references.length > 0)
   rows.sort((left, right) => createdSeconds(right) - createdSeconds(left))
-  sendJson(call, 200, rows.map(formatImageRow))
+  const layers = isOn(call, 'shared-size') ? measureLayers(call.parts) : undefined
+  const formatted = rows.map((image) => ({
+    ...formatImageRow(image, call.version),
+    ...(layers && { SharedSize: layers.sharedBytesOf(image) }),
+    ...(isOlder(call.version, '1.51') ? {} : { Containers: countContainers(call.parts, image) }),
+  }))
+  sendJson(call, 200, formatted)
 }
 
 /** GET /images/{name}/json */
 export async function inspectImage(call: EngineRequestContext): Promise<void> {
-  sendJson(call, 200, formatImageInspect(present(call, param(call))))
+  sendJson(call, 200, formatImageInspect(presentFor(call, param(call))))
 }
 
 /** GET /images/{name}/history */
 export async function imageHistory(call: EngineRequestContext): Promise<void> {
-  const image = present(call, param(call))
+  const image = presentFor(call, param(call))
   sendJson(call, 200, formatHistory(image, call.parts.images.layerBytes(image.id)))
 }
 
@@ -174,6 +183,11 @@ async function importImage(call: EngineRequestContext): Promise<void> {
  * Such images are eventually garbage-collected.
  */
 export async function loadImages(call: EngineRequestContext): Promise<void> {
+  if (call.query.has('platform')) {
+    const message =
+      'load --platform is not supported by the built-in runtime: omit --platform, or select the platform with save --platform'
+    throw new CodedError('not-supported', message)
+  }
   const isQuiet = isOn(call, 'quiet')
   await streamJson(call, async (write) => {
     const loaded = await call.parts.images.load(call.request, {
@@ -199,7 +213,8 @@ export async function saveImages(call: EngineRequestContext): Promise<void> {
   const names = call.params.length > 0 ? call.params : call.query.getAll('names')
   if (names.length === 0) throw new CodedError('bad-request', 'no image names were specified')
   const archive = call.parts.images.save(names)
-  const saved = new Map(names.map((name) => present(call, name)).map((image) => [image.id, image]))
+  const images = names.map((name) => presentFor(call, name))
+  const saved = new Map(images.map((image) => [image.id, image]))
   const { response } = call
   response.writeHead(200, { 'Content-Type': 'application/x-tar' })
   for await (const bytes of archive) {
@@ -222,6 +237,7 @@ export async function tagImage(call: EngineRequestContext): Promise<void> {
 
 /** DELETE /images/{name} */
 export async function removeImage(call: EngineRequestContext): Promise<void> {
+  if (call.query.has('platforms')) presentFor(call, param(call), 'platforms')
   const before = call.parts.images.list()
   const removed = await call.parts.images.remove(param(call), { isForced: isOn(call, 'force') })
   addRemovalEvents(call, before, removed)
@@ -273,6 +289,13 @@ function present(call: EngineRequestContext, name: string): StoredImage {
   return image
 }
 
+/** Returns an image if it has the platform that the query selects. Each image has only one. */
+function presentFor(call: EngineRequestContext, name: string, key = 'platform'): StoredImage {
+  const image = present(call, name)
+  requirePlatforms(name, image.document.json, call.query.getAll(key))
+  return image
+}
+
 /**
  * Builds an image reference from a query such as "fromImage=nginx&tag=1.27" or "repo=nginx:1.27".
  * The tag may be a digest.
@@ -301,7 +324,7 @@ function onlyMatching(image: StoredImage, patterns: readonly string[]): StoredIm
   if (patterns.length === 0) return image
   const expressions = patterns.map(expressionOf)
   const matches = (name: string): boolean => {
-    const bare = name.replace(/@.*$|:[^/:]*$/, '')
+    const bare = splitReference(name).repository
     return expressions.some((each) => each.test(name) || each.test(bare))
   }
   return { ...image, references: image.references.filter(matches) }

@@ -3,6 +3,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
 import { formatTime } from '../../../core/base/time.ts'
+import { formatNetworkStatus } from '../../../core/spec/network-status-json.ts'
 import { networkLabel } from '../../containers/labels.ts'
 import type { ResolvedConfig } from '../../containers/runtime/container.ts'
 import type { RuntimeNetwork } from '../../containers/runtime/network/network.ts'
@@ -60,6 +61,17 @@ function formatIpam(network: RuntimeNetwork | undefined): object {
     ...defined({ IPRange: range }),
   }))
   return { Driver: 'default', Options: null, Config }
+}
+
+/** Formats the field Status of a network that has addresses. Stopped containers keep theirs. */
+export function formatStatus({ parts }: EngineRequestContext, id: string): object {
+  const network = parts.runtime.networks.all().find((each) => (each.id ?? 'bridge') === id)
+  if (network === undefined) return {}
+  const range = defined({ range: network.local?.range })
+  const configs = network.subnets.map((subnet) => ({ ...subnet, ...range }))
+  const endpoints = parts.runtime.containers.list().flatMap(({ config }) => config.endpoints)
+  const used = endpoints.flatMap((each) => (each.networkId === network.id ? each.addresses : []))
+  return { Status: formatNetworkStatus(configs, used) }
 }
 
 /** Formats the field Containers of the network that has this ID in the API. */

@@ -6,7 +6,9 @@ import { derivedMac } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
+import { networkStatusVersion } from '../../../core/spec/network-status-json.ts'
 import { parseFilters } from '../../../core/store/query.ts'
+import { isOlder } from '../../base/api-version.ts'
 import type { ContainerEndpoint } from '../../containers/container-config.ts'
 import type { ResolvedConfig } from '../../containers/runtime/container.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
@@ -18,8 +20,9 @@ import { param, readJson, sendJson, sendNothing } from '../http/request-context.
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from '../network-filters.ts'
 import { requireContainer } from './container-find.ts'
 import { requestedAddress } from './endpoint-json.ts'
+import { networkWarnings } from './ignored-fields.ts'
 import { readNetwork } from './network-create.ts'
-import { builtinNetworks, formatNetworks, usersOf } from './network-json.ts'
+import { builtinNetworks, formatNetworks, formatStatus, usersOf } from './network-json.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** GET /networks */
@@ -47,7 +50,8 @@ export async function inspectNetwork(call: EngineRequestContext): Promise<void> 
     builtinNetworks.includes(term) || call.parts.runtime.networks.findOverlay(term)?.id === term
   const id = isId ? term : present(call, term).id
   const json = formatNetworks(call).find((network) => network.Id === id)
-  sendJson(call, 200, json)
+  const status = isOlder(call.version, networkStatusVersion) ? {} : formatStatus(call, id)
+  sendJson(call, 200, { ...json, ...status })
 }
 
 /** POST /networks/create */
@@ -69,7 +73,7 @@ export async function createNetwork(call: EngineRequestContext): Promise<void> {
     readNetwork(body, { id, name, others: networks.all(), nowMs: call.parts.clock.nowMs() }),
   )
   call.parts.events.addNetwork('create', { id, name, driver: 'bridge' })
-  sendJson(call, 201, { Id: id, Warning: '' })
+  sendJson(call, 201, { Id: id, Warning: networkWarnings(body).join(' ') })
 }
 
 /** DELETE /networks/{id} */

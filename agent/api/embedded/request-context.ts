@@ -28,6 +28,9 @@ export interface EngineRequestContext extends RequestContext {
   readonly parts: EngineParts
 }
 
+/** What it takes to format an object for a client. */
+export type EngineView = Pick<EngineRequestContext, 'parts' | 'version'>
+
 /**
  * Streams progress as JSON lines. A failure before the first line becomes an ordinary HTTP error
  * response. A later failure is sent as the last JSON line, which is where Docker's clients expect

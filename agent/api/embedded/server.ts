@@ -10,7 +10,7 @@ import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
-import { ownEngineVersion } from '../../base/api-version.ts'
+import { apiVersionDefault, apiVersionNewest } from '../../base/api-version.ts'
 import { rmSync } from '../../base/startup-files.ts'
 import { createHttpListener } from '../http/http-listener.ts'
 import { answerRequest, type HttpApi } from '../http/request-handler.ts'
@@ -103,12 +103,12 @@ function httpApi(parts: EngineParts): HttpApi<{ readonly parts: EngineParts }> {
   return {
     findRoute: findEngineRoute,
     shared: { parts },
-    negotiate: async (asked) => asked ?? ownEngineVersion,
+    negotiate: async (asked) => asked ?? apiVersionDefault,
     answerUnrouted: async ({ method, url = '/' }) => {
       const what = `${method} ${pathOf(splitVersion(url).rest)}`
       throw new CodedError('not-supported', `${what} is not offered by the built-in runtime`)
     },
-    setHeaders: (response) => response.setHeader('Api-Version', ownEngineVersion),
+    setHeaders: (response) => response.setHeader('Api-Version', apiVersionNewest),
     formatError: reasonOf,
     logFailure: ({ url }, { status, message, error }) => {
       if (status !== 500) return

@@ -3,7 +3,7 @@
 import { cpus, hostname, release, totalmem } from 'node:os'
 import { formatTime } from '../../../core/base/time.ts'
 import { hubAddress } from '../../../core/spec/registry-login.ts'
-import { apiVersionMin, ownEngineVersion } from '../../base/api-version.ts'
+import { apiVersionMin, apiVersionNewest } from '../../base/api-version.ts'
 import { readTextOrEmpty } from '../../base/async-files.ts'
 import { withoutCredentials } from '../../base/registry-settings.ts'
 import { sha256Hex } from '../../base/sha256.ts'
@@ -26,7 +26,7 @@ export async function version(call: EngineRequestContext): Promise<void> {
     Platform: { Name: 'Skep' },
     Components: [],
     Version: agentVersion,
-    ApiVersion: ownEngineVersion,
+    ApiVersion: apiVersionNewest,
     MinAPIVersion: apiVersionMin,
     GitCommit: '',
     GoVersion: '',

@@ -17,7 +17,7 @@ export interface RequestContext {
   readonly params: readonly string[]
   /** See `parseQuery` for the meaning of empty parameters. */
   readonly query: URLSearchParams
-  /** The API version that the client requested, or the newest supported version by default. */
+  /** The API version that the client requested, or the default version. */
   readonly version: string
   /** Aborts when the client disconnects. */
   readonly signal: AbortSignal

@@ -2,37 +2,36 @@
 //
 //   client requests v1.47 -> agent supports 1.24 .. newest -> engine supports 1.41 -> path becomes v1.41
 //
-// Clients read the version from `/_ping` and reject servers that are too old. Docker 29's client
-// requires 1.44, so the agent never offers less than that, even if its engine is older.
+// Clients read the version from `/_ping`, and hide the flags that need a newer one, including those
+// of services. The agent therefore offers its newest version with every engine.
+// ../proxy/older-engines.ts makes up for what an older engine lacks.
 
 import { CodedError } from '../../../core/base/error.ts'
 import {
-  apiVersionFloor,
+  apiVersionDefault,
   apiVersionMin,
   apiVersionNewest,
   isOlder,
 } from '../../base/api-version.ts'
 
-/**
- * Returns the API version to offer to clients. `engineVersion` is undefined if there is no engine.
- */
-export function offeredVersion(engineVersion: string | undefined): string {
-  if (engineVersion === undefined || isOlder(engineVersion, apiVersionFloor)) return apiVersionFloor
-  return isOlder(apiVersionNewest, engineVersion) ? apiVersionNewest : engineVersion
+/** Returns the version for a request without one. `dockerVersion` is undefined without Docker. */
+export function defaultVersion(dockerVersion = apiVersionDefault): string {
+  if (isOlder(dockerVersion, apiVersionDefault)) return apiVersionDefault
+  return isOlder(apiVersionNewest, dockerVersion) ? apiVersionNewest : dockerVersion
 }
 
 /** Throws `bad-request` with Docker's message if the requested version is not supported. */
-export function checkVersion(asked: string, offered: string): void {
+export function checkVersion(asked: string): void {
   if (isOlder(asked, apiVersionMin)) {
     throw new CodedError(
       'bad-request',
       `client version ${asked} is too old. Minimum supported API version is ${apiVersionMin}, please upgrade your client to a newer version`,
     )
   }
-  if (isOlder(offered, asked)) {
+  if (isOlder(apiVersionNewest, asked)) {
     throw new CodedError(
       'bad-request',
-      `client version ${asked} is too new. Maximum supported API version is ${offered}`,
+      `client version ${asked} is too new. Maximum supported API version is ${apiVersionNewest}`,
     )
   }
 }
@@ -58,6 +57,10 @@ export function pathOf(url: string): string {
 const parameterVersions = [
   { route: /^\/containers\/[^/]+\/(stop|restart)$/, name: 'signal', version: '1.42' },
   { route: /^\/images\/.+\/push$/, name: 'platform', version: '1.46' },
+  { route: /^\/images\/load$/, name: 'platform', version: '1.48' },
+  { route: /^\/build\/prune$/, name: 'max-used-space', version: '1.48' },
+  { route: /^\/build\/prune$/, name: 'min-free-space', version: '1.48' },
+  { route: /^\/images\/.+$/, name: 'platforms', version: '1.50' },
 ] as const
 
 /** Throws `not-supported` if the request uses a parameter that the engine would silently ignore. */

@@ -17,10 +17,12 @@ import {
 } from './overlay-names.ts'
 import { passThrough } from './pass-through.ts'
 
-/** The timeout is long because the engine visits every file if the client requests sizes. */
-const timeoutMs = 600_000
-/** A container with a proxy's labels takes about 4 kB in the list. */
-const bytesMax = 64 * 1024 * 1024
+export const largeAnswer = {
+  /** The timeout is long because the engine visits every file if the client requests sizes. */
+  timeoutMs: 600_000,
+  /** A container with a proxy's labels takes about 4 kB in the list. */
+  bytesMax: 64 * 1024 * 1024,
+} as const
 
 /** GET /containers/json */
 export async function listContainers(call: ClusterRequestContext): Promise<void> {
@@ -41,7 +43,7 @@ export async function listContainers(call: ClusterRequestContext): Promise<void>
     query.set('all', '1')
     query.delete('limit')
   }
-  await relay(call, `/containers/json?${query}`, (json) =>
+  await relayChanged(call, `/containers/json?${query}`, (json) =>
     list(json)
       .map(record)
       .filter(
@@ -58,16 +60,17 @@ export async function inspectContainer(call: ClusterRequestContext): Promise<voi
     const names = owner === call.api.engine ? await loadOverlayNames(call) : undefined
     if (names === undefined) return passThrough(owner, call.request, call.response)
     const { rest } = splitVersion(call.request.url ?? '/')
-    await relay(call, rest, (json) => translateContainer(call, names, record(json)))
+    await relayChanged(call, rest, (json) => translateContainer(call, names, record(json)))
   })
 }
 
-async function relay(
+/** Sends the engine's JSON for a path after `change`, or the engine's error unchanged. */
+export async function relayChanged(
   call: ClusterRequestContext,
   path: string,
   change: (json: unknown) => unknown,
 ): Promise<void> {
-  const { status, body, json } = await call.api.engine.json(call, { path, timeoutMs, bytesMax })
+  const { status, body, json } = await call.api.engine.json(call, { path, ...largeAnswer })
   if (status !== 200) return sendJsonText(call, status, body.trimEnd())
   // Invalid JSON must throw, or the client would mistake the failure for an empty list.
   const isExact = json !== undefined && !/":-?\d{16}/.test(body)

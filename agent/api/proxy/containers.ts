@@ -17,6 +17,7 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readBody, sendJson } from '../http/request-context.ts'
 import { engineErrorOf, parseObject } from './engine.ts'
 import { forwardWhenThawed } from './exec-turns.ts'
+import { requireEndpointFields } from './older-engines.ts'
 import { passBody, passThrough, type RelayedResponse } from './pass-through.ts'
 import { refuseReserved } from './volumes.ts'
 
@@ -44,6 +45,8 @@ export async function createContainer(call: ClusterRequestContext): Promise<void
   const binds = list(Binds).map((bind) => text(bind).replace(/:.*/s, ''))
   const mounts = list(Mounts).map((mount) => text(record(mount)['Source']))
   refuseReserved(call, [...binds, ...mounts], 'mounted')
+  for (const settings of Object.values(endpointsOf(spec)))
+    await requireEndpointFields(call, settings)
   const given: AllocatedEndpoint[] = []
   try {
     for (const name of networkNames(spec)) {

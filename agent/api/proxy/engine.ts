@@ -24,6 +24,7 @@ export interface EngineFacts {
   readonly version: string
   readonly apiVersion: string
   readonly minApiVersion: string
+  readonly isBuiltIn: boolean
   /** The complete response to GET /version. */
   readonly document: Readonly<Record<string, unknown>>
 }
@@ -325,6 +326,7 @@ function parseFacts(document: EngineFacts['document']): EngineFacts | undefined 
     version: field('Version', versionPattern) ?? 'unknown',
     apiVersion,
     minApiVersion: field('MinAPIVersion', apiVersionPattern) ?? apiVersion,
+    isBuiltIn: record(document['Platform'])['Name'] === 'Skep',
     document,
   }
 }

@@ -47,7 +47,7 @@ t.test(
     const api = await startApi()
     t.teardown(api.close)
     const before = await api.ask('HEAD', '/_ping')
-    t.match(before.headers, { 'api-version': '1.46', swarm: 'inactive', ostype: 'linux' })
+    t.match(before.headers, { 'api-version': '1.52', swarm: 'inactive', ostype: 'linux' })
     t.equal(before.body, '')
     t.notOk('skep-node' in before.headers)
     const nodeId = await api.json('POST', '/swarm/init', {})
@@ -65,7 +65,7 @@ t.test('version and info are answered without an engine', async (t) => {
   const api = await startCluster()
   t.teardown(api.close)
   const version = await api.json('GET', '/version')
-  t.match(version, { ApiVersion: '1.46', MinAPIVersion: '1.24', Version: '0.1.0' })
+  t.match(version, { ApiVersion: '1.52', MinAPIVersion: '1.24', Version: '0.1.0' })
   t.match(version.Components.at(-1), { Name: 'Skep', Version: '0.1.0' })
   const { openssl, nghttp2 } = process.versions
   t.has(version.Components.at(-1).Details, { OpenSSL: openssl, Nghttp2: nghttp2 })
@@ -452,7 +452,7 @@ t.test('an unsupported API version is rejected, even in requests for the engine'
     const answer = await api.ask('GET', `/v1.99${path}`)
     t.equal(answer.status, 400)
     t.match(JSON.parse(answer.body).message, /^client version 1\.99 is too new\./)
-    t.equal(answer.headers['api-version'], '1.46')
+    t.equal(answer.headers['api-version'], '1.52')
   }
 })
 

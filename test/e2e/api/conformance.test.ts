@@ -11,7 +11,7 @@ import { type Answer, request } from '../../support/unix-http.ts'
 import { waitFor } from '../../support/wait.ts'
 import { type OneNode, openBareNode, openOneNode, shell, web1 } from '../support/one-node.ts'
 
-const newest = '1.46'
+const newest = '1.52'
 const versions = ['1.24', '1.41', newest] as const
 
 const docker = await openOneNode(t, { isFresh: true })

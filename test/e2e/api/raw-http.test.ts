@@ -11,7 +11,7 @@ import { checkVolumePrune } from '../../support/volume-prune.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openOneNode, type ServiceJson, shell, type TaskJson, web1 } from '../support/one-node.ts'
 
-const newest = '1.46'
+const newest = '1.52'
 const versions = ['1.24', '1.41', newest] as const
 
 const node = await openOneNode(t)
@@ -110,7 +110,7 @@ for (const version of versions) {
 
 t.test('unsupported API versions are rejected with an explanation', async (t) => {
   t.match(await ask('/v1.23/services'), { status: 400, body: /too old.* 1\.24/ })
-  t.match(await ask('/v1.99/services'), { status: 400, body: /too new.* 1\.46/ })
+  t.match(await ask('/v1.99/services'), { status: 400, body: /too new.* 1\.52/ })
   t.match(await ask('/v1.41/nope'), { status: 404, body: '{"message":"page not found"}' })
 })
 

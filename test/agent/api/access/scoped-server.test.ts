@@ -167,7 +167,7 @@ const forDeploy = [
   ...['GET /distribution/{name*}/json', 'GET /images/{name*}/json'],
 ]
 const allRoutes = [
-  ...[...routes, ...imageRoutes].map(({ method, path }) => `${method} ${path}`),
+  ...new Set([...routes, ...imageRoutes].map(({ method, path }) => `${method} ${path}`)),
   ...['GET /containers/{id}/archive', 'POST /images/create', 'GET /images/{name}/get', 'GET /new'],
 ]
 

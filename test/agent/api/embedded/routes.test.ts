@@ -6,10 +6,10 @@ import { startEngine } from './engine.ts'
 t.test('the engine includes its API version in every response', async (t) => {
   const { ask } = await startEngine(t)
   const ping = await ask('GET', '/_ping')
-  t.match(ping, { status: 200, body: 'OK', headers: { 'api-version': '1.46' } })
+  t.match(ping, { status: 200, body: 'OK', headers: { 'api-version': '1.52' } })
   const { status, headers, body } = await ask('GET', '/v1.41/version')
-  t.match({ status, headers }, { status: 200, headers: { 'api-version': '1.46' } })
-  t.match(JSON.parse(body), { ApiVersion: '1.46', MinAPIVersion: '1.24' })
+  t.match({ status, headers }, { status: 200, headers: { 'api-version': '1.52' } })
+  t.match(JSON.parse(body), { ApiVersion: '1.52', MinAPIVersion: '1.24' })
 })
 
 t.test('a new engine returns empty lists', async (t) => {

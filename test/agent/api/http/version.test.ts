@@ -3,27 +3,27 @@
 import t from 'tap'
 import {
   checkVersion,
-  offeredVersion,
+  defaultVersion,
   pathForEngine,
   requireParameters,
 } from '../../../../agent/api/http/version.ts'
 
-t.test('the agent offers a version that new clients accept, even with an old engine', async (t) => {
-  t.equal(offeredVersion(undefined), '1.46')
-  t.equal(offeredVersion('1.41'), '1.46')
-  t.equal(offeredVersion('1.47'), '1.47')
-  t.equal(offeredVersion('1.90'), '1.52')
+t.test('a request without a version gets API 1.46, or that of a newer Docker', async (t) => {
+  t.equal(defaultVersion(undefined), '1.46')
+  t.equal(defaultVersion('1.41'), '1.46')
+  t.equal(defaultVersion('1.47'), '1.47')
+  t.equal(defaultVersion('1.90'), '1.52')
 })
 
 t.test("unsupported versions are rejected with Docker's messages", async (t) => {
-  t.throws(() => checkVersion('1.23', '1.44'), {
+  t.throws(() => checkVersion('1.23'), {
     message:
       'client version 1.23 is too old. Minimum supported API version is 1.24, please upgrade your client to a newer version',
   })
-  t.throws(() => checkVersion('1.99', '1.44'), {
-    message: 'client version 1.99 is too new. Maximum supported API version is 1.44',
+  t.throws(() => checkVersion('1.99'), {
+    message: 'client version 1.99 is too new. Maximum supported API version is 1.52',
   })
-  t.doesNotThrow(() => checkVersion('1.24', '1.44'))
+  t.doesNotThrow(() => checkVersion('1.24'))
 })
 
 t.test("a forwarded path uses the engine's nearest supported version", async (t) => {
