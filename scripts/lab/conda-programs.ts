@@ -1,6 +1,6 @@
 // Provides the programs of which Debian has no package: SeaweedFS, the real S3 server of the backup
-// tests, and Traefik. They are installed from conda-forge into the cache directory, which
-// `make clean` removes.
+// tests, Traefik, and the newest Docker CLI and Compose. They are installed from conda-forge into
+// the cache directory, which `make clean` removes.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,6 +16,14 @@ export async function seaweedProgram(): Promise<string> {
 
 export function traefikProgram(): Promise<string> {
   return condaProgram('traefik', '3.7.1', 'traefik')
+}
+
+export function newestDockerProgram(): Promise<string> {
+  return condaProgram('docker-cli', '29.5.2', 'docker')
+}
+
+export function newestComposeProgram(): Promise<string> {
+  return condaProgram('docker-compose', '5.5.1', 'docker-compose')
 }
 
 async function condaProgram(name: string, version: string, file: string): Promise<string> {

@@ -9,6 +9,8 @@ import { type ProcessResult, run } from '../../scripts/process.ts'
 export interface DockerCall {
   /** The socket, as unix://PATH. */
   readonly host: string
+  /** The client's executable. The default is `docker`. */
+  readonly program?: string
   readonly input?: string | Uint8Array
   readonly timeoutMs?: number
   readonly env?: Readonly<Record<string, string>>
@@ -18,7 +20,7 @@ export interface DockerCall {
 export async function docker(call: DockerCall, ...args: readonly string[]): Promise<ProcessResult> {
   const config = mkdtempSync(join(tmpdir(), 'skep-docker-config-'))
   try {
-    return await run('docker', ['--host', call.host, ...args], {
+    return await run(call.program ?? 'docker', ['--host', call.host, ...args], {
       timeoutMs: call.timeoutMs ?? 60_000,
       ...(call.input === undefined ? {} : { input: call.input }),
       env: {
