@@ -61,11 +61,13 @@ export function withUsage(call: RequestContext, lists: JsonRecord): JsonRecord {
     const items = list(lists[listName]).map(record)
     const sum = (some: readonly JsonRecord[]): number =>
       some.reduce((bytes, item) => bytes + Math.max(0, ownBytes(item)), 0)
+    const TotalSize = type === 'image' ? number(lists['LayersSize']) : sum(items)
     const usage = {
       TotalCount: items.length,
       ActiveCount: items.filter(isActive).length,
-      TotalSize: type === 'image' ? number(lists['LayersSize']) : sum(items),
-      Reclaimable: sum(items.filter((item) => !isActive(item))),
+      TotalSize,
+      // The containerd image store counts a shared compressed layer as each image's own.
+      Reclaimable: Math.min(TotalSize, sum(items.filter((item) => !isActive(item)))),
       Items: isVerbose ? items : undefined,
     }
     return [usageName, usage] as const

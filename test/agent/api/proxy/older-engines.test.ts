@@ -90,6 +90,12 @@ t.test('the totals of disk usage are added for API 1.52 only', async (t) => {
   t.equal((await ask('GET', '/v1.52/system/df?type=nope')).status, 400)
 })
 
+t.test('no more space is reclaimable than is used', async (t) => {
+  const Images = [1, 2].map(() => ({ Size: 40, SharedSize: 10, Containers: 0 }))
+  const { json } = await start(t, { '/system/df': { LayersSize: 41, Images } })
+  t.equal((await json('GET', '/v1.52/system/df')).ImageUsage.Reclaimable, 41)
+})
+
 t.test('from API 1.52 on, events have the format that the client prefers', async (t) => {
   const { ask, backend } = await start(t)
   await ask('POST', '/services/create', serviceBody('web'))
