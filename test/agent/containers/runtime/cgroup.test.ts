@@ -60,6 +60,7 @@ t.test('limits that the node cannot enforce are skipped and reported', async (t)
     'memory limit discarded: this node has no cgroup controller for it',
   ])
   t.same(cgroups.discarded({ pids: 5 }), [])
+  t.match(cgroups.discarded({ swappiness: 0 }), [/^memory swappiness discarded/])
 })
 
 t.test('nested cgroups are removed with their container', async (t) => {
