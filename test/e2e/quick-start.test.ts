@@ -43,7 +43,7 @@ await t.test("the commands of the README's quick start succeed on a cloud VM", a
 await t.test('the printed join command fails, and asks for the public address', async (t) => {
   await Promise.all(
     workers.map(async (worker) => {
-      await type(worker, 'sudo install agent /usr/local/bin/')
+      await type(worker, 'sudo install agent /usr/bin/')
       const { code, stdout } = await stage.shell(`sudo ${joinCommand}`, worker)
       t.equal(code, 1)
       t.match(stdout, /\bNAT\b/)
