@@ -8,7 +8,7 @@ import { runProgram } from '../base/child.ts'
 const modules = [
   ...['overlay', 'bridge', 'veth', 'tun', 'nf_conntrack_netlink', 'nft_chain_nat', 'nft_ct'],
   ...['nft_fib_ipv4', 'nft_masq', 'nft_nat', 'nft_numgen', 'nft_reject_inet', 'nft_socket'],
-  'tcp_diag',
+  ...['nft_tproxy', 'tcp_diag'],
 ]
 const loadMsMax = 120_000
 

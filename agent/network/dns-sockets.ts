@@ -4,8 +4,17 @@
 import { dnsSocketName } from '../../net/dns/dns-table.ts'
 import { dnsBacklog } from '../../net/dns/server.ts'
 import { fstatSync } from '../../net/linux/kernel-files.ts'
-import { forgetSocket, keepSocket } from '../../net/linux/sockets/kept-sockets.ts'
-import { listen, openTcpListener, openUdpSocket } from '../../net/linux/sockets/socket.ts'
+import {
+  closeUnclaimedSockets,
+  forgetSocket,
+  keepSocket,
+} from '../../net/linux/sockets/kept-sockets.ts'
+import {
+  listen,
+  openTcpListener,
+  openUdpSocket,
+  type SocketOptions,
+} from '../../net/linux/sockets/socket.ts'
 import type { SocketAddress } from '../../net/linux/sockets/socket-address.ts'
 import { closeFd } from '../../net/native/ffi.ts'
 
@@ -23,9 +32,12 @@ export interface DnsSockets {
  * have to exist yet. Sockets from before a restart are reused if `owner` and the address are the
  * same. On failure, throws an error with the errno and leaves no socket open.
  */
-export function openDnsSockets(at: SocketAddress, owner: string): DnsSockets {
+export function openDnsSockets(
+  at: SocketAddress & Pick<SocketOptions, 'isTransparent'>,
+  owner: string,
+): DnsSockets {
   const address = { ...at, isFreeBind: true }
-  const place = `${at.host} ${at.port} ${owner}`
+  const place = placeOf(at, owner)
   const fds: number[] = []
   const close = (): void => {
     for (const fd of fds.splice(0)) {
@@ -44,4 +56,14 @@ export function openDnsSockets(at: SocketAddress, owner: string): DnsSockets {
     close()
     throw error
   }
+}
+
+/** Closes this process's copies of sockets from before a restart that will not be reused. */
+export function dropDnsSockets(at: SocketAddress, owner: string): void {
+  const place = placeOf(at, owner)
+  closeUnclaimedSockets([dnsSocketName('udp', place), dnsSocketName('tcp', place)])
+}
+
+function placeOf({ host, port }: SocketAddress, owner: string): string {
+  return `${host} ${port} ${owner}`
 }

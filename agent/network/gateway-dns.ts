@@ -1,5 +1,6 @@
 // Opens the DNS sockets at this host's gateway address on each overlay network. Docker's resolver sends
 // a container's queries to that address if the container is not attached yet or cannot be attached.
+// The sockets leave port 53 to the host, and receive its queries through net/dns/gateway-redirect.ts.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NetworkId } from '../../core/base/id.ts'
@@ -7,7 +8,8 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import { type DnsServerRow, gatewaysOf } from '../../net/dns/dns-table.ts'
 import { dnsPort } from '../../net/dns/redirect.ts'
-import { type DnsSockets, openDnsSockets } from './dns-sockets.ts'
+import { linuxFeatures } from '../../net/linux/features.ts'
+import { type DnsSockets, dropDnsSockets, openDnsSockets } from './dns-sockets.ts'
 
 interface Gateway {
   readonly sockets: DnsSockets
@@ -52,10 +54,7 @@ export class GatewayDns {
 
   #set(gateway: string, networkId: NetworkId): void {
     try {
-      // The sockets can be bound even if the bridge does not have this address yet.
-      const sockets =
-        this.#open.get(gateway)?.sockets ??
-        openDnsSockets({ host: gateway, port: dnsPort }, 'gateway')
+      const sockets = this.#open.get(gateway)?.sockets ?? openAt(gateway)
       const { place, datagramFd, streamFd } = sockets
       this.#open.set(gateway, {
         sockets,
@@ -70,4 +69,14 @@ export class GatewayDns {
       this.#refused.add(gateway)
     }
   }
+}
+
+/** The sockets can be bound even if the bridge does not have the address yet. */
+function openAt(host: string): DnsSockets {
+  const usual = { host, port: dnsPort }
+  // Without nftables, nothing can redirect a query, and port 53 is the containers' only way to names.
+  if (!linuxFeatures().hasNftables) return openDnsSockets(usual, 'gateway')
+  // Releases up to 0.3.0 hand over sockets on port 53.
+  dropDnsSockets(usual, 'gateway')
+  return openDnsSockets({ host, port: 0, isTransparent: true }, 'gateway')
 }

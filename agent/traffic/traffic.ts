@@ -15,6 +15,7 @@ import { type IngressRow, type IngressStatus, keyOf } from '../../net/balance/in
 import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { within } from '../../net/base/abort.ts'
 import { type DnsTable, emptyDnsTable } from '../../net/dns/dns-table.ts'
+import { GatewayRedirect } from '../../net/dns/gateway-redirect.ts'
 import { unclaimedSockets } from '../../net/linux/sockets/kept-sockets.ts'
 import type { Clock } from '../base/clock.ts'
 import { hostTimeMs } from '../base/date-watch.ts'
@@ -53,6 +54,7 @@ export class Traffic {
   readonly #options: TrafficOptions
   readonly #supervisor: Supervisor
   readonly #routes: ReturnRoutes
+  readonly #gateways: GatewayRedirect
   #node: TrafficNode | undefined
   #ingress: Omit<Tables, 'dns' | 'returnPaths'> = emptyTables
   /** The tables for which the return routes were installed. */
@@ -67,6 +69,7 @@ export class Traffic {
     const notReady = new CodedError('unavailable', 'the agent is not part of a cluster')
     this.#options = options
     this.#routes = new ReturnRoutes(options)
+    this.#gateways = new GatewayRedirect(options.log)
     this.#supervisor = new Supervisor({
       ...options,
       tables: () => ({ tables: this.#tables(), isComplete: this.#phase === 'complete' }),
@@ -238,8 +241,10 @@ export class Traffic {
   }
 
   /** Restores the kernel rules that other programs have removed, and returns their descriptions. */
-  readonly repair = (): readonly string[] =>
-    this.#routes.repair() ? ['rules for responses to clients'] : []
+  readonly repair = (): readonly string[] => [
+    ...(this.#routes.repair() ? ['rules for responses to clients'] : []),
+    ...(this.#gateways.repair() ? ['rules for DNS queries to gateways'] : []),
+  ]
 
   /** Ends the processes because the node has closed its networks. It does nothing after `close`. */
   async release(): Promise<void> {
@@ -251,6 +256,7 @@ export class Traffic {
     this.#node = undefined
     this.#routed = undefined
     this.#routes.remove()
+    this.#gateways.remove()
   }
 
   async close(fate: Fate): Promise<void> {
@@ -260,6 +266,7 @@ export class Traffic {
     this.#noteChange()
     const staysOn = await this.#supervisor.close(fate)
     if (!staysOn && this.#routed !== undefined) this.#routes.remove()
+    if (!this.isServedOn || !this.#gateways.isConditional) this.#gateways.remove()
   }
 
   #tables(): Tables {
@@ -292,6 +299,7 @@ export class Traffic {
       this.#routed = this.#ingress
       this.#routes.setTargets(localAddressesOf(this.#ingress))
     }
+    if (this.#phase === 'complete') this.#gateways.update(this.#tables().dns)
     this.#supervisor.update()
   }
 

@@ -35,8 +35,8 @@ const resolvers: NftSet = { ...where, set: 'resolvers', key: ['ipv4'] }
 /** Packets with this mark are not redirected. */
 export const passMark = 0x5344_4e53
 
-/** With this priority, our nftables chain runs before Docker's NAT rules (dstnat, -100). */
-const priority = -105
+/** With this priority, a chain runs before Docker's NAT rules and the published ports (dstnat, -100). */
+export const redirectPriority = -105
 
 /** The address of Docker's embedded resolver inside a container. */
 export const engineResolver = '127.0.0.11'
@@ -93,7 +93,11 @@ export function redirectBatch({
     { type: 'add-elements', of: resolvers, elements: elementsOf([...usualResolvers, ...gateways]) },
     { type: 'add-chain', ...answers, base: { type: 'filter', hook: 'prerouting', priority: -300 } },
     { type: 'add-rule', ...answers, expressions: fromGateway },
-    { type: 'add-chain', ...chain, base: { type: 'nat', hook: 'output', priority } },
+    {
+      type: 'add-chain',
+      ...chain,
+      base: { type: 'nat', hook: 'output', priority: redirectPriority },
+    },
     { type: 'add-rule', ...chain, expressions: rule('udp', udpPort) },
     { type: 'add-rule', ...chain, expressions: rule('tcp', tcpPort) },
   ]

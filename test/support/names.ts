@@ -7,17 +7,23 @@ import {
   type ContainerServicesOptions,
   createContainerServices,
 } from '../../agent/network/container-services.ts'
+import { GatewayRedirect } from '../../net/dns/gateway-redirect.ts'
 import { NameService } from '../../net/dns/name-service.ts'
 
+/** `hasGateways` adds rules to this process's network namespace, which must belong to a lab. */
 export function serveNames(
-  options: Pick<ContainerServicesOptions, 'log' | 'resolvConf'>,
+  options: Pick<ContainerServicesOptions, 'log' | 'resolvConf'> & { readonly hasGateways?: true },
   clock: Clock = systemClock,
 ): ContainerServices {
   const names = new NameService({ clock: systemClock, log: options.log })
+  const gateways = options.hasGateways && new GatewayRedirect(options.log)
   const services = createContainerServices({
     ...options,
     clock,
-    onChange: () => names.setTable(services.dnsTable()),
+    onChange: () => {
+      names.setTable(services.dnsTable())
+      gateways?.update(services.dnsTable())
+    },
     isServedOn: () => false,
   })
   return {

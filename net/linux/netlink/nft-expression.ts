@@ -107,6 +107,11 @@ export type NftExpression =
     }
   | { readonly type: 'masquerade' }
   /**
+   * Gives an IPv4 packet to the transparent socket with the address and port in these registers. The
+   * rule ends if there is no such socket.
+   */
+  | { readonly type: 'tproxy'; readonly address: NftRegister; readonly port: NftRegister }
+  /**
    * Redirects the packet to this host. The new port is read from the register `port`. If `port` is
    * absent, the port stays unchanged.
    */
@@ -309,6 +314,11 @@ function encodeExpression(expression: NftExpression): Encoded {
       return ['nat', encodeNat(expression)]
     case 'masquerade':
       return ['masq', []]
+    case 'tproxy':
+      return [
+        'tproxy',
+        [be32(1, NFPROTO_IPV4), register(2, expression.address), register(3, expression.port)],
+      ]
     case 'redirect':
       return ['redir', optional(expression.port, (port) => register(1, port))]
     case 'reject': {

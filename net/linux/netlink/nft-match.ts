@@ -219,6 +219,15 @@ export function dnatTo(address: string, port?: number): Expressions {
   ]
 }
 
+/** Gives the packet to a transparent IPv4 socket, or ends the rule if there is none (`tproxy to`). */
+export function tproxyTo(address: string, port: number): Expressions {
+  return [
+    { type: 'immediate', data: encodeIp(address).bytes },
+    { type: 'immediate', data: encodeNftValue('port', port), to: 1 },
+    { type: 'tproxy', address: 0, port: 1 },
+  ]
+}
+
 /**
  * Rewrites the destination to a random address from a map with the keys 0 to `count - 1` (`dnat to
  * numgen random mod COUNT map @MAP`).

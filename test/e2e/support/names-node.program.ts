@@ -26,6 +26,7 @@ const services = serveNames(
   {
     log: (level, event, fields) => console.error(level, event, JSON.stringify(fields)),
     resolvConf: process.argv[2] ?? '',
+    hasGateways: true,
   },
   clock,
 )
