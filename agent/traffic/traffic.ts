@@ -20,6 +20,7 @@ import { unclaimedSockets } from '../../net/linux/sockets/kept-sockets.ts'
 import type { Clock } from '../base/clock.ts'
 import { hostTimeMs } from '../base/date-watch.ts'
 import type { Fate, Statistics } from './messages.ts'
+import { PortConflicts } from './port-conflicts.ts'
 import { Supervisor, type SupervisorOptions } from './supervisor.ts'
 import { emptyTables, hasWork, type Tables } from './tables.ts'
 import type { TrafficProcess, TrafficServices } from './traffic-process.ts'
@@ -55,6 +56,7 @@ export class Traffic {
   readonly #supervisor: Supervisor
   readonly #routes: ReturnRoutes
   readonly #gateways: GatewayRedirect
+  readonly #conflicts = new PortConflicts()
   #node: TrafficNode | undefined
   #ingress: Omit<Tables, 'dns' | 'returnPaths'> = emptyTables
   /** The tables for which the return routes were installed. */
@@ -211,7 +213,7 @@ export class Traffic {
 
   /** Returns the ports with the tasks of this node, as the listening process has last reported them. */
   status(): readonly IngressStatus[] {
-    return this.#supervisor.front?.ports ?? []
+    return this.#conflicts.explain(this.#supervisor.front?.ports ?? [])
   }
 
   /** Returns the tasks to which connections fail, as the listening process has last reported them. */
@@ -235,7 +237,7 @@ export class Traffic {
     return (
       own?.statistics && {
         ...own.statistics,
-        ports: withConnections(own.statistics.ports, earlier),
+        ports: withConnections(this.#conflicts.explain(own.statistics.ports), earlier),
       }
     )
   }

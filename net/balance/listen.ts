@@ -39,7 +39,9 @@ export function listenWithRetries(
         return onState({ state: 'listening' })
       } catch (error) {
         const reason = explain(error)
-        if (reason !== lastReason) log('warn', 'ingress.listen-failed', { port, reason })
+        // The log gets the kernel's error, because only the agent can tell who has the port.
+        if (reason !== lastReason)
+          log('warn', 'ingress.listen-failed', { port, reason: reasonOf(error) })
         lastReason = reason
         onState({ state: 'failed', reason })
       }

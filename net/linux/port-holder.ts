@@ -17,20 +17,27 @@ export interface PortHolder {
  */
 export function findPortHolder(port: number): PortHolder | undefined {
   const found = (listeningSockets('self') ?? []).filter((socket) => socket.port === port)
-  // The symbolic links in /proc/PID/fd name sockets in this format.
-  const sockets = new Set(found.map(({ inode }) => `socket:[${inode}]`))
-  if (sockets.size === 0) return undefined
-  const pids = tried(() => readdirSync('/proc').filter((name) => /^\d+$/.test(name))) ?? []
-  const pid = pids.find((each) => holdsOne(each, sockets))
-  if (pid === undefined) return undefined
-  const name = tried(() => readFileSync(`/proc/${pid}/comm`, 'utf8').trim())
-  return name === undefined ? undefined : { pid: Number(pid), name }
+  const [holder] = findSocketHolders(found.map(({ inode }) => inode)).values()
+  return holder
 }
 
-function holdsOne(pid: string, sockets: ReadonlySet<string>): boolean {
-  const directory = `/proc/${pid}/fd`
-  const files = tried(() => readdirSync(directory)) ?? []
-  return files.some((file) => sockets.has(tried(() => readlinkSync(`${directory}/${file}`)) ?? ''))
+/** Returns one process for each of the sockets whose holder is visible, by inode. */
+export function findSocketHolders(inodes: readonly string[]): ReadonlyMap<string, PortHolder> {
+  // The symbolic links in /proc/PID/fd name sockets in this format.
+  const sought = new Map(inodes.map((inode) => [`socket:[${inode}]`, inode]))
+  const holders = new Map<string, PortHolder>()
+  for (const pid of tried(() => readdirSync('/proc').filter((name) => /^\d+$/.test(name))) ?? []) {
+    if (sought.size === 0) break
+    for (const file of tried(() => readdirSync(`/proc/${pid}/fd`)) ?? []) {
+      const link = tried(() => readlinkSync(`/proc/${pid}/fd/${file}`)) ?? ''
+      const inode = sought.get(link)
+      const name = inode && tried(() => readFileSync(`/proc/${pid}/comm`, 'utf8').trim())
+      if (inode === undefined || name === undefined) continue
+      holders.set(inode, { pid: Number(pid), name })
+      sought.delete(link)
+    }
+  }
+  return holders
 }
 
 /**
