@@ -18,44 +18,53 @@ const ownNames = /(?:skep0|sk-[\w-]{1,12})(?=\0)/g
 const asking = { input: '', timeoutMs: 120_000, isQuiet: true }
 
 export class Firewalld {
-  /** The bridges that this process has added to firewalld's "trusted" zone. */
-  #trusted: readonly string[] = []
+  /** The bridges that may be in the zone because of Skep, also those whose names resemble Docker's. */
+  readonly #known = new Set<string>()
   /**
    * The bridges that the latest call to `trust` asked for. An earlier call may still be in
    * progress.
    */
   #wanted: readonly string[] = []
-  #isAsked = false
+  #asking: Promise<void> | undefined
 
   /**
    * If firewalld is running, makes firewalld trust these Skep bridges and no other Skep bridges.
-   * Returns false if a change is necessary. The change is then made in the background.
+   * Returns false if a change is necessary. The change is then made in the background. `former` names
+   * bridges that an earlier agent may have added.
    */
-  trust(bridges: readonly string[]): boolean {
+  trust(bridges: readonly string[], former: readonly string[] = []): boolean {
     this.#wanted = bridges
-    const rules = this.#isAsked ? undefined : readRules()
+    for (const name of [...bridges, ...former]) this.#known.add(name)
+    if (this.#asking !== undefined) return true
+    const rules = readRules()
+    for (const name of this.#known) if (!rules?.includes(`${name}\0`)) this.#known.delete(name)
     if (rules === undefined) return true
-    const known = new Set([...(rules.match(ownNames) ?? []), ...this.#trusted])
+    const known = new Set([...(rules.match(ownNames) ?? []), ...this.#known])
     const [added, removed] = [
       bridges.filter((name) => !rules.includes(`${name}\0`)),
       [...known].filter((name) => rules.includes(`${name}\0`) && !bridges.includes(name)),
     ]
     if (added.length + removed.length === 0) return true
-    this.#trusted = bridges
-    void this.#ask({ add: added, remove: removed })
+    for (const name of added) this.#known.add(name)
+    this.#asking = this.#ask({ add: added, remove: removed })
     return false
+  }
+
+  /** Resolves when the changes in the background have been made. */
+  async settled(): Promise<void> {
+    while (this.#asking !== undefined) await this.#asking
   }
 
   /** Runs firewall-cmd. If it fails, the next call to `trust` tries again. */
   async #ask(changes: Readonly<Record<'add' | 'remove', readonly string[]>>): Promise<void> {
-    this.#isAsked = true
+    const asked = this.#wanted
     for (const [verb, names] of Object.entries(changes)) {
       const words = names.map((name) => `--${verb}-interface=${name}`)
       if (names.length === 0) continue
       await runProgram(['firewall-cmd', '--zone=trusted', ...words], asking)
     }
-    this.#isAsked = false
-    if (this.#wanted !== this.#trusted) this.trust(this.#wanted)
+    this.#asking = undefined
+    if (this.#wanted !== asked) this.trust(this.#wanted)
   }
 }
 

@@ -154,9 +154,10 @@ export class Forwarding {
   /**
    * Restores the host's original settings. If containers of another container engine now depend on
    * forwarding, forwarding and Skep's filter rules stay enabled until the next boot. Returns the IP
-   * versions for which forwarding stays enabled.
+   * versions for which forwarding stays enabled. `former` names bridges that an earlier agent may have
+   * opened in other firewalls.
    */
-  close(): readonly IpVersion[] {
+  close(former: readonly string[] = []): readonly IpVersion[] {
     this.#opened = []
     const { ofEngines } = otherBridges(this.#bridges)
     const kept = this.#ours().filter((version) => isNeeded(version, ofEngines))
@@ -168,8 +169,13 @@ export class Forwarding {
     }
     this.#saveOriginal(Object.fromEntries(kept.map((version) => [switches[version], '0'])))
     this.#bridges = []
-    this.#writeRules()
+    this.#writeRules(former)
     return kept
+  }
+
+  /** Resolves when other firewalls have made the changes that were requested from them. */
+  settled(): Promise<void> {
+    return this.#firewalld.settled()
   }
 
   /** Returns the IP versions for which Skep enabled forwarding. */
@@ -188,19 +194,19 @@ export class Forwarding {
     })
   }
 
-  #writeRules(): void {
+  #writeRules(former: readonly string[] = []): void {
     this.#ruleCount = this.#replaceRules()
-    this.#openOtherFirewalls()
+    this.#openOtherFirewalls(former)
   }
 
   /**
    * Lets container traffic through other firewalls. This step is skipped with Docker, because
    * Docker opens those firewalls for its own bridges.
    */
-  #openOtherFirewalls(): void {
+  #openOtherFirewalls(former: readonly string[] = []): void {
     if (!this.#versions.includes(4) || !linuxFeatures().hasNftables) return
     acceptForwarded(this.#bridges)
-    this.#firewalld.trust(this.#bridges)
+    this.#firewalld.trust(this.#bridges, former)
     this.#others = describeForwarding()
   }
 

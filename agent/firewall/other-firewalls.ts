@@ -26,13 +26,14 @@ const knownTables = /^(skep-|s[kt]-|firewalld)/
 
 /**
  * Adds rules that accept traffic from and to these bridges. The rules go into every chain that
- * would drop the traffic, and replace Skep's earlier rules there.
+ * would drop the traffic. Skep's earlier rules are removed, also from chains that no longer drop it.
  */
 export function acceptForwarded(bridges: readonly string[]): void {
   withNftables((nftables) => {
-    const matches = bridges.flatMap((name) => [inputInterface(name), outputInterface(name)])
-    for (const { family, table, chain } of strictChains(nftables, 'forward')) {
-      const where = { family, table, chain }
+    const all = bridges.flatMap((name) => [inputInterface(name), outputInterface(name)])
+    for (const found of foreignChains(nftables, 'forward')) {
+      const where = { family: found.family, table: found.table, chain: found.chain }
+      const matches = isStrict(nftables, found) ? all : []
       const old = nftables.rules(where).filter((rule) => rule.comment === comment)
       try {
         nftables.run([
@@ -119,19 +120,25 @@ function commandFor(nftables: Nftables, [first, ...more]: readonly NftBaseChain[
   return (port) => `${rule(port, 'tcp')}; ${rule(port, 'udp')}`
 }
 
-/**
- * Returns the chains of other programs at this netfilter hook that block traffic by default. Such a
- * chain rejects every packet that is not explicitly accepted, either through its default policy or
- * with a final catch-all rule. RHEL's iptables service uses such a rule.
- */
-function strictChains(nftables: Nftables, hook: 'forward' | 'input'): readonly NftBaseChain[] {
-  const refusesAll = (chain: NftBaseChain): boolean =>
-    nftables.foreignRules(chain).some(({ isRefusal, isForAll }) => isRefusal && isForAll)
+/** Returns the chains of other programs at this netfilter hook. */
+function foreignChains(nftables: Nftables, hook: 'forward' | 'input'): readonly NftBaseChain[] {
   return nftables
     .baseChains()
     .filter((chain) => chain.hook === hook && !knownTables.test(chain.table))
     .filter(({ family }) => ['ip', 'ip6', 'inet'].includes(family))
-    .filter((chain) => chain.policy === 'drop' || refusesAll(chain))
+}
+
+function strictChains(nftables: Nftables, hook: 'forward' | 'input'): readonly NftBaseChain[] {
+  return foreignChains(nftables, hook).filter((chain) => isStrict(nftables, chain))
+}
+
+/**
+ * Reports whether a chain rejects every packet that is not explicitly accepted, either through its
+ * policy or with a final catch-all rule. RHEL's iptables service uses such a rule.
+ */
+function isStrict(nftables: Nftables, chain: NftBaseChain): boolean {
+  if (chain.policy === 'drop') return true
+  return nftables.foreignRules(chain).some(({ isRefusal, isForAll }) => isRefusal && isForAll)
 }
 
 /** Returns the ports that are named in the table's rules, except in rules that reject traffic. */
