@@ -17,6 +17,7 @@ import { createEmbeddedExecutor } from '../containers/runtime/embedded-executor.
 import { finishedTaskSources } from '../containers/runtime/finished-tasks.ts'
 import { openRuntime, type Runtime } from '../containers/runtime/runtime.ts'
 import { imageOf } from '../containers/task-container.ts'
+import { removeOverlayLinks } from '../network/overlay-links.ts'
 import { registryOptions } from '../outbound/docker-settings.ts'
 import type { Damages } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
@@ -126,7 +127,10 @@ export async function openEmbedded({
     },
     shortages: runtime.shortages,
     lacks: runtime.lacks,
-    rest: () => runtime.networks.releaseIfIdle(),
+    rest: () => {
+      // An overlay that a stopped container refers to has survived the node's departure.
+      if (runtime.networks.releaseIfIdle()) removeOverlayLinks()
+    },
     repair: () => runtime.networks.repair(),
     stopAll: (signal) => runtime.containers.stopAll(signal),
     close: async () => {

@@ -1,15 +1,22 @@
 // Stops the daemon that runs on this machine, on behalf of CLI commands.
 
-import { rmSync } from 'node:fs'
+import { existsSync, rmSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
-import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import type { Clock } from '../base/clock.ts'
 import { defaultSocket, defaultStateDirectory } from '../base/daemon-flags.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
 import { endAllTraffic } from '../traffic/mailbox.ts'
 import { bootService } from './boot-service.ts'
-import { commandLine, daemonPid, serviceOf, stopAllMsMax, visiblePid } from './find-daemon.ts'
+import {
+  commandLine,
+  daemonPid,
+  isServiceForeign,
+  serviceOf,
+  stopAllMsMax,
+  visiblePid,
+} from './find-daemon.ts'
+import { releaseHostNetwork } from './host-network.ts'
 import { stopMarkOf } from './own-service.ts'
 import { trialMarkOf } from './replace/executable-paths.ts'
 import { saveStartFlags } from './start-flags.ts'
@@ -25,7 +32,8 @@ export interface StopOptions {
 
 /**
  * Stops the agent and all its containers, as a machine shutdown would. Other nodes take over the
- * tasks, and the node's state is kept until the agent starts again. Throws `timeout`.
+ * tasks, and the node's state is kept until the agent starts again. The host gets its own network back.
+ * Throws `timeout`.
  */
 export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
@@ -35,8 +43,9 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
     // The service may be about to restart an agent that has crashed.
     serviceOf(stateDirectory)?.stop()
     say('No agent is running on this machine.')
-    if (!(await endAllTraffic(options, clock))) return
-    new ReturnRoutes({ log: () => undefined }).remove()
+    const hadTraffic = await endAllTraffic(options, clock)
+    await releaseHost(options)
+    if (!hadTraffic) return
     return say(
       'Closed its published ports. To stop its containers too, start the agent and repeat this command.',
     )
@@ -56,7 +65,16 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   }
   await endAllTraffic(options, clock)
   say('Stopped the agent and its containers.')
+  await releaseHost(options)
   say(`To start the agent again, run: ${startLine}`)
+}
+
+/** The agents of a machine share its network, so nothing is removed while another agent may use it. */
+async function releaseHost(options: StopOptions): Promise<void> {
+  const { stateDirectory } = options
+  if (process.getuid?.() !== 0 || !existsSync(stateDirectory)) return
+  if (daemonPid(stateDirectory) !== undefined || isServiceForeign(stateDirectory)) return
+  await releaseHostNetwork(options)
 }
 
 function startWords({ stateDirectory, socketPath }: StopOptions): readonly string[] {

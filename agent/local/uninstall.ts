@@ -14,23 +14,20 @@ import {
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { formatCount } from '../../core/status/wording.ts'
-import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { mountPoints } from '../../net/linux/mount-points.ts'
 import type { Clock } from '../base/clock.ts'
 import { defaultSocket, defaultStateDirectory } from '../base/daemon-flags.ts'
 import { eraseMemory } from '../base/memory-directory.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
-import { finishVolatileWrites } from '../base/volatile-file.ts'
 import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
 import { removeSelinuxModule } from '../containers/runtime/security/selinux.ts'
 import { removeBootService } from '../daemon/boot-service.ts'
 import { isServiceForeign } from '../daemon/find-daemon.ts'
+import { releaseHostNetwork } from '../daemon/host-network.ts'
 import { removeLeftovers } from '../daemon/replace/leftovers.ts'
 import { stopDaemon } from '../daemon/stop-daemon.ts'
-import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { loadIdentity } from '../keys/identity.ts'
-import { createOverlayLinks } from '../network/overlay-links.ts'
 import { Damages } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
@@ -71,6 +68,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
     ...(hasState ? [stateDirectory] : []),
     ...(lstatSync(socketPath, { throwIfNoEntry: false })?.isSocket() === true ? [socketPath] : []),
   ]
+  const nodeId = (await loadIdentity(stateDirectory).catch(() => undefined))?.nodeId
   if (await isListening(socketPath)) await leave()
   if (hasOtherService) {
     say('Kept the service, because it belongs to an agent with another state directory.')
@@ -88,8 +86,8 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   const runtime = { directory: join(stateDirectory, 'runtime'), files, clock }
   const ended = await eraseRuntime(runtime)
   if (ended > 0) say(`Stopped ${formatCount(ended, 'container')}.`)
-  if (hasState && !hasOtherService) eraseHostNetwork(stateDirectory, say)
-  await finishVolatileWrites()
+  if (hasState && !hasOtherService)
+    await releaseHostNetwork({ stateDirectory, erased: { nodeId }, say })
   await eraseTaskFiles(stateDirectory, dirname(socketPath))
   eraseMemory(`${socketPath}.kept`)
   await removeSelinuxModule({ ...runtime, say })
@@ -161,30 +159,6 @@ function removeAll(path: string): void {
   }
   const parts = mounts.includes(path) ? readdirSync(path).map((name) => join(path, name)) : [path]
   for (const part of parts) rmSync(part, { recursive: true, force: true })
-}
-
-/**
- * Restores the host's network settings. An agent restores them when its node leaves the cluster,
- * but not if the agent is killed.
- */
-function eraseHostNetwork(stateDirectory: string, say: (line: string) => void): void {
-  const runtimeDirectory = join(stateDirectory, 'runtime')
-  const isBare = existsSync(runtimeDirectory)
-  // With Docker, the overlay interfaces are attached to Docker's networks, so they are not removed
-  // here.
-  if (isBare) {
-    const links = createOverlayLinks()
-    links.removeOthers(new Set())
-    links.close()
-  }
-  new ReturnRoutes({ log: () => undefined }).remove()
-  const directory = isBare ? runtimeDirectory : stateDirectory
-  const kept = new Forwarding(join(directory, forwardingFile)).close()
-  if (kept.length === 0) return
-  const versions = kept.map((version) => `IPv${version}`).join(' and ')
-  say(
-    `${versions} forwarding stays enabled until the next boot, because the containers of another engine need it.`,
-  )
 }
 
 /** Removes the files that the agent keeps in memory for its tasks. */

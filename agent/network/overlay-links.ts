@@ -97,6 +97,16 @@ export function createOverlayLinks(): OverlayLinks {
   }
 }
 
+/** Works like `OverlayLinks.removeOthers`, for a process that manages no overlay networks. */
+export function removeOverlayLinks(keptBridges: ReadonlySet<string> = new Set()): void {
+  const links = createOverlayLinks()
+  try {
+    links.removeOthers(keptBridges)
+  } finally {
+    links.close()
+  }
+}
+
 function create(
   netlink: Netlink,
   plan: LinksPlan,

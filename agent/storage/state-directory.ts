@@ -21,6 +21,7 @@
 //   docker-containers.json
 //                      the containers that a reboot ended, or that were removed to free space
 //                      (agent/containers/docker/container-record.ts)
+//   docker-socket      the path of Docker's socket, for commands that clean up without an agent
 //
 // Only root has access. Directories have mode 0700 and files have mode 0600.
 
@@ -32,6 +33,8 @@ import { type Disk, unlessReadOnly } from './disk.ts'
 import { parentOf, readWhole, replaceFile } from './files.ts'
 import { type DirectoryLock, lockDirectory } from './lock.ts'
 import type { LevelKeeper } from './state-level.ts'
+
+export const dockerSocketFile = 'docker-socket'
 
 /** An open state directory. It stays locked until `close` is called. */
 export interface StateDirectory {

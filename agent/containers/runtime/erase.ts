@@ -1,14 +1,15 @@
-// Cleans up after an agent that is being removed permanently. This file kills the runtime's
-// containers and removes their cgroups, mounts, bridges and firewall rules. The caller deletes the
-// files. `namedVolumes` lists the data that the user may still need.
+// Cleans up after an agent that has exited. `eraseRuntime` kills the runtime's containers and removes
+// their cgroups and mounts, and `eraseNetworks` removes their bridges and firewall rules. The caller
+// deletes the files. `namedVolumes` lists the data that the user may still need.
 
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import { openCgroups } from './cgroup.ts'
 import { VolumeMounts } from './drivers/volume-mounts.ts'
-import { killLauncher } from './launcher/launcher.ts'
-import { defaultNetworkOn, type RuntimeNetwork, removeLink } from './network/network.ts'
+import { phases, readStatusNow } from './launcher/launch-status.ts'
+import { findLauncher, killLauncher } from './launcher/launcher.ts'
+import { defaultNetworkOn, isOverlay, type RuntimeNetwork, removeLink } from './network/network.ts'
 import { removeRules } from './network/network-rules.ts'
 import { parseNetworks } from './stored-shape.ts'
 import { mountsDirectoryOf, openVolumes } from './volumes.ts'
@@ -43,13 +44,30 @@ export async function eraseRuntime({ directory, files, clock }: EraseOptions): P
     if (left.length > 0) await clock.sleep(waitMs)
   }
   cgroups.removeParent()
-  if (networks.type !== 'absent') {
-    removeRules()
-    const known = networks.type === 'value' ? networks.value : [usualNetwork]
-    const ofThisNode = known.filter(({ id, local }) => id === undefined || local !== undefined)
-    for (const { bridge } of ofThisNode) removeLink(bridge)
-  }
   return ended
+}
+
+type Stored = Pick<EraseOptions, 'directory' | 'files'>
+
+export function hasRunningContainers({ directory, files }: Stored): boolean {
+  const containers = join(directory, 'containers')
+  const ids = files.list(containers) ?? []
+  // A launcher outlives its container for a moment.
+  const hasEnded = (path: string): boolean => Number(readStatusNow(path)?.phase) === phases.ended
+  return ids
+    .map((id) => join(containers, id))
+    .some((path) => findLauncher(path) !== undefined && !hasEnded(path))
+}
+
+/** Removes the firewall rules and the node-local bridges. Returns the names of those bridges. */
+export function eraseNetworks({ directory, files }: Stored): readonly string[] {
+  const networks = files.look(join(directory, 'networks.json'), parseNetworks)
+  if (networks.type === 'absent') return []
+  removeRules()
+  const known = networks.type === 'value' ? networks.value : [usualNetwork]
+  const bridges = known.filter((network) => !isOverlay(network)).map(({ bridge }) => bridge)
+  for (const bridge of bridges) removeLink(bridge)
+  return bridges
 }
 
 /** The default network, which is assumed if the network list is unreadable. */

@@ -71,10 +71,15 @@ export function findNotifyFifo(directory: string, on: NotifyHandlers): NotifyFif
  * exited.
  */
 export function killLauncher(directory: string): boolean {
+  const pid = findLauncher(directory)
+  if (pid !== undefined) process.kill(pid, 'SIGKILL')
+  return pid !== undefined
+}
+
+/** Returns the process ID of a container's launcher, unless the launcher has exited. */
+export function findLauncher(directory: string): number | undefined {
   const pid = Number(readStatusNow(directory)?.launcher ?? 0)
-  if (pid <= 1 || !isIn(pid, directory)) return false
-  process.kill(pid, 'SIGKILL')
-  return true
+  return pid > 1 && isIn(pid, directory) ? pid : undefined
 }
 
 /**

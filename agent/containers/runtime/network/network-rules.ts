@@ -7,6 +7,7 @@
 import { firstIp, formatIp, parseCidr } from '../../../../core/base/address.ts'
 import { equal } from '../../../../core/base/equal.ts'
 import { memoized } from '../../../../core/base/maps.ts'
+import { linuxFeatures } from '../../../../net/linux/features.ts'
 import type { NftExpression } from '../../../../net/linux/netlink/nft-expression.ts'
 import {
   destinationIp,
@@ -300,7 +301,8 @@ export function ruleCount(): number {
   return countRules([where, both])
 }
 
-/** Removes all of the runtime's rules when the agent is uninstalled. */
+/** Removes all of the runtime's rules. */
 export function removeRules(): void {
+  if (!linuxFeatures().hasNftables) return
   runNft([where, both].flatMap((table) => recreateTable(table).slice(0, 2)))
 }

@@ -35,7 +35,7 @@ import {
 } from './network.ts'
 import { NetworkList, type NetworkListOptions } from './network-list.ts'
 import { connectContainer, disconnectContainer, openNetwork } from './network-namespace.ts'
-import { changeNetworks, changePorts, ruleCount, writeRules } from './network-rules.ts'
+import { changeNetworks, changePorts, removeRules, ruleCount, writeRules } from './network-rules.ts'
 import { forgetPortFlows } from './port-flows.ts'
 
 /** A node-local network that a user created. */
@@ -163,13 +163,18 @@ export class Networks {
   }
 
   /**
-   * Restores the host's original IP forwarding settings if no container or overlay needs
-   * forwarding. Forwarding is enabled again when the next container starts.
+   * Removes the bridges and rules, and restores the host's forwarding settings, unless a container is
+   * running. Returns false in that case. The next container that starts sets up what it needs.
    */
-  releaseIfIdle(): void {
-    if (this.#running.size > 0 || this.overlays().length > 0) return
-    this.#configured.clear()
-    this.#options.forwarding.close()
+  releaseIfIdle(): boolean {
+    if (this.#running.size > 0) return false
+    const networks = this.all()
+    for (const network of networks) this.#tearDown(network)
+    if (networks.length > 0 || this.#ruleCount > 0) removeRules()
+    this.#ruleCount = 0
+    this.#written = undefined
+    this.#options.forwarding.close(networks.map(({ bridge }) => bridge))
+    return true
   }
 
   /** Removes a network, if it exists. Throws `conflict` if any of the given containers uses it. */
@@ -311,10 +316,11 @@ export class Networks {
 
   /**
    * Rewrites the firewall rules at startup, after the agent has taken over all containers that were
-   * already running.
+   * already running. A host that has neither containers nor rules stays without rules.
    */
   settle(): void {
-    if (this.all().length > 0) this.#writeRules()
+    if (this.all().length === 0 || !linuxFeatures().hasNftables) return
+    if (this.#running.size > 0 || ruleCount() > 0) this.#writeRules()
   }
 
   /**
