@@ -14,6 +14,9 @@
 // learned from them, unless a link's accept_ra is 2 (see ip-sysctl in the Linux documentation).
 // Links whose accept_ra is 1 are therefore set to 2 before forwarding is enabled.
 //
+// A write to either switch also overwrites the `forwarding` of every link, and for IPv4 the setting
+// accept_redirects. A link that forwarded on its own keeps doing so.
+//
 // The host's original settings are saved to a file before any change, and are restored from that
 // file.
 
@@ -52,6 +55,7 @@ const switches = { 4: 'net/ipv4/ip_forward', 6: 'net/ipv6/conf/all/forwarding' }
 const table = { family: 'inet', table: 'skep-forward' } as const
 const links6 = 'net/ipv6/conf'
 const listens = '/accept_ra'
+const redirects = 'net/ipv4/conf/all/accept_redirects'
 /** The link types that connect containers and virtual machines to a bridge. */
 const virtualPorts: readonly (string | undefined)[] = ['veth', 'tun', 'tap']
 
@@ -116,12 +120,15 @@ export class Forwarding {
     // `default`, whose setting new interfaces inherit. If IPv6 forwarding is already enabled, for
     // example by Docker after a reboot, use the list of interfaces that was saved earlier.
     const links = closed.includes(6)
-      ? listSysctls(links6).map((link) => `${links6}/${link}${listens}`)
+      ? listSysctls(links6)
+          .filter((link) => readSysctl(`${links6}/${link}/forwarding`) === '0')
+          .map((link) => `${links6}/${link}${listens}`)
       : Object.keys(this.#original).filter((name) => name.endsWith(listens))
     const listening = links.filter((name) => readSysctl(name) === '1')
     if (closed.length + listening.length === 0) return false
     this.#saveOriginal({
       ...this.#original,
+      ...Object.fromEntries(closed.flatMap(overwrittenBy)),
       ...Object.fromEntries(listening.map((name) => [name, '1'])),
       ...Object.fromEntries(closed.map((version) => [switches[version], '0'])),
     })
@@ -160,14 +167,18 @@ export class Forwarding {
   close(former: readonly string[] = []): readonly IpVersion[] {
     this.#opened = []
     const { ofEngines } = otherBridges(this.#bridges)
-    const kept = this.#ours().filter((version) => isNeeded(version, ofEngines))
+    // The bridges of internal overlays are Skep's too, but need no forwarding.
+    const others = ofEngines.filter(({ name }) => !name.startsWith('sk-'))
+    const kept = this.#ours().filter((version) => isNeeded(version, others))
     for (const version of this.#ours()) {
       if (!kept.includes(version)) setSysctl(switches[version], '0')
     }
-    for (const name of kept.includes(6) ? [] : Object.keys(this.#original)) {
-      if (name.endsWith(listens) && readSysctl(name) === '2') setSysctl(name, '1')
+    const staying: Record<string, string> = {}
+    for (const [name, value] of Object.entries(this.#original)) {
+      if (kept.some((version) => name.startsWith(`net/ipv${version}/`))) staying[name] = value
+      else if (!name.endsWith(listens) || readSysctl(name) === '2') setSysctl(name, value)
     }
-    this.#saveOriginal(Object.fromEntries(kept.map((version) => [switches[version], '0'])))
+    this.#saveOriginal(staying)
     this.#bridges = []
     this.#writeRules(former)
     return kept
@@ -220,6 +231,9 @@ export class Forwarding {
     // The other bridges matter only if Skep must block forwarding between outside networks.
     const others = closed.length === 0 ? { ofLan: [], ofEngines: [] } : otherBridges(bridges)
     const ofLan = others.ofLan.map(({ name }) => name)
+    const routing = Object.keys(this.#original).flatMap(
+      (name) => /^net\/ipv4\/conf\/(.+)\/forwarding$/.exec(name)?.[1] ?? [],
+    )
     const write = (ofEngines: readonly Match[]): void =>
       runNft([
         ...gone,
@@ -231,6 +245,12 @@ export class Forwarding {
         ),
         ...this.#versions.flatMap((version) => [
           ...ownRules(version),
+          ...rulesOf(
+            version,
+            version === 4
+              ? routing.map((name) => [...inputInterface(name), verdict('accept')])
+              : [],
+          ),
           ...(closed.includes(version) ? outsideRules(version, { ofLan, ofEngines }) : []),
         ]),
       ])
@@ -247,6 +267,18 @@ export class Forwarding {
     }
     return countRules([table])
   }
+}
+
+/** Returns the settings that would not get their values back if forwarding were only switched off again. */
+function overwrittenBy(version: IpVersion): readonly (readonly [name: string, value: string])[] {
+  const directory = `net/ipv${version}/conf`
+  const routing = listSysctls(directory)
+    .map((link) => `${directory}/${link}/forwarding`)
+    .filter((name) => readSysctl(name) === '1')
+  return [
+    ...routing.map((name) => [name, '1'] as const),
+    ...(version === 4 && readSysctl(redirects) === '0' ? [[redirects, '0'] as const] : []),
+  ]
 }
 
 const chain = 'forward'

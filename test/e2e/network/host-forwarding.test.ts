@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
+import { finishVolatileWrites } from '../../../agent/base/volatile-file.ts'
 import type { RuntimeNetwork } from '../../../agent/containers/runtime/network/network.ts'
 import { startRepairLoop } from '../../../agent/daemon/repair-loop.ts'
 import { Firewalld } from '../../../agent/firewall/firewalld.ts'
@@ -151,6 +152,30 @@ t.test('a host that is already a router keeps routing', async (t) => {
   host.runtime.networks.releaseIfIdle()
   t.same(forwards(), ['1', '0'])
   t.equal(await lan.ask('10.9.2.2', 80), 'plant')
+})
+
+t.test('a link that forwards on its own keeps forwarding, and its settings return', async (t) => {
+  setSysctl('net/ipv4/ip_forward', '0')
+  const settings = {
+    'net/ipv4/conf/eth0/forwarding': '1',
+    'net/ipv4/conf/eth1/forwarding': '1',
+    'net/ipv6/conf/eth1/forwarding': '1',
+    'net/ipv4/conf/all/accept_redirects': '0',
+  }
+  for (const [name, value] of Object.entries(settings)) setSysctl(name, value)
+  const directory = mkdtempSync(join(tmpdir(), 'skep-forwarding-'))
+  t.teardown(() => {
+    for (const name of Object.keys(settings)) setSysctl(name, '0')
+    rmSync(directory, { recursive: true, force: true })
+  })
+  const forwarding = new Forwarding(join(directory, forwardingFile))
+  forwarding.open([4, 6])
+  t.equal(await lan.ask('10.9.2.2', 80), 'plant')
+  t.equal(readSysctl('net/ipv6/conf/eth1/accept_ra'), '1', 'a router still ignores advertisements')
+  forwarding.close()
+  await finishVolatileWrites()
+  t.same(forwards(), ['0', '0'])
+  t.same(Object.keys(settings).map(readSysctl), Object.values(settings))
 })
 
 t.test(
@@ -323,4 +348,13 @@ esac; done
   // A new agent finds the leftover interfaces by their names.
   t.equal(new Firewalld().trust([]), false)
   await awaitNames([])
+  // The bridge of a local network is named like one of Docker's.
+  const [first, next] = [new Firewalld(), new Firewalld()]
+  first.trust(['br-0123456789ab'])
+  await first.settled()
+  t.equal(next.trust([]), true)
+  t.same(names(), ['br-0123456789ab'], "a bridge that may be Docker's stays")
+  next.trust([], ['br-0123456789ab'])
+  await next.settled()
+  t.same(names(), [], "a bridge that was Skep's is removed")
 })

@@ -74,3 +74,13 @@ t.test('container traffic is allowed in each chain that rejects traffic by defau
     })
   }
 })
+
+t.test('the rules are removed from a chain that no longer rejects traffic', async (t) => {
+  inNewNamespace(() => {
+    shell('iptables -P FORWARD DROP')
+    acceptForwarded(['skep0'])
+    t.match(shell('iptables -P FORWARD ACCEPT; iptables -S'), /skep0/)
+    acceptForwarded([])
+    t.notMatch(shell('iptables -S'), /skep0/)
+  })
+})
