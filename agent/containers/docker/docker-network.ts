@@ -212,11 +212,11 @@ export class HelperNetworks {
    */
   async ensure(plan: NetworkPlan, signal: AbortSignal): Promise<HelperNetwork> {
     const found = (await this.list(signal)).find(({ id }) => id === plan.id)
-    if (hasIp6(plan) && !plan.isInternal) {
-      // Enable IPv6 forwarding before Docker does. If Docker were the first to enable it, this host
-      // could lose routes. In addition, Docker 26 and earlier would not block traffic that is
-      // forwarded from outside.
-      this.#forwarding?.guard([...this.#bridges6(), plan.bridge])
+    if (hasIp6(plan)) {
+      // Enable IPv6 forwarding before Docker does, which it does even for an internal network. If
+      // Docker were the first, this host could lose routes. In addition, Docker 26 and earlier would
+      // not block traffic that is forwarded from outside.
+      this.#forwarding?.guard([...this.#bridges6(), ...(plan.isInternal ? [] : [plan.bridge])])
       this.#forwarding?.open([6])
     }
     if (found?.bridge === plan.bridge) return found
@@ -240,12 +240,12 @@ export class HelperNetworks {
    */
   async remove(id: NetworkId, signal: AbortSignal): Promise<void> {
     const found = (await this.list(signal)).find((helper) => helper.id === id)
-    const before = this.#bridges6()
     if (found !== undefined) await this.#delete(found.engineId, signal)
     this.#known.delete(id)
-    if (before.length === 0) return
-    this.#forwarding?.guard(before)
-    if (this.#bridges6().length === 0) this.#forwarding?.close()
+    if (found?.hasIp6 !== true) return
+    const left = (await this.list(signal)).filter((helper) => helper.hasIp6)
+    if (left.length === 0) this.#forwarding?.close()
+    else this.#forwarding?.guard(this.#bridges6())
   }
 
   /**
