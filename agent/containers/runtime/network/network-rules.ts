@@ -253,9 +253,11 @@ function bridgeRules(rule: AddRule): readonly NftOperation[] {
     // Containers must not reach services on the host's loopback address.
     rule('guard', ...destinationIp('127.0.0.0/8'), ...from, verdict('drop')),
     rule('apart', ...isWithin, verdict('accept')),
-    rule('apart', ...from, ...to, verdict('drop')),
     rule('apart', ...inputInterfaceIn(internal.set), verdict('drop')),
     rule('apart', ...outputInterfaceIn(internal.set), verdict('drop')),
+    // A published port serves the containers of all networks, for example as their DNS server.
+    rule('apart', ...destinationWasChanged, verdict('accept')),
+    rule('apart', ...from, ...to, verdict('drop')),
     rule('postrouting', ...sourceIp('127.0.0.0/8'), ...to, masquerade),
   ]
 }
