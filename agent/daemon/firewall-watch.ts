@@ -1,4 +1,5 @@
-// Finds the published ports that the host's firewall blocks, for the node's description.
+// Finds the published ports that the host's firewall blocks, and the VPN traffic that Skep's rules
+// block, for the node's description.
 
 import { CodedError } from '../../core/base/error.ts'
 import { minuteMs } from '../../core/base/time.ts'
@@ -7,6 +8,7 @@ import type { Finding } from '../../core/object/node.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { formatNames } from '../../core/status/wording.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
+import { hasDroppedVpnTraffic } from '../firewall/forwarding.ts'
 import { findClosedPorts } from '../firewall/other-firewalls.ts'
 
 /** A large rule set is slow to read, so it is read rarely while it blocks nothing. */
@@ -15,6 +17,13 @@ const keptMs = { open: 5 * minuteMs, blocked: 20_000 }
 const commandsMax = 3
 /** The managers cut a remedy after 1,024 characters, and the loop's body needs some of them. */
 const portListCharactersMax = 700
+
+const droppedVpnFinding: Finding = {
+  level: 'fault',
+  text: 'a VPN sends packets through this machine, but Skep drops them, because it enabled IP forwarding only for containers',
+  remedy:
+    'if this machine should route that traffic, set net.ipv4.ip_forward=1 (for IPv6, net.ipv6.conf.all.forwarding=1) in /etc/sysctl.d, and reboot; otherwise correct the routes of the VPN, and run "agent restart"',
+}
 
 /** Returns the ports that need a firewall rule, because other machines could reach them here. */
 export function exposedPorts(reports: readonly PortReport[]): readonly number[] {
@@ -47,12 +56,14 @@ export function watchFirewall(
 
 /** Returns undefined if the rules cannot be read. */
 function findingsOf(ports: readonly number[]): readonly Finding[] | undefined {
-  if (ports.length === 0 || !linuxFeatures().hasNftables) return []
+  if (!linuxFeatures().hasNftables) return []
   try {
-    const closed = findClosedPorts(ports)
-    if (closed.length === 0) return []
+    const closed = ports.length === 0 ? [] : findClosedPorts(ports)
     const names = formatNames(closed.map(({ port }) => `${port}`))
-    return [blockedPortsFinding(names, commandForAll(closed))]
+    return [
+      ...(closed.length === 0 ? [] : [blockedPortsFinding(names, commandForAll(closed))]),
+      ...(hasDroppedVpnTraffic() ? [droppedVpnFinding] : []),
+    ]
   } catch (error) {
     if (error instanceof CodedError) return undefined
     throw error

@@ -39,6 +39,7 @@ import {
 import {
   countRules,
   filledSet,
+  Nftables,
   type NftOperation,
   runNft,
 } from '../../net/linux/netlink/nftables.ts'
@@ -58,6 +59,7 @@ const listens = '/accept_ra'
 const redirects = 'net/ipv4/conf/all/accept_redirects'
 /** The link types that connect containers and virtual machines to a bridge. */
 const virtualPorts: readonly (string | undefined)[] = ['veth', 'tun', 'tap']
+const vpnKinds = ['wireguard', 'tun', 'ovpn']
 
 /** The name of the file that stores the host's original settings. */
 export const forwardingFile = 'forwarding.json'
@@ -234,7 +236,7 @@ export class Forwarding {
     const routing = Object.keys(this.#original).flatMap(
       (name) => /^net\/ipv4\/conf\/(.+)\/forwarding$/.exec(name)?.[1] ?? [],
     )
-    const write = (ofEngines: readonly Match[]): void =>
+    const write = (ofEngines: readonly Match[], ofVpns: readonly Match[]): void =>
       runNft([
         ...gone,
         { type: 'add-table', ...table },
@@ -251,11 +253,11 @@ export class Forwarding {
               ? routing.map((name) => [...inputInterface(name), verdict('accept')])
               : [],
           ),
-          ...(closed.includes(version) ? outsideRules(version, { ofLan, ofEngines }) : []),
+          ...(closed.includes(version) ? outsideRules(version, { ofLan, ofEngines, ofVpns }) : []),
         ]),
       ])
     try {
-      write([inputKind('bridge')])
+      write([inputKind('bridge')], vpnKinds.map(inputKind))
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
       // Docker's networks work on a kernel without nftables. On such a kernel, Skep adds no rules
@@ -263,7 +265,10 @@ export class Forwarding {
       if (!linuxFeatures().hasNftables) return 0
       // Before Linux 5.1, a rule cannot match interfaces by type, so the existing bridges are
       // matched by name.
-      write(others.ofEngines.map(({ name }) => inputInterface(name)))
+      write(
+        others.ofEngines.map(({ name }) => inputInterface(name)),
+        [],
+      )
     }
     return countRules([table])
   }
@@ -302,6 +307,19 @@ function removeRules(): void {
   }
 }
 
+/**
+ * Reports whether Skep has dropped packets that a VPN wanted to have forwarded. A VPN server that
+ * enables forwarding after Skep changes no setting, so only its packets reveal it. Throws the kernel's error.
+ */
+export function hasDroppedVpnTraffic(): boolean {
+  const nftables = new Nftables()
+  try {
+    return nftables.rules({ ...table, chain }).some(({ packets = 0n }) => packets > 0n)
+  } finally {
+    nftables.close()
+  }
+}
+
 type Match = readonly NftExpression[]
 
 function rulesOf(version: IpVersion, matches: readonly Match[]): readonly NftOperation[] {
@@ -330,7 +348,11 @@ function ownRules(version: IpVersion): readonly NftOperation[] {
  */
 function outsideRules(
   version: IpVersion,
-  { ofLan, ofEngines }: { readonly ofLan: readonly string[]; readonly ofEngines: readonly Match[] },
+  {
+    ofLan,
+    ofEngines,
+    ofVpns,
+  }: Record<'ofEngines' | 'ofVpns', readonly Match[]> & { readonly ofLan: readonly string[] },
 ): readonly NftOperation[] {
   return rulesOf(version, [
     // With br_netfilter loaded, traffic between the ports of one bridge also passes through this
@@ -340,6 +362,8 @@ function outsideRules(
     // Accept traffic from another engine's containers or virtual machines, because that engine
     // filters the traffic itself.
     ...ofEngines.map((from) => [...from, verdict('accept')]),
+    // These packets are not accepted, because that would open the LAN to the peers of a VPN client.
+    ...ofVpns.map((from): Match => [...from, { type: 'counter' }, verdict('drop')]),
     [verdict('drop')],
   ])
 }

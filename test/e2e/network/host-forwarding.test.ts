@@ -2,13 +2,14 @@
 // new access, and the host must keep its existing routes and settings.
 
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, mkdtempSync, rmSync, writeFileSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { finishVolatileWrites } from '../../../agent/base/volatile-file.ts'
 import type { RuntimeNetwork } from '../../../agent/containers/runtime/network/network.ts'
+import { watchFirewall } from '../../../agent/daemon/firewall-watch.ts'
 import { startRepairLoop } from '../../../agent/daemon/repair-loop.ts'
 import { Firewalld } from '../../../agent/firewall/firewalld.ts'
 import { Forwarding, forwardingFile } from '../../../agent/firewall/forwarding.ts'
@@ -17,6 +18,7 @@ import { asId, type NetworkId } from '../../../core/base/id.ts'
 import { watchKernelChanges } from '../../../net/linux/netlink/kernel-changes.ts'
 import { Netlink } from '../../../net/linux/netlink/netlink.ts'
 import { readSysctl, setSysctl } from '../../../net/linux/sysctl.ts'
+import { openTap } from '../../../net/linux/tap.ts'
 import { openNeighbor } from '../../support/neighbors.ts'
 import {
   enterNewNetworkNamespace,
@@ -308,6 +310,35 @@ t.test('virtual machines on a LAN bridge reach each other but no other link', as
   t.equal(await other.ask('10.9.5.2', 80), 'one')
   t.equal(await other.ask('fd09:5::2', 80), 'one')
   t.equal(await other.ask('10.9.2.2', 80), '')
+})
+
+t.test('the dropped traffic of a VPN that starts after Skep is reported', async (t) => {
+  setSysctl('net/ipv4/ip_forward', '0')
+  const directory = mkdtempSync(join(tmpdir(), 'skep-forwarding-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  const findings = watchFirewall(() => [], systemClock.steadyMs)
+  t.same(findings(true), [])
+  const forwarding = new Forwarding(join(directory, forwardingFile))
+  forwarding.open([4])
+  t.teardown(() => forwarding.close())
+  await refuses(t, ['10.9.2.2'])
+  t.same(findings(true), [], 'a neighbour on the LAN is no reason for a report')
+  const { fd, index } = openTap({ name: 'vpn0', mtu: 1_500, mac: '02:00:00:00:00:01' })
+  t.teardown(() => closeSync(fd))
+  const netlink = new Netlink()
+  netlink.addAddress({ index, cidr: '10.9.6.1/24' })
+  netlink.setLink({ index, isUp: true })
+  netlink.close()
+  // The headers of the TAP device and of Ethernet, and a UDP datagram from 10.9.6.2 to 10.9.2.2.
+  const frame = [
+    '00'.repeat(10),
+    '0200000000010200000000020800',
+    '4500001c0000000040115ebc0a0906020a090202',
+    '0035003500080000',
+  ]
+  writeSync(fd, Buffer.from(frame.join(''), 'hex'))
+  const found = await waitFor({ what: 'finding', timeoutMs: 10_000 }, () => findings(true)[0])
+  t.match(found, { level: /^fault$/, text: /VPN/, remedy: /ip_forward=1/ })
 })
 
 t.test('firewalld is asked to trust the bridges of containers', async (t) => {
