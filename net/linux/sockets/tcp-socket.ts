@@ -24,10 +24,16 @@ export function openSocket(options: SocketConstructorOpts): Socket {
   return ignoreErrors(new Socket(options))
 }
 
-/** Starts connecting. The host may be a DNS name. Throws `invalid-argument` for an invalid port. */
-export function dialTcp({ host, port }: SocketAddress): Socket {
+/**
+ * Starts connecting to an IP address. For a host name, use host-dial.ts. Throws `invalid-argument` for
+ * an invalid port.
+ */
+export function dialTcp(
+  { host, port }: SocketAddress,
+  options: SocketConstructorOpts = {},
+): Socket {
   if (Number.isInteger(port) && port > 0 && port < 65_536)
-    return openSocket({}).connect({ host, port })
+    return openSocket(options).connect({ host, port })
   throw new CodedError('invalid-argument', `${host}: ${port} is not a valid port; use 1 to 65535`)
 }
 
