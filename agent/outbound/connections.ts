@@ -2,16 +2,25 @@
 // file keeps one HTTP agent for each origin, chooses the proxy and builds the TLS context. Redirects, limits on the
 // response and the wording of errors are left to the callers.
 
-import type { Agent, IncomingMessage, OutgoingHttpHeaders } from 'node:http'
-import type { LookupFunction } from 'node:net'
+import type {
+  Agent,
+  ClientRequest,
+  ClientRequestArgs,
+  IncomingMessage,
+  OutgoingHttpHeaders,
+} from 'node:http'
+import type { Duplex } from 'node:stream'
+import { assert } from '../../core/base/assert.ts'
 import { defined } from '../../core/base/defined.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
-import { untilAborted } from '../../net/base/abort.ts'
-import { ignoreErrors } from '../../net/linux/sockets/tcp-socket.ts'
+import { untilAborted, withDeadline } from '../../net/base/abort.ts'
+import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
+import { ignoreErrors, isTcp } from '../../net/linux/sockets/tcp-socket.ts'
+import { systemClock } from '../base/clock.ts'
+import { dialRoute, isSocksProxy } from './dial-route.ts'
 import { type ProxySettings, proxyFor } from './proxy-rules.ts'
 import type { RequestRoute } from './registry-errors.ts'
 import { certificatesDirectory, type HostTrust, secureContextFor } from './registry-hosts.ts'
-import { connectBySocks } from './socks.ts'
 
 /** The settings of this machine that apply to all outbound connections. */
 export interface ConnectionSettings {
@@ -27,7 +36,10 @@ export interface ConnectionSettings {
 /** The connection settings that each creator of a connection pool chooses for itself. */
 export interface ConnectionPolicy {
   readonly isKeptAlive: boolean
-  /** A socket is closed after it has been idle for this long, because a router may have silently dropped it. */
+  /**
+   * A socket is closed after it has been idle for this long, because a router may have silently
+   * dropped it. Opening a socket has the same limit.
+   */
   readonly idleMsMax: number
   /**
    * The maximum number of origins in the connection pool. If one more origin is needed, the pool is
@@ -47,6 +59,8 @@ export interface ConnectionPolicy {
 export interface Connection extends RequestRoute {
   readonly agent: Agent
   readonly isInsecure: boolean
+  /** Limits the concurrent requests, because the agent does not count the sockets that are being opened. */
+  readonly slots: Semaphore
 }
 
 export interface ConnectionRequest {
@@ -56,6 +70,11 @@ export interface ConnectionRequest {
   /** The request fails if no byte arrives for this long, in the headers or in the body. */
   readonly silenceMsMax?: number
   readonly signal: AbortSignal
+}
+
+/** Node passes a request's options on to `createConnection`, except for `signal`. */
+interface DialOptions extends ClientRequestArgs {
+  readonly dialSignal?: AbortSignal
 }
 
 const socketsPerOriginMax = 8
@@ -106,15 +125,14 @@ export class ConnectionPool {
     const { isKeptAlive, idleMsMax, trustOf } = this.#policy
     const proxy = proxyFor(url, proxies)
     const { isInsecure, addresses } = (await trustOf?.({ url, proxy })) ?? { isInsecure: false }
-    const isSocks = proxy?.protocol.startsWith('socks') === true
+    const { socketsMax = socketsPerOriginMax } = this.#policy
+    const isForwarded = proxy !== undefined && !isSocksProxy(proxy) && url.protocol === 'http:'
     const options = {
       keepAlive: isKeptAlive,
-      maxSockets: this.#policy.socketsMax ?? socketsPerOriginMax,
+      maxSockets: socketsMax,
       timeout: idleMsMax,
-      ...defined({ lookup: addresses && lookupOf(addresses) }),
-      ...(proxy === undefined || isSocks
-        ? {}
-        : { proxyEnv: { HTTP_PROXY: proxy.href, HTTPS_PROXY: proxy.href } }),
+      // With this option, Node writes the request in the form that a proxy expects.
+      ...(isForwarded ? { proxyEnv: { HTTP_PROXY: proxy.href } } : {}),
     }
     const agent =
       url.protocol === 'http:'
@@ -130,8 +148,37 @@ export class ConnectionPool {
               ...defined({ trustedRoots: this.#settings.trustedRoots }),
             }),
           })
-    if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
-    return { url, proxy, agent, isInsecure }
+    useOwnSockets(agent, { url, proxy }, { addresses, idleMsMax })
+    return { url, proxy, agent, isInsecure, slots: createSemaphore(socketsMax) }
+  }
+}
+
+/** Makes the agent get its sockets from `dialRoute`. The agent still performs the TLS handshake. */
+function useOwnSockets(
+  agent: Agent,
+  route: RequestRoute,
+  limits: { readonly addresses: readonly string[] | undefined; readonly idleMsMax: number },
+): void {
+  const { addresses, idleMsMax: timeoutMs } = limits
+  const secure = agent.createConnection.bind(agent)
+  const open = async (options: DialOptions): Promise<Duplex> => {
+    const reason = Object.assign(new Error('the connection timed out'), { code: 'ETIMEDOUT' })
+    const socket = await withDeadline({ clock: systemClock, timeoutMs, reason }, (deadline) => {
+      const signal = AbortSignal.any([deadline, options.dialSignal ?? deadline])
+      return dialRoute(route, { addresses, signal })
+    })
+    socket.setNoDelay(true)
+    const tlsOptions = { ...options, socket }
+    const stream = route.url.protocol === 'https:' ? secure(tlsOptions) : socket
+    assert(stream !== null && stream !== undefined && isTcp(stream), 'the agent returns a socket')
+    return ignoreErrors(stream).setTimeout(timeoutMs)
+  }
+  agent.createConnection = (options, done) => {
+    open(options).then(
+      (stream) => done?.(null, stream),
+      (error: Error) => done?.(error, undefined as unknown as Duplex),
+    )
+    return undefined
   }
 }
 
@@ -143,8 +190,16 @@ export async function sendRequest(
 ): Promise<IncomingMessage> {
   const { method, headers, body, silenceMsMax, signal } = options
   const { request } = await (url.protocol === 'http:' ? import('node:http') : import('node:https'))
-  signal.throwIfAborted()
-  const call = request(url, { method, headers, agent: connection.agent, signal })
+  const started = Promise.withResolvers<ClientRequest>()
+  const holdSlot = async (): Promise<void> => {
+    const { agent } = connection
+    const settings: DialOptions = { method, headers, agent, signal, dialSignal: signal }
+    const call = request(url, settings).on('error', () => undefined)
+    started.resolve(call)
+    await new Promise((resolve) => call.once('close', resolve))
+  }
+  connection.slots.run(holdSlot, signal).catch(started.reject)
+  const call = await started.promise
   if (silenceMsMax !== undefined) {
     call.setTimeout(silenceMsMax, () =>
       call.destroy(new Error(`no data received for ${silenceMsMax / 1000} seconds`)),
@@ -165,15 +220,5 @@ export async function sendRequest(
     if (call.reusedSocket && codeOf(error) === 'ECONNRESET')
       return await sendRequest(connection, url, options)
     throw error
-  }
-}
-
-/** Returns a DNS lookup function that always yields these addresses. */
-function lookupOf(addresses: readonly string[]): LookupFunction {
-  const all = addresses.map((address) => ({ address, family: address.includes(':') ? 6 : 4 }))
-  return (_host, options, done) => {
-    const [first = { address: '', family: 4 }] = all
-    if (options.all === true) done(null, all)
-    else done(null, first.address, first.family)
   }
 }
