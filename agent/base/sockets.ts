@@ -1,15 +1,28 @@
-// Opens streams to local daemons and pipes, and listens on loopback, using the socket wrappers in net/.
+// Opens streams to daemons and pipes, and listens on loopback, using the socket wrappers in net/.
 
 import { once } from 'node:events'
-import type { NetConnectOpts, Server, Socket } from 'node:net'
+import type { IpcNetConnectOpts, Server, Socket } from 'node:net'
+import { dialHost } from '../../net/linux/sockets/host-dial.ts'
 import { makeTcpServer, openSocket } from '../../net/linux/sockets/tcp-socket.ts'
+import { systemClock } from './clock.ts'
 
 /**
- * Starts connecting. With `allowHalfOpen`, the socket stays writable after the peer has closed its
+ * Starts connecting to a unix socket. With `allowHalfOpen`, the socket stays writable after the peer has closed its
  * side.
  */
-export function dial(options: NetConnectOpts): Socket {
+export function dial(options: IpcNetConnectOpts): Socket {
   return openSocket(options).connect(options)
+}
+
+/** Connects to a TCP server by its name or address. Rejects with the system's error or the signal's reason. */
+export function dialServer(
+  address: { readonly host: string; readonly port: number },
+  {
+    allowHalfOpen,
+    signal,
+  }: { readonly allowHalfOpen: boolean; readonly signal: AbortSignal | undefined },
+): Promise<Socket> {
+  return dialHost(address, { clock: systemClock, signal, socket: { allowHalfOpen } })
 }
 
 /**

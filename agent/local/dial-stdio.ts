@@ -13,7 +13,9 @@ import { connectFailure } from '../cli/daemon-host.ts'
  */
 export async function dialStdio({ host, target }: ApiClient): Promise<undefined> {
   if (target.type === 'program') throw new Error(`${host}: dial-stdio can only connect to a socket`)
-  const socket = await openTarget(target)
+  const socket = await openTarget(target).catch((error: unknown) => {
+    throw connectFailure(host, error) ?? error
+  })
   const sent = pipeline(process.stdin, socket)
   try {
     await Promise.race([pipeline(socket, process.stdout, { end: false }), sent.then(() => never)])

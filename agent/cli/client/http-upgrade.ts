@@ -33,7 +33,11 @@ export async function openUpgradedConnection(
   target: HttpTarget,
   { path, body }: { readonly path: string; readonly body?: unknown },
 ): Promise<UpgradedConnection | UpgradeRejection> {
-  const socket = await openTarget(target, { allowHalfOpen: true })
+  const unavailable = (cause: unknown): CodedError =>
+    new CodedError('unavailable', `POST ${path}: ${reasonOf(cause)}`, { cause })
+  const socket = await openTarget(target, { allowHalfOpen: true }).catch((error: unknown) => {
+    throw error instanceof CodedError ? error : unavailable(error)
+  })
   const text = body === undefined ? '' : JSON.stringify(body)
   const lines = [
     `POST ${path} HTTP/1.1`,
@@ -45,8 +49,7 @@ export async function openUpgradedConnection(
     return await readResponse(socket)
   } catch (error) {
     socket.destroy()
-    const reason = reasonOf(error)
-    throw new CodedError('unavailable', `POST ${path}: ${reason}`, { cause: error })
+    throw unavailable(error)
   }
 }
 

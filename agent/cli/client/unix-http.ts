@@ -60,6 +60,8 @@ export class HttpClient {
   readonly #target: HttpTarget
   readonly #open = new Set<Connection>()
   readonly #idle: Connection[] = []
+  /** Ends the connection attempts that are in progress when the client is closed. */
+  #closing = new AbortController()
 
   constructor(target: HttpTarget) {
     this.#target = target
@@ -78,7 +80,7 @@ export class HttpClient {
       // A closed connection may still be in the idle list, because its close event arrives in a
       // later event loop iteration.
       while (connection?.isClosed === true) connection = this.#idle.pop()
-      connection ??= await this.#connect()
+      connection ??= await this.#connect(request.signal)
       return await connection.exchange(request, hostOf(this.#target))
     } catch (error) {
       // The function of a `stream` target explains its own failure to connect.
@@ -89,11 +91,14 @@ export class HttpClient {
 
   /** Closes all connections. The client can still be used afterwards. */
   close(): void {
+    this.#closing.abort(new Error('the connection was closed'))
+    this.#closing = new AbortController()
     for (const connection of this.#open) connection.close()
   }
 
-  async #connect(): Promise<Connection> {
-    const connection = new Connection(await openerOf(this.#target), {
+  async #connect(signal: AbortSignal | undefined): Promise<Connection> {
+    const signals = [this.#closing.signal, ...(signal === undefined ? [] : [signal])]
+    const connection = new Connection(await openerOf(this.#target, signals), {
       onIdle: () => this.#idle.push(connection),
       onClosed: () => {
         this.#open.delete(connection)
@@ -112,23 +117,24 @@ export class HttpClient {
  */
 export async function openTarget(
   target: HttpTarget,
-  { allowHalfOpen = false }: { readonly allowHalfOpen?: boolean } = {},
+  options: { readonly allowHalfOpen?: boolean; readonly signal?: AbortSignal } = {},
 ): Promise<Duplex> {
+  const { allowHalfOpen = false, signal } = options
   if (target.type === 'stream') return target.open()
   if (target.type === 'program')
     return (await import('../../base/child.ts')).connectProgram(target.words)
-  const { dial } = await import('../../base/sockets.ts')
-  const to = target.type === 'unix' ? { path: target.path } : target
-  return dial({ ...to, allowHalfOpen })
+  const { dial, dialServer } = await import('../../base/sockets.ts')
+  if (target.type === 'unix') return dial({ path: target.path, allowHalfOpen })
+  return await dialServer(target, { allowHalfOpen, signal })
 }
 
 type Opener = (events: ByteEvents) => ByteConnection
 
-async function openerOf(target: HttpTarget): Promise<Opener> {
+async function openerOf(target: HttpTarget, signals: AbortSignal[]): Promise<Opener> {
   if (target.type === 'unix' && missingBindings().length === 0) {
     return (events) => new UnixClient(target.path, events)
   }
-  const stream = await openTarget(target)
+  const stream = await openTarget(target, { signal: AbortSignal.any(signals) })
   return ({ onData, onEnd, onClosed }) => {
     let failure: Error | undefined
     stream.on('data', onData).on('end', onEnd)

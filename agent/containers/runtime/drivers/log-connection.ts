@@ -5,6 +5,7 @@
 
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
+import type { Socket } from 'node:net'
 import { CodedError } from '../../../../core/base/error.ts'
 import { untilAborted, withDeadline } from '../../../../net/base/abort.ts'
 import {
@@ -15,6 +16,7 @@ import {
   SOCK_DGRAM,
   SOCK_NONBLOCK,
 } from '../../../../net/linux/constants.ts'
+import { dialHost } from '../../../../net/linux/sockets/host-dial.ts'
 import { encodeSocketAddress } from '../../../../net/linux/sockets/socket-address.ts'
 import { checked, closeFd, errno, libc, systemError } from '../../../../net/native/ffi.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -67,27 +69,30 @@ async function connect(
 ): Promise<LogConnection> {
   if ('path' in address) {
     const { type, path } = address
-    if (type === 'unix') return await openStream({ path }, options, limit)
+    if (type === 'unix') return openStream(await dialUnix(path, limit), options)
     return openDatagrams(Buffer.concat([Buffer.of(AF_UNIX, 0), Buffer.from(path)]), options)
   }
   const { type, host, port } = address
-  if (type === 'tcp') return await openStream({ host, port, keepAlive: true }, options, limit)
+  if (type === 'tcp') {
+    const socket = await dialHost({ host, port }, { clock: options.clock, signal: limit })
+    return openStream(socket.setKeepAlive(true), options)
+  }
   const found = await untilAborted(lookup(host, { order: 'ipv4first' }), limit)
   return openDatagrams(encodeSocketAddress({ host: found.address, port }), options)
 }
 
-async function openStream(
-  to: Parameters<typeof dial>[0],
-  options: ConnectionOptions,
-  limit: AbortSignal,
-): Promise<LogConnection> {
-  const socket = dial(to)
+async function dialUnix(path: string, limit: AbortSignal): Promise<Socket> {
+  const socket = dial({ path })
   try {
     await untilAborted(once(socket, 'connect'), limit)
+    return socket
   } catch (error) {
     socket.destroy()
     throw error
   }
+}
+
+function openStream(socket: Socket, options: ConnectionOptions): LogConnection {
   // The socket must be read, or else Node would not notice that the server has closed it.
   socket.resume()
   return {
