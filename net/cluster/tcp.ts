@@ -1,8 +1,10 @@
 // Dials TCP connections with a timeout, and sets the socket options for connections between nodes.
 
 import type { Socket } from 'node:net'
+import { isIP } from 'node:net'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
+import { dialHost } from '../linux/sockets/host-dial.ts'
 import {
   descriptorOf,
   isRetransmitting,
@@ -12,7 +14,6 @@ import {
   tcpInfoOf,
   tcpProgressOf,
 } from '../linux/sockets/socket.ts'
-import { dialTcp } from '../linux/sockets/tcp-socket.ts'
 
 /** The address on which a node listens. */
 export interface Address {
@@ -27,6 +28,8 @@ export function formatAddress({ host, port }: Address): string {
 
 /** The timeout for the TCP handshake, which excludes the Noise handshake. */
 export const connectTimeoutMs = 3_000
+/** The additional time for resolving a host name, which takes up to two round trips of a slow link. */
+const lookupMsMax = 5_000
 /** This is longer than the pauses between the pings of keepalive.ts, so it adds no traffic. */
 const keepAliveMs = 30_000
 /** The value of TCP_USER_TIMEOUT. It equals the timeout in keepalive.ts. dropout-guard.ts overrides it. */
@@ -41,38 +44,30 @@ const unsentBytesMax = 64 * 1024
  * Returns a connected and configured socket. Rejects with `unavailable` (naming the address and the
  * reason), with `timeout`, or with `invalid-argument` if the port is invalid.
  */
-export function dial(
+export async function dial(
   address: Address,
   options: { readonly timers: Timers; readonly signal?: AbortSignal | undefined },
 ): Promise<Socket> {
-  const { timers, signal } = options
-  return new Promise((resolve, reject) => {
-    const socket = dialTcp(address)
-    const fail = (error: CodedError): void => {
-      socket.destroy()
-      settle(() => reject(error))
-    }
-    const abort = (): void => fail(refused(address, 'the attempt was cancelled'))
-    const cancel = timers.after(connectTimeoutMs, () => {
-      const text = `${formatAddress(address)} did not respond within ${connectTimeoutMs / 1_000} s`
-      fail(new CodedError('timeout', text))
-    })
-    const settle = (run: () => void): void => {
-      cancel()
-      signal?.removeEventListener('abort', abort)
-      socket.off('connect', connected).off('error', failed)
-      run()
-    }
-    const failed = (error: NodeJS.ErrnoException): void =>
-      fail(refused(address, shortReasonOf(error)))
-    const connected = (): void => {
-      tune(socket)
-      settle(() => resolve(socket))
-    }
-    socket.on('connect', connected).on('error', failed)
-    if (signal?.aborted === true) abort()
-    else signal?.addEventListener('abort', abort, { once: true })
+  const { timers: clock, signal } = options
+  const timeoutMs = connectTimeoutMs + (isIP(address.host) === 0 ? lookupMsMax : 0)
+  const ending = new AbortController()
+  const abort = (): void => ending.abort(refused(address, 'the attempt was cancelled'))
+  const cancel = clock.after(timeoutMs, () => {
+    const text = `${formatAddress(address)} did not respond within ${timeoutMs / 1_000} s`
+    ending.abort(new CodedError('timeout', text))
   })
+  if (signal?.aborted === true) abort()
+  else signal?.addEventListener('abort', abort, { once: true })
+  try {
+    const socket = await dialHost(address, { clock, signal: ending.signal })
+    tune(socket)
+    return socket
+  } catch (error) {
+    throw error instanceof CodedError ? error : refused(address, shortReasonOf(error))
+  } finally {
+    cancel()
+    signal?.removeEventListener('abort', abort)
+  }
 }
 
 /**
