@@ -55,9 +55,24 @@ const untrusted: readonly { readonly said: RegExp; readonly text: (host: string)
  */
 const request = /(?:Get|Head|Post) "?https?:\/\/([^/"\s]+)[^"\s]*"?: (.*)$/s
 
+/**
+ * Docker 29 puts "error from registry:" before the registry's own text, and leaves out the error code.
+ * That text is "You have reached your ... pull rate limit" on Docker Hub, and "retry-after" on ghcr.io.
+ */
+const rateLimit =
+  /(?:^|: )toomanyrequests|429 Too Many Requests(?:$| - )|error from registry: .*(?:rate limit|too ?many ?requests|retry-after)/i
+const serverError = /unexpected (?:HTTP status|status from \w+ request to \S+): 50[0234]\b/
+/** Matches Docker Hub's pull limit, and a requested wait of ten seconds or more. */
+const longLimit = /pull rate limit|retry-after: (?:\d+(?:h|m(?!s))|\d\d+(?:\.\d+)?s)/i
+
+/** Reports whether an engine's pull has failed for a reason that may end within seconds. */
+export function isBriefRefusal(message: string): boolean {
+  return serverError.test(message) || (rateLimit.test(message) && !longLimit.test(message))
+}
+
 export interface EngineFault {
   readonly text: string
-  /** True if the registry could not be reached. */
+  /** True if the registry could not be reached, or has limited its requests. */
   readonly isUnreachable: boolean
 }
 
@@ -66,6 +81,7 @@ export interface EngineFault {
  */
 export function explainEngine(message: string): EngineFault {
   const [whole, host = '', why = ''] = request.exec(message) ?? []
+  if (rateLimit.test(message)) return { text: why || message, isUnreachable: true }
   const [, proxy] = /proxyconnect tcp: dial tcp:?(?: lookup)? ([^\s]+?):? /.exec(why) ?? []
   const way = unreachable.find(({ said }) => said.test(whole === undefined ? message : why))
   if (whole === undefined) return { text: message, isUnreachable: way !== undefined }
@@ -112,7 +128,7 @@ const refusals: readonly {
     text: ({ name, domain }) => `No such image: ${name}: ${domain} has no image with this name`,
   },
   {
-    said: /does not take the login|no basic auth credentials|\bunauthorized\b/i,
+    said: /does not take the login|no basic auth credentials|\bunauthorized\b|error from registry: (?:authentication required|incorrect username)/i,
     text: ({ domain, login, ...asked }) =>
       login === undefined
         ? wantsLogin({ domain, login, ...asked })
@@ -121,14 +137,14 @@ const refusals: readonly {
   {
     // When a registry denies access to an authenticated user, the cause is either a missing image
     // or a missing permission. The registry does not say which.
-    said: /pull access denied|access to the resource is denied/i,
+    said: /pull access denied|access to the resource is denied|error from registry: denied/i,
     text: (asked) =>
       asked.login === undefined
         ? wantsLogin(asked)
         : `${asked.domain} has no image ${asked.name} that ${asked.login.user || 'this account'} may pull: check the name and the permissions`,
   },
   {
-    said: /^toomanyrequests|429 Too Many Requests$/i,
+    said: rateLimit,
     text: ({ domain, login, logIn }) =>
       `the pull rate limit of ${domain} has been reached: try again later${login === undefined ? `, or log in for a higher limit: ${logIn}` : ''}`,
   },
@@ -167,7 +183,7 @@ function renewal({ domain, logIn, owner }: Asked): string {
  * after the pull has started.
  */
 export function lacksRemedy(failure: string): boolean {
-  return /^(unauthorized|toomanyrequests)|no basic auth credentials$|no space left on device/.test(
+  return /^(unauthorized|toomanyrequests|error from registry:)|no basic auth credentials$|no space left on device/.test(
     failure,
   )
 }

@@ -139,7 +139,7 @@ class DockerExecutor {
     this.#options = options
     this.#client = client
     this.#events = new EngineEvents({ ...options, client })
-    this.#images = createImagePulls({ ...options, source: dockerImages(client) })
+    this.#images = createImagePulls({ ...options, source: dockerImages(client, options.clock) })
     this.#networks = new HelperNetworks(client, options.nodeId, options.forwarding)
     const memory = options.volumeMemory
     const source = dockerVolumes(client)

@@ -3,15 +3,19 @@
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
 import { parseLayerReport } from '../../../core/object/image-download.ts'
-import { explainEngine } from '../../../core/spec/pull-faults.ts'
+import { explainEngine, isBriefRefusal } from '../../../core/spec/pull-faults.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
+import type { Clock } from '../../base/clock.ts'
 import { parseJsonLines } from '../json-lines.ts'
 import type { PullSource, WantedImage } from '../pull-source.ts'
 import { imageOf } from '../task-container.ts'
 import type { DockerClient } from './docker-client.ts'
 import { isNoSpaceMessage } from './docker-space.ts'
 
-export function dockerImages(client: DockerClient): PullSource {
+/** Docker's classic image store retries no manifest, and containerd retries without a pause. */
+const retryPausesMs = [500, 1_500, 4_000]
+
+export function dockerImages(client: DockerClient, clock: Pick<Clock, 'sleep'>): PullSource {
   async function idOf(name: string, signal: AbortSignal): Promise<string | undefined> {
     try {
       const path = `/images/${encodeURIComponent(name)}/json`
@@ -84,7 +88,12 @@ export function dockerImages(client: DockerClient): PullSource {
       return { name: idBrought === idByTag ? byTag : brought, id: idBrought }
     },
     pull: async (wanted, options) => {
-      const failure = await pullFailure(wanted, options)
+      let failure = await pullFailure(wanted, options)
+      for (const pauseMs of retryPausesMs) {
+        if (failure === undefined || !isBriefRefusal(failure)) break
+        await clock.sleep(pauseMs, options.signal)
+        failure = await pullFailure(wanted, options)
+      }
       if (failure === undefined) return {}
       if (isNoSpaceMessage(failure))
         return { failure, obstacle: new CodedError('disk-full', failure) }

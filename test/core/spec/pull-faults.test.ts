@@ -1,8 +1,8 @@
-// Tests the explanations for failed image pulls. The input errors come from Docker 20.10 to 28.5,
+// Tests the explanations for failed image pulls. The input errors come from Docker 20.10 to 29,
 // including engines that store images in containerd.
 
 import t from 'tap'
-import { explainEngine, explainPull } from '../../../core/spec/pull-faults.ts'
+import { explainEngine, explainPull, isBriefRefusal } from '../../../core/spec/pull-faults.ts'
 
 const ann = { user: 'ann', password: 'x', identityToken: '', registryToken: '' }
 const get = (host: string, why: string): string => `Get "https://${host}/v2/": ${why}`
@@ -100,6 +100,14 @@ const rows: readonly (readonly [said: string, want: string])[] = [
     'no matching manifest for linux/amd64 in the manifest list entries: no match for platform in manifest: not found',
     'reg.example/web:1 is not available for the platform linux/amd64: push an image for that platform',
   ],
+  [
+    'error from registry: You have reached your unauthenticated pull rate limit.',
+    'the pull rate limit of reg.example has been reached: try again later, or log in for a higher limit: agent login reg.example',
+  ],
+  [
+    'error from registry: denied',
+    'reg.example requires credentials for reg.example/web:1, or has no such image: check the name, or run agent login reg.example',
+  ],
   ['the engine has words of its own', 'the engine has words of its own'],
 ]
 
@@ -140,4 +148,18 @@ t.test('connection failures are distinguished from other errors', async (t) => {
   t.ok(explainEngine('dial tcp 10.0.0.1:5000: i/o timeout').isUnreachable)
   t.notOk(explainEngine('manifest unknown').isUnreachable)
   t.notOk(explainEngine(get('r', 'x509: certificate signed by unknown authority')).isUnreachable)
+})
+
+t.test('only a refusal that may end within seconds is worth another pull', async (t) => {
+  for (const [message, want] of [
+    ['toomanyrequests: retry-after: 1.2ms, allowed: 44000/minute', true],
+    ['error from registry: retry-after: 326.7µs, allowed: 44000/minute', true],
+    [`unknown: ${resolving}: ${status}: 429 Too Many Requests`, true],
+    ['received unexpected HTTP status: 503 Service Unavailable', true],
+    ['toomanyrequests: retry-after: 2m10s', false],
+    ['error from registry: You have reached your unauthenticated pull rate limit.', false],
+    ['manifest unknown', false],
+  ] as const) {
+    t.equal(isBriefRefusal(message), want, message)
+  }
 })

@@ -5,14 +5,18 @@
 import type { IncomingMessage } from 'node:http'
 import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
+import type { Clock } from '../../../base/clock.ts'
 import { type Connection, ConnectionPool, sendRequest } from '../../../outbound/connections.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
 import { describeRequestError, type RequestRoute } from '../../../outbound/registry-errors.ts'
 import { type HostTrust, trustOf } from '../../../outbound/registry-hosts.ts'
+import { retryPauseMs } from './registry-retries.ts'
 
 export interface RegistryRequest {
   /** Sends HEAD instead of GET. */
   readonly isHead?: boolean
+  /** True if another server can be asked, so that a server error is not retried. */
+  readonly hasAlternative?: boolean
   readonly headers?: Readonly<Record<string, string>>
   /** Returns the `Authorization` header for a URL. It is called again for the target of each redirect. */
   readonly authorizationFor?: (url: URL) => string | undefined
@@ -40,9 +44,9 @@ export const redirectsMax = 5
 const silenceMsMax = 30_000
 /**
  * The TLS probe needs a time limit, because a firewall may drop packets to the HTTPS port of a
- * registry that uses plain HTTP.
+ * registry that uses plain HTTP. A successful probe takes up to five round trips.
  */
-const probeMsMax = 10_000
+const probeMsMax = 15_000
 const redirects = new Set([301, 302, 303, 307, 308])
 /** These redirects preserve the method and the body. */
 const repeated = new Set([307, 308])
@@ -50,8 +54,10 @@ const repeated = new Set([307, 308])
 export class RegistryHttp {
   readonly #connections: ConnectionPool
   readonly #roots = new Map<string, Root>()
+  readonly #clock: Pick<Clock, 'sleep'>
 
-  constructor(options: RegistryHttpOptions) {
+  constructor(options: RegistryHttpOptions & { readonly clock: Pick<Clock, 'sleep'> }) {
+    this.#clock = options.clock
     this.#connections = new ConnectionPool(options, {
       isKeptAlive: true,
       idleMsMax: silenceMsMax,
@@ -60,8 +66,9 @@ export class RegistryHttp {
   }
 
   /**
-   * Sends a request and follows redirects. Throws `unavailable` if there is no response, `forbidden` if a redirect leads
-   * to a host that is not allowed, and `invalid-argument` for an unusable proxy or certificate.
+   * Sends a request, follows redirects and retries brief refusals. Throws `unavailable` if there is no
+   * response, `forbidden` if a redirect leads to a host that is not allowed, and `invalid-argument`
+   * for an unusable proxy or certificate.
    */
   async get(first: URL, request: RegistryRequest): Promise<RegistryResponse> {
     let { form } = request
@@ -69,7 +76,7 @@ export class RegistryHttp {
     for (let hops = 0; hops <= redirectsMax; hops++) {
       const connection = await this.#connections.get(url, request.signal)
       checkTarget(connection, { first, hasForm: form !== undefined && !isSameRegistry(url, first) })
-      const answer = await this.#send(connection, url, { ...request, form })
+      const answer = await this.#sendWithRetries(connection, url, { ...request, form })
       const status = answer.statusCode ?? 0
       // If a plain HTTP request gets an error status, forget that the registry uses plain HTTP, so
       // that the next request tries TLS again. Plain HTTP may have been chosen only because of a
@@ -123,6 +130,23 @@ export class RegistryHttp {
       return error instanceof CodedError
         ? error.message
         : `no response within ${probeMsMax / 1000} seconds`
+    }
+  }
+
+  async #sendWithRetries(
+    connection: Connection,
+    url: URL,
+    request: RegistryRequest,
+  ): Promise<IncomingMessage> {
+    const pausesMs: number[] = []
+    for (;;) {
+      const answer = await this.#send(connection, url, request)
+      const { statusCode: status = 0, headers } = answer
+      const pauseMs = retryPauseMs({ status, headers }, pausesMs)
+      if (pauseMs === undefined || (status >= 500 && request.hasAlternative === true)) return answer
+      answer.destroy()
+      pausesMs.push(pauseMs)
+      await this.#clock.sleep(pauseMs, request.signal)
     }
   }
 

@@ -21,7 +21,7 @@ import { RegistryMirrors } from './registry-mirrors.ts'
 import { errorOfResponse, type Repository, readAll } from './registry-responses.ts'
 import { type Access, RegistryTokens } from './registry-tokens.ts'
 
-interface Request extends Access, Pick<RegistryRequest, 'headers' | 'isHead'> {
+interface Request extends Access, Pick<RegistryRequest, 'headers' | 'isHead' | 'hasAlternative'> {
   /** True if the mirrors must not be asked. */
   readonly isDirect?: boolean
 }
@@ -31,7 +31,9 @@ export class RegistryRequests {
   readonly #http: RegistryHttp
   readonly #tokens: RegistryTokens
 
-  constructor(options: RegistryHttpOptions & { readonly clock: Pick<Clock, 'steadyMs'> }) {
+  constructor(
+    options: RegistryHttpOptions & { readonly clock: Pick<Clock, 'sleep' | 'steadyMs'> },
+  ) {
     this.mirrors = new RegistryMirrors(options.mirrors, options.clock)
     this.#http = new RegistryHttp(options)
     this.#tokens = new RegistryTokens(this.#http, options.clock)
@@ -84,7 +86,11 @@ export class RegistryRequests {
   ): Promise<RegistryResponse | string | undefined> {
     const url = new URL(`v2/${from.path}/${path}`, mirror)
     try {
-      return await this.#ask(from, url, { ...request, credentials: undefined })
+      return await this.#ask(from, url, {
+        ...request,
+        credentials: undefined,
+        hasAlternative: true,
+      })
     } catch (error) {
       request.signal.throwIfAborted()
       if (!(error instanceof CodedError)) throw error

@@ -8,6 +8,7 @@ import { sanitizeText } from '../../../../core/base/text.ts'
 import { formatDuration, nsPerSecond } from '../../../../core/base/time.ts'
 import type { ImageReference } from '../../../../core/spec/image.ts'
 import { readBytes } from '../../../../net/base/streams.ts'
+import { requestedWait } from './registry-retries.ts'
 
 /** A registry host and the path of an image on that host. */
 export type Repository = Pick<ImageReference, 'domain' | 'path'>
@@ -131,24 +132,11 @@ function reasonIn({ answer, bytes }: ErrorResponse): string {
   return sanitizeText(parts.join(': '), reasonCharactersMax)
 }
 
-/**
- * Describes when to retry, such as "in 5m0s". The headers may contain a number of seconds, a date
- * or a Unix time.
- */
+/** Describes when to retry, such as "in 5m0s". */
 function waitOf({ headers }: IncomingMessage): string {
-  const header = (name: string): string => String(headers[name] ?? '')
-  const now = Date.parse(header('date')) / 1000
-  const secondsOf = (value: string): number => {
-    if (!/^\d+$/.test(value)) return Date.parse(value) / 1000 - now
-    return Number(value) > 1_000_000_000 ? Number(value) - now : Number(value)
-  }
-  const [exact] = ['retry-after', 'x-retry-after', 'ratelimit-reset', 'x-ratelimit-reset']
-    .map((name) => secondsOf(header(name)))
-    .filter((seconds) => seconds > 0)
-  if (exact !== undefined) return `in ${formatDuration(Math.ceil(exact) * nsPerSecond)}`
-  // Docker Hub sends "100;w=21600", which means 100 requests per six hours.
-  const window = Number(/;\s*w=(\d+)/.exec(header('ratelimit-limit'))?.[1])
-  return window > 0 ? `within ${formatDuration(window * nsPerSecond)}` : 'later'
+  const { ms = 0, isExact } = requestedWait(headers) ?? {}
+  if (ms === 0) return 'later'
+  return `${isExact ? 'in' : 'within'} ${formatDuration(Math.ceil(ms / 1000) * nsPerSecond)}`
 }
 
 export function wrongDigest(from: Repository, wanted: string, found: string): CodedError {

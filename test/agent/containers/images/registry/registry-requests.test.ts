@@ -9,12 +9,13 @@ import { digestOf } from '../../../../support/images/image-store.ts'
 import { startRegistry, type TestRegistry } from '../../../../support/images/local-registry.ts'
 
 const signal = AbortSignal.timeout(110_000)
+const clock = { ...systemClock, sleep: async () => {} }
 const ann = { user: 'ann', password: 'secret', identityToken: '', registryToken: '' }
 const nobody = { credentials: undefined, signal }
 const layer = { plain: Buffer.from('layer'), packed: Buffer.from('layer') }
 
 function clientFor(t: Test, options: Partial<RegistryHttpOptions> = {}): RegistryClient {
-  const all = { insecure: [], mirrors: [], proxies: {}, clock: systemClock, ...options }
+  const all = { insecure: [], mirrors: [], proxies: {}, clock, ...options }
   const client = new RegistryClient(all)
   t.teardown(() => client.close())
   return client

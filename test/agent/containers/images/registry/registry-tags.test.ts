@@ -19,7 +19,7 @@ t.test("a mirror's tag list is used only while the registry is unavailable", asy
     insecure: [],
     mirrors: [],
     proxies: {},
-    clock: systemClock,
+    clock: { ...systemClock, sleep: async () => {} },
   })
   t.teardown(() => requests.close())
   // Only Docker Hub has mirrors, and a test must not contact it.
