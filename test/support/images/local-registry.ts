@@ -27,6 +27,8 @@ export interface TestRegistry {
     layers: readonly PushedLayer[],
     architecture?: string,
   ) => string
+  /** Adds an index of manifests by their architectures, and returns its digest. */
+  readonly pushIndex: (name: string, tag: string, digests: Record<string, string>) => string
   readonly put: (path: string, body: Uint8Array, type?: string) => void
 }
 
@@ -46,6 +48,7 @@ export async function startRegistry(
   test: Pick<Test, 'teardown'>,
   intercept: Intercept = () => false,
   tls?: ServerOptions,
+  address = { host: '127.0.0.1', port: 0 },
 ): Promise<TestRegistry> {
   const files = new Map<string, { readonly body: Uint8Array; readonly type: string }>()
   const requests: TestRegistry['requests'] = []
@@ -71,7 +74,7 @@ export async function startRegistry(
     }
   }
   const server = tls === undefined ? createServer(answer) : createSecureServer(tls, answer)
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  await new Promise<void>((resolve) => server.listen(address, resolve))
   test.teardown(() => {
     server.close()
     server.closeAllConnections()
@@ -80,9 +83,23 @@ export async function startRegistry(
     files.set(path, { body, type })
   }
   return {
-    host: `127.0.0.1:${(server.address() as AddressInfo).port}`,
+    host: `${address.host}:${(server.address() as AddressInfo).port}`,
     requests,
     put,
+    pushIndex: (name, tag, digests) => {
+      const manifests = Object.entries(digests).map(([architecture, digest]) => ({
+        mediaType: manifestType,
+        digest,
+        size: files.get(`/v2/${name}/manifests/${digest}`)?.body.length,
+        platform: { architecture, os: 'linux' },
+      }))
+      const index = Buffer.from(
+        JSON.stringify({ schemaVersion: 2, mediaType: indexType, manifests }),
+      )
+      for (const key of [tag, digestOf(index)])
+        put(`/v2/${name}/manifests/${key}`, index, indexType)
+      return digestOf(index)
+    },
     push: (name, tag, layers, architecture) => {
       const { manifest, blobs } = imageOf(layers, architecture)
       for (const bytes of blobs) put(`/v2/${name}/blobs/${digestOf(bytes)}`, bytes)
@@ -94,6 +111,7 @@ export async function startRegistry(
   }
 }
 
+const indexType = 'application/vnd.oci.image.index.v1+json'
 const manifestType = 'application/vnd.oci.image.manifest.v1+json'
 
 function imageOf(
