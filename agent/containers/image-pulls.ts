@@ -7,6 +7,7 @@
 // policy can skip the registry entirely (see core/object/pull-policy.ts), and so does an image that
 // was pushed to the cluster under a "localhost/" name.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -59,7 +60,8 @@ export function createImagePulls(options: {
 
   /**
    * Finds the image locally or fetches it from another node. Concurrent callers share one search.
-   * If a problem of a node prevents the transfer, the error is added to `obstacles`.
+   * If a problem of a node prevents the transfer, the error is added to `obstacles`. A transfer that
+   * has failed for another reason has the code `failed-precondition`.
    */
   const findOrFetch = async (
     image: ImageReference,
@@ -79,10 +81,14 @@ export function createImagePulls(options: {
     // The search is registered before any await, so that concurrent callers find it.
     const search = (async (): Promise<boolean | CodedError> => {
       if ((await source.find(image, signal)) !== undefined) return true
+      let failure: CodedError | undefined
+      const onFailure = (reason: string): void => {
+        failure ??= new CodedError('failed-precondition', reason)
+      }
       try {
-        return (
-          (await neighbors?.bring(image, signal, (count) => transfers.set(key, count))) === true
-        )
+        const onDownload = (count: DownloadCount): unknown => transfers.set(key, count)
+        const isBrought = await neighbors?.bring(image, signal, onDownload, onFailure)
+        return isBrought === true || (failure ?? false)
       } catch (error) {
         if (signal.aborted || !hasCode(error, 'disk-full', 'unavailable')) throw error
         return error
@@ -140,7 +146,9 @@ export function createImagePulls(options: {
         : undefined
     if (meant !== undefined) return { name: meant.name }
     const obstacle = result.obstacle ?? findObstacle(task, obstacles)
-    if (obstacle === undefined) return result
+    if (obstacle === undefined) {
+      return { ...result, ...defined({ copyFailure: explainNoCopy(task, result, obstacles) }) }
+    }
     // The local image with this name is not the version that the service was created with.
     const isOther = found !== undefined && (task.imageId ?? found.id) !== found.id
     if (isOther && obstacle.code === 'disk-full') throw obstacle
@@ -168,9 +176,22 @@ function isPushed(task: Task, image: ImageReference): task is Task & { readonly 
  * if a manager is known to have had the image, so that a misspelled name is still reported.
  */
 function findObstacle({ imageId }: Task, all: readonly CodedError[]): CodedError | undefined {
-  return (
-    all.find(({ code }) => code === 'disk-full') ?? (imageId === undefined ? undefined : all[0])
-  )
+  const lostManager = all.find(({ code }) => imageId !== undefined && code === 'unavailable')
+  return all.find(({ code }) => code === 'disk-full') ?? lostManager
+}
+
+/** Explains why the cluster had no copy to offer. That is worth saying if the registry is out of service. */
+function explainNoCopy(
+  { spec, imageId }: Task,
+  { failure, isUnreachable }: PullResult,
+  obstacles: readonly CodedError[],
+): string | undefined {
+  if (failure === undefined) return undefined
+  const failed = obstacles.find(({ code }) => code === 'failed-precondition')
+  if (failed !== undefined || isUnreachable !== true) return failed?.message
+  return imageId !== undefined || spec.container.image.includes('@')
+    ? 'no reachable node has a copy of the image'
+    : "no manager has a copy of the image, and a worker's copy cannot be verified without a digest"
 }
 
 /**
@@ -188,7 +209,8 @@ function resultWithoutPull({ spec }: Task, found: FoundImage | undefined): PullR
  * task lists truncate the message. The original pull error, `failure`, is kept in the error's
  * detail.
  */
-export function missingImage(task: Task, { failure, obstacle }: PullResult): CodedError {
+export function missingImage(task: Task, pulled: PullResult): CodedError {
+  const { failure, obstacle, copyFailure } = pulled
   const image = imageOf(task.spec.container)
   if (obstacle?.code === 'disk-full') return obstacle
   if (obstacle !== undefined) {
@@ -199,7 +221,8 @@ export function missingImage(task: Task, { failure, obstacle }: PullResult): Cod
     return new CodedError('not-found', `No such image: ${image}`, { detail: { image } })
   }
   const owner = task.hasClusterLogin === true ? 'cluster' : 'service'
-  const text = explainPull(image, { failure, login: sentCredentials(task.registryAuth), owner })
+  const cause = explainPull(image, { failure, login: sentCredentials(task.registryAuth), owner })
+  const text = copyFailure === undefined ? cause : `${cause}; ${copyFailure}`
   return new CodedError('not-found', text, { detail: { image, pullFailure: failure } })
 }
 

@@ -6,6 +6,8 @@ import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 import type { DiskReclaimer } from './disk-reclaimer.ts'
 import type { SavedLayer } from './images/image-save.ts'
+import type { ManifestStore } from './images/manifest-store.ts'
+import type { RegistryClient } from './images/registry/registry-client.ts'
 import type { FileRange } from './images/unpack.ts'
 
 /** The other nodes of the cluster, as a source of images. */
@@ -13,17 +15,34 @@ export interface Neighbors {
   /**
    * Fetches an image from another node and reports whether it succeeded. Throws `disk-full` if
    * the image does not fit, `unavailable` if no node sent the image and a manager was unreachable,
-   * or the signal's abort reason.
+   * or the signal's abort reason. `onFailure` receives the reason for each transfer that has failed.
    */
   readonly bring: (
     image: ImageReference,
     signal: AbortSignal,
     onDownload?: OnDownload,
+    onFailure?: (reason: string) => void,
+  ) => Promise<boolean>
+}
+
+/** The other nodes of the cluster, as a source of manifests. */
+export interface ManifestSource {
+  /**
+   * Copies the manifests of a pinned image into this node's store, and reports whether their chain
+   * is then complete for the architecture. Without an architecture, only the document with the
+   * image's digest is needed. Throws only the signal's reason.
+   */
+  readonly bringManifests: (
+    image: ImageReference,
+    options: { readonly architecture?: string; readonly signal: AbortSignal },
   ) => Promise<boolean>
 }
 
 /** Exports this node's images to other nodes, and imports images from them. */
 export interface LocalImages {
+  readonly manifests: ManifestStore
+  /** Returns a client that has the runtime's settings and uses `manifests`. Do not close it. */
+  readonly registry: (signal: AbortSignal) => Promise<RegistryClient>
   readonly has: (image: ImageReference, signal: AbortSignal) => Promise<boolean>
   /** Protects the given images from automatic removal until the next call, even across restarts. */
   readonly keep: (ids: ReadonlySet<string>) => Promise<void>
@@ -45,7 +64,7 @@ export interface LocalImages {
   ) => Promise<AsyncIterable<Uint8Array> | undefined>
   /**
    * Imports an archive as the requested image. Unless the sender is trusted, throws
-   * `permission-denied` if the image ID differs from the requested digest.
+   * `permission-denied` unless the requested digest is the image ID or leads to it in `manifests`.
    */
   readonly take: (
     archive: AsyncIterable<Uint8Array>,
@@ -73,6 +92,8 @@ export interface ExportedImage {
   readonly layers: readonly SavedLayer[]
   /** Whether the archive from `open` contains a manifest that has the requested digest. */
   readonly hasManifest: boolean
+  /** The start of the chain from the requested digest, as far as this node has it. */
+  readonly manifests?: readonly Uint8Array[]
   readonly close: () => void
 }
 

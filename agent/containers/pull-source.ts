@@ -13,6 +13,10 @@ export interface PullResult {
    * `disk-full`, or `unavailable` if a manager could not be reached.
    */
   readonly obstacle?: CodedError
+  /** Whether the registry could not be reached, or has limited its requests. */
+  readonly isUnreachable?: boolean
+  /** Why no other node has supplied the image instead of the registry. */
+  readonly copyFailure?: string
 }
 
 export interface WantedImage {
@@ -35,16 +39,11 @@ export interface PullSource {
   readonly pull: (
     wanted: WantedImage,
     options: { readonly signal: AbortSignal; readonly onAnswer: (report: LayerReport) => void },
-  ) => Promise<PullOutcome>
+  ) => Promise<PullResult>
 }
 
 export interface FoundImage {
   /** The image's local name. */
   readonly name: string
   readonly id: string
-}
-
-export interface PullOutcome extends PullResult {
-  /** Whether the registry could not be reached. */
-  readonly isUnreachable?: boolean
 }

@@ -2,13 +2,16 @@
 // registry was found unreachable, images that are already in the cluster are used for one minute
 // without querying that registry. Otherwise each task on an offline node would wait several seconds
 // for a lookup that fails.
+//
+// On a slow link, a registry that works looks just as silent at first. A pull that was given up
+// therefore continues until its first response, and later tasks wait twice as long as that took.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { createLayerTally, type DownloadCount } from '../../core/object/image-download.ts'
 import { explainOwnProxy } from '../../core/spec/pull-faults.ts'
-import { untilAborted } from '../../net/base/abort.ts'
+import { untilAborted, within } from '../../net/base/abort.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { PullResult, PullSource, WantedImage } from './pull-source.ts'
@@ -18,8 +21,11 @@ import type { PullResult, PullSource, WantedImage } from './pull-source.ts'
  * images are used.
  */
 const unreachableMs = 60_000
-/** How long to wait for a registry's first response before using the local image. */
-const firstResponseMsMax = 3_000
+/**
+ * How long to wait for a registry's first response before using the local image. With a token and a
+ * round trip of 2 seconds, that response takes about 20 seconds.
+ */
+const firstResponseMs = { usual: 3_000, max: 30_000 }
 /** The limit on concurrent pulls. The engine separately limits concurrent layer downloads. */
 const pullsMax = 8
 
@@ -31,6 +37,8 @@ interface Pull {
   isBegun: boolean
   /** Whether the registry has sent any response. */
   isAnswered: boolean
+  /** Resolves at the first response. */
+  readonly answer: PromiseWithResolvers<void>
   count?: DownloadCount | undefined
 }
 
@@ -50,6 +58,10 @@ export class RegistryPulls {
   readonly #options: RegistryPullsOptions
   readonly #pulls = new Map<string, Pull>()
   readonly #unreachableUntilMs = new Map<string, number>()
+  /** The time to wait for each registry that is known to respond late. */
+  readonly #patienceMs = new Map<string, number>()
+  /** The registries whose response time is being measured. */
+  readonly #measured = new Set<string>()
   readonly #slots = createSemaphore(pullsMax)
 
   constructor(options: RegistryPullsOptions) {
@@ -76,9 +88,7 @@ export class RegistryPulls {
       return await Promise.race([result, this.#failIfUnresponsive(wanted, pull, request)])
     } finally {
       leaving.abort()
-      pull.waiters -= 1
-      if (pull.waiters === 0)
-        pull.controller.abort(new CodedError('timeout', 'no task is waiting for this pull'))
+      leave(pull)
     }
   }
 
@@ -101,18 +111,43 @@ export class RegistryPulls {
     { obtainCopy, signal: leaving }: PullRequest,
   ): Promise<PullResult> {
     const { clock, log } = this.#options
-    await clock.sleep(firstResponseMsMax, leaving)
+    const startMs = clock.steadyMs()
+    const waitMs = this.#patienceMs.get(image.domain) ?? firstResponseMs.usual
+    await clock.sleep(waitMs, leaving)
     const isSilent = (): boolean => !pull.isAnswered && !leaving.aborted
     // The registry may respond while the copy is on its way.
     if (!isSilent() || !(await obtainCopy(leaving)) || !isSilent()) return await pull.result
-    const failure = `${image.domain} did not respond within ${firstResponseMsMax / 1000} seconds`
+    const failure = `${image.domain} did not respond within ${Math.round(waitMs / 1000)} seconds`
     if (!this.#isUnreachable(image.domain)) {
       log('info', 'image.local-used', { ...image, reason: failure })
     }
     // The registry is marked as unreachable only if the pull has started. A pull that is still
     // queued has not contacted the registry yet.
-    if (pull.isBegun) this.#markUnreachable(image.domain)
+    if (!pull.isBegun) return { failure }
+    this.#markUnreachable(image.domain)
+    if (!this.#measured.has(image.domain)) void this.#measure(image.domain, pull, startMs)
     return { failure }
+  }
+
+  /** Keeps a silent pull alive until it responds, to tell a slow registry from an unreachable one. */
+  async #measure(domain: string, pull: Pull, startMs: number): Promise<void> {
+    const { clock } = this.#options
+    this.#measured.add(domain)
+    this.#patienceMs.delete(domain)
+    pull.waiters += 1
+    const responded = Promise.race([
+      pull.answer.promise.then(() => true),
+      pull.result.then(
+        ({ failure }) => failure === undefined,
+        () => false,
+      ),
+    ])
+    const isSlow = await within({ clock, timeoutMs: firstResponseMs.max }, responded)
+    this.#measured.delete(domain)
+    leave(pull)
+    if (isSlow !== true) return
+    this.#unreachableUntilMs.delete(domain)
+    this.#patienceMs.set(domain, Math.min(firstResponseMs.max, 2 * (clock.steadyMs() - startMs)))
   }
 
   #markUnreachable(domain: string): void {
@@ -132,7 +167,8 @@ export class RegistryPulls {
       .finally(() => this.#pulls.get(key) === pull && this.#pulls.delete(key))
     // This prevents an unhandled rejection when no caller is waiting any more.
     result.catch(() => undefined)
-    const pull: Pull = { result, controller, waiters: 0, isBegun: false, isAnswered: false }
+    const answer = Promise.withResolvers<void>()
+    const pull: Pull = { result, controller, answer, waiters: 0, isBegun: false, isAnswered: false }
     this.#pulls.set(key, pull)
     return pull
   }
@@ -146,6 +182,7 @@ export class RegistryPulls {
       signal: pull.controller.signal,
       onAnswer: (report) => {
         pull.isAnswered = true
+        pull.answer.resolve()
         pull.count = tally(report) ?? pull.count
       },
     })
@@ -157,8 +194,14 @@ export class RegistryPulls {
     const ms = Math.round(clock.steadyMs() - startMs)
     const reason = explainOwnProxy(failure) ?? failure
     log('info', 'image.pull-failed', { ...wanted.image, reason, ms })
-    return { failure, ...defined({ obstacle }) }
+    return { failure, ...defined({ obstacle, isUnreachable }) }
   }
+}
+
+function leave(pull: Pull): void {
+  pull.waiters -= 1
+  if (pull.waiters > 0) return
+  pull.controller.abort(new CodedError('timeout', 'no task is waiting for this pull'))
 }
 
 function keyOf({ image, auth }: WantedImage): string {

@@ -29,7 +29,7 @@ export function openDockerRuntime(options: Omit<EmbeddedOptions, 'damages'>): Ta
         forwarding: new Forwarding(join(config.stateDirectory, forwardingFile), [6]),
         recordPath: join(config.stateDirectory, 'docker-containers.json'),
       }),
-    images: dockerImageExchange(config),
+    images: dockerImageExchange({ config, clock, log }),
     // These are Docker's defaults.
     otherDirectories: ['/var/lib/docker', '/var/lib/containerd'],
   }

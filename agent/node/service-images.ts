@@ -4,7 +4,8 @@
 //
 // Once a minute, each manager retains the images that the current and previous specs of services
 // refer to (Service.imageIds), and those of the revisions to which stacks would be rolled back. The
-// manager fetches missing images from other nodes. This file stores no state of its own.
+// manager fetches missing images from other nodes, and also the manifests of the images that are in a
+// registry (service-manifests.ts). This file stores no state of its own.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -14,9 +15,8 @@ import { type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { contentOf } from '../../core/store/stack-history.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Clock } from '../base/clock.ts'
-import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
-
-type Services = Pick<View, 'all' | 'get' | 'cluster'>
+import type { LocalImages, ManifestSource, Neighbors } from '../containers/neighbor-images.ts'
+import { ServiceManifests } from './service-manifests.ts'
 
 export interface ServiceImages {
   readonly start: () => void
@@ -34,9 +34,9 @@ export function createServiceImages(options: {
    */
   readonly isManager: () => boolean
   /** Returns this manager's local view of the cluster state, even if there is no leader. */
-  readonly view: () => Services | undefined
-  readonly images: Pick<LocalImages, 'has' | 'keep' | 'follow'>
-  readonly neighbors: Neighbors
+  readonly view: () => View | undefined
+  readonly images: Pick<LocalImages, 'has' | 'keep' | 'follow' | 'manifests' | 'registry'>
+  readonly neighbors: Neighbors & ManifestSource
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
 }): ServiceImages {
@@ -44,6 +44,7 @@ export function createServiceImages(options: {
   const closing = new AbortController()
   const { signal } = closing
   const missedAtMs = new Map<string, number>()
+  const manifests = new ServiceManifests(options)
   let cancel: (() => void) | undefined
 
   const fetchMissing = async (wanted: ReadonlyMap<string, ImageReference>): Promise<void> => {
@@ -65,10 +66,18 @@ export function createServiceImages(options: {
     const wanted = imagesOfServices(view)
     await images.keep(new Set(wanted.keys()))
     for (const id of missedAtMs.keys()) if (!wanted.has(id)) missedAtMs.delete(id)
+    await manifests.fetchMissing(view, signal)
     // If the cluster is configured for metered network traffic, an image is transferred only to
     // nodes whose tasks need it.
     const isMetered = view.cluster()?.spec.labels[trafficProfileLabel] === 'metered'
     if (!isMetered) await fetchMissing(wanted)
+  }
+  /** The nodes are asked only for a digest that a service has, so a new image waits for no node. */
+  const askForManifest = async (image: ImageReference, asker: AbortSignal): Promise<void> => {
+    const isUsed = (options.view()?.all('service') ?? []).some(({ spec }) =>
+      spec.task.container.image.endsWith(`@${image.digest}`),
+    )
+    if (isUsed) await neighbors.bringManifests(image, { signal: asker })
   }
   const start = (): void => {
     cancel = clock.after(lookMs, () => {
@@ -89,17 +98,19 @@ export function createServiceImages(options: {
   return {
     start: () => {
       images.follow?.(needed)
+      images.manifests.useCluster(askForManifest)
       start()
     },
     close: () => {
       closing.abort()
+      images.manifests.useCluster(undefined)
       cancel?.()
     },
   }
 }
 
 /** Returns the images that services refer to, keyed by image ID. */
-function imagesOfServices(view: Services): ReadonlyMap<string, ImageReference> {
+function imagesOfServices(view: View): ReadonlyMap<string, ImageReference> {
   const named = view.all('service').flatMap(({ imageIds = {} }) => Object.entries(imageIds))
   for (const { history } of view.all('stack')) {
     const targets = [history?.good, revisionOf(history, history?.current)?.previous]

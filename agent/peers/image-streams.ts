@@ -11,7 +11,7 @@ import type { Clock } from '../base/clock.ts'
 
 export const imageKind = 'image.fetch'
 /** The first byte of a response. */
-export const answers = { data: 1, layers: 2, referral: 3 } as const
+export const answers = { data: 1, layers: 2, referral: 3, manifests: 4 } as const
 
 export interface ImageHeader {
   readonly image: string
@@ -19,6 +19,8 @@ export interface ImageHeader {
   readonly layers: readonly string[]
   /** Whether the requester can download single layers. */
   readonly isByLayer?: boolean
+  /** Asks only for the image's manifests for this architecture. */
+  readonly manifestsFor?: string
   /** The digest of the requested layer, and the first requested byte of its uncompressed archive. */
   readonly layer?: string
   readonly offset?: number
@@ -52,6 +54,8 @@ export interface Patience {
 export const waitMsMax = 60_000
 const bytesPerMsMin = 4
 const nameTextMax = 512
+/** The limit allows for a configuration or a manifest of 4 MiB in base64. */
+export const descriptionBytesMax = 6 * 1024 * 1024
 export const layersMax = 2_000
 const digestPattern = /^sha256:[a-f0-9]{64}$/
 /**
@@ -65,6 +69,7 @@ export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
   image: text(nameTextMax),
   layers: layersIn,
   isByLayer: optional(flag),
+  manifestsFor: optional(text(nameTextMax)),
   layer: optional(text(nameTextMax)),
   offset: optional(count()),
   follower: optional(id<NodeId>),
@@ -120,6 +125,18 @@ export async function* contentOf(
     }
     yield bytes
   }
+}
+
+/** Reads a description or a list of manifests. Throws `too-large`. */
+export async function readText(content: AsyncIterable<Uint8Array>): Promise<string> {
+  let all = ''
+  for await (const bytes of content) {
+    all += Buffer.from(bytes).toString('latin1')
+    if (all.length <= descriptionBytesMax) continue
+    const text = `a node's response exceeds the limit of ${descriptionBytesMax} bytes`
+    throw new CodedError('too-large', text)
+  }
+  return all
 }
 
 function layersIn(value: unknown): readonly string[] {

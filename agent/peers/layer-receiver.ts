@@ -1,8 +1,9 @@
 // Downloads the layers of an image that this node lacks. See node-images.ts for the protocol.
 //
-// The origin is the node that offered the image. Only the origin supplies the image configuration,
-// which lists the digests of the layers. A layer may therefore come from any node, including a relay
-// to which the origin refers (layer-sender.ts), or from the file of an interrupted transfer.
+// The origin is the node that offered the image. It supplies the image configuration, which is
+// verified against the requested digest and lists the digests of the layers. A layer may therefore
+// come from any node, including a relay to which the origin refers (layer-sender.ts), or from the
+// file of an interrupted transfer.
 
 import { rm } from 'node:fs/promises'
 import { parseNodeAddress } from '../../core/base/address.ts'
@@ -14,12 +15,14 @@ import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import type { Address } from '../../net/cluster/tcp.ts'
-import { count, flag, list, struct, text } from '../../net/wire/check.ts'
+import { count, flag, list, struct, text, withDefault } from '../../net/wire/check.ts'
 import type { Clock } from '../base/clock.ts'
 import { digestOf } from '../base/sha256.ts'
 import { isDiskFull } from '../containers/disk-reclaimer.ts'
 import { parseImageDocument } from '../containers/images/image-config.ts'
+import { isProofOf } from '../containers/images/manifest-chain.ts'
 import { PartialLayer } from '../containers/images/partial-layer.ts'
+import { architectureName, isOwnPlatform, platformOf } from '../containers/images/platform.ts'
 import { checkFreeSpace, withSpaceCheck } from '../containers/images/spool.ts'
 import { unexpectedImageError } from '../containers/images/store-images.ts'
 import type { LayerPlace, LocalImages } from '../containers/neighbor-images.ts'
@@ -27,17 +30,22 @@ import {
   answers,
   contentOf,
   decompressed,
+  descriptionBytesMax,
   type ImageOffer,
   imageKind,
   type Patience,
+  readText,
 } from './image-streams.ts'
+import { manifestList } from './node-manifests.ts'
 import type { NodeStreams } from './node-streams.ts'
 
 export interface LayerReceiverOptions {
   readonly ownId: NodeId
   readonly streams: Pick<NodeStreams, 'open'>
   readonly members: () => readonly { readonly id: NodeId }[]
-  readonly images: Pick<LocalImages, 'assemble' | 'checksManifests'>
+  readonly images: Pick<LocalImages, 'assemble' | 'checksManifests' | 'manifests'>
+  /** Copies the image's manifests from any node into `images.manifests`. */
+  readonly bringManifests: () => Promise<unknown>
   readonly listenPort: () => number | undefined
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   /** The layers that this node is receiving, by the image's name and the layer's digest. */
@@ -56,8 +64,6 @@ interface Source {
   readonly address?: Address
 }
 
-/** The limit allows for a configuration of 4 MiB in base64. */
-const descriptionBytesMax = 6 * 1024 * 1024
 /** A smaller layer is not worth a connection to another node. */
 const relayedBytesMin = 2 * 1024 * 1024
 /**
@@ -73,6 +79,7 @@ const readDescription = struct('description', {
   config: text(descriptionBytesMax),
   sizes: list(count(), 1_000),
   hasManifest: flag,
+  manifests: withDefault(manifestList, []),
 })
 
 /** Performs one download. */
@@ -91,19 +98,19 @@ export class LayerReceiver {
 
   /**
    * Adds the image to this node. Returns false if the origin can only send the image as an archive.
-   * Throws `permission-denied` if a worker offers another image, or the error of the transfer.
+   * Throws `permission-denied` if the offered image is not proved to be the requested one, or the error of the transfer.
    */
   async receive(): Promise<boolean> {
     const { images, image, offer, arriving, signal } = this.#options
     const description = await this.#describe().catch((error: unknown) => {
       if (!hasCode(error, 'not-supported')) throw error
     })
-    if (description === undefined) return false
-    const source = Buffer.from(description.config, 'base64')
-    if (offer.role !== 'manager' && digestOf(source) !== image.digest) {
-      if (description.hasManifest && images.checksManifests) return false
-      throw unexpectedImageError(digestOf(source))
+    if (description === undefined) {
+      if (offer.role !== 'manager') await this.#options.bringManifests()
+      return false
     }
+    const source = Buffer.from(description.config, 'base64')
+    if (!(await this.#verify(source, description))) return false
     const { diffIds } = parseImageDocument(source.toString('utf8'))
     const sizeOf = (diffId: string): number => description.sizes[diffIds.indexOf(diffId)] ?? 0
     let isResumable = false
@@ -135,6 +142,37 @@ export class LayerReceiver {
         if (arriving.get(key) === layer) arriving.delete(key)
       }
     }
+  }
+
+  /**
+   * Checks that the configuration belongs to the requested digest. A manager is trusted as far as no
+   * manifest contradicts it. Returns false if only the origin's archive contains the proof.
+   */
+  async #verify(
+    source: Buffer,
+    { manifests: offered, hasManifest }: ReturnType<typeof readDescription>,
+  ): Promise<boolean> {
+    const { images, offer, bringManifests } = this.#options
+    const { digest } = this.#options.image
+    const [id, isManager] = [digestOf(source), offer.role === 'manager']
+    if (id === digest || (isManager && digest === undefined)) return true
+    let chain = await images.manifests.follow(digest ?? '', { offered })
+    if (chain.type === 'incomplete' && chain.documents.length > 0) {
+      const platform = platformOf({ platform: parseJson(source.toString('utf8')) })
+      if (!isOwnPlatform(platform)) throw refusal(`its image is for ${platform.architecture}`)
+    }
+    if (isManager && chain.type !== 'complete') return true
+    if (chain.type === 'incomplete') {
+      if (hasManifest && images.checksManifests) return false
+      await bringManifests()
+      chain = await images.manifests.follow(digest ?? '')
+    }
+    if (isProofOf(chain, id)) return true
+    if (chain.type === 'complete') throw unexpectedImageError(id)
+    if (chain.type === 'other-platform') {
+      throw refusal(`the image is not available for ${architectureName()}`)
+    }
+    throw refusal('no node has the manifest that proves its digest')
   }
 
   async #describe(): Promise<ReturnType<typeof readDescription>> {
@@ -261,13 +299,6 @@ export class LayerReceiver {
   }
 }
 
-async function readText(content: AsyncIterable<Uint8Array>): Promise<string> {
-  let all = ''
-  for await (const bytes of content) {
-    all += Buffer.from(bytes).toString('latin1')
-    if (all.length <= descriptionBytesMax) continue
-    const text = `a node's response exceeds the limit of ${descriptionBytesMax} bytes`
-    throw new CodedError('too-large', text)
-  }
-  return all
+function refusal(reason: string): CodedError {
+  return new CodedError('permission-denied', reason)
 }

@@ -14,7 +14,8 @@ import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { isDiskFull } from '../containers/disk-reclaimer.ts'
 import type { PartialLayer } from '../containers/images/partial-layer.ts'
 import type { ExportedImage, LocalImages } from '../containers/neighbor-images.ts'
-import { answers, type ImageHeader, send } from './image-streams.ts'
+import { answers, descriptionBytesMax, type ImageHeader, send } from './image-streams.ts'
+import { encodeManifests } from './node-manifests.ts'
 
 export interface LayerSenderOptions {
   readonly images: Pick<LocalImages, 'has' | 'export'>
@@ -49,10 +50,16 @@ export class LayerSender {
     if (!(await this.#options.images.has(image, stream.signal))) return
     await stream.write(Uint8Array.of(answers.layers))
     if ((await stream.read()) === undefined) return
-    await this.#withExport(image, stream.signal, async ({ source, layers, hasManifest }) => {
+    await this.#withExport(image, stream.signal, async (exported) => {
+      const { source, layers, hasManifest } = exported
       const config = Buffer.from(source).toString('base64')
       const sizes = layers.map(({ archiveBytes }) => archiveBytes)
-      await stream.write(Buffer.from(JSON.stringify({ config, sizes, hasManifest })))
+      const manifests = encodeManifests(exported.manifests ?? [])
+      const whole = JSON.stringify({ config, sizes, hasManifest, manifests })
+      // The requester asks separately for manifests that do not fit.
+      const isFitting = whole.length <= descriptionBytesMax
+      const json = isFitting ? whole : JSON.stringify({ config, sizes, hasManifest })
+      await stream.write(Buffer.from(json))
       stream.end()
       // The export stays open for the requests for layers, until the requester closes this stream.
       await stream.closed()

@@ -5,12 +5,16 @@
 //   requester -- image, isByLayer -----------> node
 //             <-- 2 --------------------------
 //             -- 2 -------------------------->      (accepts the offer)
-//             <-- configuration, layer sizes -      (stays open until the download has ended)
+//             <-- configuration, layer sizes,
+//                 manifests ------------------      (stays open until the download has ended)
 //
 //   requester -- image, layer, offset -------> node
 //             <-- 1 | zstd-compressed data ---      or: 3 | ID and address of a relay
 //
-// Released agents neither send nor read `isByLayer`. They transfer a `docker save` archive without
+//   requester -- image, manifestsFor --------> node
+//             <-- 4 | manifests --------------      (node-manifests.ts)
+//
+// Agents of 0.3.0 send no manifests. Earlier agents neither send nor read `isByLayer`. They transfer a `docker save` archive without
 // the layers that the requester already has:
 //
 //   requester -- image, layers --------------> node
@@ -18,9 +22,9 @@
 //
 // A worker gets only the images that it needs (image-permits.ts). A manager gets any image.
 //
-// An image requested by ID is accepted from any node, because the ID is a digest that can be
-// verified. Only managers are trusted to resolve a name or a registry digest, so that a compromised
-// worker cannot run its own images on other nodes.
+// An image is accepted from any node if its ID is the requested digest, or if manifests lead from that
+// digest to its ID. Only managers are trusted without such proof, so that a compromised worker cannot
+// run its own images on other nodes.
 //
 // A node downloads one image at a time, so that a layer that several images share arrives only once.
 //
@@ -41,7 +45,8 @@ import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
 import type { PartialLayer } from '../containers/images/partial-layer.ts'
-import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
+import { architectureName } from '../containers/images/platform.ts'
+import type { LocalImages, ManifestSource, Neighbors } from '../containers/neighbor-images.ts'
 import {
   answers,
   contentOf,
@@ -78,7 +83,7 @@ export interface NodeImagesOptions {
   readonly log: Log
 }
 
-export interface NodeImages extends Neighbors {
+export interface NodeImages extends Neighbors, ManifestSource {
   readonly handlers: { readonly streams: Readonly<Record<string, StreamHandler>> }
   /**
    * Throws `permission-denied` unless the node is allowed to receive the image that is specified in
@@ -98,6 +103,8 @@ const askedInAllMax = 64
  * for managers, so that a worker cannot lengthen searches.
  */
 const answerMsMax = 4_000
+/** Leaves time for a direct connection to fail, and for the relay that follows. */
+const manifestsMsMax = 8_000
 /**
  * The maximum number of images that a node sends concurrently. Further requesters wait. They can
  * then try another node that has received the image in the meantime.
@@ -109,7 +116,9 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
   const fetcher = new ImageFetcher(options, arriving)
   const sender = new ImageSender(options, arriving)
   return {
-    bring: (image, signal, onDownload) => fetcher.bring(image, signal, onDownload),
+    bring: (image, signal, onDownload, onFailure) =>
+      fetcher.bring(image, { signal, onDownload, onFailure }),
+    bringManifests: (image, request) => fetcher.bringManifests(image, request),
     check: (peer, header) => sender.check(peer, header),
     handlers: {
       streams: {
@@ -127,6 +136,7 @@ interface ImageSearch {
   readonly name: string
   readonly signal: AbortSignal
   readonly onDownload: OnDownload | undefined
+  readonly onFailure: ((reason: string) => void) | undefined
   /** The managers that could not be asked, or that were lost during the transfer. */
   readonly lostManagers: Set<NodeId>
   /** The error of a transfer that did not fit on the disk. */
@@ -162,12 +172,12 @@ class ImageFetcher {
   /** Downloads the image. Returns true once it is in this node's store. */
   async bring(
     image: ImageReference,
-    signal: AbortSignal,
-    onDownload?: OnDownload,
+    request: Pick<ImageSearch, 'signal' | 'onDownload' | 'onFailure'>,
   ): Promise<boolean> {
     const { images } = this.#options
+    const { signal } = request
     const name = formatImage(image)
-    const search: ImageSearch = { image, name, signal, onDownload, lostManagers: new Set() }
+    const search: ImageSearch = { ...request, image, name, lostManagers: new Set() }
     let left = this.#candidates(image)
     while (left.length > 0) {
       const layers = images.layers().slice(0, layersMax)
@@ -212,6 +222,39 @@ class ImageFetcher {
     const [lost] = search.lostManagers
     if (lost === undefined) return false
     throw new CodedError('unavailable', `manager ${lost} is unreachable`)
+  }
+
+  async bringManifests(
+    image: ImageReference,
+    { architecture, signal }: Parameters<ManifestSource['bringManifests']>[1],
+  ): Promise<boolean> {
+    const { streams, images, clock } = this.#options
+    const { receiveManifests } = await import('./node-manifests.ts')
+    const manifestsFor = architecture ?? architectureName()
+    // With `isByLayer`, an agent that ignores `manifestsFor` only offers the image.
+    const header = { image: formatImage(image), isByLayer: true, manifestsFor }
+    const ask = async ({ id }: Member, limit: AbortSignal): Promise<true> => {
+      const stream = await streams.open(id, { kind: imageKind, header, signal: limit })
+      const offered = await receiveManifests(stream, limit)
+      const { type, documents } = await images.manifests.follow(image.digest ?? '', {
+        architecture: manifestsFor,
+        offered,
+      })
+      if (architecture === undefined ? documents.length > 0 : type !== 'incomplete') return true
+      throw new CodedError('not-found', `node ${id} lacks a manifest`)
+    }
+    for (let left = this.#candidates(image); left.length > 0; left = left.slice(askedMax)) {
+      const done = new AbortController()
+      const isBrought = await withDeadline({ clock, timeoutMs: manifestsMsMax }, (deadline) => {
+        const limit = AbortSignal.any([signal, deadline, done.signal])
+        const asked = left.slice(0, askedMax).map((member) => ask(member, limit))
+        return Promise.any(asked).catch(() => false)
+      })
+      done.abort()
+      signal.throwIfAborted()
+      if (isBrought) return true
+    }
+    return false
   }
 
   /** Returns the nodes to ask. Managers come first, and nodes that have failed before come last. */
@@ -281,6 +324,7 @@ class ImageFetcher {
       if (isDiskFull(error) && role === 'manager') throw search.diskFull
       noteLoss(search, { member: { id: nodeId, role }, error })
       this.#failedSenders.add(nodeId)
+      search.onFailure?.(`the copy from node ${nodeId} failed: ${reasonOf(error)}`)
       log('warn', 'image.not-from-node', { image: name, node: nodeId, reason: reasonOf(error) })
       return false
     }
@@ -298,7 +342,9 @@ class ImageFetcher {
       if (offer.isByLayer) {
         const { LayerReceiver } = await import('./layer-receiver.ts')
         const download = { arriving: this.#arriving, image, offer, patience, onDownload, signal }
-        return await new LayerReceiver({ ...this.#options, ...download }).receive()
+        const bringManifests = (): Promise<boolean> =>
+          this.bringManifests(image, { architecture: architectureName(), signal })
+        return await new LayerReceiver({ ...this.#options, ...download, bringManifests }).receive()
       }
       const onBytes: OnBytes = (count) =>
         onDownload?.({ source: nodeId, sourceType: 'node', ...count })
@@ -359,6 +405,11 @@ class ImageSender {
     if (image === undefined) return stream.end()
     const { signal } = stream
     try {
+      if (header.manifestsFor !== undefined) {
+        const { sendManifests } = await import('./node-manifests.ts')
+        await sendManifests(stream, images.manifests, { image, architecture: header.manifestsFor })
+        return stream.end()
+      }
       if (header.isByLayer === true || header.layer !== undefined) {
         const { LayerSender } = await import('./layer-sender.ts')
         const enqueue = this.#enqueue.bind(this)

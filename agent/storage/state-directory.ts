@@ -12,6 +12,7 @@
 //   worker/            a worker's assignments, its encrypted secrets, and the volumes its tasks have used
 //                      or that it holds copies of (agent/volume)
 //   upgrade-files/     a manager's copies of the executables of an upgrade (agent/upgrade/files/file-store.ts)
+//   manifests/         a Docker node's image manifests (agent/containers/images/manifest-store.ts)
 //   unfinished         exists while init, join or restore is in progress (agent/keys/identity.ts)
 //   damaged.json       the list of unreadable files that were renamed (damage.ts)
 //   foreign-files      the names that the directory had before its first agent (foreign-files.ts)

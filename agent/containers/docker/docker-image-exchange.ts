@@ -18,9 +18,11 @@ import { systemClock } from '../../base/clock.ts'
 import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
 import { digestOf } from '../../base/sha256.ts'
 import type { Disk } from '../../storage/disk.ts'
-import { configurationOf, readArchive } from '../images/image-archive.ts'
+import { manifestsIn, readArchive } from '../images/image-archive.ts'
 import { parseImageDocument } from '../images/image-config.ts'
 import { type SavedLayer, writeArchive } from '../images/image-save.ts'
+import { isProofOf } from '../images/manifest-chain.ts'
+import type { ManifestStore } from '../images/manifest-store.ts'
 import { partialKeptMs, removeOldPartials } from '../images/partial-layer.ts'
 import { spool } from '../images/spool.ts'
 import { unexpectedImageError } from '../images/store-images.ts'
@@ -44,8 +46,9 @@ const emptyLayer = 'sha256:5f70bf18a086007016e948b04aed3b82103a36bea41755b6cddfa
 /** Creates the image exchange. Archives and partial layers are stored temporarily in `directory`. */
 export function createDockerImageExchange(
   client: DockerClient,
-  { disk, directory }: { readonly disk: Disk; readonly directory: string },
-): LocalImages {
+  options: { readonly disk: Disk; readonly directory: string; readonly manifests: ManifestStore },
+): Omit<LocalImages, 'manifests' | 'registry'> {
+  const { disk, directory, manifests } = options
   let count = 0
   const archives = `${directory}/archives`
   // The archives of an earlier run of the agent are useless.
@@ -79,10 +82,11 @@ export function createDockerImageExchange(
         const [found, ...more] = await readArchive(incoming)
         if (found === undefined || more.length > 0) throw unexpectedImageError('several images')
         const id = digestOf(found.source)
-        const { digest } = image
+        const { digest = '' } = image
         if (!isTrusted && id !== digest) {
-          const asked = digest && (await configurationOf(incoming, digest))
-          if (id !== asked) throw unexpectedImageError(id)
+          const { documents: offered } = await manifestsIn(incoming, digest)
+          const chain = await manifests.follow(digest, { offered })
+          if (!isProofOf(chain, id)) throw unexpectedImageError(id)
         }
         const { diffIds } = parseImageDocument(Buffer.from(found.source).toString('utf8'))
         const layers = found.layers.map((range, at) => layerIn(range, diffIds[at] ?? ''))
@@ -94,7 +98,11 @@ export function createDockerImageExchange(
     checksManifests: true,
     export: async (image, signal) => {
       const name = await find(image, signal)
-      return name === undefined ? undefined : local.export(name, { digest: image.digest, signal })
+      if (name === undefined) return undefined
+      const exported = await local.export(name, { digest: image.digest, signal })
+      const offered = exported.manifests ?? []
+      const { documents } = await manifests.follow(image.digest ?? '', { offered })
+      return { ...exported, manifests: documents }
     },
     assemble: async (source, assembly) => {
       const partial = `${directory}/partial`

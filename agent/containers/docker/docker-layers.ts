@@ -6,9 +6,10 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { digestOf } from '../../base/sha256.ts'
-import { configurationOf, readArchive } from '../images/image-archive.ts'
+import { manifestsIn, readArchive } from '../images/image-archive.ts'
 import { parseImageDocument } from '../images/image-config.ts'
 import type { SavedLayer } from '../images/image-save.ts'
+import { isProofOf } from '../images/manifest-chain.ts'
 import { spool } from '../images/spool.ts'
 import type { FileRange } from '../images/unpack.ts'
 import { compressionOf, headOf, unpacked } from '../images/unpacked.ts'
@@ -61,8 +62,10 @@ export class DockerLayers {
     try {
       const { source, layers, archive } = await untilAborted(shared.result, signal)
       const named = digest === digestOf(source) ? undefined : digest
-      const config = named && (await configurationOf(archive, named).catch(() => undefined))
-      return { source, layers, hasManifest: config === digestOf(source), close }
+      const chain =
+        named === undefined ? undefined : await manifestsIn(archive, named).catch(() => undefined)
+      const hasManifest = isProofOf(chain, digestOf(source))
+      return { source, layers, hasManifest, manifests: chain?.documents ?? [], close }
     } catch (error) {
       close()
       throw error

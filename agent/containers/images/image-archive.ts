@@ -14,6 +14,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { type JsonRecord, list, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { formatImage, parseImage } from '../../../core/spec/image.ts'
 import { digestOf } from '../../base/sha256.ts'
+import { chainLengthMax, followManifests, type ManifestChain } from './manifest-chain.ts'
 import {
   architectureName,
   choosePlatform,
@@ -39,11 +40,6 @@ export interface ArchivedImage {
 /** The maximum number of files in an image archive. An image has about three files per layer. */
 const filesMax = 10_000
 const documentBytesMax = 4 * 1024 * 1024
-/**
- * The limit on the nesting depth of image indexes. Image builders nest at most one index inside
- * another.
- */
-const indexDepthMax = 3
 /**
  * The maximum number of links to follow for one file in the archive. A longer chain of links is
  * treated as a loop.
@@ -80,20 +76,17 @@ export async function readArchive(
 }
 
 /**
- * Takes the digest of a manifest or image index, and returns the digest of the corresponding image
- * configuration. Registries and newer Docker engines identify an image by the digest of its
- * manifest or index. Returns undefined if the archive contains no blob with the given digest.
+ * Follows a digest through the manifests in an archive. Registries and newer Docker engines identify
+ * an image by the digest of its manifest or index.
  */
-export async function configurationOf(
-  archive: FileRange,
-  digest: string,
-): Promise<string | undefined> {
+export async function manifestsIn(archive: FileRange, digest: string): Promise<ManifestChain> {
   const file = await open(archive.path, 'r')
   try {
     const table = await readTable(file, archive)
     const files = new ArchiveFiles(file, { archive, table, architecture: architectureName() })
-    if (files.range(blobName(digest)) === undefined) return undefined
-    return text(record((await findManifest(files, digest))['config'])['digest'])
+    return await followManifests(digest, files.architecture, async (next) =>
+      files.range(blobName(next)) === undefined ? undefined : await files.read(blobName(next)),
+    )
   } finally {
     await file.close()
   }
@@ -265,12 +258,12 @@ function nameIn(entry: JsonRecord): string {
 /** Follows nested indexes to the image manifest for the selected architecture. */
 async function findManifest(files: ArchiveFiles, digest: string): Promise<JsonRecord> {
   let next = digest
-  for (let depth = 0; depth < indexDepthMax; depth++) {
+  for (let depth = 0; depth < chainLengthMax; depth++) {
     const document = record(parseJson((await files.blob(next)).toString('utf8')))
     if (!isIndex(document)) return document
     next = choosePlatform(document, files.architecture).digest
   }
-  throw bad(`its indexes are nested too deeply (the limit is ${indexDepthMax} levels)`)
+  throw bad(`its indexes are nested too deeply (the limit is ${chainLengthMax} levels)`)
 }
 
 function blobName(digest: string): string {

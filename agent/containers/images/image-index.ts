@@ -5,6 +5,7 @@
 //   configs/HEX         an image configuration, named by its digest
 //   index, index.copy   image names and layer directories; each file is replaced atomically
 //   holders/HEX.WHO     an empty file that marks the image as used by container WHO; corrected at startup
+//   manifests/HEX       a manifest or an index from a registry (manifest-store.ts)
 //   incoming/           archives that are being received or fetched
 //   reserve             space for rewriting the index, so that images can be removed from a full disk
 //   partial/HEX         a partial blob, whose download can resume even after a restart

@@ -6,7 +6,14 @@
 import { rm } from 'node:fs/promises'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { list, number, parseJson, record, text } from '../../../core/base/loose-json.ts'
+import {
+  type JsonRecord,
+  list,
+  number,
+  parseJson,
+  record,
+  text,
+} from '../../../core/base/loose-json.ts'
 import { formatImage, type ImageReference } from '../../../core/spec/image.ts'
 import { parseRegistryAuth, registryOf } from '../../../core/spec/registry-login.ts'
 import type { IncomingImage, LayerSource, ProgressOptions } from './incoming-image.ts'
@@ -82,6 +89,8 @@ export interface RemoteImage {
   readonly mediaType: string
   readonly sizeBytes: number
   readonly platforms: readonly ImagePlatform[]
+  /** The objects that describe the platforms, as the image's builder wrote them. */
+  readonly platformFields: readonly JsonRecord[]
 }
 
 /** Queries the registry for the digest and platforms of an image. */
@@ -92,14 +101,15 @@ export async function describeRemoteImage(
   const { image, signal } = plan
   const access = { credentials: parseRegistryAuth(plan.auth), signal }
   const name = image.digest ?? image.tag ?? 'latest'
-  const { digest, mediaType, bytes, json } = await registry.manifest(image, name, access)
-  const platformsOf = async (): Promise<readonly ImagePlatform[]> => {
-    if (isIndex(json)) return list(json['manifests']).map((row) => platformOf(record(row)))
+  const { digest, mediaType, bytes, json } = await registry.currentManifest(image, name, access)
+  const fieldsOf = async (): Promise<readonly unknown[]> => {
+    if (isIndex(json)) return list(json['manifests']).map((row) => record(row)['platform'])
     const source = await registry.document(image, descriptorOf(json['config']), access)
-    const config = record(parseJson(Buffer.from(source).toString('utf8')))
-    return [platformOf({ platform: config })]
+    return [parseJson(Buffer.from(source).toString('utf8'))]
   }
-  return { digest, mediaType, sizeBytes: bytes.length, platforms: await platformsOf() }
+  const platformFields = (await fieldsOf()).map(record)
+  const platforms = platformFields.map((platform) => platformOf({ platform }))
+  return { digest, mediaType, sizeBytes: bytes.length, platforms, platformFields }
 }
 
 /** Returns the field `created` of an image's configuration, or '' if the image has none. */

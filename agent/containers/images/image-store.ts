@@ -44,6 +44,7 @@ import { type Removed, removeImage } from './image-removal.ts'
 import { layerArchive, type SavedLayer, writeArchive } from './image-save.ts'
 import type { IncomingImage, ProgressOptions } from './incoming-image.ts'
 import { type LayerLimits, LayerStore } from './layer-store.ts'
+import { ManifestStore } from './manifest-store.ts'
 import { architectureName, type ImagePlatform, isOwnPlatform, platformOf } from './platform.ts'
 import { RegistryClient } from './registry/registry-client.ts'
 import { diskFullRemedy, spool } from './spool.ts'
@@ -117,11 +118,12 @@ export class ImageStore {
   readonly registries: RegistryHttpOptions
   /** Frees space on the disk that holds the images. */
   readonly reclaimer: DiskReclaimer
+  readonly manifests: ManifestStore
+  readonly registry: RegistryClient
   readonly #options: ImageStoreOptions
   readonly #index: ImageIndex
   readonly #layers: LayerStore
   readonly #collector: ImageCollector
-  readonly #registry: RegistryClient
   #needed: () => ReadonlySet<string> | undefined = () => undefined
 
   /** Use openImageStore instead of calling this constructor. */
@@ -137,7 +139,9 @@ export class ImageStore {
     this.#index = index
     this.#layers = layers
     this.registries = options.registries ?? noRegistries
-    this.#registry = new RegistryClient({ ...this.registries, clock })
+    const { disk } = options
+    this.manifests = new ManifestStore({ directory: `${directory}/manifests`, disk, clock })
+    this.registry = new RegistryClient({ ...this.registries, manifests: this.manifests, clock })
     this.#collector = new ImageCollector({
       index,
       layers,
@@ -194,7 +198,7 @@ export class ImageStore {
     }
     const partial = `${this.#options.directory}/partial`
     return await this.#withDiskCleanup(async () => {
-      const found = await findInRegistry(this.#registry, { ...options, image, partial })
+      const found = await findInRegistry(this.registry, { ...options, image, partial })
       return await this.#add({ ...found, isKept: options.isKept === true }, options)
     })
   }
@@ -209,7 +213,7 @@ export class ImageStore {
   ): Promise<RemoteImage> {
     const image = parseImage(reference)
     if (image === undefined) throw badReference(reference)
-    return await describeRemoteImage(this.#registry, { ...options, image })
+    return await describeRemoteImage(this.registry, { ...options, image })
   }
 
   /**
@@ -221,7 +225,7 @@ export class ImageStore {
     server: string,
     options: { readonly auth: string; readonly signal: AbortSignal },
   ): Promise<string> {
-    return await logInToRegistry(this.#registry, server, options)
+    return await logInToRegistry(this.registry, server, options)
   }
 
   /**
@@ -460,7 +464,7 @@ export class ImageStore {
   async close(): Promise<void> {
     this.reclaimer.close()
     this.#collector.close()
-    this.#registry.close()
+    this.registry.close()
     await this.#layers.close()
   }
 
@@ -490,7 +494,7 @@ export class ImageStore {
   ): Promise<ImageRow | undefined> {
     const tagged = formatImage(image)
     if (this.#findRow(tagged) === undefined) return undefined
-    const name = await findDigest(this.#registry, { ...options, image })
+    const name = await findDigest(this.registry, { ...options, image })
     // Look up the image again, because it may have been removed during the request to the registry.
     const row = this.#findRow(tagged)
     if (row === undefined || name === undefined || !row.references.includes(name)) return undefined

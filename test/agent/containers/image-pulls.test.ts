@@ -8,7 +8,7 @@ import {
   missingImage,
 } from '../../../agent/containers/image-pulls.ts'
 import { namesFor } from '../../../agent/containers/neighbor-images.ts'
-import type { PullOutcome } from '../../../agent/containers/pull-source.ts'
+import type { PullResult } from '../../../agent/containers/pull-source.ts'
 import { formatImage } from '../../../core/spec/image.ts'
 import { makeTask } from './task.ts'
 
@@ -23,7 +23,7 @@ interface Fixture {
   /** Maps the name or ID of each image on other nodes to its ID. */
   readonly elsewhere: Map<string, string>
   readonly pulled: string[]
-  answer: (signal: AbortSignal) => Promise<PullOutcome>
+  answer: (signal: AbortSignal) => Promise<PullResult>
   nowMs: number
   /** If true, the wait for a registry's response times out immediately. */
   isLate: boolean
@@ -74,7 +74,7 @@ function fixture(): Fixture {
   return made
 }
 
-const failed = async (): Promise<PullOutcome> => ({ failure: 'no such host', isUnreachable: true })
+const failed = async (): Promise<PullResult> => ({ failure: 'no such host', isUnreachable: true })
 
 t.test('a tag is pulled even if the image is present', async (t) => {
   const { pulls, here, pulled } = fixture()
@@ -176,6 +176,23 @@ t.test('an unresponsive registry does not block a task whose image is present', 
   t.same(await made.pulls.ensure(task, signal), {
     failure: 'docker.io did not respond within 3 seconds',
   })
+})
+
+t.test('later tasks wait longer for a registry that has responded late', async (t) => {
+  const made = fixture()
+  made.here.set('web:1', id)
+  made.isLate = true
+  const task = makeTask({ image: 'web:1' }, { imageId: id })
+  const late = Promise.withResolvers<PullResult>()
+  made.answer = () => late.promise
+  t.match(await made.pulls.ensure(task, signal), { failure: /within 3 seconds/ })
+  made.nowMs += 8_000
+  late.resolve({})
+  await new Promise(setImmediate)
+  made.answer = () => new Promise(() => {})
+  t.match(await made.pulls.ensure(task, signal), { failure: /within 16 seconds/ })
+  made.nowMs += 60_000
+  t.match(await made.pulls.ensure(task, signal), { failure: /within 3 seconds/ })
 })
 
 t.test('an unresponsive registry is awaited only if no node has the image', async (t) => {

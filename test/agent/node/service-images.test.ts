@@ -3,6 +3,7 @@
 import t from 'tap'
 import { createServiceImages } from '../../../agent/node/service-images.ts'
 import type { View } from '../../../core/store/view.ts'
+import { makeManifestStore } from '../../support/images/manifests.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { waitFor } from '../../support/wait.ts'
 
@@ -23,11 +24,12 @@ t.test('images that services and their previous specs use are fetched and kept',
     view: () =>
       isOpen
         ? {
-            all: (() => services) as unknown as View['all'],
+            all: ((kind: string) => (kind === 'service' ? services : [])) as unknown as View['all'],
             cluster: (() => ({ spec: { labels } })) as unknown as View['cluster'],
           }
         : undefined,
     images: {
+      manifests: makeManifestStore(t),
       has: async ({ digest = '' }) => here.has(digest),
       keep: async (ids) => {
         kept = ids

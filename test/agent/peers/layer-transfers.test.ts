@@ -13,6 +13,7 @@ import type { DownloadCount } from '../../../core/object/image-download.ts'
 import { formatImage } from '../../../core/spec/image.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
 import { configOf, digestOf, inPieces } from '../../support/images/image-store.ts'
+import { makeManifestStore } from '../../support/images/manifests.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -41,6 +42,7 @@ function makeCluster(t: Test) {
   const add = (images: Partial<LocalImages> = {}) => {
     const id = nodeIdOf(handles.size + 1)
     const [directory, clock] = [scratchDirectory(t), manualClock()]
+    const manifests = makeManifestStore(t)
     const received: string[] = []
     const counts: DownloadCount[] = []
     const assemble: LocalImages['assemble'] = async (_source, { download }) => {
@@ -55,7 +57,13 @@ function makeCluster(t: Test) {
       listenPort: () => 2377,
       permits: { mayHave: async () => true },
       members: () => [...handles.keys()].map((each) => ({ id: each, role: 'worker' })),
-      images: { has: async () => false, layers: () => [], assemble, ...images } as LocalImages,
+      images: {
+        manifests,
+        has: async () => false,
+        layers: () => [],
+        assemble,
+        ...images,
+      } as LocalImages,
       streams: {
         open: async (to, { kind, header }) => {
           const { layer: wanted, offset } = readHeader(header)

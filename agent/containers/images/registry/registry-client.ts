@@ -15,6 +15,8 @@ import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { digestOf } from '../../../base/sha256.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
+import type { ManifestStore } from '../manifest-store.ts'
+import { isIndex } from '../platform.ts'
 import { RegistryRequests } from './registry-requests.ts'
 import {
   type Descriptor,
@@ -42,10 +44,18 @@ export interface DownloadOptions extends Access {
   readonly onBytes: (current: number) => void
 }
 
+export interface RegistryClientOptions extends RegistryHttpOptions {
+  readonly clock: Pick<Clock, 'sleep' | 'steadyMs'>
+  /** Keeps the fetched manifests, so that they are not requested again. */
+  readonly manifests?: ManifestStore
+}
+
+const ociIndex = 'application/vnd.oci.image.index.v1+json'
+const ociManifest = 'application/vnd.oci.image.manifest.v1+json'
 const manifestTypes = [
-  'application/vnd.oci.image.index.v1+json',
+  ociIndex,
   'application/vnd.docker.distribution.manifest.list.v2+json',
-  'application/vnd.oci.image.manifest.v1+json',
+  ociManifest,
   'application/vnd.docker.distribution.manifest.v2+json',
 ]
 /**
@@ -58,10 +68,10 @@ const retryMs = 500
 export class RegistryClient {
   readonly #requests: RegistryRequests
   readonly #clock: Pick<Clock, 'sleep'>
+  readonly #manifests: ManifestStore | undefined
 
-  constructor(
-    options: RegistryHttpOptions & { readonly clock: Pick<Clock, 'sleep' | 'steadyMs'> },
-  ) {
+  constructor(options: RegistryClientOptions) {
+    this.#manifests = options.manifests
     this.#requests = new RegistryRequests(options)
     this.#clock = options.clock
   }
@@ -75,17 +85,43 @@ export class RegistryClient {
   }
 
   /**
-   * Fetches a manifest by tag or digest. Throws `not-found` with Docker's message,
-   * `unauthenticated`, `resource-exhausted` for a rate limit, `unavailable` or `damaged-data`.
+   * Fetches a manifest by tag or digest, unless it is stored under that digest. Throws `not-found`
+   * with Docker's message, `unauthenticated`, `resource-exhausted` for a rate limit, `unavailable` or
+   * `damaged-data`.
    */
   async manifest(from: Repository, name: string, access: Access): Promise<Manifest> {
+    const stored = await this.#manifests?.read(name)
+    return stored === undefined
+      ? await this.#fetchManifest(from, name, access)
+      : storedManifest(stored)
+  }
+
+  /**
+   * Works like `manifest`, but always asks the registry, which thereby checks the credentials. The
+   * question is a HEAD request, and only a manifest that the cluster lacks is fetched with GET.
+   * Docker Hub counts only GET requests towards its pull limit.
+   */
+  async currentManifest(from: Repository, name: string, access: Access): Promise<Manifest> {
+    const { domain, path } = from
+    const digest = this.#manifests && (await this.digestOf(from, name, access))
+    const isAsAsked = digest !== undefined && (digest === name || !name.includes(':'))
+    const stored = isAsAsked
+      ? await this.#manifests?.find({ domain, path, digest }, access.signal)
+      : undefined
+    return stored === undefined
+      ? await this.#fetchManifest(from, name, access)
+      : storedManifest(stored)
+  }
+
+  async #fetchManifest(from: Repository, name: string, access: Access): Promise<Manifest> {
     const headers = { Accept: manifestTypes.join(', ') }
     const request = { ...access, headers }
     const { answer, url } = await this.#requests.get(from, `manifests/${name}`, request)
     const bytes = await readAll(answer, url.host)
     const digest = digestOf(bytes)
     if (name.includes(':') && name !== digest) {
-      if (this.#requests.mirrors.suspendAll(from)) return await this.manifest(from, name, access)
+      if (this.#requests.mirrors.suspendAll(from))
+        return await this.#fetchManifest(from, name, access)
       throw wrongDigest(from, name, digest)
     }
     const json = record(parseJson(Buffer.from(bytes).toString('utf8')))
@@ -96,12 +132,13 @@ export class RegistryClient {
         `${nameOf(from)} has an obsolete manifest format that Docker no longer supports either (schema ${String(json['schemaVersion'])}); push it again with a current version of Docker`,
       )
     }
+    await this.#manifests?.add(bytes)
     return { digest, mediaType, bytes, json }
   }
 
   /**
    * Resolves a tag to its digest with a HEAD request. Returns undefined if the registry does not
-   * report the digest that way. Throws `unavailable`.
+   * report the digest that way. Throws `unavailable`, or `resource-exhausted` for a rate limit.
    */
   async digestOf(from: Repository, tag: string, access: Access): Promise<string | undefined> {
     const request = { ...access, headers: { Accept: manifestTypes.join(', ') }, isHead: true }
@@ -115,6 +152,7 @@ export class RegistryClient {
       // is real, the GET that follows also fails, and its body gives the reason.
       const isUnanswered = hasCode(error, 'unavailable') && error.detail['status'] === undefined
       if (isUnanswered || !(error instanceof CodedError)) throw error
+      if (error.code === 'resource-exhausted') throw error
       return undefined
     }
   }
@@ -220,6 +258,13 @@ export class RegistryClient {
     }
     return answer
   }
+}
+
+function storedManifest(bytes: Uint8Array): Manifest {
+  const json = record(parseJson(Buffer.from(bytes).toString('utf8')))
+  // Only OCI's documents may omit their media type.
+  const mediaType = text(json['mediaType']) || (isIndex(json) ? ociIndex : ociManifest)
+  return { digest: digestOf(bytes), mediaType, bytes, json }
 }
 
 async function sizeOf(path: string): Promise<number> {
