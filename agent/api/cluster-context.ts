@@ -9,12 +9,15 @@ import type { ControlApi } from './backend.ts'
 import type { EventLog } from './event-log.ts'
 import { param, type RequestContext } from './http/request-context.ts'
 import type { Router } from './http/router.ts'
+import type { LookUpImage } from './proxy/distribution.ts'
 import type { EngineProxy } from './proxy/engine.ts'
 import type { RemoteContainers } from './proxy/remote-containers.ts'
 
 export interface ApiContext {
   readonly backend: ControlApi
   readonly engine: EngineProxy
+  /** Resolves an image in place of the engine. It is absent if the engine spares the pull limit itself. */
+  readonly lookUpImage?: LookUpImage | undefined
   readonly remote: RemoteContainers
   readonly events: EventLog
   readonly log: Log

@@ -20,12 +20,13 @@ import { createHttpListener, type HttpListener } from './http/http-listener.ts'
 import { answerRequest, type Failure, type HttpApi, statusOf } from './http/request-handler.ts'
 import { checkPath, removeStale, setSocketPermissions } from './http/socket-file.ts'
 import { checkVersion, defaultVersion, pathOf, splitVersion } from './http/version.ts'
+import type { LookUpImage } from './proxy/distribution.ts'
 import { EngineProxy } from './proxy/engine.ts'
 import { forwardWhenThawed } from './proxy/exec-turns.ts'
 import { passThrough, passUpgrade, refuseUpgrade } from './proxy/pass-through.ts'
 import { createRemoteContainers } from './proxy/remote-containers.ts'
 import { findClusterRoute, isForEngine } from './routes.ts'
-import { addLogin } from './skep/logins.ts'
+import { addLogin, authFor, imageAskedFor } from './skep/logins.ts'
 
 export interface ApiServer {
   /**
@@ -50,6 +51,7 @@ export interface ApiServerOptions {
   readonly backend: ControlApi
   /** The engine's unix socket, or undefined if this node has no engine. */
   readonly engineSocket: string | undefined
+  readonly lookUpImage?: LookUpImage | undefined
   readonly socketPath: string
   /** Without a state directory, an interrupted push cannot resume within a layer. */
   readonly stateDirectory?: string
@@ -78,8 +80,8 @@ export function createApiServer(options: ApiServerOptions): ApiServer {
   const engine = new EngineProxy(options.engineSocket)
   const events = createEventLog(options.backend)
   const remote = createRemoteContainers(options.backend, engine)
-  const { backend, log, stateDirectory } = options
-  const api: ApiContext = { backend, engine, remote, events, log, stateDirectory }
+  const { backend, log, stateDirectory, lookUpImage } = options
+  const api: ApiContext = { backend, engine, remote, events, log, stateDirectory, lookUpImage }
   const listener = createListener({ ...api, backend: socketBackend(api.backend) }, openGate)
   return {
     listen: async () => {
@@ -136,6 +138,7 @@ function httpApi(api: ApiContext, gate: Gate): HttpApi<{ readonly api: ApiContex
       if (!isForEngine(request.method ?? 'GET', path)) {
         throw new CodedError('not-found', 'page not found')
       }
+      if (await answerLookup(api, request, response)) return
       addLogin(api.backend, request)
       await forwardWhenThawed(api, request, (owner) => passThrough(owner, request, response))
     },
@@ -146,6 +149,26 @@ function httpApi(api: ApiContext, gate: Gate): HttpApi<{ readonly api: ApiContex
     // body.
     unreadBodyMsMax: 0,
   }
+}
+
+/** Responds to GET /distribution/{name}/json if possible. Returns false if the engine must respond. */
+async function answerLookup(
+  api: ApiContext,
+  request: IncomingMessage,
+  response: ServerResponse,
+): Promise<boolean> {
+  const { backend, lookUpImage } = api
+  const image = request.method === 'GET' ? imageAskedFor(request) : undefined
+  if (image === undefined || lookUpImage === undefined) return false
+  const sent = request.headers['x-registry-auth']
+  const auth = authFor(backend, image, typeof sent === 'string' ? sent : undefined)
+  const closed = new AbortController()
+  response.once('close', () => closed.abort())
+  const found = await lookUpImage(image, { auth, signal: closed.signal })
+  if (found === undefined) return closed.signal.aborted
+  setHeaders(api, response)
+  response.setHeader('Content-Type', 'application/json').end(`${JSON.stringify(found)}\n`)
+  return true
 }
 
 /**

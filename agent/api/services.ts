@@ -351,7 +351,7 @@ async function pin(
 ): Promise<{ readonly spec: ServiceSpec; readonly warnings: readonly string[] }> {
   if (!isOlder(call.version, '1.30')) return { spec, warnings: [] }
   const { container } = spec.task
-  const pinned = await pinImage(call.api.engine, {
+  const pinned = await pinImage(call.api, {
     image: container.image,
     registryAuth: authFor(call.api.backend, container.image, registryAuth),
     signal: call.signal,

@@ -7,6 +7,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { watchKernelChanges } from '../../net/linux/netlink/kernel-changes.ts'
 import { isStale } from '../api/http/socket-file.ts'
+import { createImageLookup } from '../api/proxy/distribution.ts'
 import { type ApiServer, createApiServer } from '../api/server.ts'
 import { scrapeCluster } from '../api/skep/metrics.ts'
 import type { MetricsServer } from '../api/skep/metrics-server.ts'
@@ -199,6 +200,7 @@ async function startParts(
   const server = createApiServer({
     backend,
     engineSocket: embedded?.engineSocket ?? config.engineSocket,
+    lookUpImage: embedded === undefined ? createImageLookup(runtime.images, clock) : undefined,
     socketPath: config.socketPath,
     stateDirectory: config.stateDirectory,
     log,

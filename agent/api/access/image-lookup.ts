@@ -7,7 +7,7 @@ import { imageFault, parseImage } from '../../../core/spec/image.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
 import { type ClusterRequestContext, unscoped } from '../cluster-context.ts'
 import { param, sendJson, sendJsonText } from '../http/request-context.ts'
-import { imageIdOf, inspectLocalImage, withTag } from '../proxy/digest.ts'
+import { imageIdOf, inspectLocalImage, registryTimeoutMs, withTag } from '../proxy/digest.ts'
 import type { ClusterRoute } from '../routes.ts'
 import { authFor } from '../skep/logins.ts'
 
@@ -16,14 +16,13 @@ export const imageRoutes: readonly ClusterRoute[] = [
   { role: 'deploy', method: 'GET', path: '/images/{name*}/json', handle: lookUpLocally },
 ]
 
-/** The engine may have to contact both a token service and the registry. */
-const registryTimeoutMs = 30_000
-
 async function lookUpInRegistry(call: ClusterRequestContext): Promise<void> {
   const image = readImage(call)
   const sent = call.request.headers['x-registry-auth']
-  const { backend, engine } = unscoped(call.api)
+  const { backend, engine, lookUpImage } = unscoped(call.api)
   const auth = authFor(backend, image, typeof sent === 'string' ? sent : undefined)
+  const found = await lookUpImage?.(image, { auth, signal: call.signal })
+  if (found !== undefined) return sendJson(call, 200, found)
   const { status, body } = await engine.json(call, {
     path: `/distribution/${encodeURI(image)}/json`,
     headers: auth === undefined ? {} : { 'X-Registry-Auth': padAuth(auth) },

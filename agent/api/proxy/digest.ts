@@ -5,6 +5,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { type JsonRecord, record } from '../../../core/base/loose-json.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
+import type { ApiContext } from '../cluster-context.ts'
 import type { EngineProxy } from './engine.ts'
 
 export interface Pinned {
@@ -13,8 +14,8 @@ export interface Pinned {
   readonly warnings: readonly string[]
 }
 
-/** A registry that does not respond within this time counts as unreachable. */
-const registryTimeoutMs = 10_000
+/** The engine may have to contact both a token service and the registry, over a slow link. */
+export const registryTimeoutMs = 30_000
 /** The timeout for a lookup in the engine's local image store. */
 const localTimeoutMs = 2_000
 
@@ -23,7 +24,7 @@ const localTimeoutMs = 2_000
  * warning, not an error.
  */
 export async function pinImage(
-  engine: EngineProxy,
+  api: Pick<ApiContext, 'engine' | 'lookUpImage'>,
   asked: {
     readonly image: string
     readonly registryAuth: string | undefined
@@ -32,31 +33,31 @@ export async function pinImage(
 ): Promise<Pinned> {
   const { image } = asked
   if (image === '' || image.includes('@')) return { image, warnings: [] }
-  const digest = await askDigest(engine, asked)
+  const digest = await askDigest(api, asked)
   return digest === undefined
     ? { image, warnings: [formatDigestWarning(image)] }
     : { image: `${withTag(image)}@${digest}`, warnings: [] }
 }
 
 async function askDigest(
-  engine: EngineProxy,
+  { engine, lookUpImage }: Pick<ApiContext, 'engine' | 'lookUpImage'>,
   asked: {
     readonly image: string
     readonly registryAuth: string | undefined
     readonly signal: AbortSignal
   },
 ): Promise<string | undefined> {
-  const { registryAuth: auth } = asked
+  const { image, registryAuth: auth, signal } = asked
   try {
-    const answer = await engine.json(
-      { signal: asked.signal },
-      {
-        path: `/distribution/${encodeURI(asked.image)}/json`,
-        headers: auth === undefined ? {} : { 'X-Registry-Auth': padAuth(auth) },
-        timeoutMs: registryTimeoutMs,
-      },
-    )
-    const { digest } = record(record(answer.json)['Descriptor'])
+    const request = {
+      path: `/distribution/${encodeURI(image)}/json`,
+      headers: auth === undefined ? {} : { 'X-Registry-Auth': padAuth(auth) },
+      timeoutMs: registryTimeoutMs,
+    }
+    const found =
+      (await lookUpImage?.(image, { auth, signal })) ??
+      (await engine.json({ signal }, request)).json
+    const { digest } = record(record(found)['Descriptor'])
     return typeof digest === 'string' ? digest : undefined
   } catch (error) {
     if (error instanceof CodedError) return undefined

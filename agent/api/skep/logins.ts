@@ -165,7 +165,7 @@ export function addLogin(backend: Pick<ControlApi, 'stale'>, request: IncomingMe
  * might interpret the request as naming a different image. In that case, adding credentials could
  * send them to the wrong registry.
  */
-function imageAskedFor(request: IncomingMessage): string | undefined {
+export function imageAskedFor(request: IncomingMessage): string | undefined {
   const { method, url = '/', headers } = request
   const { rest } = splitVersion(url)
   const path = pathOf(rest)
