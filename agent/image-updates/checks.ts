@@ -20,12 +20,14 @@ import type { Service } from '../../core/object/service.ts'
 import type { Clock } from '../base/clock.ts'
 import type { RegistrySettings } from '../base/registry-settings.ts'
 import { zoneOffset } from '../base/time-zones.ts'
+import type { ManifestStore } from '../containers/images/manifest-store.ts'
 import type { Manager } from '../manager/manager.ts'
 import { registryOptions } from '../outbound/docker-settings.ts'
 import { ImageFinder } from './image-finder.ts'
 
 interface ImageChecksOptions {
   readonly registries: RegistrySettings
+  readonly manifests: ManifestStore
   readonly clock: Clock
   readonly log: Log
   readonly bugs: Bugs
@@ -47,9 +49,9 @@ export class ImageChecks {
   /** Looks for due services now, and keeps doing so for as long as any service follows its image. */
   async wake(): Promise<void> {
     if (this.#pause !== undefined) return this.#pause.abort()
-    const { registries, manager, clock, log, signal } = this.#options
+    const { registries, manifests, manager, clock, log, signal } = this.#options
     const settings = registryOptions(registries, { env: process.env, log })
-    const finder = new ImageFinder(settings, clock)
+    const finder = new ImageFinder({ ...settings, manifests }, clock)
     const stop = (): void => this.#pause?.abort()
     signal.addEventListener('abort', stop)
     try {

@@ -25,8 +25,10 @@ import { withDeadline } from '../../net/base/abort.ts'
 import type { Clock } from '../base/clock.ts'
 import { describeRemoteImage, findBuildDate } from '../containers/images/image-pull.ts'
 import { platformOf } from '../containers/images/platform.ts'
-import { RegistryClient } from '../containers/images/registry/registry-client.ts'
-import type { RegistryHttpOptions } from '../outbound/docker-settings.ts'
+import {
+  RegistryClient,
+  type RegistryClientOptions,
+} from '../containers/images/registry/registry-client.ts'
 
 interface FoundImage {
   /** The image's name with its tag and digest. */
@@ -60,7 +62,7 @@ export class ImageFinder {
   readonly #platforms = new Map<string, Platforms>()
   readonly #buildDates = new Map<string, string>()
 
-  constructor(options: RegistryHttpOptions, clock: Clock) {
+  constructor(options: Omit<RegistryClientOptions, 'clock'>, clock: Clock) {
     this.#registry = new RegistryClient({ ...options, clock })
     this.#clock = clock
   }

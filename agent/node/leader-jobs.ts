@@ -97,7 +97,8 @@ export function createLeaderJobs(options: NodeOptions, parts: LeaderJobParts): L
       view.all('service').some(({ spec }) => imagePolicyOf(spec.labels) !== undefined),
     open: async (scope) => {
       const { ImageChecks } = await import('../image-updates/checks.ts')
-      return new ImageChecks({ ...common, ...scope, manager, registries })
+      const { manifests } = options.images
+      return new ImageChecks({ ...common, ...scope, manager, registries, manifests })
     },
   })
   const held = (): readonly Service[] =>

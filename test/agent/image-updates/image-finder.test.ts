@@ -8,10 +8,16 @@ import { formatRegistryAuth } from '../../../core/spec/registry-login.ts'
 import { create, open, service, spec } from '../../core/machine/support/one-service.ts'
 import { digestOf } from '../../support/images/image-store.ts'
 import { type Intercept, startRegistry } from '../../support/images/local-registry.ts'
+import { makeManifestStore } from '../../support/images/manifests.ts'
 
 async function setUp(t: Test, policy: string, intercept?: Intercept) {
   const registry = await startRegistry(t, intercept)
-  const finder = new ImageFinder({ insecure: [], mirrors: [], proxies: {} }, systemClock)
+  const settings = { insecure: [], mirrors: [], proxies: {}, manifests: makeManifestStore(t) }
+  let finder = new ImageFinder(settings, systemClock)
+  const restart = (): void => {
+    finder.close()
+    finder = new ImageFinder(settings, systemClock)
+  }
   t.teardown(() => finder.close())
   let count = 0
   const put = (kind: string, json: object, tag?: string) => {
@@ -44,7 +50,7 @@ async function setUp(t: Test, policy: string, intercept?: Intercept) {
   }
   const find = async (more?: Partial<Service>) => (await search(more))?.image
   const lines = (): readonly string[] => registry.requests.map(({ line }) => line)
-  return { registry, cluster, push, search, find, lines }
+  return { registry, cluster, push, search, find, lines, restart }
 }
 
 function authOf(user: string): string {
@@ -190,11 +196,17 @@ t.test('an endless or malformed tag list is an error', async (t) => {
 })
 
 t.test('an image that lacks a platform is skipped, and is fetched only once', async (t) => {
-  const { push, find, lines } = await setUp(t, 'tag')
+  const { push, find, lines, restart } = await setUp(t, 'tag')
   push('1.2', 'arm64')
   await t.rejects(find(), /lacks a platform of the running image \(linux\/amd64\)/)
   await t.rejects(find(), /lacks a platform/)
   t.same(lines(), ['HEAD /v2/shop/manifests/1.2'])
+  restart()
+  await t.rejects(find(), /lacks a platform/)
+  t.same(
+    lines().filter((line) => /^GET .*manifests/.test(line)),
+    [],
+  )
 })
 
 t.test("a service's own login takes precedence over the cluster's login", async (t) => {
