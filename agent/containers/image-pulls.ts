@@ -114,10 +114,10 @@ export function createImagePulls(options: {
       return findOrFetch(other, { signal, obstacles })
     }
     const found = await source.find(image, signal)
+    // No registry has confirmed that the tag belongs to a pinned digest. A copy with the tag would
+    // let one service choose the image that others later run under that name.
+    const { tag: _, ...untagged } = image
     if (image.digest !== undefined) {
-      // No registry has confirmed that the tag belongs to this digest. A copy with the tag would
-      // let one service choose the image that others later run under that name.
-      const { tag: _, ...untagged } = image
       const present = found ?? (await fetch(untagged))
       if (present !== undefined) return { name: present.name }
     }
@@ -140,10 +140,14 @@ export function createImagePulls(options: {
       ? await registries.pull(wanted, { obtainCopy, signal })
       : resultWithoutPull(task, found)
     if (isAsking && result.failure === undefined) return result
+    // A node behind NAT or a slow link may have responded too late to the first search, which has
+    // opened the connections to that node.
+    const searchAgain = async (): Promise<FoundImage | undefined> =>
+      result.isUnreachable === true ? await fetch(untagged) : undefined
     const meant =
       image.digest === undefined
         ? await withoutRegistry(image, { id: task.imageId, found, fetch })
-        : undefined
+        : await searchAgain()
     if (meant !== undefined) return { name: meant.name }
     const obstacle = result.obstacle ?? findObstacle(task, obstacles)
     if (obstacle === undefined) {

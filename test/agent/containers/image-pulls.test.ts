@@ -205,6 +205,15 @@ t.test('an unresponsive registry is awaited only if no node has the image', asyn
   t.same(await made.pulls.ensure(task, signal), { name: id })
 })
 
+t.test('the nodes are asked again for a pinned image if its registry is down', async (t) => {
+  const made = fixture()
+  made.answer = () => {
+    made.elsewhere.set(id, id)
+    return failed()
+  }
+  t.same(await made.pulls.ensure(makeTask({ image: `web:1@${id}` }), signal), { name: id })
+})
+
 t.test('without a registry the image comes from another node', async (t) => {
   const made = fixture()
   made.answer = failed
