@@ -17,7 +17,7 @@ export async function writeDump(site: Site, name: string): Promise<string> {
     join(directory, 'timeline.txt'),
     [...site.timeline, ...site.problems, ''].join('\n'),
   )
-  await inParallel([...site.machines, site.spare], async (machine) => {
+  await inParallel([...site.machines, ...site.remotes, site.spare], async (machine) => {
     if (!existsSync(machine.logPath)) return
     const path = join(directory, machine.name)
     copyFileSync(machine.logPath, `${path}.log`)

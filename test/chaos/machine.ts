@@ -38,6 +38,13 @@ const stopTimeoutMs = 90_000
 /** libfaketime reads the clock file at this interval. */
 const clockCacheSeconds = 1
 
+/** The way in which a client on the switch reaches a machine. */
+export interface Entrance {
+  /** A command prefix that moves the client behind the machine's router if that router admits nothing. */
+  readonly enter: readonly string[]
+  readonly address: string
+}
+
 export class Machine {
   readonly host: Host
   readonly name: string
@@ -54,7 +61,7 @@ export class Machine {
   readonly #clockPath: string
   readonly #failedTrafficPids = new Set<number>()
   #executable: string | undefined
-  #address: string
+  #leasedAddress: string | undefined
   #agent: Daemon | undefined
   #isOn = false
 
@@ -64,12 +71,23 @@ export class Machine {
     this.image = join(host.directory, 'disk.img')
     this.logPath = join(host.directory, 'agent.log')
     this.#clockPath = join(host.directory, 'clock')
-    this.#address = host.address
     this.#writeClock(0)
   }
 
   get address(): string {
-    return this.#address
+    return this.#leasedAddress ?? this.host.address
+  }
+
+  get entrance(): Entrance {
+    const { router, publicAddress } = this.host
+    if (router === undefined) return { enter: [], address: this.address }
+    if (router.admitsConnections) return { enter: [], address: publicAddress }
+    const enter = ['nsenter', `--net=/run/netns/${router.namespace}`, '--']
+    return { enter, address: this.address }
+  }
+
+  get isOn(): boolean {
+    return this.#isOn
   }
 
   get isAgentRunning(): boolean {
@@ -95,7 +113,7 @@ export class Machine {
     for (const [path, image] of this.dataDisks) {
       await this.shell('mkdir -p "$2"; mount -o loop,noinit_itable "$1" "$2"', image, path)
     }
-    await this.lease(this.#address)
+    await this.lease(this.address)
     await this.startAgent()
   }
 
@@ -206,7 +224,7 @@ export class Machine {
 
   /** Replaces the address and announces it, as a DHCP client does. The machine may be off. */
   async lease(address: string): Promise<void> {
-    this.#address = address
+    this.#leasedAddress = address
     if (this.#isOn) await this.shell(leaseScript, address)
   }
 

@@ -1,4 +1,4 @@
-// A site is a cluster on one link, and a spare machine for a clone or a second cluster.
+// A site is a cluster, and a spare machine for a clone or a second cluster.
 // It also holds what the test knows about the cluster, which the faults and operations update and the
 // checks read.
 
@@ -17,6 +17,8 @@ import { image } from './workloads.ts'
 export interface Shape {
   readonly nodeCount: number
   readonly managerCount: number
+  /** The number of further machines, which the faults of the site leave alone. */
+  readonly remoteCount?: number
   /** The size of each machine's disk, in the notation of mke2fs. */
   readonly diskSize: string
 }
@@ -31,6 +33,7 @@ export interface Alarm {
 export class Site {
   readonly lab: Lab
   readonly machines: readonly Machine[]
+  readonly remotes: readonly Machine[]
   readonly spare: Machine
   readonly ledger = new Ledger()
   readonly job = new JobHistory(Date.now())
@@ -53,7 +56,8 @@ export class Site {
 
   /** Opens the lab. The machines stay off until `install` is called. */
   static async open(shape: Shape, print: (line: string) => void): Promise<Site> {
-    return new Site(await openLab({ hosts: shape.nodeCount + 1 }), shape, print)
+    const hosts = shape.nodeCount + (shape.remoteCount ?? 0) + 1
+    return new Site(await openLab({ hosts }), shape, print)
   }
 
   constructor(
@@ -66,7 +70,8 @@ export class Site {
     this.#print = print
     this.#stopCleaner = startCleaner(lab.label)
     this.machines = lab.hosts.slice(0, nodeCount).map((host) => new Machine(host))
-    this.spare = new Machine(lab.host(nodeCount))
+    this.remotes = lab.hosts.slice(nodeCount, -1).map((host) => new Machine(host))
+    this.spare = new Machine(lab.host(lab.hosts.length - 1))
     this.managers = this.machines.slice(0, managerCount)
   }
 
@@ -79,9 +84,11 @@ export class Site {
     })
     const first = pick(machines, 0)
     await insist(first, ['swarm', 'init'])
+    // Behind NAT, the token has only the manager's private address.
+    const address = first.host.router === undefined ? [] : [first.entrance.address]
     for (const machine of machines.slice(1)) {
       const role = this.managers.includes(machine) ? 'manager' : 'worker'
-      await insist(machine, ['join', await insist(first, ['token', role, '--quiet'])])
+      await insist(machine, ['join', await insist(first, ['token', role, '--quiet']), ...address])
     }
   }
 
@@ -103,15 +110,16 @@ export class Site {
       '--max-time',
       '5',
     ]
-    const url = `http://${machine.address}:${port}/cgi-bin/${path}`
-    const ended = await this.lab.runOnSwitch(['curl', ...flags, url])
+    const { enter, address } = machine.entrance
+    const url = `http://${address}:${port}/cgi-bin/${path}`
+    const ended = await this.lab.runOnSwitch([...enter, 'curl', ...flags, url])
     return (ended.code === 0 ? ended.stdout : `error: ${ended.stderr}`).trim()
   }
 
   say(text: string): void {
     const line = `${new Date().toISOString().slice(11, 21)} ${text}`
     this.timeline.push(line)
-    for (const machine of this.machines) machine.note(line)
+    for (const machine of [...this.machines, ...this.remotes]) machine.note(line)
     this.#print(line)
   }
 

@@ -7,7 +7,7 @@ import { formatFailure } from '../chaos/report.ts'
 import { runChaos } from '../chaos/run.ts'
 import { actions } from '../chaos/shop/actions.ts'
 import type { Action, RoundContext } from '../chaos/shop/context.ts'
-import { shopScenario } from '../chaos/shop/round.ts'
+import { shopScenarioIn } from '../chaos/shop/round.ts'
 import { awaitScheduledBackup, backUp, restore } from '../chaos/shop/saved-data.ts'
 import { insist } from '../chaos/site.ts'
 import { detached } from '../chaos/workloads.ts'
@@ -74,7 +74,8 @@ for (const commit of upgradableReleases) {
       return { seed: 1, round: index + 1, kind, action, choice: 0 }
     })
     const report = await runChaos({
-      scenario: shopScenario,
+      // The releases cannot join through NAT, and take both the neighbor's subnet and port 53.
+      scenario: shopScenarioIn(['nat-worker', 'offline-node']),
       nextPlan: ({ rounds, failures }) => (failures.length > 0 ? undefined : plans[rounds]),
       print: (text) => t.comment(text),
     })

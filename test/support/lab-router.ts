@@ -23,6 +23,7 @@ export interface Router {
   /** The router's address in the private network, which is a /24. */
   readonly gateway: string
   readonly hostAddress: string
+  readonly admitsConnections: boolean
 }
 
 /**
@@ -40,5 +41,5 @@ export function addRouter(namespace: string, kind: NatKind, publicAddress: strin
   if (admitsConnections) {
     append('nat', `PREROUTING --in-interface wan --jump DNAT --to-destination ${hostAddress}`)
   }
-  return { namespace, gateway, hostAddress }
+  return { namespace, gateway, hostAddress, admitsConnections }
 }

@@ -259,6 +259,10 @@ export class Host {
     return this.#router?.hostAddress ?? this.publicAddress
   }
 
+  get router(): Router | undefined {
+    return this.#router
+  }
+
   /** The number of times that the host was powered on. It is always 0 with isolation 'network'. */
   get boots(): number {
     return this.#boots

@@ -1,13 +1,17 @@
 // The checks that follow every round of the site test. A check throws if its property is violated.
 
 import { deepStrictEqual } from 'node:assert'
-import { pick } from '../site.ts'
+import { inParallel, pick } from '../site.ts'
 import { versionOf } from '../state.ts'
 import type { RoundContext } from './context.ts'
+import { requireDnsServer } from './dns-server.ts'
+import { requireNeighbor } from './neighbor.ts'
+import { requireOfflineNode } from './offline-node.ts'
 import { adminDomain, backupLabels, copyLabels, domain } from './project.ts'
 import { awaitPages, requireLabels, requirePassword, settledSpecs } from './running.ts'
 import { awaitCopy, listSnapshots, readLatest, readService, readWithRestic } from './saved-data.ts'
 import { requireRows, type Store } from './stores.ts'
+import { visitFrom } from './visitor.ts'
 
 export interface Check {
   /** True if the check needs no working cluster, and therefore also follows a failed action. */
@@ -103,6 +107,33 @@ export const checks: Readonly<Record<string, Check>> = {
     ofSite: async ({ databases: { most } }) => {
       if (most.length !== 1)
         throw new Error(`PostgreSQL ran in ${most.length} containers at once (${most.join(', ')})`)
+    },
+  },
+
+  'The nodes and their neighbor reach each other': {
+    ofSite: async ({ shop: { surroundings, nodes } }) => {
+      if (!surroundings.includes('neighbor')) return
+      await inParallel(
+        nodes.filter(({ isOn }) => isOn),
+        requireNeighbor,
+      )
+    },
+  },
+
+  'The offline node is reported, or has caught up': {
+    ofSite: async ({ shop }) => {
+      if (shop.offlineNode !== undefined) await requireOfflineNode(shop, shop.offlineNode)
+    },
+  },
+
+  'The services are reachable through the overlay': {
+    ofSite: ({ shop }) => visitFrom(shop, shop.otherWorker(shop.diskWorker)),
+  },
+
+  'The DNS server on a node answers, and can restart beside a task': {
+    ofSite: async ({ shop }) => {
+      if (!shop.surroundings.includes('dns-server')) return
+      await visitFrom(shop, shop.diskWorker, () => requireDnsServer(shop.diskWorker))
     },
   },
 

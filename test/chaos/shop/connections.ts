@@ -12,7 +12,8 @@ import type { Database, Store } from './stores.ts'
 
 interface Route {
   readonly store: Store
-  readonly address: string
+  /** The node to which the client connects. Without one, it connects to the floating address. */
+  readonly machine: Machine | undefined
   readonly command: readonly string[]
 }
 
@@ -49,11 +50,13 @@ export class Connections {
   constructor(shop: Shop) {
     const { db, uploads, site } = shop
     this.#shop = shop
-    const addresses = [...site.machines.map(({ address }) => address), floatingAddress]
-    this.#routes = addresses.flatMap((address) => [
-      { store: db, address, command: db.watchCommand(address) },
-      { store: uploads, address, command: streamCommand(address) },
-    ])
+    this.#routes = [...site.machines, undefined].flatMap((machine) => {
+      const { enter, address } = machine?.entrance ?? { enter: [], address: floatingAddress }
+      return [
+        { store: db, machine, command: [...enter, ...db.watchCommand(address)] },
+        { store: uploads, machine, command: [...enter, ...streamCommand(address)] },
+      ]
+    })
   }
 
   /** Allows the connections that enter at the machine or lead to its tasks to close. */
@@ -64,7 +67,7 @@ export class Connections {
   /** Allows the floating address to leave the machine, which closes the connections to that address. */
   excuseFloatingAddress(machine: Machine): void {
     for (const [route, { entry }] of this.#open) {
-      if (route.address === floatingAddress && entry === machine) this.#excused.add(route)
+      if (route.machine === undefined && entry === machine) this.#excused.add(route)
     }
   }
 
@@ -112,7 +115,7 @@ export class Connections {
     await Promise.all(
       routes.map(async (route) => {
         await this.#open.get(route)?.client.kill()
-        const what = `new connection to ${route.store.service} at ${route.address}`
+        const what = `new connection to ${route.store.service} at ${route.machine?.name ?? floatingAddress}`
         const connection = await this.#shop.until(what, () => this.#connect(route))
         this.#open.set(route, connection)
         this.#shop.site.say(`  opened: ${connection.description}`)
@@ -120,12 +123,12 @@ export class Connections {
     )
   }
 
-  async #connect({ store, address, command }: Route): Promise<Connection> {
+  async #connect({ store, machine, command }: Route): Promise<Connection> {
     const { site } = this.#shop
     const task = (await readTasks(this.#shop, store.service)).find(isServing)
     const node = site.machines.find(({ name }) => name === task?.node)
     if (task === undefined || node === undefined) throw new Error('no task is running')
-    const entry = await this.#holderOf(address)
+    const entry = machine ?? (await this.#holderOf(floatingAddress))
     const client = site.lab.startOnSwitch(`connection-${++this.#clientCount}`, command)
     const hasData = (): boolean => lastTimeMs(client) > 0
     await waitFor(
@@ -133,7 +136,7 @@ export class Connections {
       () => hasData() || !client.isRunning,
     ).catch(() => client.kill())
     if (!client.isRunning) throw new Error(tail(client.log()) || 'the client has received nothing')
-    const place = address === floatingAddress ? `the floating address on ${entry.name}` : entry.name
+    const place = machine === undefined ? `the floating address on ${entry.name}` : entry.name
     return {
       description: `the connection through ${place} to ${store.service} on ${node.name}`,
       client,

@@ -63,9 +63,10 @@ export async function failOffline({ shop }: RoundContext): Promise<void> {
   await commitDefect(shop, 'crash', { inject: () => servers.stop(), repair: () => servers.start() })
 }
 
-/** The workers are managers during this action, so that one of them can take over. */
+/** Two workers that can accept connections are managers during this action, so that one can take over. */
 export async function failWithNewLeader({ shop }: RoundContext): Promise<void> {
-  const { manager, workers, diskWorker } = shop
+  const { manager, diskWorker, site } = shop
+  const workers = [diskWorker, ...site.machines.slice(-1)]
   const readManagers = async (machine = manager): Promise<readonly NodeJson[]> =>
     (await read<NodeJson[]>(machine, '/nodes')).filter(({ ManagerStatus }) => ManagerStatus)
   const awaitManagers = (count: number): Promise<boolean> =>
@@ -76,7 +77,7 @@ export async function failWithNewLeader({ shop }: RoundContext): Promise<void> {
   for (const { name } of workers) await insist(manager, ['node', 'promote', name])
   await awaitManagers(1 + workers.length)
   const inject = async (): Promise<void> => {
-    shop.site.say(`  the agent on ${manager.name} is frozen`)
+    site.say(`  the agent on ${manager.name} is frozen`)
     shop.connections.excuseFloatingAddress(manager)
     manager.freezeAgent()
     await shop

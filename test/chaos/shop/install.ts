@@ -10,6 +10,9 @@ import type { Report } from '../report.ts'
 import { inParallel, insist, type Site } from '../site.ts'
 import { read } from '../state.ts'
 import { detached } from '../workloads.ts'
+import { addDnsServer } from './dns-server.ts'
+import { addNeighbor, requireNeighbor } from './neighbor.ts'
+import { createRemoteService } from './offline-node.ts'
 import {
   copyLabels,
   databaseImage,
@@ -22,23 +25,35 @@ import {
   usersText,
 } from './project.ts'
 import { Shop } from './shop.ts'
+import type { Surrounding } from './surroundings.ts'
+import { awaitNodeState } from './witness.ts'
 
-export async function installShop(site: Site, report: Report): Promise<Shop> {
+export async function installShop(
+  site: Site,
+  report: Report,
+  surroundings: readonly Surrounding[],
+): Promise<Shop> {
+  addRouters(site, surroundings)
   const applications = await applicationsOf(`  image: ${databaseImage}`)
-  const shop = new Shop(site, report, applications.client)
-  const { manager, workers, target } = shop
+  const shop = new Shop(site, report, applications.client, surroundings)
+  const { manager, workers, nodes, target } = shop
   mkdirSync(target)
-  for (const machine of [...site.machines, site.spare]) {
+  for (const machine of [...nodes, site.spare]) {
     machine.flags = ['--insecure-registry', registryHost]
     machine.bootHook = `mkdir -p ${mountPath}/lib; mount --bind ${mountPath}/lib /var/lib
       mkdir -p ${targetPath}; mount --bind '${target}' ${targetPath}`
   }
-  for (const machine of site.machines) machine.copyExecutable()
+  for (const machine of nodes) machine.copyExecutable()
+  if (surroundings.includes('neighbor')) addNeighbor(site.lab, nodes)
+  if (surroundings.includes('dns-server')) addDnsServer(shop.diskWorker)
   await fitNewDisk(shop)
   await shop.servers.start()
   for (const page of ['admin', 'front'] as const)
     await shop.servers.publish(page, shop.images[page])
-  await site.install()
+  await site.install(nodes)
+  for (const machine of nodes) await awaitNodeState(shop, machine, 'ready')
+  // A failure here is a fault of the lab, or of an agent that has no network yet.
+  if (surroundings.includes('neighbor')) await inParallel(nodes, requireNeighbor)
   await inParallel(workers, (worker) =>
     loadApplications(
       { request: (ask) => worker.request({ ...ask, timeoutMs: 120_000 }) },
@@ -60,7 +75,14 @@ export async function installShop(site: Site, report: Report): Promise<Shop> {
   })
   await shop.until('database', () => shop.db.read())
   await shop.db.dropTemplates()
+  if (shop.offlineNode !== undefined) await createRemoteService(shop, shop.offlineNode)
   return shop
+}
+
+function addRouters({ lab, remotes }: Site, surroundings: readonly Surrounding[]): void {
+  if (surroundings.includes('cloud-manager')) lab.host(0).putBehindNat('cloud')
+  if (surroundings.includes('nat-worker')) lab.host(2).putBehindNat('shop')
+  for (const { host } of remotes) host.putBehindNat('shop')
 }
 
 /** Gives the worker an empty data disk at its next boot. The machine must be off. */

@@ -128,7 +128,10 @@ export async function dropOut({ shop }: RoundContext): Promise<void> {
     await victim.whileSilent(async () => {
       const silence = sleep(dropoutMs)
       await awaitNodeState(shop, victim, 'down')
-      await awaitAnswers(shop, [shop.manager, shop.otherWorker(victim)])
+      await awaitAnswers(
+        shop,
+        shop.site.machines.filter((each) => each !== victim),
+      )
       await silence
     })
     await runTaskOn(shop, victim)
@@ -155,7 +158,7 @@ export async function resetNat({ shop }: RoundContext): Promise<void> {
 export async function bootLate({ shop }: RoundContext): Promise<void> {
   const { site, manager } = shop
   const victim = await shop.primaryOf(shop.db)
-  const others = [manager, shop.otherWorker(victim)]
+  const others = site.machines.filter((each) => each !== victim)
   const tasks = await createWitness(shop)
   const slot = tasks.find(({ node }) => node === victim.name)?.Slot
   site.say(`  the site loses power, and ${victim.name} boots late`)

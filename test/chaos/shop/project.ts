@@ -18,6 +18,9 @@ export const gitPort = '8000'
 export const gitUrl = `http://${switchAddress}:${gitPort}/shop`
 export const registryHost = `${switchAddress}:5000`
 export const floatingAddress = '10.99.0.200'
+export const networkName = 'shop_default'
+/** The service on the offline node. It is not part of the project. */
+export const remoteService = 'till'
 export const ports = {
   db: 5432,
   otherDb: 5433,
@@ -72,7 +75,7 @@ export function composeFile(edition: Edition): string {
     environment: { VERSION: "${version}", POSTGRES_PASSWORD: ${password} }
     deploy:
       labels: ${JSON.stringify(labels)}
-      placement: { constraints: ["node.hostname!=n1"] }
+      placement: { constraints: ["node.hostname!=n1", "node.hostname!=n4", "node.hostname!=n5"] }
       update_config: { monitor: ${monitor} }`
   const host = [`skep.host=${domain}:80`, 'skep.host.https=off', authLabel]
   const adminHost = [`skep.host=${adminDomain}:8080`, 'skep.host.https=off']

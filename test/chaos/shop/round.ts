@@ -10,8 +10,10 @@ import { checks } from './checks.ts'
 import type { Action, RoundContext } from './context.ts'
 import { DatabaseWatch } from './database-watch.ts'
 import { installShop } from './install.ts'
+import { switchOfflineNode } from './offline-node.ts'
 import { awaitCopy, backUp, listSnapshots } from './saved-data.ts'
 import type { Shop } from './shop.ts'
+import { type Surrounding, selectSurroundings } from './surroundings.ts'
 
 export interface ActionPlan extends Numbered {
   readonly kind: string
@@ -22,20 +24,24 @@ export interface ActionPlan extends Numbered {
 export const actionKinds = Object.keys(actions) as readonly ActionKind[]
 const writePauseMs = 400
 
-export const shopScenario: Scenario<ActionPlan> = {
-  shape: { nodeCount: 3, managerCount: 1, diskSize: '2G' },
-  start: async (site, report) => {
-    const shop = await installShop(site, report)
-    return {
-      stopClients: startWriters(shop),
-      awaitReady: async () => {
-        await shop.awaitWrites()
-        for (const store of shop.stores) if (store.hasCopy) await awaitCopy(shop, store)
-        await shop.connections.reopen()
-      },
-      runRound: (plan) => runRound(shop, plan),
-    }
-  },
+export const shopScenario = shopScenarioIn(selectSurroundings())
+
+export function shopScenarioIn(surroundings: readonly Surrounding[]): Scenario<ActionPlan> {
+  return {
+    shape: { nodeCount: 4, managerCount: 1, remoteCount: 1, diskSize: '2G' },
+    start: async (site, report) => {
+      const shop = await installShop(site, report, surroundings)
+      return {
+        stopClients: startWriters(shop),
+        awaitReady: async () => {
+          await shop.awaitWrites()
+          for (const store of shop.stores) if (store.hasCopy) await awaitCopy(shop, store)
+          await shop.connections.reopen()
+        },
+        runRound: (plan) => runRound(shop, plan),
+      }
+    },
+  }
 }
 
 /** Draws the actions in a random order, and repeats none until all have been drawn. */
@@ -53,6 +59,7 @@ async function runRound(shop: Shop, { round, kind, action, choice }: ActionPlan)
   site.say(`round ${round}: ${kind}`)
   report.rounds += 1
   report.faults.set(kind, (report.faults.get(kind) ?? 0) + 1)
+  if (shop.offlineNode !== undefined) await switchOfflineNode(shop, shop.offlineNode, round)
   for (const store of stores) await backUp(shop, store)
   const backupsBefore = stores.map(({ lastBackup }) => lastBackup)
   const databases = new DatabaseWatch(site.machines)

@@ -1,8 +1,9 @@
 // Reads what the shop runs from the Docker API and from its pages, without trusting its history.
 
 import { deepStrictEqual } from 'node:assert'
-import { isRunning, read, readState, type ServiceJson, tasksOf } from '../state.ts'
-import { floatingAddress, password, ports } from './project.ts'
+import type { Entrance, Machine } from '../machine.ts'
+import { isRunning, read, readState, type ServiceJson, type State, tasksOf } from '../state.ts'
+import { floatingAddress, password, ports, remoteService } from './project.ts'
 import type { Shop } from './shop.ts'
 
 export type Specs = Readonly<Record<string, ServiceJson['Spec']>>
@@ -22,7 +23,7 @@ export async function awaitSpecs(shop: Shop, expected: Specs): Promise<void> {
 }
 
 async function readSpecs({ manager }: Shop): Promise<Specs> {
-  const state = await readState(manager)
+  const state = await readLocalState(manager)
   for (const service of state.services) {
     const tasks = tasksOf(state, service).filter(isRunning)
     const containers = tasks.map(({ Spec }) => Spec.ContainerSpec)
@@ -31,8 +32,19 @@ async function readSpecs({ manager }: Shop): Promise<Specs> {
   return Object.fromEntries(state.services.map(({ Spec }) => [Spec.Name, Spec]))
 }
 
+/** Leaves out the service of the offline node, which has its own check. */
+async function readLocalState(manager: Machine): Promise<State> {
+  const state = await readState(manager)
+  const remote = state.services.find(({ Spec }) => Spec.Name === remoteService)
+  return {
+    nodes: state.nodes,
+    services: state.services.filter((service) => service !== remote),
+    tasks: state.tasks.filter(({ ServiceID }) => ServiceID !== remote?.ID),
+  }
+}
+
 export async function runningTaskIds({ manager }: Shop): Promise<readonly string[]> {
-  const { tasks } = await readState(manager)
+  const { tasks } = await readLocalState(manager)
   return tasks
     .filter(isRunning)
     .map(({ ID }) => ID)
@@ -44,7 +56,7 @@ export async function awaitPages(shop: Shop): Promise<void> {
   for (const page of ['admin', 'front'] as const) {
     const text = `version ${shop.images[page]} `
     await shop.until(`${text}of ${page}`, async () => {
-      const response = await get(shop, `http://${shop.manager.address}:${ports[page]}/`)
+      const response = await get(shop, shop.manager.entrance, `:${ports[page]}/`)
       if (!response.includes(text)) throw new Error(response)
       return true
     })
@@ -63,18 +75,23 @@ export async function requireLabels(
 }
 
 export async function requirePassword(shop: Shop, domain: string, path: string): Promise<void> {
-  const request = ['-H', `Host: ${domain}`, `http://${floatingAddress}${path}`]
+  const request = (...flags: readonly string[]): Promise<string> =>
+    get(shop, { enter: [], address: floatingAddress }, path, '-H', `Host: ${domain}`, ...flags)
   await shop.until(`page of ${domain}`, async () =>
-    /^\S+ 200/.test(await get(shop, '-u', `ann:${password}`, ...request)),
+    /^\S+ 200/.test(await request('-u', `ann:${password}`)),
   )
-  const refusal = await shop.until(
-    'response',
-    async () => (await get(shop, ...request)) || undefined,
-  )
+  const refusal = await shop.until('response', async () => (await request()) || undefined)
   if (!/^\S+ 401/.test(refusal))
     throw new Error(`a client of ${domain} without a password got ${refusal}`)
 }
 
-export async function get({ site }: Shop, ...args: readonly string[]): Promise<string> {
-  return (await site.lab.runOnSwitch(['curl', '-si', '--noproxy', '*', '-m', '5', ...args])).stdout
+/** Returns a response with its header. `rest` is the part of the URL that follows the address. */
+export async function get(
+  { site }: Shop,
+  { enter, address }: Entrance,
+  rest: string,
+  ...flags: readonly string[]
+): Promise<string> {
+  const curl = ['curl', '-si', '--noproxy', '*', '-m', '5', ...flags, `http://${address}${rest}`]
+  return (await site.lab.runOnSwitch([...enter, ...curl])).stdout
 }

@@ -1,5 +1,6 @@
 // The shop is the cluster of the site test as its operator sees it. The manager n1 follows the
 // project from git, and the workers n2 and n3 store the data. Only n2 has a separate data disk.
+// surroundings.ts shows all nodes.
 
 import { join } from 'node:path'
 import { createRepository, type Repository } from '../../support/git-server.ts'
@@ -11,7 +12,9 @@ import { read } from '../state.ts'
 import { Connections } from './connections.ts'
 import { composeFile, type Edition, firstEdition } from './project.ts'
 import { Servers } from './servers.ts'
+import { readStatus, type ShopStatus } from './status.ts'
 import { Database, FileStore, type Store } from './stores.ts'
+import type { Surrounding } from './surroundings.ts'
 
 interface VolumeJson {
   readonly Name: string
@@ -28,8 +31,11 @@ export class Shop {
   readonly site: Site
   readonly report: Report
   readonly manager: Machine
+  /** The two workers that run the project. */
   readonly workers: readonly Machine[]
   readonly diskWorker: Machine
+  readonly surroundings: readonly Surrounding[]
+  readonly offlineNode: Machine | undefined
   readonly db: Database
   readonly uploads: Store
   readonly notes: Store
@@ -47,11 +53,18 @@ export class Shop {
   #commitCount = 0
   readonly #repository: Repository
 
-  constructor(site: Site, report: Report, client: readonly string[]) {
+  constructor(
+    site: Site,
+    report: Report,
+    client: readonly string[],
+    surroundings: readonly Surrounding[],
+  ) {
     this.site = site
     this.report = report
     this.manager = pick(site.machines, 0)
-    this.workers = site.machines.slice(1)
+    this.workers = site.machines.slice(1, 3)
+    this.surroundings = surroundings
+    this.offlineNode = surroundings.includes('offline-node') ? pick(site.remotes, 0) : undefined
     this.diskWorker = pick(this.workers, 0)
     this.db = new Database(site, client)
     this.uploads = new FileStore(site, 'uploads')
@@ -63,12 +76,17 @@ export class Shop {
     this.#repository = createRepository(site.lab.directory, 'shop')
   }
 
+  /** All nodes of the cluster, including the offline node. */
+  get nodes(): readonly Machine[] {
+    return [...this.site.machines, ...(this.offlineNode === undefined ? [] : [this.offlineNode])]
+  }
+
   /** Runs an agent command on the manager once. Throws if the command fails. */
   async run(...args: readonly string[]): Promise<string> {
     this.site.say(`  $ agent ${args.join(' ')}`)
     this.report.commands += 1
     // An upgrade restarts the nodes one after the other.
-    const stepCount = args[0] === 'upgrade' ? this.site.machines.length : 1
+    const stepCount = args[0] === 'upgrade' ? this.nodes.length : 1
     const { code, stdout, stderr } = await this.manager.cli(args, '', stepCount * timeoutMs)
     if (code !== 0) throw new Error(`"agent ${args.join(' ')}" failed: ${stdout}${stderr}`)
     this.report.commandsAcknowledged += 1
@@ -79,10 +97,9 @@ export class Shop {
     return waitFor({ what, timeoutMs, everyMs: 1_500 }, ask)
   }
 
-  async status(): Promise<{ readonly isQuiet: boolean; readonly text: string }> {
-    const { code, stdout, stderr } = await this.manager.cli(['status'])
+  status(): Promise<ShopStatus> {
     this.report.statusSamples += 1
-    return { isQuiet: code === 0, text: stdout + stderr }
+    return readStatus(this.manager, this.offlineNode?.isOn === false ? this.offlineNode : undefined)
   }
 
   /** Waits until `agent status` fails with a matching text. */

@@ -104,7 +104,7 @@ export class Database extends Store {
   constructor(site: Site, client: readonly string[]) {
     super()
     this.#client = client
-    this.psql = [...this.#psqlAt(pick(site.machines, 0).address), '-c']
+    this.psql = [...this.#psqlAt(pick(site.machines, 0).entrance.address), '-c']
     this.#site = site
     this.#programs = pick(client.slice(-1), 0)
   }

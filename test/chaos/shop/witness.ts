@@ -20,8 +20,15 @@ export async function withWitness(shop: Shop, act: () => Promise<void>): Promise
 }
 
 export async function createWitness(shop: Shop): Promise<readonly PlacedTask[]> {
-  const { machines } = shop.site
-  const tasks = await createService(shop, 'witness', machines.length, `-p=${ports.witness}:80`)
+  const { machines, remotes } = shop.site
+  const constraints = remotes.map(({ name }) => `--constraint=node.hostname!=${name}`)
+  const tasks = await createService(
+    shop,
+    'witness',
+    machines.length,
+    `-p=${ports.witness}:80`,
+    ...constraints,
+  )
   deepStrictEqual(
     tasks.map(({ node }) => node).sort(),
     machines.map(({ name }) => name),
@@ -47,9 +54,9 @@ export async function createService(
 
 /** Waits until the witness has answered at the port of each machine. */
 export async function awaitAnswers(shop: Shop, machines: readonly Machine[]): Promise<void> {
-  for (const { name, address } of machines) {
+  for (const { name, entrance } of machines) {
     await shop.until(`answer of the witness on ${name}`, async () =>
-      /^\S+ 200/.test(await get(shop, `http://${address}:${ports.witness}/name`)),
+      /^\S+ 200/.test(await get(shop, entrance, `:${ports.witness}/name`)),
     )
   }
 }
