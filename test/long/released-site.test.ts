@@ -29,6 +29,7 @@ async function upgrade({ shop }: RoundContext, word: string): Promise<void> {
   // releases serve their ports from the agent's own process.
   shop.connections.excuseAll()
   if (isAtLeast(release, '72a6e077')) await shop.connections.reopen()
+  shop.connections.excuseRelayed(...shop.site.machines)
   await shop.run('upgrade', '--monitor=2s', word)
   for (const machine of shop.site.machines) {
     const isRelease = (await insist(machine, ['--version'])).includes(releases[release].version)

@@ -13,6 +13,7 @@ import { awaitNodeState } from './witness.ts'
 export async function restartAgents({ shop }: RoundContext): Promise<void> {
   for (const machine of shop.site.machines) {
     shop.site.say(`  the agent on ${machine.name} restarts`)
+    shop.connections.excuseRelayed(machine)
     await machine.restartAgent()
     await awaitReturn(shop, machine)
   }
@@ -25,6 +26,7 @@ export async function restartServices({ shop }: RoundContext): Promise<void> {
     site.say(`  the init system restarts the agent on ${machine.name}`)
     // A locked manager gives up the floating address.
     if (machine === manager) connections.excuseFloatingAddress(manager)
+    connections.excuseRelayed(machine)
     await machine.restartService()
     if (machine === manager) await unlock(shop)
     await awaitReturn(shop, machine)
@@ -37,6 +39,7 @@ export async function killAgents({ shop }: RoundContext): Promise<void> {
   for (const machine of site.machines) {
     site.say(`  the agent on ${machine.name} is killed`)
     connections.excuseFloatingAddress(machine)
+    connections.excuseRelayed(machine)
     await machine.killAgent()
     if (machine !== manager) await awaitNodeState(shop, machine, 'down')
     await connections.requireWorking(`while ${machine.name} has no agent`)
@@ -56,6 +59,7 @@ export async function upgradeAgents({ shop }: RoundContext): Promise<void> {
     await connections.reopen()
   } else writeVariant(path)
   const before = await readVersion(shop.manager)
+  connections.excuseRelayed(...site.machines)
   await shop.run('upgrade', '--monitor=2s', shop.isUpgraded ? '--rollback' : path)
   shop.isUpgraded = !shop.isUpgraded
   for (const machine of site.machines) {
@@ -84,6 +88,7 @@ export async function breakTraffic(
   await shop.awaitWrites()
   // The problem would otherwise stay in the status for ten minutes.
   site.say(`  the agent on ${victim.name} restarts`)
+  connections.excuseRelayed(victim)
   await victim.restartAgent()
   await awaitReturn(shop, victim)
 }

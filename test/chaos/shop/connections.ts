@@ -23,6 +23,8 @@ interface Connection {
   readonly task: TaskJson
   /** The node that has accepted the connection. */
   readonly entry: Machine
+  /** True if the entry node cannot connect to the task's node, so that the manager may have to relay. */
+  readonly mayBeRelayed: boolean
   /** The entry node and the task's node, each with its number of boots. */
   readonly boots: ReadonlyMap<Machine, number>
 }
@@ -68,6 +70,15 @@ export class Connections {
   excuseFloatingAddress(machine: Machine): void {
     for (const [route, { entry }] of this.#open) {
       if (route.machine === undefined && entry === machine) this.#excused.add(route)
+    }
+  }
+
+  /** Allows the relayed connections to close if the agent of one of these machines is on their path. */
+  excuseRelayed(...machines: readonly Machine[]): void {
+    const { manager } = this.#shop
+    for (const [route, { mayBeRelayed, boots }] of this.#open) {
+      const isOnPath = machines.some((machine) => machine === manager || boots.has(machine))
+      if (mayBeRelayed && isOnPath) this.#excused.add(route)
     }
   }
 
@@ -124,7 +135,7 @@ export class Connections {
   }
 
   async #connect({ store, machine, command }: Route): Promise<Connection> {
-    const { site } = this.#shop
+    const { site, manager } = this.#shop
     const task = (await readTasks(this.#shop, store.service)).find(isServing)
     const node = site.machines.find(({ name }) => name === task?.node)
     if (task === undefined || node === undefined) throw new Error('no task is running')
@@ -142,6 +153,8 @@ export class Connections {
       client,
       task,
       entry,
+      mayBeRelayed:
+        node.host.router?.admitsConnections === false && entry !== node && entry !== manager,
       boots: new Map([entry, node].map((machine) => [machine, machine.host.boots])),
     }
   }
