@@ -356,6 +356,15 @@ const nameRestrictions: readonly NameRestriction[] = [
     doors: [clock, 'agent/web-ui/browser/page.ts', 'net/web/local-responses.ts'],
   },
   {
+    // Node gives up on a slow address of a host name, so host-dial.ts dials names.
+    pattern: /\bdialTcp\(/,
+    what: 'dialing without overlapping attempts',
+    doors: [
+      ...['net/linux/sockets/tcp-socket.ts', 'net/linux/sockets/host-dial.ts'],
+      ...['net/dns/forward.ts', 'agent/certificates/challenge-check.ts'],
+    ],
+  },
+  {
     // The date can be stepped at any time, so durations use steadyMs or hostTimeMs. These files
     // compare the date with a date from another source.
     pattern: /\bclock\.nowMs\(\) [-+<>]|\s[-+<>]=? [\w.#]*\bclock\.nowMs\(\)/,

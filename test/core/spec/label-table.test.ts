@@ -11,8 +11,8 @@ import { readSources } from '../../../scripts/test/tidy.ts'
 const root = join(import.meta.dirname, '../../..')
 const all = [...labelTable.keys()]
 
-/** These names of a systemd unit, a file and a registry only look like labels. */
-const otherNames = ['skep.service', 'skep.result', 'skep.local']
+/** These names of a systemd unit, two files and a registry only look like labels. */
+const otherNames = ['skep.service', 'skep.result', 'skep.conf', 'skep.local']
 
 /** Returns the names of labels in the text. A prefix such as `skep.host.*` keeps its last dot. */
 function labelsIn(text: string): readonly string[] {
