@@ -132,6 +132,8 @@ export class PeerTable {
     if (peer.node !== undefined) return
     const { networks } = this.#options
     for (const { table } of networks.values()) if (table.hasOwner(peer.index)) return
+    // The peer has been silent for as long as only its endpoints remained.
+    this.#options.paths().forget(peer)
     this.#byId.delete(peer.id)
     this.byIndex[peer.index] = undefined
   }

@@ -13,6 +13,7 @@ import { Inbound, type Origin } from '../../../net/overlay/inbound.ts'
 import { Outbound } from '../../../net/overlay/outbound.ts'
 import { PathManager } from '../../../net/overlay/path-manager.ts'
 import { OverlayPeer } from '../../../net/overlay/peer.ts'
+import { PeerTable, type PeerTableOptions } from '../../../net/overlay/peer-table.ts'
 import type { HandshakeRoute, PlaneReport } from '../../../net/overlay/plane-messages.ts'
 import { SendBatch } from '../../../net/overlay/send-batch.ts'
 import { OverlaySession } from '../../../net/overlay/session.ts'
@@ -297,5 +298,19 @@ t.test('a peer that has never responded is silent until it leaves', async (t) =>
   a.peer.current = undefined
   await serveUntil([a], 'the report of silence', () => silences(a).length === 1)
   a.paths.forget(a.peer)
+  t.same(silences(a), [true, false])
+})
+
+t.test('the silence of an unlisted peer ends with its last endpoint', async (t) => {
+  const [a] = await openPair(t)
+  a.peer.isNeighbor = false
+  const networks = new Map([[1, { table: { hasOwner: () => true } }]])
+  const options = { memory: new Memory(1024 * 1024), ownId: 'a', networks, paths: () => a.paths }
+  const table = new PeerTable(options as unknown as PeerTableOptions)
+  a.others.push(table.take('c'))
+  table.chooseNeighbors(nowMs)
+  await serveUntil([a], 'the report of silence', () => silences(a).length === 1)
+  networks.clear()
+  table.chooseNeighbors(nowMs)
   t.same(silences(a), [true, false])
 })
