@@ -14,6 +14,7 @@ import { type Address, dial, formatAddress } from './tcp.ts'
 
 /** The delay between attempts on different addresses. */
 const staggerMs = 300
+const namedFailuresMax = 4
 /** An explicit abort reason avoids the cost of creating an exception with a stack trace. */
 const reasonUnread = 'done'
 
@@ -53,7 +54,7 @@ export async function dialStream(
 /**
  * Returns the result of the first successful attempt and cancels the other attempts. If all
  * attempts fail, rejects with an error that a node sent. If no node sent an error, rejects with the
- * first failure.
+ * first failure, whose message also names the others.
  */
 export async function dialFirst<T>(
   addresses: readonly Address[],
@@ -93,10 +94,18 @@ export async function dialFirst<T>(
     if (bug !== undefined) throw bug
     // An error that a node sent is more informative than a timeout on another address.
     const answer = errors.find(({ code }) => code !== 'unavailable' && code !== 'timeout')
-    throw answer ?? errors[0] ?? dialAborted()
+    throw answer ?? (options.signal.aborted ? errors[0] : joinFailures(errors)) ?? dialAborted()
   } finally {
     done.abort(reasonUnread)
   }
+}
+
+/** A private address usually fails first, and would hide the failure of the public one. */
+function joinFailures(errors: readonly CodedError[]): CodedError | undefined {
+  const [first] = errors
+  if (first === undefined || errors.length === 1) return first
+  const texts = [...new Set(errors.map(({ message }) => message))].slice(-namedFailuresMax)
+  return new CodedError(first.code, texts.join('; '), { detail: first.detail, cause: first })
 }
 
 /** Checks whether the address accepts TCP connections. Rejects with `unavailable` or `timeout`. */

@@ -64,6 +64,14 @@ t.test('an error from a node is preferred to timeouts on other addresses', async
   await t.rejects(first, { code: 'permission-denied', message: 'another cluster' })
 })
 
+t.test('the error names every address that has failed', async (t) => {
+  const { first, attempts, pass } = dialAll('a', 'b')
+  await pass(300)
+  attempts[0]?.fail(new CodedError('unavailable', 'a is unreachable'))
+  attempts[1]?.fail(new CodedError('timeout', 'b did not respond'))
+  await t.rejects(first, { code: 'unavailable', message: /^a is unreachable; b did not respond$/ })
+})
+
 t.test('a canceled dial starts no further attempts', async (t) => {
   const { first, attempts, giveUp, pass } = dialAll('a', 'b')
   await pass(0)
