@@ -77,6 +77,8 @@ export const chaosNeeds: readonly Need[] = [
   { program: 'docker-registry', debianPackage: 'docker-registry' },
   // Skep creates its nftables rules without nft, but tests use nft to list rules and to drop packets.
   { program: 'nft', debianPackage: 'nftables' },
+  // In the site test, dnsmasq shares a node with Skep.
+  { program: 'dnsmasq', debianPackage: 'dnsmasq-base' },
   // restic checks and restores the backups, and writes backups that Skep must restore.
   { program: 'restic', debianPackage: 'restic' },
 ]
