@@ -10,7 +10,6 @@ import { formatNames } from '../../core/status/wording.ts'
 import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { GatewayRedirect } from '../../net/dns/gateway-redirect.ts'
 import { finishVolatileWrites } from '../base/volatile-file.ts'
-import { type KeptNetwork, releaseDockerNetworks } from '../containers/docker/docker-release.ts'
 import { eraseNetworks, hasRunningContainers } from '../containers/runtime/erase.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { removeOverlayLinks } from '../network/overlay-links.ts'
@@ -18,6 +17,7 @@ import { Damages } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
 import { dockerSocketFile } from '../storage/state-directory.ts'
+import { type KeptNetwork, releaseDockerNetworks } from './docker-release.ts'
 
 export interface HostRelease {
   readonly stateDirectory: string

@@ -1,10 +1,10 @@
-// Removes the helper networks (docker-network.ts) after the agent has stopped. Docker would otherwise
+// Removes the helper networks (agent/containers/docker/docker-network.ts) after the agent has stopped. Docker would otherwise
 // keep their routes and firewall rules, and restore them at every boot.
 
-import type { NodeId } from '../../../core/base/id.ts'
-import { type JsonRecord, list, record, text, texts } from '../../../core/base/loose-json.ts'
-import { networkLabel, nodeLabel, taskLabel } from '../labels.ts'
-import { DockerClient } from './docker-client.ts'
+import type { NodeId } from '../../core/base/id.ts'
+import { type JsonRecord, list, record, text, texts } from '../../core/base/loose-json.ts'
+import { ApiClient, type Query } from '../cli/api.ts'
+import { networkLabel, nodeLabel, taskLabel } from '../containers/labels.ts'
 
 export interface DockerRelease {
   readonly socketPath: string
@@ -20,29 +20,28 @@ export interface KeptNetwork {
   readonly bridge: string
 }
 
-/** Throws the errors of `DockerClient`. */
+/** Throws a CodedError if Docker is unreachable or refuses a request. */
 export async function releaseDockerNetworks(
   release: DockerRelease,
   signal: AbortSignal,
 ): Promise<readonly KeptNetwork[]> {
-  const client = new DockerClient(release.socketPath)
-  const get = async (
-    path: string,
-    query: Record<string, object | boolean>,
-  ): Promise<JsonRecord[]> =>
-    list(await client.call({ method: 'GET', path, query }, signal)).map(record)
-  const remove = (path: string, query = {}): Promise<unknown> =>
-    client.slowCall({ method: 'DELETE', path, query }, signal)
+  const client = new ApiClient(`unix://${release.socketPath}`)
+  const get = async (path: string, query: Query): Promise<JsonRecord[]> =>
+    list(await client.get(path, { query, signal })).map(record)
+  const remove = (path: string, query: Query = {}): Promise<unknown> =>
+    client.delete(path, { query, signal })
   try {
     const needing: JsonRecord[] = []
     const prepared: JsonRecord[] = []
-    for (const container of await get('/containers/json', { all: true })) {
+    for (const container of await get('/containers/json', { all: '1' })) {
       const fate = fateOf(container, release)
       if (fate === 'needs') needing.push(container)
       if (fate === 'prepared') prepared.push(container)
-      if (fate === 'erased') await remove(`/containers/${text(container['Id'])}`, { force: true })
+      if (fate === 'erased') await remove(`/containers/${text(container['Id'])}`, { force: '1' })
     }
-    const helpers = await get('/networks', { filters: { label: [nodeLabel, networkLabel] } })
+    const helpers = await get('/networks', {
+      filters: JSON.stringify({ label: [nodeLabel, networkLabel] }),
+    })
     const kept = helpers.filter((network) => needing.some((each) => isOn(each, network)))
     const unused = helpers.filter((network) => !kept.includes(network))
     for (const container of prepared) {
@@ -55,7 +54,7 @@ export async function releaseDockerNetworks(
       bridge: texts(network['Options'])['com.docker.network.bridge.name'] ?? '',
     }))
   } finally {
-    await client.close()
+    client.close()
   }
 }
 
