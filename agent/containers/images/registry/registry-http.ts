@@ -83,6 +83,9 @@ export class RegistryHttp {
       // temporary TLS failure. Almost any error status can result from that wrong choice: a TLS
       // port responds with 400, a proxy with 5xx, and port 80 with any status.
       if (url.protocol === 'http:' && status >= 400 && status !== 401) this.#forgetRoots(url)
+      // Once plain HTTP has worked, the failure of TLS no longer explains a later error.
+      for (const [host, root] of this.#roots)
+        if (root.url.origin === url.origin) this.#roots.set(host, { url: root.url })
       if (!redirects.has(status)) return { answer, url }
       answer.destroy()
       url = targetOf(answer, url)

@@ -5,6 +5,7 @@ import { createServer as createHttp, type IncomingMessage, request } from 'node:
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { createServer as createTls, getCACertificates, setDefaultCACertificates } from 'node:tls'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../../agent/base/clock.ts'
 import { RegistryClient } from '../../../../../agent/containers/images/registry/registry-client.ts'
@@ -202,6 +203,47 @@ t.test('TLS is tried again for an insecure registry after one failure', async (t
   await t.rejects(client.manifest(web(host), '1', nobody), { code: 'unavailable' })
   isUp = true
   await t.resolves(client.manifest(web(host), '1', nobody))
+})
+
+t.test('a registry that has worked without TLS is not blamed for lacking it', async (t) => {
+  const registry = await startRegistry(t)
+  registry.push('shop/web', '1', [layer])
+  const sockets: Socket[] = []
+  let isUp = true
+  const host = await startListener(t, (socket, first) => {
+    if (!isUp) return void socket.destroy()
+    sockets.push(socket)
+    const target = connect({ host: '127.0.0.1', port: portOf(registry) })
+    target.on('error', () => socket.destroy()).write(first)
+    return void socket.pipe(target).pipe(socket)
+  })
+  const client = clientFor(t)
+  await client.manifest(web(host), '1', nobody)
+  isUp = false
+  for (const socket of sockets) socket.destroy()
+  await t.rejects(client.manifest(web(host), '1', nobody), { message: /^(?!.*over TLS)/ })
+})
+
+t.test('a proxy that is reached over TLS carries requests with and without TLS', async (t) => {
+  const before = getCACertificates()
+  setDefaultCACertificates([testAuthority])
+  t.teardown(() => setDefaultCACertificates(before))
+  for (const certificate of [undefined, testServer]) {
+    const registry = await startRegistry(t, undefined, certificate)
+    registry.push('shop/web', '1', [layer])
+    const proxy = await startProxy(t, portOf(registry))
+    const front = createTls(testServer, (socket) => {
+      const target = connect({ host: '127.0.0.1', port: Number(proxy.host.split(':')[1]) })
+      socket.on('error', () => target.destroy()).pipe(target)
+      target.on('error', () => socket.destroy()).pipe(socket)
+    })
+    await new Promise<void>((resolve) => front.listen(0, '127.0.0.1', resolve))
+    t.teardown(() => void front.close())
+    const url = `https://127.0.0.1:${(front.address() as AddressInfo).port}`
+    const client = clientFor(t, { insecure: ['reg.example'], proxies: { http: url, https: url } })
+    await client.manifest(web('reg.example'), '1', nobody)
+    t.match(proxy.lines.at(-1), certificate === undefined ? /^GET http:/ : /^CONNECT reg/)
+  }
 })
 
 /** Starts a SOCKS 5 proxy that requires credentials and forwards everything to one port. */
