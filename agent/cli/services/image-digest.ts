@@ -19,12 +19,12 @@ interface DistributionJson {
  * Returns the spec with the default tag added to an untagged image. If `isResolving` is set, the
  * image is also looked up in its registry. After a successful lookup, the spec has the image's
  * digest and platforms. After a failed lookup, the function prints a warning with the cause, and
- * then Swarm's standard warning.
+ * then Swarm's standard warning. If `running` is the same image with a digest, that digest is kept.
  */
 export async function resolveImage(
   api: ApiClient,
   spec: ServiceSpecJson,
-  options: { readonly isResolving: boolean; readonly auth: string },
+  options: { readonly isResolving: boolean; readonly auth: string; readonly running?: string },
 ): Promise<{ readonly spec: ServiceSpecJson; readonly warnings: readonly string[] }> {
   const task = spec.TaskTemplate ?? {}
   const image = withDefaultTag(task.ContainerSpec?.Image ?? '')
@@ -49,6 +49,10 @@ export async function resolveImage(
     const failure = messageOf(error).replace(daemonPrefix, '')
     const login = parseRegistryAuth(options.auth)
     const cause = explainPull(image, { failure, login, owner: 'service' })
+    if (options.running?.startsWith(`${image}@`) === true) {
+      const kept = `The service keeps the digest of ${image}. To drop it, add --no-resolve-image.`
+      return { spec: placed(options.running, []), warnings: [`${cause}\n${kept}`] }
+    }
     return { spec: placed(image, []), warnings: [`${cause}\n${digestWarning(image)}`] }
   }
 }

@@ -180,7 +180,8 @@ async function changeService(context: CommandContext, name: string): Promise<Ser
   const isWithAuth = flags.isOn('with-registry-auth')
   const auth = isWithAuth ? await registryAuth(io, image) : ''
   const isResolving = flags.isSet('image') && !flags.isOn('no-resolve-image')
-  const resolved = await resolveImage(api, spec, { isResolving, auth })
+  const running = service.Spec?.TaskTemplate?.ContainerSpec?.Image ?? ''
+  const resolved = await resolveImage(api, spec, { isResolving, auth, running })
   await sendUpdate(context, {
     service,
     spec: resolved.spec,
