@@ -236,7 +236,7 @@ function exhausted(view: View, version: Ip['version'], obstacles: readonly Obsta
   const who = widest === undefined ? '' : ` (the largest is ${widest.text})`
   return new CodedError(
     'resource-exhausted',
-    `could not find an available, non-overlapping address pool: no /${prefix} of ${place} is free, because ${inWay.length} networks and manager routes overlap it${who}; remove unused networks, specify --subnet, or change the pool with "agent swarm update --default-addr-pool CIDR"`,
+    `could not find an available, non-overlapping address pool: no /${prefix} of ${place} is free, because networks and manager routes overlap it${who}; remove unused networks, specify --subnet, or change the pool with "agent swarm update --default-addr-pool CIDR"`,
   )
 }
 

@@ -6,6 +6,7 @@
 import { createAddressBook } from '../allocate/addresses.ts'
 import { mayUseMac } from '../allocate/mac.ts'
 import { allocateNetwork } from '../allocate/networks.ts'
+import { formatCidr } from '../base/address.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { type AttachmentId, makeId, type NetworkId } from '../base/id.ts'
@@ -13,7 +14,7 @@ import { limits } from '../base/limits.ts'
 import type { Attachment } from '../object/attachment.ts'
 import type { Network } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
-import { conflictingRoute } from '../object/node-routes.ts'
+import { conflictingRoute, isUnroutable, subnetsOf } from '../object/node-routes.ts'
 import { specsInUse } from '../object/service.ts'
 import { isEnded, isWanted } from '../object/task.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
@@ -45,7 +46,17 @@ export function createNetwork(
     spec,
     ...allocateNetwork(draft, spec),
   })
-  const warnings = [...objectLabelWarnings('network', spec), ...collisionWarnings(draft, network)]
+  const unusable = subnetsOf(network)
+    .filter(isUnroutable)
+    .map(
+      (subnet) =>
+        `The subnet ${formatCidr(subnet)} contains loopback, link-local or multicast addresses, so network ${spec.name} may not work. Choose a private subnet.`,
+    )
+  const warnings = [
+    ...objectLabelWarnings('network', spec),
+    ...unusable,
+    ...collisionWarnings(draft, network),
+  ]
   return { id: network.id, warnings }
 }
 

@@ -39,12 +39,17 @@ export function routesOf(node: Node): readonly OccupiedSubnet[] {
   return found
 }
 
+/** Reports whether the range contains loopback, link-local or multicast addresses. */
+export function isUnroutable(range: Cidr): boolean {
+  return unroutable.some((each) => overlaps(each, range))
+}
+
 /** Parses the routes with which a network can conflict, and omits the others. */
 export function readRoutes(routes: readonly NodeRoute[]): readonly OccupiedSubnet[] {
   return routes.flatMap(({ destination, interface: name }) => {
     const subnet = parseCidr(destination)
     if (subnet === undefined || subnet.prefix < prefixMin || ownInterface.test(name)) return []
-    if (unroutable.some((each) => overlaps(each, subnet))) return []
+    if (isUnroutable(subnet)) return []
     return [{ subnet, text: `${destination} on ${name}` }]
   })
 }

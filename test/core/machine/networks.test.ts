@@ -268,6 +268,11 @@ t.test(
   },
 )
 
+t.test('a subnet of loopback addresses causes a warning', async (t) => {
+  const spec = networkSpec('own', subnets('127.0.1.0/24'))
+  t.match(new SmallCluster().submit({ type: 'network.create', spec }).warnings, [/loopback/])
+})
+
 t.test('a new pool applies to future networks, once all managers support it', async (t) => {
   const cluster = new SmallCluster()
   const subnetOf = (id: NetworkId) => cluster.view.get('network', id)?.ipam[0]?.subnet
@@ -279,6 +284,11 @@ t.test('a new pool applies to future networks, once all managers support it', as
   cluster.startWorker('n1')
   const level = cluster.view.cluster()?.stateLevel
   t.match(setPool('192.168.0.0/24'), [/inside the route 192.168.0.0\/24 on eth0 of node n1/])
+  for (const range of ['127.0.0.0/8', '224.0.0.0/8', '169.254.0.0/16', '0.0.0.0/0']) {
+    t.throws(() => setPool(range), { code: 'bad-request', message: /containers cannot use/ }, range)
+  }
+  t.throws(() => setPool('10.20.0.0/25'), { message: /smaller than one \/24 network/ })
+  t.match(setPool('8.8.0.0/16'), [/is public/])
   t.same(setPool('10.20.0.0/16'), [])
   cluster.submit({ type: 'address-pool.set', subnetSize: 26 })
   t.equal(subnetOf(makeNetwork(cluster, 'second')), '10.20.0.64/26')
