@@ -3,6 +3,7 @@
 //
 //   the network covers                         consequence
 //   a route of the node                        its tasks leave the node (core/schedule/networks.ts)
+//   a part of a route wider than a /16         the node gets no first task on the network
 //   an address or a gateway of the node        the node gets no new task or container on the network
 //   its address for a manager behind NAT       the same
 //   the address of every manager               no worker gets one
@@ -16,8 +17,18 @@ import type { NodeId } from '../base/id.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
 import type { Network } from '../object/network.ts'
 import { hasLeft, type Node, nodeName } from '../object/node.ts'
-import { conflictingRoute, subnetsOf } from '../object/node-routes.ts'
-import { linksOf, type Surrounding, surroundingsOf } from '../object/surroundings.ts'
+import {
+  conflictingRoute,
+  type OccupiedSubnet,
+  routesOf,
+  subnetsOf,
+} from '../object/node-routes.ts'
+import {
+  linksOf,
+  neighbourhoodOf,
+  type Surrounding,
+  surroundingsOf,
+} from '../object/surroundings.ts'
 import type { View } from './view.ts'
 
 export interface Collision {
@@ -94,8 +105,10 @@ const neededTypes: readonly Surrounding['type'][] = ['address', 'gateway', 'mana
  * from the cluster, or undefined if it would not.
  */
 export function cutOffFault(view: View, node: Node, network: Network): string | undefined {
+  const wider = conflictingRoute(node, network)
   const fault = routeFault(node, network)
   if (fault !== undefined) return fault
+  if (wider !== undefined && !hasRun(view, node, network)) return overlapText(node, network, wider)
   const own = surroundingsOf(node).filter(({ type }) => neededTypes.includes(type))
   const covered = findCovered(network, own)
   const lost = covered === undefined ? findLostLink(view, node, network) : { node, covered }
@@ -104,10 +117,31 @@ export function cutOffFault(view: View, node: Node, network: Network): string | 
   return `network ${network.spec.name} (${subnets}) would cut ${nodeName(node)} off, because it covers ${formatCovered(lost)}`
 }
 
-/** Returns a reason if the network overlaps a route in the node's main table. */
+/** Returns a reason if the network overlaps a main route that is narrow enough to be a site's network. */
 export function routeFault(node: Node, network: Network): string | undefined {
-  const route = conflictingRoute(node, network)
-  return route && `network ${network.spec.name} overlaps ${route.text} of node ${nodeName(node)}`
+  const route = routesOf(node).find(({ subnet }) =>
+    subnetsOf(network).some(
+      (own) => neighbourhoodOf(own).prefix <= subnet.prefix && overlaps(own, subnet),
+    ),
+  )
+  return route && overlapText(node, network, route)
+}
+
+function overlapText(node: Node, { spec }: Network, route: OccupiedSubnet): string {
+  return `network ${spec.name} overlaps ${route.text} of node ${nodeName(node)}`
+}
+
+/**
+ * The network's route is more specific than a wider one, so its containers work. A VPN that connects
+ * later must therefore neither stop them nor keep them from restarting.
+ */
+function hasRun(view: View, node: Node, { id }: Network): boolean {
+  return view
+    .tasksOfNode(node.id)
+    .some(
+      ({ networks, status }) =>
+        status.container !== undefined && networks.some(({ networkId }) => networkId === id),
+    )
 }
 
 function findCovered(network: Network, among: readonly Surrounding[]): Surrounding | undefined {
