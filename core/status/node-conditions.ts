@@ -25,7 +25,7 @@ export function findNodeConditions(
   const untrusted = new Set(circumstances.untrustedNodes?.map(({ id }) => id))
   const down = nodes
     .filter((node) => isUnexpectedlyDown(node) && !untrusted.has(node.id))
-    .map((node) => nodeDown(node, circumstances))
+    .map((node) => nodeDown(node, managers, circumstances))
   // Only a leader marks nodes as down. Without a leader, the store therefore does not show how many
   // managers remain.
   if (leaderlessSinceMs !== undefined) {
@@ -70,7 +70,11 @@ function hasFault({ status }: Node): boolean {
   return status.state === 'down' && status.downAtMs === undefined
 }
 
-function nodeDown(node: Node, circumstances: StatusContext): FoundCondition {
+function nodeDown(
+  node: Node,
+  managers: readonly Node[],
+  circumstances: StatusContext,
+): FoundCondition {
   const name = displayName(node)
   const sinceMs = downSinceMs(node)
   const { message = silentMessage } = node.status
@@ -78,10 +82,17 @@ function nodeDown(node: Node, circumstances: StatusContext): FoundCondition {
   // The managers cannot distinguish a shutdown from `agent stop`.
   const afterStop =
     message === shutDownMessage ? ' After "agent stop", run "agent start" there.' : ''
+  // The leader calls a lost node, but cannot do so through NAT.
+  const knowsNoManager =
+    node.description?.outsideAddresses !== undefined &&
+    managers.every(({ status, createdAtMs }) => status.state === 'down' || createdAtMs > sinceMs)
+  const comeback = knowsNoManager
+    ? `${name} knows none of the managers that are up, so run "agent reconnect ADDRESS" there with the address of one.`
+    : `${name} rejoins automatically when it has power and a network connection.`
   const help =
     message === notRestartedMessage
       ? `Start the agent on ${name}, for example with "systemctl start skep".`
-      : `${name} rejoins automatically when it has power and a network connection.${afterStop}`
+      : `${comeback}${afterStop}`
   return {
     id: `node:${node.id}`,
     kind: 'node',

@@ -1,9 +1,10 @@
 // Finds nodes that have a session, but cannot reach each other or some of the managers.
 
-import { parseNodeAddress } from '../base/address.ts'
+import { containsIp, parseIp, parseNodeAddress } from '../base/address.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { isPrivateName } from '../object/domains/host-name.ts'
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
+import { routesOf } from '../object/node-routes.ts'
 import { outsideAddressesOf } from '../store/outside-addresses.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
@@ -81,7 +82,9 @@ function unknownManagers(view: View): readonly FoundCondition[] {
   if (first === undefined) return []
   const unknown = view
     .all('node')
-    .filter((node) => isPrivate(node) && !known.some(({ id }) => id === node.id))
+    .filter(
+      (node) => isPrivate(node) && isOnOwnNetwork(node) && !known.some(({ id }) => id === node.id),
+    )
     .sort(byName)
   if (unknown.length === 0) return []
   const names = formatNames(unknown.map(nodeName))
@@ -99,6 +102,12 @@ function unknownManagers(view: View): readonly FoundCondition[] {
       isNote: true,
     },
   ]
+}
+
+/** A manager that advertises its router's address is already reached through NAT. */
+function isOnOwnNetwork(node: Node): boolean {
+  const ip = parseIp(hostOf(node.managerAddress ?? ''))
+  return ip !== undefined && routesOf(node).some(({ subnet }) => containsIp(subnet, ip))
 }
 
 function hostOf(address: string): string {

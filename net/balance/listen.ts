@@ -161,7 +161,7 @@ export function explainListen(
   const code = errnoNameOf(error)
   if (code === 'EADDRINUSE') {
     const option = protocol === 'tcp' ? '-ltnp' : '-lunp'
-    return `${name} is in use by another program on this node (find it with ss ${option} 'sport = :${port}'): stop that program${otherPortAdvice}; the agent retries every second`
+    return `${name} is in use by another program on this node (find it with ss ${option} 'sport = :${port}'): stop that program${otherPortAdvice}; the agent retries every second, so it also takes the port when that program restarts`
   }
   if (code === 'EACCES') return `${name} needs root or CAP_NET_BIND_SERVICE: run the agent as root`
   return `cannot listen on ${name}: ${reasonOf(error)}`

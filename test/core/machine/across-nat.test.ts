@@ -6,10 +6,11 @@ import { present } from '../../../core/base/assert.ts'
 import { asId, type NetworkId, type NodeId } from '../../../core/base/id.ts'
 import { below, numberedRandom } from '../../../core/base/random.ts'
 import type { Node } from '../../../core/object/node.ts'
+import type { Task } from '../../../core/object/task.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { outsideAddressesOf } from '../../../core/store/outside-addresses.ts'
 import type { View } from '../../../core/store/view.ts'
-import { SmallCluster } from './support/small-cluster.ts'
+import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
 
 const idOf = (name: string): NodeId => asId<NodeId>(name)
 const n1 = idOf('n1')
@@ -134,23 +135,27 @@ t.test('one node cannot displace the address that other nodes use', async (t) =>
   t.same(addresses, ['203.0.113.7:2377', '192.0.2.2:1'])
 })
 
+function withNodes(view: View, nodes: readonly Node[]): View {
+  const all = (kind: 'node'): readonly Node[] => (kind === 'node' ? nodes : view.all(kind))
+  return new Proxy(view, {
+    get: (_, key: keyof View) => (key === 'all' ? all : view[key].bind(view)),
+  })
+}
+
 t.test('a note names a manager whose public address the nodes behind NAT lack', async (t) => {
   const cluster = openCluster('n2')
   const notesWith = (managerAddress: string): readonly string[] => {
     const { view } = cluster
     const nodes = view.all('node').map((it) => (it.id === 'n2' ? { ...it, managerAddress } : it))
-    const all = (kind: 'node'): readonly Node[] => (kind === 'node' ? nodes : view.all(kind))
-    const seen = new Proxy(view, {
-      get: (_, key: keyof View) => (key === 'all' ? all : view[key].bind(view)),
-    })
-    return (statusOf(cluster, seen).notes ?? []).map(({ text }) => text)
+    return (statusOf(cluster, withNodes(view, nodes)).notes ?? []).map(({ text }) => text)
   }
-  t.same(notesWith('10.0.0.2:2377'), [], 'no node is behind NAT')
+  t.same(notesWith('192.168.0.2:2377'), [], 'no node is behind NAT')
   reportAddress(cluster, 'n3', '203.0.113.7:2377')
-  t.same(notesWith('10.0.0.2:2377'), [
+  t.same(notesWith('192.168.0.2:2377'), [
     'Some nodes reach n1 through NAT, but know only the private address of n2, so they cannot switch to another manager. On one of those nodes, run "agent reconnect ADDRESS" with the public address of n2.',
   ])
   t.same(notesWith('203.0.113.8:2377'), [])
+  t.same(notesWith('10.77.0.52:2377'), [], "the address is that of the manager's router")
 })
 
 function reportUnreachable(
@@ -191,4 +196,48 @@ t.test('a worker that cannot reach a manager is named before the manager', async
     statusOf(cluster).conditions.map(({ id }) => id),
     ['overlay:n2'],
   )
+})
+
+t.test('a node that has missed the change of all managers is not expected to return', async (t) => {
+  const cluster = openCluster()
+  reportAddress(cluster, 'n2', '203.0.113.7:2377')
+  cluster.cut('n2')
+  cluster.advance(30_000)
+  const { view, nowMs } = cluster
+  t.match(statusOf(cluster).conditions[0]?.help, /^n2 rejoins automatically/)
+  const nodes = view.all('node').map((it) => (it.id === n1 ? { ...it, createdAtMs: nowMs } : it))
+  t.match(
+    statusOf(cluster, withNodes(view, nodes)).conditions[0]?.help,
+    /"agent reconnect ADDRESS"/,
+  )
+})
+
+t.test("a VPN's wide route neither stops a task nor prevents its restart", async (t) => {
+  const cluster = openCluster('n2', 'n3')
+  const network = makeNetwork(cluster, 'net')
+  const addRoute = (name: string, destination: string): void => {
+    const routes = [...plainNetwork.routes, { destination, interface: 'vpn0' }]
+    cluster.startWorker(name, { network: { ...plainNetwork, routes } })
+    cluster.advance(20_000)
+  }
+  const running = (): readonly Task[] =>
+    cluster.view.all('task').filter(({ status }) => status.state === 'running')
+  runOn(cluster, 'n2', network)
+  const [first] = running()
+  for (const name of ['n2', 'n3']) addRoute(name, '10.0.0.0/8')
+  runOn(cluster, 'n3', network)
+  t.same(
+    running().map(({ id }) => id),
+    [first?.id],
+    'a node without the network does not get it',
+  )
+  t.has(statusOf(cluster).conditions, [{ kind: 'network' }])
+  cluster.kill(present(first, 'the task').id, 1)
+  cluster.advance(20_000)
+  t.same(
+    running().map(({ id, nodeId }) => [id === first?.id, nodeId]),
+    [[false, 'n2']],
+  )
+  addRoute('n2', cluster.view.get('network', network)?.ipam[0]?.subnet ?? '')
+  t.same(running(), [], 'a route for the subnet itself does stop the task')
 })
