@@ -13,7 +13,7 @@ const refresh = inBackground(async () => {
   texts = await Promise.all(paths.map(readTextOrEmpty))
 })
 
-/** Reads the files at once. Call it while a node or the built-in runtime starts. */
+/** Reads the files immediately. Call it while a node or the built-in runtime starts. */
 export function loadResolversAtStartup(): void {
   texts = paths.map(readTextAtStartup)
 }

@@ -129,7 +129,7 @@ export class RegistryPulls {
     return { failure }
   }
 
-  /** Keeps a silent pull alive until it responds, to tell a slow registry from an unreachable one. */
+  /** Keeps a silent pull alive until it responds, to distinguish a slow registry from an unreachable one. */
   async #measure(domain: string, pull: Pull, startMs: number): Promise<void> {
     const { clock } = this.#options
     this.#measured.add(domain)

@@ -47,7 +47,7 @@ export async function readMachineFacts(at: MachinePaths): Promise<MachineFacts> 
     init: at.init,
     ...(holder === undefined ? {} : { portHolder: { port: at.port, ...holder } }),
     closedPorts: closed(at.port),
-    // The socket of a stopped Podman remains, and is no reason to restart Docker.
+    // The socket of a stopped Podman remains, and is not a reason to restart Docker.
     docker: presence(isDockerThere && !hasDocker && !(await isPodman(at.dockerSocket)), hasDocker),
     agent: presence(isAgentThere, hasAgent),
     agentWarnings: at.agentWarnings,

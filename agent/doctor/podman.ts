@@ -1,4 +1,4 @@
-// Tells Podman's socket from Docker's. The package podman-docker links /run/docker.sock to Podman,
+// Distinguishes Podman's socket from Docker's. The package podman-docker links /run/docker.sock to Podman,
 // which imitates Docker's API, but cannot attach containers to overlay networks.
 
 import { realpath } from 'node:fs/promises'

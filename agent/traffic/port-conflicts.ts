@@ -1,4 +1,4 @@
-// Corrects the reason of a failed port if Skep itself has the socket that is in the way. The traffic
+// Corrects the reason of a failed port if Skep itself has the conflicting socket. The traffic
 // process cannot see who owns a socket, and assumes another program.
 
 import { formatIp } from '../../core/base/address.ts'
@@ -15,7 +15,7 @@ import { trafficName } from './mailbox.ts'
 type Report = PortReport & { readonly isOfHosts?: boolean }
 
 export class PortConflicts {
-  /** The holders of the sockets that were last in the way, by inode. Finding them is slow. */
+  /** The holders of the last conflicting sockets, by inode. Finding them is slow. */
   #holders: ReadonlyMap<string, PortHolder | undefined> = new Map()
 
   explain<T extends Report>(reports: readonly T[]): readonly T[] {
@@ -27,18 +27,18 @@ export class PortConflicts {
       udp: byPort(unconnectedUdpSockets(process.pid)),
       sctp: byPort(),
     }
-    const inTheWay = reports.map((report) =>
+    const conflicting = reports.map((report) =>
       (hasFailed(report) ? (sockets[report.protocol].get(report.port) ?? []) : [])
         .filter((socket) => overlaps(socket, report.hostAddress))
         .map(({ inode }) => inode),
     )
-    const inodes = inTheWay.flat()
+    const inodes = conflicting.flat()
     if (inodes.some((inode) => !this.#holders.has(inode))) {
       const found = findSocketHolders(inodes)
       this.#holders = new Map(inodes.map((inode) => [inode, found.get(inode)]))
     }
     return reports.map((report, at) => {
-      const holders = (inTheWay[at] ?? []).flatMap((inode) => this.#holders.get(inode) ?? [])
+      const holders = (conflicting[at] ?? []).flatMap((inode) => this.#holders.get(inode) ?? [])
       const [reason] = holders.flatMap((holder) => explainHolder(report, holder) ?? [])
       return reason === undefined ? report : { ...report, reason }
     })

@@ -16,7 +16,7 @@ export const networkStatusVersion = '1.52'
 
 /**
  * Formats the status of a network whose endpoints have the addresses in `used`. As in Docker, the
- * gateway and the addresses that nobody can have count as used.
+ * gateway and the addresses that no endpoint can have count as used.
  */
 export function formatNetworkStatus(
   configs: readonly IpamConfig[],

@@ -39,7 +39,7 @@ export function listenWithRetries(
         return onState({ state: 'listening' })
       } catch (error) {
         const reason = explain(error)
-        // The log gets the kernel's error, because only the agent can tell who has the port.
+        // The log gets the kernel's error, because only the agent can identify the port's holder.
         if (reason !== lastReason)
           log('warn', 'ingress.listen-failed', { port, reason: reasonOf(error) })
         lastReason = reason

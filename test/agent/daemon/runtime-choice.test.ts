@@ -67,7 +67,7 @@ t.test("Podman's socket is not chosen, and is reported if the node must use it",
   t.equal(await choose(true), 'docker', 'a member keeps the engine that has its containers')
   t.equal(await choose(false), 'embedded')
   t.equal(await choose(true), 'embedded')
-  t.notOk(logged.includes('runtime.docker-unused'), 'nobody is advised to switch to Podman')
+  t.notOk(logged.includes('runtime.docker-unused'), 'no node is advised to switch to Podman')
   const explicit = { ...config, runtime: 'docker' } as const
   t.equal(await chooseRuntime(explicit, { isMember: false, files, log }), 'docker')
 

@@ -1,4 +1,4 @@
-// The neighbor is a machine in 10.0.1.0/24 that is no node, like an administrator's bastion host. The
+// The neighbor is a machine in 10.0.1.0/24 that is not a node, like an administrator's bastion host. The
 // nodes reach it through their default routes, so they cannot see that its subnet is in use. It and
 // every node serve their own names, which shows that the right machine has answered.
 

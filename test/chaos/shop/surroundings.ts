@@ -6,7 +6,7 @@
 //   n4  worker    no data; it shares the floating address with n2, and can become a manager
 //   n5  worker    'offline-node': 192.168.1.10 behind another router, and off in most rounds
 //
-// 'neighbor' adds a machine at 10.0.1.4 that is no node, and that the nodes reach through a router.
+// 'neighbor' adds a machine at 10.0.1.4 that is not a node, and that the nodes reach through a router.
 
 const all = ['cloud-manager', 'nat-worker', 'neighbor', 'dns-server', 'offline-node'] as const
 

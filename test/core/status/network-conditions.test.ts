@@ -50,7 +50,7 @@ t.test('everything that a node uses can collide, but its neighbourhood cannot', 
   t.same(conditions(m, nodeWith('w', 'worker', near), back), [])
 })
 
-t.test('a resolver that is the fixed address of a service is no collision', async (t) => {
+t.test('a resolver that is the fixed address of a service is not a collision', async (t) => {
   const w = nodeWith('w', 'worker', { resolvers: ['10.0.1.53'] })
   const dns = { ...web, spec: { ...web.spec, labels: { 'skep.address': '10.0.1.53' } } }
   t.same(conditions(m, w, back, dns, task(dns, {}, { nodeId: w.id })), [])

@@ -322,7 +322,7 @@ t.test('the dropped traffic of a VPN that starts after Skep is reported', async 
   forwarding.open([4])
   t.teardown(() => forwarding.close())
   await refuses(t, ['10.9.2.2'])
-  t.same(findings(true), [], 'a neighbour on the LAN is no reason for a report')
+  t.same(findings(true), [], 'a neighbour on the LAN is not reported')
   const { fd, index } = openTap({ name: 'vpn0', mtu: 1_500, mac: '02:00:00:00:00:01' })
   t.teardown(() => closeSync(fd))
   const netlink = new Netlink()

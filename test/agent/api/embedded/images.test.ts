@@ -30,7 +30,7 @@ t.test('an untagged image has placeholder names only before API 1.43', async (t)
   }
 })
 
-t.test('disk usage tells shared layers from those of one image', async (t) => {
+t.test('disk usage distinguishes shared layers from those of one image', async (t) => {
   const { get } = await startWithImages(t)
   const Images = [0, 1].map(() => ({ Size: 5_100, SharedSize: 5_000 }))
   const old = await get('/system/df')
