@@ -4,15 +4,14 @@ import { formatCidr, formatIp, overlaps, parseCidr } from '../base/address.ts'
 import { present } from '../base/assert.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
-import { supports } from '../object/agent-capability.ts'
 import type { Cluster } from '../object/cluster.ts'
 import { isPrivateName } from '../object/domains/host-name.ts'
-import { nodeName } from '../object/node.ts'
 import { isUnroutable } from '../object/node-routes.ts'
 import { surroundingsOf } from '../object/surroundings.ts'
 import { validateSwarmInit } from '../spec/validate.ts'
 import { formatCovered } from '../store/collisions.ts'
 import type { Draft } from '../store/draft.ts'
+import { requireManagers } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
@@ -34,7 +33,7 @@ export function setAddressPool(
   }
   checkRanges(command.defaultAddressPool ?? [], subnetSize)
   validateSwarmInit({ defaultAddressPool, subnetSize })
-  checkManagers(draft)
+  requireManagers(draft, 'address-pool', 'support changes of the address pool')
   draft.put<Cluster>({ ...cluster, defaultAddressPool, subnetSize })
   const warnings = (command.defaultAddressPool ?? []).flatMap((each) => warnAbout(draft, each))
   return { id: cluster.id, warnings }
@@ -64,16 +63,6 @@ function checkRanges(texts: readonly string[], subnetSize: number): void {
       )
     }
   }
-}
-
-function checkManagers(view: View): void {
-  const behind = view
-    .all('node')
-    .filter((node) => node.spec.role === 'manager' && !supports(node, 'address-pool'))
-  if (behind.length === 0) return
-  const names = behind.map(nodeName).sort().join(', ')
-  const text = `not all managers support changes of the address pool: upgrade the agent of ${names}, then try again`
-  throw new CodedError('failed-precondition', text)
 }
 
 /** Warns about a public range, and about one that a node's route covers completely. */

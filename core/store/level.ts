@@ -108,3 +108,21 @@ function formatAgent(node: Pick<Node, 'id' | 'description'>): string {
   const { agentVersion } = node.description ?? {}
   return agentVersion === undefined ? nodeName(node) : `${nodeName(node)} (${agentVersion})`
 }
+
+/**
+ * Throws `failed-precondition` unless all managers have a capability that raises no level. `ability`
+ * completes the refusal "not all managers ...".
+ */
+export function requireManagers(
+  view: Pick<View, 'all'>,
+  name: CapabilityOf<'plugin'>,
+  ability: string,
+): void {
+  const behind = view
+    .all('node')
+    .filter((node) => node.spec.role === 'manager' && !supports(node, name))
+  if (behind.length === 0) return
+  const names = behind.map(nodeName).sort().join(', ')
+  const text = `not all managers ${ability}: upgrade the agent of ${names}, then try again`
+  throw new CodedError('failed-precondition', text)
+}

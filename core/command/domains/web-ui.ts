@@ -4,14 +4,13 @@ import { present } from '../../base/assert.ts'
 import { CodedError } from '../../base/error.ts'
 import { type AuditId, makeId } from '../../base/id.ts'
 import { sanitizeText } from '../../base/text.ts'
-import { supports } from '../../object/agent-capability.ts'
 import type { Cluster } from '../../object/cluster.ts'
 import { hostRoutesOf, parseHostName } from '../../object/domains/host-labels.ts'
 import { labelsOfWebUi } from '../../object/domains/web-ui.ts'
-import { nodeName } from '../../object/node.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import type { Draft } from '../../store/draft.ts'
 import { routesReservedBy } from '../../store/hosts.ts'
+import { requireManagers } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 import { addRecord, describeAuthor, startAudit } from '../access/audit.ts'
 import type { Command, CommandAnswer } from '../command.ts'
@@ -27,7 +26,7 @@ export function enableWebUi(
   const before = present(draft.cluster(), 'the cluster').webUi
   const domain = readDomain(command.domain)
   const https = command.https ?? (before?.domain === domain ? before.https : 'auto')
-  checkManagers(draft)
+  requireManagers(draft, 'web-ui', 'can serve the web UI')
   checkHttps(draft, { domain, https })
   const [taken] = routesReservedBy(draft, { domain })
   if (taken !== undefined) {
@@ -80,16 +79,6 @@ function readDomain(text: string): string {
   if (domain !== undefined && !domain.includes('*')) return domain
   const problem = `invalid domain "${sanitizeText(text, 300)}": give one host name without a scheme, port, path or wildcard, such as ui.example.com`
   throw new CodedError('invalid-argument', problem)
-}
-
-function checkManagers(view: View): void {
-  const behind = view
-    .all('node')
-    .filter((node) => node.spec.role === 'manager' && !supports(node, 'web-ui'))
-  if (behind.length === 0) return
-  const names = behind.map(nodeName).sort().join(', ')
-  const text = `not all managers can serve the web UI: upgrade the agent of ${names}, then try again`
-  throw new CodedError('failed-precondition', text)
 }
 
 function checkHttps(draft: Draft, webUi: Parameters<typeof labelsOfWebUi>[0]): void {
