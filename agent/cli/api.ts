@@ -130,7 +130,7 @@ export class ApiClient {
     checkName(path)
     const answer =
       (await this.#firstResponse(method, path, request)) ??
-      (await this.#request(method, `/v${await this.version()}${path}`, request))
+      (await this.#negotiatedResponse(method, path, request))
     const stale = Number(answer.headers['skep-stale'] ?? Number.NaN)
     if (!Number.isNaN(stale)) this.#staleMs = Math.max(this.#staleMs ?? 0, stale)
     if (answer.status >= 400)
@@ -161,6 +161,24 @@ export class ApiClient {
     if (answer.status !== 400 || isKnown) return answer
     answer.leave()
     return undefined
+  }
+
+  /** Repeats a request whose version is refused, because a rollback has replaced the agent meanwhile. */
+  async #negotiatedResponse(
+    method: string,
+    path: string,
+    request: ApiRequest,
+  ): Promise<HttpResponse> {
+    const version = await this.version()
+    const answer = await this.#request(method, `/v${version}${path}`, request)
+    const { 'api-version': offered = version, 'skep-version': agent } = answer.headers
+    const isTooNew =
+      answer.status === 400 && agent !== undefined && compareVersions(offered, version) < 0
+    if (!isTooNew || request.stream !== undefined) return answer
+    answer.leave()
+    this.#version = offered
+    this.#agentVersion = agent
+    return this.#request(method, `/v${offered}${path}`, request)
   }
 
   #request(method: string, path: string, request: ApiRequest): Promise<HttpResponse> {
