@@ -21,7 +21,7 @@ const ownInterface = /^s[kt]-/
  */
 const prefixMin = 8
 const unroutable = ['127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '::1/128', 'fe80::/10']
-  .concat('ff00::/8')
+  .concat('0.0.0.0/8', 'ff00::/8')
   .flatMap((text) => parseCidr(text) ?? [])
 
 /**
@@ -39,7 +39,7 @@ export function routesOf(node: Node): readonly OccupiedSubnet[] {
   return found
 }
 
-/** Reports whether the range contains loopback, link-local or multicast addresses. */
+/** Reports whether the range contains unspecified, loopback, link-local or multicast addresses. */
 export function isUnroutable(range: Cidr): boolean {
   return unroutable.some((each) => overlaps(each, range))
 }
@@ -63,7 +63,15 @@ export function condensedRoutes(network: NetworkDescription): NetworkDescription
   return { ...network, routes: widestRoutes(network.routes, limits.nodeRoutesMax) }
 }
 
-/** Returns at most `countMax` routes that can conflict with a network, none inside another. */
+/** Reports whether a route is wider than the network of a site, as the routes of VPNs often are. */
+export function isWideRoute({ ip, prefix }: Cidr): boolean {
+  return prefix < (ip.version === 4 ? 16 : 48)
+}
+
+/**
+ * Returns at most `countMax` routes that can conflict with a network. A route inside another is left
+ * out, unless only the other is wide.
+ */
 export function widestRoutes(routes: readonly NodeRoute[], countMax: number): readonly NodeRoute[] {
   const sorted = [...readRoutes(routes)].sort(
     (a, b) => a.subnet.prefix - b.subnet.prefix || (a.text < b.text ? -1 : 1),
@@ -71,7 +79,8 @@ export function widestRoutes(routes: readonly NodeRoute[], countMax: number): re
   const kept: OccupiedSubnet[] = []
   for (const route of sorted) {
     if (kept.length === countMax) break
-    if (!kept.some(({ subnet }) => overlaps(subnet, route.subnet))) kept.push(route)
+    const alike = kept.filter(({ subnet }) => isWideRoute(subnet) === isWideRoute(route.subnet))
+    if (!alike.some(({ subnet }) => overlaps(subnet, route.subnet))) kept.push(route)
   }
   return kept.map(({ text }) => {
     const [destination = '', name = ''] = text.split(' on ')

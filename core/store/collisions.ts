@@ -19,16 +19,12 @@ import type { Network } from '../object/network.ts'
 import { hasLeft, type Node, nodeName } from '../object/node.ts'
 import {
   conflictingRoute,
+  isWideRoute,
   type OccupiedSubnet,
   routesOf,
   subnetsOf,
 } from '../object/node-routes.ts'
-import {
-  linksOf,
-  neighbourhoodOf,
-  type Surrounding,
-  surroundingsOf,
-} from '../object/surroundings.ts'
+import { linksOf, type Surrounding, surroundingsOf } from '../object/surroundings.ts'
 import type { View } from './view.ts'
 
 export interface Collision {
@@ -119,10 +115,8 @@ export function cutOffFault(view: View, node: Node, network: Network): string | 
 
 /** Returns a reason if the network overlaps a main route that is narrow enough to be a site's network. */
 export function routeFault(node: Node, network: Network): string | undefined {
-  const route = routesOf(node).find(({ subnet }) =>
-    subnetsOf(network).some(
-      (own) => neighbourhoodOf(own).prefix <= subnet.prefix && overlaps(own, subnet),
-    ),
+  const route = routesOf(node).find(
+    ({ subnet }) => !isWideRoute(subnet) && subnetsOf(network).some((own) => overlaps(own, subnet)),
   )
   return route && overlapText(node, network, route)
 }
