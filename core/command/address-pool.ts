@@ -1,5 +1,6 @@
 // Changes the address pool and the subnet size of future networks.
 
+import { prefix6 } from '../allocate/pools.ts'
 import { formatCidr, formatIp, overlaps, parseCidr } from '../base/address.ts'
 import { present } from '../base/assert.ts'
 import { CodedError } from '../base/error.ts'
@@ -32,7 +33,9 @@ export function setAddressPool(
     throw new CodedError('bad-request', text)
   }
   checkRanges(command.defaultAddressPool ?? [], subnetSize)
-  validateSwarmInit({ defaultAddressPool, subnetSize })
+  // The mask length applies only to IPv4.
+  const ranges4 = defaultAddressPool.filter((text) => parseCidr(text)?.ip.version !== 6)
+  validateSwarmInit({ defaultAddressPool: ranges4, subnetSize })
   requireManagers(draft, 'address-pool', 'support changes of the address pool')
   draft.put<Cluster>({ ...cluster, defaultAddressPool, subnetSize })
   const warnings = (command.defaultAddressPool ?? []).flatMap((each) => warnAbout(draft, each))
@@ -57,7 +60,10 @@ function checkRanges(texts: readonly string[], subnetSize: number): void {
         `the range ${text} contains loopback, link-local or multicast addresses, which containers cannot use: choose a private range such as 10.77.0.0/16`,
       )
     }
-    if (range.prefix > subnetSize) {
+    if (range.ip.version === 6 && range.prefix > prefix6) {
+      refuse(`the range ${text} is smaller than one /${prefix6} network: use a larger range`)
+    }
+    if (range.ip.version === 4 && range.prefix > subnetSize) {
       refuse(
         `the range ${text} is smaller than one /${subnetSize} network: use a larger range, or raise --default-addr-pool-mask-length`,
       )

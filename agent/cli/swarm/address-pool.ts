@@ -1,5 +1,7 @@
-// Implements `swarm update --default-addr-pool` and `--default-addr-pool-mask-length`.
+// Handles `--default-addr-pool` and `--default-addr-pool-mask-length`.
 
+import { parseCidr } from '../../../core/base/address.ts'
+import { isUnroutable } from '../../../core/object/node-routes.ts'
 import type { CommandContext } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { readUint } from '../flags/number.ts'
@@ -32,4 +34,15 @@ export async function sendAddressPool(
 ): Promise<void> {
   const answer = api.post<WarningsJson | undefined>('/skep/address-pool', { body })
   writeWarnings(io, await explainOldAgent(answer, 'changes of the address pool'))
+}
+
+/** `init` only warns about the ranges that `swarm update` refuses, because releases have accepted them. */
+export function warnAboutPool(io: CommandContext['io'], texts: readonly string[]): void {
+  const Warnings = texts
+    .filter((text) => [parseCidr(text) ?? []].flat().some(isUnroutable))
+    .map(
+      (text) =>
+        `The range ${text} contains loopback, link-local or multicast addresses, which containers cannot use. Choose a private range with "agent swarm update --default-addr-pool".`,
+    )
+  writeWarnings(io, { Warnings })
 }

@@ -10,7 +10,7 @@ import { readUint } from '../flags/number.ts'
 import { parseAddressRanges, parseNodeAddress } from '../flags/swarm.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 import { acmeRequest, checkAcmeKnown, sendAcme } from './acme.ts'
-import { addressPoolRequest, sendAddressPool } from './address-pool.ts'
+import { addressPoolRequest, sendAddressPool, warnAboutPool } from './address-pool.ts'
 import { clusterSpec, getCluster, updateCluster } from './cluster-spec.ts'
 import { prepareHostLabels } from './host-labels.ts'
 import { writeJoinLines } from './join-tokens.ts'
@@ -53,6 +53,7 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
   )
   if (flags.isOn('autolock')) await writeUnlockKey(context)
   writeReachWarnings(io, await api.get<InfoJson>('/info'))
+  warnAboutPool(io, request.DefaultAddrPool)
   // The ACME settings are sent last, so that a failure cannot prevent the unlock key from being
   // shown.
   if (acme !== undefined) {

@@ -288,6 +288,8 @@ t.test('a new pool applies to future networks, once all managers support it', as
     t.throws(() => setPool(range), { code: 'bad-request', message: /containers cannot use/ }, range)
   }
   t.throws(() => setPool('10.20.0.0/25'), { message: /smaller than one \/24 network/ })
+  t.throws(() => setPool('fd00::/80'), { message: /smaller than one \/64 network/ })
+  t.same(setPool('fd00::/48'), [])
   t.match(setPool('8.8.0.0/16'), [/is public/])
   t.same(setPool('10.20.0.0/16'), [])
   cluster.submit({ type: 'address-pool.set', subnetSize: 26 })
