@@ -83,11 +83,10 @@ function nodeDown(
   const afterStop =
     message === shutDownMessage ? ' After "agent stop", run "agent start" there.' : ''
   // The leader calls a lost node, but cannot do so through NAT.
-  const knowsNoManager =
-    node.description?.outsideAddresses !== undefined &&
-    managers.every(({ status, createdAtMs }) => status.state === 'down' || createdAtMs > sinceMs)
+  const up = managers.filter(({ status }) => status.state !== 'down')
+  const knowsNoManager = up.length > 0 && up.every(({ createdAtMs }) => createdAtMs > sinceMs)
   const comeback = knowsNoManager
-    ? `${name} knows none of the managers that are up, so run "agent reconnect ADDRESS" there with the address of one.`
+    ? `${name} knows none of the managers that are up. If they cannot connect to it, as behind NAT, run "agent reconnect ADDRESS" there with the address of one.`
     : `${name} rejoins automatically when it has power and a network connection.`
   const help =
     message === notRestartedMessage

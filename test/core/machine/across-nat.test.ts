@@ -199,8 +199,7 @@ t.test('a worker that cannot reach a manager is named before the manager', async
 })
 
 t.test('a node that has missed the change of all managers is not expected to return', async (t) => {
-  const cluster = openCluster()
-  reportAddress(cluster, 'n2', '203.0.113.7:2377')
+  const cluster = openCluster('n2')
   cluster.cut('n2')
   cluster.advance(30_000)
   const { view, nowMs } = cluster
@@ -215,8 +214,8 @@ t.test('a node that has missed the change of all managers is not expected to ret
 t.test("a VPN's wide route neither stops a task nor prevents its restart", async (t) => {
   const cluster = openCluster('n2', 'n3')
   const network = makeNetwork(cluster, 'net')
-  const addRoute = (name: string, destination: string): void => {
-    const routes = [...plainNetwork.routes, { destination, interface: 'vpn0' }]
+  const addRoute = (name: string, ...destinations: readonly string[]): void => {
+    const routes = destinations.map((destination) => ({ destination, interface: 'vpn0' }))
     cluster.startWorker(name, { network: { ...plainNetwork, routes } })
     cluster.advance(20_000)
   }
@@ -238,6 +237,6 @@ t.test("a VPN's wide route neither stops a task nor prevents its restart", async
     running().map(({ id, nodeId }) => [id === first?.id, nodeId]),
     [[false, 'n2']],
   )
-  addRoute('n2', cluster.view.get('network', network)?.ipam[0]?.subnet ?? '')
+  addRoute('n2', '10.0.0.0/8', cluster.view.get('network', network)?.ipam[0]?.subnet ?? '')
   t.same(running(), [], 'a route for the subnet itself does stop the task')
 })
