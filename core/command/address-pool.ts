@@ -33,9 +33,7 @@ export function setAddressPool(
     throw new CodedError('bad-request', text)
   }
   checkRanges(command.defaultAddressPool ?? [], subnetSize)
-  // The mask length applies only to IPv4.
-  const ranges4 = defaultAddressPool.filter((text) => parseCidr(text)?.ip.version !== 6)
-  validateSwarmInit({ defaultAddressPool: ranges4, subnetSize })
+  validateSwarmInit({ defaultAddressPool, subnetSize })
   requireManagers(draft, 'address-pool', 'support changes of the address pool')
   draft.put<Cluster>({ ...cluster, defaultAddressPool, subnetSize })
   const warnings = (command.defaultAddressPool ?? []).flatMap((each) => warnAbout(draft, each))

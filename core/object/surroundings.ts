@@ -31,7 +31,8 @@ export const surroundingsOf = memoized((node: Node): readonly Surrounding[] => {
     ...addressesAs('gateway', gateways),
     ...addressesAs('manager address', outside),
     ...addressesAs('resolver', resolvers),
-    ...routes('route', routesOf(node)),
+    // The managers store the widest route first, but a narrow one says more.
+    ...routes('route', routesOf(node).toReversed()),
     ...routes('policy route', readRoutes(network?.policyRoutes ?? [])),
   ]
 })

@@ -142,7 +142,8 @@ function* checkInit({ defaultAddressPool, subnetSize, dataPathPort }: SwarmInit)
       yield bad(path, `invalid base pool ${text}: invalid CIDR address: ${text}`)
       continue
     }
-    if (size < pool.prefix) {
+    // An IPv6 network is always a /64.
+    if ((pool.ip.version === 6 ? 64 : size) < pool.prefix) {
       yield bad(path, `invalid CIDR: "${text}". Subnet size is too small for pool: ${size}`)
     }
     const other = earlier.find((each) => overlaps(each, pool))

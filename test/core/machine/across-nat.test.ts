@@ -239,4 +239,5 @@ t.test("a VPN's wide route neither stops a task nor prevents its restart", async
   )
   addRoute('n2', '10.0.0.0/8', cluster.view.get('network', network)?.ipam[0]?.subnet ?? '')
   t.same(running(), [], 'a route for the subnet itself does stop the task')
+  t.match(statusOf(cluster).conditions[0]?.message, /route 10\.56\.1\.0\/24 on vpn0 of node n2/)
 })
