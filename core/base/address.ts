@@ -220,6 +220,11 @@ export function parseNodeAddress(text: string): HostPort | undefined {
   return host6 !== undefined && parseIp(ip6) === undefined ? undefined : { host, port }
 }
 
+/** Returns the host of "host:port", or '' if the text is invalid. */
+export function hostOfNodeAddress(text: string): string {
+  return parseNodeAddress(text)?.host ?? ''
+}
+
 /**
  * Parses six hexadecimal bytes separated by ":" or "-". Returns undefined if the text is invalid.
  */

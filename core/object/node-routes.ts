@@ -20,6 +20,8 @@ const ownInterface = /^s[kt]-/
  * route: either 0.0.0.0/0, or one of the two /1 routes that a VPN sets.
  */
 const prefixMin = 8
+/** The usual size of a site's network. Clouds give a network a /16, and an IPv6 site has a /48. */
+export const sitePrefix = { 4: 16, 6: 48 } as const
 const unroutable = ['127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '::1/128', 'fe80::/10']
   .concat('0.0.0.0/8', 'ff00::/8')
   .flatMap((text) => parseCidr(text) ?? [])
@@ -65,7 +67,7 @@ export function condensedRoutes(network: NetworkDescription): NetworkDescription
 
 /** Reports whether a route is wider than the network of a site, as the routes of VPNs often are. */
 export function isWideRoute({ ip, prefix }: Cidr): boolean {
-  return prefix < (ip.version === 4 ? 16 : 48)
+  return prefix < sitePrefix[ip.version]
 }
 
 /**

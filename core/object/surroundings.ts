@@ -4,14 +4,14 @@
 import {
   type Cidr,
   formatIp,
+  hostOfNodeAddress,
   ipBits,
   isRemoteUnicast,
   parseIp,
-  parseNodeAddress,
 } from '../base/address.ts'
 import { memoized } from '../base/maps.ts'
 import type { Node } from './node.ts'
-import { type OccupiedSubnet, readRoutes, routesOf } from './node-routes.ts'
+import { type OccupiedSubnet, readRoutes, routesOf, sitePrefix } from './node-routes.ts'
 
 /** An address, as a subnet of one address, or a route. `text` reads like "gateway 10.0.0.1". */
 export interface Surrounding extends OccupiedSubnet {
@@ -23,7 +23,9 @@ export const surroundingsOf = memoized((node: Node): readonly Surrounding[] => {
   const network = node.description?.network
   const { addresses = [], moreAddresses = [], gateways = [], resolvers = [] } = network ?? {}
   const own = [...addresses, ...moreAddresses, network?.dataPathAddress ?? '']
-  const outside = (node.description?.outsideAddresses ?? []).map(({ address }) => hostOf(address))
+  const outside = (node.description?.outsideAddresses ?? []).map(({ address }) =>
+    hostOfNodeAddress(address),
+  )
   const routes = (type: Surrounding['type'], found: readonly OccupiedSubnet[]): Surrounding[] =>
     found.map(({ subnet, text }) => ({ type, subnet, text: `${type} ${text}` }))
   return [
@@ -43,11 +45,7 @@ export const linksOf = memoized((node: Node): readonly Surrounding[] =>
 )
 
 function sessionAddresses({ managerAddress = '', status }: Node): readonly string[] {
-  return [hostOf(managerAddress), status.address ?? '']
-}
-
-function hostOf(address: string): string {
-  return parseNodeAddress(address)?.host ?? ''
+  return [hostOfNodeAddress(managerAddress), status.address ?? '']
 }
 
 function addressesAs(type: Surrounding['type'], texts: readonly string[]): readonly Surrounding[] {
@@ -58,10 +56,7 @@ function addressesAs(type: Surrounding['type'], texts: readonly string[]): reado
   })
 }
 
-/**
- * Returns the range in which a site probably has more subnets behind its router. Clouds give a
- * network a /16 by default, and an IPv6 site has a /48.
- */
+/** Returns the range in which a site probably has more subnets behind its router. */
 export function neighbourhoodOf({ ip, prefix }: Cidr): Cidr {
-  return { ip, prefix: Math.min(prefix, ip.version === 4 ? 16 : 48) }
+  return { ip, prefix: Math.min(prefix, sitePrefix[ip.version]) }
 }

@@ -1,6 +1,6 @@
 // Finds nodes that have a session, but cannot reach each other or some of the managers.
 
-import { containsIp, parseIp, parseNodeAddress } from '../base/address.ts'
+import { containsIp, hostOfNodeAddress, parseIp } from '../base/address.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { isPrivateName } from '../object/domains/host-name.ts'
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
@@ -73,11 +73,14 @@ function unknownManagers(view: View): readonly FoundCondition[] {
   const known = outsideAddressesOf(view)
   const behindNat = known.flatMap(({ id, address }) => {
     const manager = view.get('node', id)
-    const isOwn = manager?.description?.network?.addresses.includes(hostOf(address)) === true
+    const isOwn =
+      manager?.description?.network?.addresses.includes(hostOfNodeAddress(address)) === true
     return manager === undefined || isOwn ? [] : [manager]
   })
   const isPrivate = ({ managerAddress, status }: Node): boolean =>
-    managerAddress !== undefined && status.state !== 'down' && isPrivateName(hostOf(managerAddress))
+    managerAddress !== undefined &&
+    status.state !== 'down' &&
+    isPrivateName(hostOfNodeAddress(managerAddress))
   const [first] = behindNat
   if (first === undefined) return []
   const unknown = view
@@ -106,12 +109,8 @@ function unknownManagers(view: View): readonly FoundCondition[] {
 
 /** A manager that advertises its router's address is already reached through NAT. */
 function isOnOwnNetwork(node: Node): boolean {
-  const ip = parseIp(hostOf(node.managerAddress ?? ''))
+  const ip = parseIp(hostOfNodeAddress(node.managerAddress ?? ''))
   return ip !== undefined && routesOf(node).some(({ subnet }) => containsIp(subnet, ip))
-}
-
-function hostOf(address: string): string {
-  return parseNodeAddress(address)?.host ?? ''
 }
 
 function byName(a: Node, b: Node): number {

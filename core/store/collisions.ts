@@ -101,9 +101,9 @@ const neededTypes: readonly Surrounding['type'][] = ['address', 'gateway', 'mana
  * from the cluster, or undefined if it would not.
  */
 export function cutOffFault(view: View, node: Node, network: Network): string | undefined {
-  const wider = conflictingRoute(node, network)
   const fault = routeFault(node, network)
   if (fault !== undefined) return fault
+  const wider = conflictingRoute(node, network)
   if (wider !== undefined && !hasRun(view, node, network)) return overlapText(node, network, wider)
   const own = surroundingsOf(node).filter(({ type }) => neededTypes.includes(type))
   const covered = findCovered(network, own)

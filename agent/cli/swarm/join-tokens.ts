@@ -1,7 +1,7 @@
 // Implements `swarm join-token` and `token`, which print the command that adds a node to the
 // cluster.
 
-import { parseNodeAddress } from '../../../core/base/address.ts'
+import { hostOfNodeAddress } from '../../../core/base/address.ts'
 import { isPrivateName } from '../../../core/object/domains/host-name.ts'
 import type { ClusterJson, InfoJson, NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -87,6 +87,6 @@ export async function writeJoinLines(
     `To add a ${join.role} to this swarm, run the following command:\n\n    ${command}\n`,
   )
   // Scripts read the command from this output, so only a terminal gets the advice.
-  const isPrivate = isPrivateName(parseNodeAddress(address)?.host ?? '')
+  const isPrivate = isPrivateName(hostOfNodeAddress(address))
   if (io.stdout.isTty && join.isDockerForm !== true && isPrivate) writeLine(io.stdout, natAdvice)
 }
