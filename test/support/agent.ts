@@ -20,7 +20,7 @@ const defaultStartTimeoutMs = 60_000
 export interface AgentOptions {
   /** If this is absent, the agent gets no --docker-host and finds no engine. */
   readonly engine?: Engine
-  /** By default, the agent is told to listen on the host's address and to advertise it. */
+  /** By default, flags make the agent listen on the host's address and advertise it. */
   readonly hasAddressFlags?: false
   /** Additional flags for `agent daemon`. */
   readonly flags?: readonly string[]

@@ -11,7 +11,7 @@ import type { Machine } from '../machine.ts'
 
 const [address, gateway] = ['10.0.1.4', '10.0.1.1']
 const port = 2222
-/** The limit allows for a lost packet. A route that Skep has taken does not return by itself. */
+/** The limit allows for a lost packet. A route that Skep has taken does not return automatically. */
 const timeoutMs = 20_000
 
 /** Starts the neighbor, and lets each machine start its server at boot. */

@@ -153,7 +153,7 @@ const table: readonly {
     want: [...unreachableLines, readOnlyLine],
   },
   {
-    name: 'a single manager that is not the leader yet is not told to recover',
+    name: 'a single manager that is not the leader yet gets no advice to recover',
     given: three.slice(0, 1),
     circumstances: { leaderlessSinceMs: minutesAgo(1) },
     want: [
