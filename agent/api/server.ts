@@ -7,7 +7,6 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { AssertionError } from '../../core/base/assert.ts'
 import { CodedError, formatError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { Author } from '../../core/object/access/author.ts'
@@ -238,8 +237,9 @@ async function upgradeConnection(
     }
     await forwardWhenThawed(api, request, (owner) => passUpgrade(owner, request, client))
   } catch (error) {
-    if (error instanceof AssertionError) throw error
-    refuseUpgrade(client.socket, { status: statusOf(error), message: errorText(error) })
+    const failure = { status: statusOf(error), message: errorText(error), error }
+    if (failure.status >= 500) logFailure(api, request, failure)
+    refuseUpgrade(client.socket, failure)
   }
 }
 

@@ -33,14 +33,11 @@ export interface HttpListener {
 export interface HttpListenerOptions {
   readonly settings: ServerOptions
   readonly connectionsMax?: number
-  /**
-   * Handles a request. The promise must not reject, except on a failed assertion. A rejection
-   * terminates the process.
-   */
+  /** Handles a request. The promise must not reject, because that would terminate the process. */
   readonly answer: (request: IncomingMessage, response: ServerResponse) => Promise<void>
   /**
-   * Handles an upgrade request. The promise must not reject, except on a failed assertion. `head`
-   * contains the bytes received after the headers.
+   * Handles an upgrade request. The promise must not reject. `head` contains the bytes received
+   * after the headers.
    */
   readonly upgrade: (
     request: IncomingMessage,

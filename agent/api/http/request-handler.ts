@@ -4,7 +4,6 @@
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { AssertionError } from '../../../core/base/assert.ts'
 import { CodedError, errorCodes } from '../../../core/base/error.ts'
 import { apiVersionMin, isOlder } from '../../base/api-version.ts'
 import { parseQuery, type RequestContext, sendJson } from './request-context.ts'
@@ -43,8 +42,8 @@ export interface HttpExchange {
 }
 
 /**
- * Handles one request. The promise rejects only because of a failed assertion, which terminates the
- * process.
+ * Handles one request, and is its failure boundary: even a failed assertion fails only this request. The
+ * components whose state a bug could damage, such as Raft, end the process themselves.
  */
 export async function answerRequest<Shared extends object>(
   api: HttpApi<Shared>,
@@ -61,7 +60,6 @@ export async function answerRequest<Shared extends object>(
     const call = new Call(exchange, { params: found.params, version, url: rest })
     await found.route.handle(Object.assign(call, api.shared))
   } catch (error) {
-    if (error instanceof AssertionError) throw error
     await sendError(api, { ...exchange, asked }, error)
   }
 }

@@ -7,7 +7,7 @@ import { dirname } from 'node:path'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
 import { acceptsGzip } from '../../../core/base/accept-encoding.ts'
-import { AssertionError } from '../../../core/base/assert.ts'
+import { isBug } from '../../../core/base/bugs.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Log } from '../../../core/base/log-record.ts'
@@ -116,8 +116,8 @@ async function answer(
     })
     response.end(body)
   } catch (error) {
-    if (error instanceof AssertionError) throw error
-    log('warn', 'metrics.failed', { reason: reasonOf(error) })
+    if (isBug(error)) log('error', 'http.failed', { path: '/metrics', message: reasonOf(error) })
+    else log('warn', 'metrics.failed', { reason: reasonOf(error) })
     refuse(500, "cannot collect the metrics: see the agent's log")
   }
 }

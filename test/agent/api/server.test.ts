@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { createApiServer } from '../../../agent/api/server.ts'
+import { AssertionError } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { waitFor } from '../../support/wait.ts'
 import { serviceBody, startApi, startCluster } from './api.ts'
@@ -178,7 +179,7 @@ t.test('an unexpected error is logged and returned as a 500 with its message', a
     backend: {
       ...backend,
       read: async () => {
-        throw new RangeError('out of luck')
+        throw new AssertionError('out of luck')
       },
     },
     engineSocket: undefined,
