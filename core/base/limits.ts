@@ -79,10 +79,11 @@ export const limits = {
    */
   labelValueCharactersMax: 64 * 1024,
   /**
-   * The maximum number of items in any list of a spec, such as mounts, ports, variables or
-   * constraints.
+   * The maximum number of items in any list or map of a request, such as the variables of a service.
    */
   listItemsMax: 10_000,
+  /** The maximum nesting depth of a request. A stack, which is the deepest one, has eleven levels. */
+  jsonDepthMax: 64,
   /**
    * The maximum number of services that one service can depend on. Each dependency is checked while
    * tasks are waiting.
