@@ -1,14 +1,11 @@
-// Turns a deployment or a rollback into the commands that the leader runs. The manager that has
+// Turns a deployment into the commands that the leader runs. The manager that has
 // received the request does this work, so the leader never handles a large stack in one piece.
 
-import { present } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
-import { isTaskChange } from '../control/slots.ts'
-import { isOpenRollout } from '../object/rollout-phase.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import {
   type ProposedRevision,
@@ -32,7 +29,7 @@ import {
 } from './deployment.ts'
 import { familyOf } from './files.ts'
 import { createPacker } from './parts.ts'
-import { hasOtherImage, isChangingStep, planStack } from './plan.ts'
+import { hasOtherImage, isChangingStep } from './plan.ts'
 import { runningRevision } from './running-revision.ts'
 import type { StackState } from './state.ts'
 import type { StackPlan } from './steps.ts'
@@ -135,48 +132,6 @@ export function proposeDeployment(
   return { plan, number, commands: [...uploads, apply] }
 }
 
-/** Throws `not-found` or `failed-precondition` if there is no such revision. */
-export function proposeRollback(
-  view: View,
-  state: StackState,
-  asked: number | undefined,
-): StackProposal {
-  const { stack } = state
-  const history = requireHistory(view, stack)
-  const revision = revisionOf(history, asked ?? defaultTarget(view, state, history))
-  if (revision === undefined) {
-    const kept = `the kept revisions are ${history.revisions.map(({ number }) => number).join(', ')}, which "agent stack history ${stack}" describes`
-    if (asked !== undefined)
-      throw new CodedError('not-found', `stack ${stack} has no revision ${asked}: ${kept}`)
-    const text = `stack ${stack} runs revision ${history.current}, and has no earlier revision that worked: ${kept}`
-    throw new CodedError('conflict', text)
-  }
-  const options = { intent: 'rollback', isRepeating: false } as const
-  const apply: RevisionCommand = {
-    type: 'stack.apply',
-    stack,
-    base: baseOf(view, stack),
-    parts: [],
-    revisions: [],
-    target: revision.number,
-    isGuarded: false,
-    ...options,
-  }
-  const plan = planStack(state, contentOf(view, revision), options)
-  const { number, verdict } = revision
-  const good = history.revisions.findLast(
-    (each) => each.verdict === 'good' && each.number !== history.current,
-  )
-  const other = good === undefined ? '' : ` The last good one is revision ${good.number}.`
-  const doubt =
-    verdict === 'good'
-      ? []
-      : [
-          `Revision ${number} ${verdict === 'failed' ? 'has failed before' : 'has never proved itself'}.${other}`,
-        ]
-  return { plan: { ...plan, warnings: [...doubt, ...plan.warnings] }, number, commands: [apply] }
-}
-
 export function requireHistory(view: View, stack: string): StackHistory {
   const history = historyOf(view, stack)
   if (history !== undefined) return history
@@ -185,29 +140,6 @@ export function requireHistory(view: View, stack: string): StackHistory {
       ? `nothing found in stack: ${stack}`
       : `stack ${stack} has no revisions yet: its next "agent stack deploy" records the first ones, and until then "agent service rollback" restores a single service`
   throw new CodedError('not-found', text)
-}
-
-/** If a user or another client has replaced tasks since, the last version is the current revision. */
-function defaultTarget(
-  view: View,
-  { services }: StackState,
-  history: StackHistory,
-): number | undefined {
-  const current = present(revisionOf(history, history.current), 'the current revision')
-  const previous = revisionOf(history, current.previous)?.number
-  if (current.verdict === 'failed') return previous ?? history.good
-  const stored = contentOf(view, current).services
-  const altered = stored.flatMap(({ spec }) => {
-    const running = services.get(spec.name)?.spec
-    return running !== undefined && isSameService(spec, running) ? [] : [{ spec, running }]
-  })
-  const isRedeployed = altered.some(
-    ({ spec, running }) => running === undefined || isTaskChange(spec, running),
-  )
-  if (isRedeployed && !isOpenRollout(history.rollout)) return current.number
-  return (
-    previous ?? (altered.length > 0 || services.size > stored.length ? current.number : undefined)
-  )
 }
 
 function earlierFiles(view: View, history: StackHistory | undefined): EarlierFiles {

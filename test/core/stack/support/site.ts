@@ -5,6 +5,7 @@ import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { asId } from '../../../../core/base/id.ts'
 import { serviceWarnings } from '../../../../core/command/service.ts'
+import { proposeRollback } from '../../../../core/command/stack/rollback.ts'
 import type { Author } from '../../../../core/object/access/author.ts'
 import type { Labels } from '../../../../core/object/meta.ts'
 import { versionLabel } from '../../../../core/object/secret.ts'
@@ -15,7 +16,6 @@ import type { StackRequest } from '../../../../core/stack/deployment.ts'
 import { refusalText } from '../../../../core/stack/plan-json.ts'
 import {
   proposeDeployment,
-  proposeRollback,
   requireHistory,
   type StackProposal,
 } from '../../../../core/stack/proposal.ts'

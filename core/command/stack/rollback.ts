@@ -1,0 +1,78 @@
+// Turns a user's `stack rollback` into the command that the leader runs.
+
+import { present } from '../../base/assert.ts'
+import { CodedError } from '../../base/error.ts'
+import { isTaskChange } from '../../control/slots.ts'
+import { isOpenRollout } from '../../object/rollout-phase.ts'
+import { type RevisionCommand, revisionOf, type StackHistory } from '../../object/stack-revision.ts'
+import { isSameService } from '../../spec/same-service.ts'
+import { planStack } from '../../stack/plan.ts'
+import { requireHistory, type StackProposal } from '../../stack/proposal.ts'
+import type { StackState } from '../../stack/state.ts'
+import { baseOf, contentOf } from '../../store/stack-history.ts'
+import type { View } from '../../store/view.ts'
+
+/** Throws `not-found` or `failed-precondition` if there is no such revision. */
+export function proposeRollback(
+  view: View,
+  state: StackState,
+  asked: number | undefined,
+): StackProposal {
+  const { stack } = state
+  const history = requireHistory(view, stack)
+  const revision = revisionOf(history, asked ?? defaultTarget(view, state, history))
+  if (revision === undefined) {
+    const kept = `the kept revisions are ${history.revisions.map(({ number }) => number).join(', ')}, which "agent stack history ${stack}" describes`
+    if (asked !== undefined)
+      throw new CodedError('not-found', `stack ${stack} has no revision ${asked}: ${kept}`)
+    const text = `stack ${stack} runs revision ${history.current}, and has no earlier revision that worked: ${kept}`
+    throw new CodedError('conflict', text)
+  }
+  const options = { intent: 'rollback', isRepeating: false } as const
+  const apply: RevisionCommand = {
+    type: 'stack.apply',
+    stack,
+    base: baseOf(view, stack),
+    parts: [],
+    revisions: [],
+    target: revision.number,
+    isGuarded: false,
+    ...options,
+  }
+  const plan = planStack(state, contentOf(view, revision), options)
+  const { number, verdict } = revision
+  const good = history.revisions.findLast(
+    (each) => each.verdict === 'good' && each.number !== history.current,
+  )
+  const other = good === undefined ? '' : ` The last good one is revision ${good.number}.`
+  const doubt =
+    verdict === 'good'
+      ? []
+      : [
+          `Revision ${number} ${verdict === 'failed' ? 'has failed before' : 'has never proved itself'}.${other}`,
+        ]
+  return { plan: { ...plan, warnings: [...doubt, ...plan.warnings] }, number, commands: [apply] }
+}
+
+/** If a user or another client has replaced tasks since, the last version is the current revision. */
+function defaultTarget(
+  view: View,
+  { services }: StackState,
+  history: StackHistory,
+): number | undefined {
+  const current = present(revisionOf(history, history.current), 'the current revision')
+  const previous = revisionOf(history, current.previous)?.number
+  if (current.verdict === 'failed') return previous ?? history.good
+  const stored = contentOf(view, current).services
+  const altered = stored.flatMap(({ spec }) => {
+    const running = services.get(spec.name)?.spec
+    return running !== undefined && isSameService(spec, running) ? [] : [{ spec, running }]
+  })
+  const isRedeployed = altered.some(
+    ({ spec, running }) => running === undefined || isTaskChange(spec, running),
+  )
+  if (isRedeployed && !isOpenRollout(history.rollout)) return current.number
+  return (
+    previous ?? (altered.length > 0 || services.size > stored.length ? current.number : undefined)
+  )
+}
