@@ -2,6 +2,7 @@
 // a string of the form KIND:VALUE. needs.ts computes the grants that a spec needs.
 
 import { CodedError } from '../../base/error.ts'
+import { memoized } from '../../base/maps.ts'
 import { shellWord } from '../../base/shell-word.ts'
 import { sanitizeText } from '../../base/text.ts'
 import { parseHostName } from '../../object/domains/host-labels.ts'
@@ -62,8 +63,8 @@ export function isHostAccess(grant: string): boolean {
  * directory can create a symbolic link to anywhere in it.
  */
 export function missingGrants(needed: Iterable<string>, granted: readonly string[]): string[] {
-  const [all, have] = [new Set(needed), new Set(granted)]
-  const ranges = granted.flatMap((grant) => parsePorts(grant) ?? [])
+  const all = new Set(needed)
+  const { have, ranges } = indexGrants(granted)
   const isCovered = (need: string): boolean => {
     const ports = parsePorts(need)
     if (ports !== undefined) return ranges.some((range) => includesPorts(range, ports))
@@ -78,6 +79,12 @@ export function missingGrants(needed: Iterable<string>, granted: readonly string
   const ports = joinPorts(missing.flatMap((need) => parsePorts(need) ?? []))
   return [...missing.filter((need) => parsePorts(need) === undefined), ...ports].sort()
 }
+
+/** The result is kept, because each service of a revision is compared with the same grants. */
+const indexGrants = memoized((granted: readonly string[]) => ({
+  have: new Set(granted),
+  ranges: granted.flatMap((grant) => parsePorts(grant) ?? []),
+}))
 
 /** Returns the normal form of a grant that a user has typed. Throws `invalid-argument`. */
 export function parseGrant(text: string): string {
@@ -157,8 +164,8 @@ function formatPorts({ prefix, first, last, protocol }: Ports): string {
 }
 
 function includesPorts(range: Ports, { prefix, first, last, protocol }: Ports): boolean {
-  const isSamePlace = range.protocol === protocol && ['', prefix].includes(range.prefix)
-  return isSamePlace && range.first <= first && last <= range.last
+  if (first < range.first || range.last < last) return false
+  return range.protocol === protocol && ['', prefix].includes(range.prefix)
 }
 
 function joinPorts(all: readonly Ports[]): readonly string[] {

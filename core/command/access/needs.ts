@@ -35,11 +35,11 @@ import {
   serviceLabelNeeds,
   volumeLabelNeeds,
 } from './label-needs.ts'
-import { free, isOwnName, type Rule, type Scope, type ServiceScope } from './scope.ts'
+import { free, isOwnName, lookupsOf, type Rule, type Scope, type ServiceScope } from './scope.ts'
 
 /** Returns the grants that the service needs. Throws `invalid-argument` if a label is invalid. */
-export function serviceNeeds(spec: ServiceSpec, { view, stack }: Scope): readonly Grant[] {
-  const scope = { view, stack, spec }
+export function serviceNeeds(spec: ServiceSpec, given: Scope): readonly Grant[] {
+  const scope = { view: given.view, stack: given.stack, lookups: lookupsOf(given), spec }
   return [...needsOf(serviceRules, spec, scope), ...joinedNeeds(scope)]
 }
 
@@ -266,12 +266,8 @@ function aliasNeeds(alias: string, scope: ServiceScope): readonly Grant[] {
 
 /** The result is kept for the scope, because a spec can have thousands of aliases and networks. */
 const isOnSharedNetwork = memoized((scope: ServiceScope): boolean => {
-  const { view, stack, spec } = scope
-  const others = view.all('service').filter((other) => !belongsTo(other.spec, stack))
-  const used = new Set(
-    others.flatMap((other) => other.spec.task.networks.map(({ target }) => target)),
-  )
-  return spec.task.networks.some(
+  const used = lookupsOf(scope).sharedNetworks()
+  return scope.spec.task.networks.some(
     ({ target }) =>
       !isNodeNetwork(target) && (used.has(target) || attachmentNeeds(target, scope).length > 0),
   )

@@ -2,34 +2,68 @@
 // exist yet, because a deployment creates its objects one by one.
 
 import { acmeOf } from '../../object/cluster.ts'
+import type { Annotations } from '../../object/meta.ts'
+import { type Secret, versionLabel } from '../../object/secret.ts'
 import type { ServiceSpec } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
-import { hostSecret } from '../../store/hosts.ts'
 import type { NamedKind, View } from '../../store/view.ts'
 import type { Grant } from './grants.ts'
 
 export interface Scope {
   readonly view: View
   readonly stack: string
+  /** Present if many specs are checked against a view that does not change meanwhile. */
+  readonly lookups?: Lookups
+}
+
+/** The facts that take a pass over the whole cluster. Each is computed when it is first needed. */
+export interface Lookups {
+  /** Maps each name to the secret that a setting finds under it, which may be a later version. */
+  readonly secrets: () => ReadonlyMap<string | undefined, Secret>
+  /** The names of the secrets that a setting of the cluster or of another stack reads. */
+  readonly reservedSecrets: () => ReadonlySet<string | undefined>
+  /** The IDs of the networks that services outside the stack use. */
+  readonly sharedNetworks: () => ReadonlySet<string>
+}
+
+export function lookupsOf({ view, stack, lookups }: Scope): Lookups {
+  if (lookups !== undefined) return lookups
+  return {
+    secrets: once(() => {
+      const byName = new Map<string | undefined, Secret>()
+      for (const each of view.all('secret').toSorted((a, b) => a.version - b.version))
+        byName.set(each.spec.name, each).set(each.spec.labels[versionLabel], each)
+      return byName
+    }),
+    reservedSecrets: once(() => {
+      const others = view.all('stack').filter(({ name }) => name !== stack)
+      return new Set([
+        acmeOf(view.cluster()).dnsSecret,
+        view.cluster()?.stateBackup?.targetName,
+        ...others.map(({ source }) => source?.spec.authSecret),
+      ])
+    }),
+    sharedNetworks: once(() => {
+      const others = view.all('service').filter(({ spec }) => !belongsTo(spec, stack))
+      return new Set(others.flatMap(({ spec }) => spec.task.networks.map(({ target }) => target)))
+    }),
+  }
+}
+
+function once<Result>(make: () => Result): () => Result {
+  let result: Result | undefined
+  return () => (result ??= make())
 }
 
 /** Reports whether the name has the stack's prefix, and no object outside the stack has the name. */
-export function isOwnName({ view, stack }: Scope, kind: NamedKind, name: string): boolean {
-  if (!name.startsWith(`${stack}_`)) return false
-  if (kind === 'secret' && isClusterSecret({ view, stack }, name)) return false
-  // Some settings also find a secret by the label that marks it as a version of that name.
-  const found = [view.named(kind, name), kind === 'secret' ? hostSecret(view, name) : undefined]
-  return found.every((object) => object === undefined || belongsTo(object.spec, stack))
-}
-
-/** Reports whether a setting of the cluster or of another stack reads the secret of this name. */
-function isClusterSecret({ view, stack }: Scope, name: string): boolean {
-  const cluster = view.cluster()
-  return (
-    name === acmeOf(cluster).dnsSecret ||
-    name === cluster?.stateBackup?.targetName ||
-    view.all('stack').some((each) => each.name !== stack && each.source?.spec.authSecret === name)
-  )
+export function isOwnName(scope: Scope, kind: NamedKind, name: string): boolean {
+  const { view, stack } = scope
+  const isOwn = (object: { readonly spec: Annotations } | undefined): boolean =>
+    object === undefined || belongsTo(object.spec, stack)
+  if (!name.startsWith(`${stack}_`) || !isOwn(view.named(kind, name))) return false
+  if (kind !== 'secret') return true
+  const { secrets, reservedSecrets } = lookupsOf(scope)
+  return !reservedSecrets().has(name) && isOwn(secrets().get(name))
 }
 
 /** Marks a field or label that cannot reach anything outside the stack. */
