@@ -192,6 +192,12 @@ function* checkConfig(spec: ConfigSpec): Problems {
   }
 }
 
+/** Validates a secret or config without its data, and throws an error for the first problem. */
+export function validateFileAnnotations(kind: 'secret' | 'config', file: Annotations): void {
+  throwFirst(checkPlainName(file))
+  throwFirst(checkOwnLabels(kind, file.labels))
+}
+
 /**
  * Validates the name and labels of a secret or config. Unlike service names, these names may
  * contain dots.

@@ -35,7 +35,7 @@ import type { StackState } from './state.ts'
 import type { StackPlan } from './steps.ts'
 
 export interface StackProposal {
-  readonly plan: StackPlan & Partial<Pick<DeploymentPlan, 'orphans'>>
+  readonly plan: StackPlan & Partial<Pick<DeploymentPlan, 'orphans' | 'content'>>
   /** The number of the revision that the commands apply. */
   readonly number: number
   readonly commands: readonly RevisionCommand[]

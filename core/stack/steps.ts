@@ -30,6 +30,7 @@ export type PlanStep =
   | ServiceStep
 
 export interface PlanRefusal {
+  /** The name is empty if the refusal is about a network, a secret or a config. */
   readonly service: string
   /** The path of the setting below the service in a Compose file. */
   readonly place: readonly string[]

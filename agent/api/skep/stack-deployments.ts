@@ -31,7 +31,7 @@ import { readBodyJson, readJson, sendJson } from '../http/request-context.ts'
 import { imageVolumeWarnings } from '../image-volume-warnings.ts'
 import { checkNetworkNames } from '../networks.ts'
 import { imageIdOf, inspectLocalImage } from '../proxy/digest.ts'
-import { rehearse, submitRevision } from './submit-revision.ts'
+import { rehearse, submitRevision, withContentRefusal } from './submit-revision.ts'
 
 /** The resolved files of the largest stack are about this large. */
 const requestBytesMax = 48 * 2 ** 20
@@ -47,7 +47,7 @@ type Propose = (view: View, state: StackState) => StackProposal
 
 export async function previewStack(call: ClusterRequestContext): Promise<void> {
   const { plan } = await proposalOf(call, await readDeployment(call))
-  sendJson(call, 200, formatPlan(plan))
+  sendJson(call, 200, formatPlan(await withContentRefusal(call, plan)))
 }
 
 export async function deployStack(call: ClusterRequestContext): Promise<void> {

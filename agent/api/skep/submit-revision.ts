@@ -3,6 +3,7 @@
 // also come before the first change.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { type ContentFault, contentFaults } from '../../../core/command/access/revision.ts'
 import { executeStep, nextBatch } from '../../../core/command/stack/steps.ts'
 import { failedPhaseOf, phaseOf } from '../../../core/object/rollout-phase.ts'
 import { revisionOf } from '../../../core/object/stack-revision.ts'
@@ -10,7 +11,7 @@ import type { StackProposal } from '../../../core/stack/proposal.ts'
 import { allManagersSupport, isInUse } from '../../../core/store/level.ts'
 import { historyOf } from '../../../core/store/stack-history.ts'
 import { systemClock } from '../../base/clock.ts'
-import { type ClusterRequestContext, unscoped } from '../cluster-context.ts'
+import { type ClusterRequestContext, stackOf, stackParam, unscoped } from '../cluster-context.ts'
 import { submitWithTerms } from './acme.ts'
 import { openRehearsal } from './rehearsal.ts'
 
@@ -19,6 +20,8 @@ interface Submission extends Pick<StackProposal, 'plan' | 'commands'> {
 }
 
 const pollMs = 50
+/** The check of this many services holds the main thread for about 30 ms. */
+const checkedPerTurnMax = 250
 
 /**
  * Resolves to the leader's warnings when all steps have been applied. Throws `not-supported` if the
@@ -33,6 +36,9 @@ export async function submitRevision(
   const { view } = unscoped(call.api).backend.stale()
   if (!isInUse(view, 'stack-revisions') && !allManagersSupport(view, 'stack-revisions'))
     throw unsupported()
+  // The leader repeats this check, unless it runs Skep 0.3.0.
+  const fault = await findFault(call, plan, { isPreview: false })
+  if (fault !== undefined) throw fault.error
   const isLarge = nextBatch(view, plan, 0).cursor !== undefined
   const warnings = isLarge ? await rehearse(call, submission) : []
   for (const command of commands) {
@@ -47,6 +53,41 @@ export async function submitRevision(
   }
   if (isLarge) await untilApplied(call, stack)
   return warnings
+}
+
+/** Adds the refusal that the content of a previewed deployment would get. Throws if it is invalid. */
+export async function withContentRefusal(
+  call: ClusterRequestContext,
+  plan: StackProposal['plan'],
+): Promise<StackProposal['plan']> {
+  const fault = await findFault(call, plan, { isPreview: true })
+  if (fault === undefined) return plan
+  const { kind, object, error } = fault
+  if (error.code === 'invalid-argument') throw error
+  // Clients take the statuses 403, 404 and 501 to mean that the manager is too old for previews.
+  const service = kind === 'service' ? object.name : ''
+  return { ...plan, refusals: [...plan.refusals, { service, place: [], message: error.message }] }
+}
+
+async function findFault(
+  call: ClusterRequestContext,
+  { content }: StackProposal['plan'],
+  { isPreview }: { readonly isPreview: boolean },
+): Promise<ContentFault | undefined> {
+  if (content === undefined) return undefined
+  const scope = { stack: stackParam(call), isConfined: stackOf(call) !== undefined, isPreview }
+  const { services, networks, files } = content
+  const count = Math.max(services.length, networks.length, files.length)
+  for (let from = 0; from < count; from += checkedPerTurnMax) {
+    await systemClock.sleep(0, call.signal)
+    const slice = <T>(all: readonly T[]): readonly T[] => all.slice(from, from + checkedPerTurnMax)
+    const [fault] = contentFaults(
+      { services: slice(services), networks: slice(networks), files: slice(files) },
+      { ...scope, view: unscoped(call.api).backend.stale().view },
+    )
+    if (fault !== undefined) return fault
+  }
+  return undefined
 }
 
 function unsupported(): CodedError {

@@ -56,6 +56,7 @@ export async function fetchPlan(
 export function refusalOf({ stack, refuse }: LoadedFiles, { Refusals }: PlanJson): CodedError {
   return refuse(
     Refusals.map(({ Service, Place, Message }) => {
+      if (Service === '') return { place: [], message: Message }
       const place = ['services', Service.slice(stack.length + 1), ...Place]
       return { place, message: `${formatPlace(place)}: ${Message}` }
     }),

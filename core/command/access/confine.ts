@@ -95,7 +95,7 @@ export function runConfined(
 }
 
 /** Returns the grants that a spec needs. A protection that the service already has needs none. */
-function changeNeeds(spec: ServiceSpec, scope: CommandScope): readonly string[] {
+export function changeNeeds(spec: ServiceSpec, scope: CommandScope): readonly string[] {
   const { predecessors } = scope
   const needs = serviceNeeds(spec, scope)
   const bare = withoutProtections(spec, (label) =>
@@ -185,7 +185,8 @@ function requestOf(
   }
 }
 
-function checkOwner(kind: NamedKind, spec: Annotations, scope: Scope): void {
+/** Throws `forbidden` unless the stack may have an object with this name and these labels. */
+export function checkOwner(kind: NamedKind, spec: Annotations, scope: Scope): void {
   const { stack } = scope
   const subject = `${kind} ${sanitizeText(spec.name, 80)}`.trimEnd()
   if (!belongsTo(spec, stack)) {
@@ -200,7 +201,12 @@ function checkOwner(kind: NamedKind, spec: Annotations, scope: Scope): void {
   throw new CodedError('forbidden', text)
 }
 
-function checkGrants(subject: string, needs: readonly string[], { view, stack }: Scope): void {
+/** Throws `forbidden` if the stack lacks one of the grants. */
+export function checkGrants(
+  subject: string,
+  needs: readonly string[],
+  { view, stack }: Scope,
+): void {
   const missing = missingGrants(needs, view.get('stack', stack)?.grants ?? [])
   if (missing.length === 0) return
   const list = formatGrants(missing)

@@ -18,12 +18,16 @@ import type { Draft } from '../../store/draft.ts'
 import { isInUse, requireCapability } from '../../store/level.ts'
 import {
   baseOf,
+  contentOf,
   historyOf,
+  partsOf,
   putHistory,
   putPart,
   removeUnusedParts,
 } from '../../store/stack-history.ts'
 import { describeAuthor } from '../access/audit.ts'
+import { rightsOf } from '../access/authored.ts'
+import { type ContentScope, checkContent } from '../access/revision.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { followedStack } from '../stack-source.ts'
@@ -37,7 +41,9 @@ const answerWarningsMax = 100
 export function uploadPart(
   draft: Draft,
   { stack, prefix, part }: Of<'stack.upload'>,
+  context: CommandContext,
 ): CommandAnswer {
+  checkContent(part.content, contentScope(draft, stack, context))
   const warnings = raiseLevel(draft)
   removeUnusedParts(draft, stack, prefix)
   putPart(draft, stack, part)
@@ -57,6 +63,7 @@ export function applyRevision(
   const ids = command.revisions.flatMap(({ parts }) => parts)
   if (ids.some((id) => draft.get('stack', id) === undefined)) throw outdated(stack)
   const deployment = intent === 'commit' ? resolvedDeployment(draft, stack) : undefined
+  checkRevisions(draft, command, context)
   let past = closeRollout(draft, stack)
   for (const revision of command.revisions) {
     const who = revision.origin.type === 'running' ? '' : describeAuthor(draft, author).who
@@ -113,6 +120,24 @@ function withRevision(past: Past, revision: Revision): Past {
   }
   const revisions = [...past.revisions.filter((each) => each !== old), next]
   return { ...past, revisions: revisions.sort((a, b) => a.number - b.number) }
+}
+
+/**
+ * Checks the command's own parts, and those that it shares with earlier revisions, which another author
+ * may have stored. Its uploaded parts were checked one by one, to keep each of the leader's turns short.
+ */
+function checkRevisions(draft: Draft, command: Of<'stack.apply'>, context: CommandContext): void {
+  const { stack } = command
+  const unchecked = new Set([...command.parts, ...partsOf(draft, stack)].map(({ id }) => id))
+  for (const revision of command.revisions) {
+    const parts = revision.parts.filter((id) => unchecked.delete(id))
+    checkContent(contentOf(draft, { parts }), contentScope(draft, stack, context))
+  }
+}
+
+function contentScope(draft: Draft, stack: string, { author }: CommandContext): ContentScope {
+  const isConfined = author !== undefined && rightsOf(draft, author, draft.nowMs).role === 'deploy'
+  return { view: draft, stack, isConfined }
 }
 
 function checkBase(draft: Draft, { stack, base }: Of<'stack.apply' | 'stack.inherit'>): void {

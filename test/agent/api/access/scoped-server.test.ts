@@ -266,6 +266,25 @@ t.test('the role deploy can preview only the changes of its own services', async
   t.equal((await preview('bank_web')).status, 404)
 })
 
+t.test('a preview and a deployment refuse the same content, without the leader', async (t) => {
+  const { api } = await openSite(t)
+  const shop = await openKey(t, api, deploy)
+  const submitted = t.capture(api.backend, 'submit', api.backend.submit)
+  const { ID } = await api.json('GET', '/configs/bank_web')
+  const Mounts = [{ Type: 'volume', Source: 'bank_data', Target: '/data' }]
+  for (const body of [
+    { Networks: [{ Name: 'wiki_default', Driver: 'overlay', Labels: inStack('shop') }] },
+    { Files: [{ Kind: 'config', ID, Name: 'bank_web', Labels: inStack('bank') }] },
+    { Services: [{ Spec: service('shop_db', { Mounts }) }] },
+  ]) {
+    const { Refusals } = await shop.json('POST', '/skep/stacks/shop/plan', body)
+    const answer = await shop.ask('POST', '/skep/stacks/shop/deploy', body)
+    t.strictSame([answer.status, JSON.parse(answer.body).message], [403, Refusals[0]?.Message])
+  }
+  t.equal((await api.ask('POST', '/skep/stacks/shop/plan', { Files: [{}] })).status, 400)
+  t.strictSame(submitted(), [])
+})
+
 t.test('the role admin may call every route', async (t) => {
   const { api } = await openSite(t)
   // The cluster must survive POST /swarm/leave, because the key is part of it.

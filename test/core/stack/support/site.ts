@@ -50,7 +50,8 @@ export interface Entry extends Parts {
 /** Maps the key of each service to its settings, or only to its image. The key "job" is a job. */
 export type Services = Readonly<Record<string, Entry | string>>
 
-export interface Options extends Partial<Pick<StackRequest, 'isPruning' | 'warnings'>> {
+export interface Options
+  extends Partial<Pick<StackRequest, 'isPruning' | 'warnings' | 'networks' | 'files'>> {
   readonly author?: Author
   readonly isGuarded?: boolean
   readonly timeoutMs?: number
@@ -116,8 +117,8 @@ export class Site {
           ...defined({ imageId: entry.imageId }),
         }
       }),
-      networks,
-      files,
+      networks: [...networks, ...(options.networks ?? [])],
+      files: [...files, ...(options.files ?? [])],
       isPruning: options.isPruning ?? true,
       spared: [],
       machine: 'laptop',
@@ -199,7 +200,7 @@ export class Site {
   }
 
   deny(...grants: string[]): void {
-    this.cluster.submit({ type: 'stack.deny', stack, grants })
+    this.cluster.submit(by(socket, { type: 'stack.deny', stack, grants }))
   }
 
   /** Maps the key of each service to the images of its running tasks. */
