@@ -80,7 +80,7 @@ export interface Rollout {
   readonly sinceIndex: number
   /** The revision that ran immediately before. */
   readonly replaced?: number
-  /** True if a service no longer had its spec of that revision, for example after a manual change. */
+  /** True if the stack had deviated from that revision, or has since lost a privilege or a grant. */
   readonly hadDrifted?: true
   /** The number of the revision's services that have been applied. It is absent when all have. */
   readonly cursor?: number

@@ -156,6 +156,9 @@ function actionOf(
   if (hasOtherImage(wanted, before)) return { action: 'update', isForced: true }
   const isFinished = ending === 'complete' && intent === 'deploy' && keepsImageVolumes(spec)
   const isForced = isRepeating && (ending === 'failed' || isFinished)
+  // No user has asked a return to start a service that the failed deployment has left stopped.
+  if (intent === 'return' && isStopped(stored) && isSameService(spec, before.spec))
+    return { action: 'keep', isForced: false }
   if (isStopped(stored) || !isSameService(spec, before.spec)) return { action: 'update', isForced }
   const isRetried = updateState.endsWith('paused') && (isRepeating || intent === 'rollback')
   const isDue =

@@ -27,9 +27,16 @@ const textCharactersMax = 300
 
 export type AuditOrigin = Pick<AuditRecord, 'authorId' | 'who' | 'from'>
 
+/** Stored revisions identify their authors by these two forms of name, so neither may change. */
+export const socketAuthorName = 'local socket'
+
+export function keyAuthorName(name: string): string {
+  return `key ${name}`
+}
+
 export function describeAuthor(view: View, author: Author): AuditOrigin {
   if (author.type === 'key') {
-    const who = `key ${view.get('credential', author.id)?.name}`
+    const who = keyAuthorName(view.get('credential', author.id)?.name ?? author.id)
     return { authorId: `key:${author.id}`, who, from: author.address }
   }
   const from = nodeName(view.get('node', author.nodeId) ?? { id: author.nodeId })
@@ -38,7 +45,7 @@ export function describeAuthor(view: View, author: Author): AuditOrigin {
   }
   return {
     authorId: author.type,
-    who: author.type === 'socket' ? 'local socket' : 'update policy',
+    who: author.type === 'socket' ? socketAuthorName : 'update policy',
     from,
   }
 }

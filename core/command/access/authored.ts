@@ -14,6 +14,7 @@ import type { CommandContext } from '../context.ts'
 import { type AuditOrigin, describeAuthor, writeAudit } from './audit.ts'
 import { checkAdminEdits, runConfined } from './confine.ts'
 import { type Outcome, runWatched } from './edits.ts'
+import { endExemptions } from './exemption.ts'
 import { authorOfCommand } from './roles.ts'
 import { usableKey } from './usable-key.ts'
 
@@ -30,7 +31,7 @@ export function runAuthored(
       `the role deploy for stack ${rights.stack} cannot change another stack`,
     )
   }
-  // A revision is only stored. Its steps come back to `runAs` one by one.
+  // A revision is checked as a whole (revision.ts), and its steps come back to `runAs` one by one.
   // A job changes nothing, and writes its own record.
   if (/^(stack\.(upload|apply|inherit)|job\.requested)$/.test(command.type))
     return runCommand(draft, command, { ...context, author })
@@ -43,6 +44,8 @@ export function runAuthored(
 export interface Actor {
   readonly rights: Rights
   readonly origin: AuditOrigin
+  /** True for the automatic return to what ran immediately before, which needs no grants. */
+  readonly isExempt?: boolean
 }
 
 /** Runs a command within the actor's rights, and records it in the audit trail. */
@@ -56,16 +59,17 @@ export function runAs<Type extends Command>(
   },
 ): CommandAnswer {
   const {
-    actor: { rights, origin },
+    actor: { rights, origin, isExempt = false },
     predecessors = [],
     random,
   } = context
   const run = (): Outcome => runWatched(draft, (watched) => runner(watched, command, context))
   const outcome =
     rights.role === 'deploy'
-      ? runConfined(draft, { command, stack: rights.stack, predecessors, run })
+      ? runConfined(draft, { command, stack: rights.stack, predecessors, isExempt, run })
       : run()
   const warnings = rights.role === 'deploy' ? [] : checkAdminEdits(draft, outcome.edits)
+  if (rights.role === 'admin') endExemptions(draft, outcome.edits)
   writeAudit(draft, { origin, command, outcome, random })
   return { ...outcome.answer, warnings: [...outcome.answer.warnings, ...warnings] }
 }

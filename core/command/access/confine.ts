@@ -26,10 +26,10 @@ import { checkSharedHosts } from './shared-hosts.ts'
 import {
   beyondGrantsWarning,
   delegatedStacks,
+  isMember,
   isMemberKind,
   memberNeeds,
   refuseOverlap,
-  type StackMember,
   specsOf,
 } from './stack.ts'
 
@@ -38,6 +38,8 @@ interface Confinement {
   readonly stack: string
   /** The services whose protections a step of a rollout continues. */
   readonly predecessors: readonly ServiceSpec[]
+  /** True if the command needs no grants. It is still confined to the stack's own objects. */
+  readonly isExempt: boolean
   readonly run: () => Outcome
 }
 
@@ -48,7 +50,7 @@ interface CommandScope extends Scope {
 /** Calls `run`, and throws `forbidden` if the command reaches beyond the stack and its grants. */
 export function runConfined(
   draft: Draft,
-  { command, stack, predecessors, run }: Confinement,
+  { command, stack, predecessors, isExempt, run }: Confinement,
 ): Outcome {
   const own = command.type === 'service.update' ? draft.get('service', command.id)?.spec : undefined
   const scope = {
@@ -56,7 +58,7 @@ export function runConfined(
     stack,
     predecessors: own === undefined ? predecessors : [own, ...predecessors],
   }
-  checkCommand(command, scope)
+  checkCommand(command, scope, { isExempt })
   const hosts = hostsOf(draft)
   const { answer, edits } = run()
   // Each service among the edits is checked, so its tasks may change too.
@@ -82,13 +84,13 @@ export function runConfined(
         )
       }
     }
-    if (!isMember(after)) continue
+    if (isExempt || !isMember(after)) continue
     const subject = `${after.kind} ${after.spec.name}`
     if (after.kind !== 'service') checkGrants(subject, memberNeeds(after, scope), scope)
     else if (before?.kind !== 'service' || before.spec !== after.spec)
       checkGrants(subject, changeNeeds(after.spec, scope), scope)
   }
-  checkSharedHosts(hosts, scope)
+  if (!isExempt) checkSharedHosts(hosts, scope)
   const warnings = edits.flatMap((edit) => dropLogins(draft, edit, command))
   for (const id of serviceIds) dropPrivilegedSpec(draft, id, scope)
   return { answer: { ...answer, warnings: [...answer.warnings, ...warnings] }, edits }
@@ -137,11 +139,11 @@ export function checkAdminEdits(draft: Draft, edits: readonly Edit[]): readonly 
   })
 }
 
-function isMember(object: Edit['after']): object is StackMember {
-  return object !== undefined && isMemberKind(object.kind)
-}
-
-function checkCommand(command: Command, scope: CommandScope): void {
+function checkCommand(
+  command: Command,
+  scope: CommandScope,
+  { isExempt }: Pick<Confinement, 'isExempt'>,
+): void {
   const [kind = ''] = command.type.split('.')
   if (!isMemberKind(kind)) return
   if ('id' in command) {
@@ -153,6 +155,7 @@ function checkCommand(command: Command, scope: CommandScope): void {
   const request = requestOf(command, scope)
   if (request === undefined) return
   checkOwner(kind, request.spec, scope)
+  if (isExempt) return
   // Only a valid spec has a bounded size, and the leader does nothing else while it computes needs.
   if (command.type === 'service.create' || command.type === 'service.update')
     validateService(command.spec)

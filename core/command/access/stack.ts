@@ -9,7 +9,7 @@ import { trackVolumes } from '../../control/volume/volumes.ts'
 import { type AccessCommand, stateOfKey } from '../../object/access/access-key.ts'
 import { isDnsName } from '../../object/meta.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
-import type { ObjectOf } from '../../object/object.ts'
+import type { ClusterObject, ObjectOf } from '../../object/object.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
 import { belongsTo, type Stack } from '../../object/stack.ts'
 import type { Draft, Unstamped } from '../../store/draft.ts'
@@ -29,6 +29,10 @@ const memberKinds: readonly NamedKind[] = ['service', 'network', 'secret', 'conf
 
 export function isMemberKind(kind: string): kind is NamedKind {
   return memberKinds.some((each) => each === kind)
+}
+
+export function isMember(object: ClusterObject | undefined): object is StackMember {
+  return object !== undefined && isMemberKind(object.kind)
 }
 
 /** Returns the stack's grants. If none are stored yet, these are the grants that it already uses. */

@@ -11,6 +11,7 @@ import { requireHistory, type StackProposal } from '../../stack/proposal.ts'
 import type { StackState } from '../../stack/state.ts'
 import { baseOf, contentOf } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
+import { restorableOf } from './restorable.ts'
 
 /** Throws `not-found` or `failed-precondition` if there is no such revision. */
 export function proposeRollback(
@@ -18,7 +19,7 @@ export function proposeRollback(
   state: StackState,
   asked: number | undefined,
 ): StackProposal {
-  const { stack } = state
+  const { stack, isConfined } = state
   const history = requireHistory(view, stack)
   const revision = revisionOf(history, asked ?? defaultTarget(view, state, history))
   if (revision === undefined) {
@@ -39,7 +40,8 @@ export function proposeRollback(
     isGuarded: false,
     ...options,
   }
-  const plan = planStack(state, contentOf(view, revision), options)
+  const { content, warnings } = restorableOf(revision, { view, stack, isConfined })
+  const plan = planStack(state, content, options)
   const { number, verdict } = revision
   const good = history.revisions.findLast(
     (each) => each.verdict === 'good' && each.number !== history.current,
@@ -51,7 +53,11 @@ export function proposeRollback(
       : [
           `Revision ${number} ${verdict === 'failed' ? 'has failed before' : 'has never proved itself'}.${other}`,
         ]
-  return { plan: { ...plan, warnings: [...doubt, ...plan.warnings] }, number, commands: [apply] }
+  return {
+    plan: { ...plan, warnings: [...doubt, ...warnings, ...plan.warnings] },
+    number,
+    commands: [apply],
+  }
 }
 
 /** If a user or another client has replaced tasks since, the last version is the current revision. */

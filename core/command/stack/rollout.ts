@@ -16,7 +16,8 @@
 // 3. A failure is acted on once, in the entry that records it. A return that is not possible then is never
 //    attempted later, when no operator expects it and the failed revision may have written data for days.
 // 4. A return is never followed by another return, so a stack cannot alternate between two revisions.
-// 5. A return gives its author no privilege that the stack did not have immediately before.
+// 5. A return gives its author no privilege that the stack did not have immediately before, and reaches
+//    no object that its author could not reach.
 
 import { present } from '../../base/assert.ts'
 import { defined } from '../../base/defined.ts'
@@ -31,14 +32,16 @@ import {
   isOf,
   withChanged,
 } from '../../control/source-deployment.ts'
-import type { Rights } from '../../object/access/author.ts'
+import type { Author, Rights } from '../../object/access/author.ts'
 import { isOpenRollout, phaseOf } from '../../object/rollout-phase.ts'
 import type { ServiceSpec } from '../../object/service.ts'
+import { belongsTo } from '../../object/stack.ts'
 import {
   fallbackOf,
   isBackward,
   type Revision,
   type RevisionCommand,
+  type RevisionService,
   type Rollout,
   revisionOf,
   type StackContent,
@@ -46,6 +49,7 @@ import {
 } from '../../object/stack-revision.ts'
 import { isExcused } from '../../object/task.ts'
 import { isSameService } from '../../spec/same-service.ts'
+import { isStopped } from '../../spec/stopped.ts'
 import { awaitedAfterBatch, inheritedAwaited } from '../../stack/awaited.ts'
 import {
   amended,
@@ -55,7 +59,7 @@ import {
   withProgress,
   withVerdict,
 } from '../../stack/history.ts'
-import { planStack } from '../../stack/plan.ts'
+import { hasOtherImage, planStack } from '../../stack/plan.ts'
 import { refusalText } from '../../stack/plan-json.ts'
 import { storedWarnings } from '../../stack/proposal.ts'
 import { runningService, type StackState, stackStateOf } from '../../stack/state.ts'
@@ -65,10 +69,15 @@ import type { Draft } from '../../store/draft.ts'
 import { contentOf, historyOf, putHistory, servicesOfStack } from '../../store/stack-history.ts'
 import { describeAuthor } from '../access/audit.ts'
 import { type Actor, rightsOf } from '../access/authored.ts'
+import { missingGrants } from '../access/grants.ts'
+import { serviceNeeds } from '../access/needs.ts'
+import { contentFaults } from '../access/revision.ts'
+import { lookupsOf } from '../access/scope.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { scheduleNotes } from '../service.ts'
 import { stopAwaiting } from '../volume/second-writers.ts'
+import { restorableOf } from './restorable.ts'
 import { executeStep, nextBatch, removeOldFiles, sealReleases } from './steps.ts'
 
 export interface RolloutScope {
@@ -93,7 +102,7 @@ export function startRollout(
     sinceIndex: draft.index,
     awaited: inheritedAwaited(draft, past, { stack, target, intent: settings.intent }),
     ...defined({ replaced: past.current }),
-    ...(hasDrifted(draft, past) && { hadDrifted: true }),
+    ...(hasDrifted(scope, past, settings) && { hadDrifted: true }),
   }
   return applyBatch(scope, { ...withCurrent(past, target), rollout }, 0)
 }
@@ -186,8 +195,7 @@ function applyBatch(scope: RolloutScope, history: StackHistory, done: number): r
   const context = { ...scope.context, stack, intent: rollout.intent, actor }
   // Each batch is planned again, because the services and the author's grants may have changed.
   const state = stackStateOf(draft, stack, actor.rights.role === 'deploy')
-  const content = contentOf(draft, currentRevision(history))
-  const plan = planRollout(draft, history, state, content)
+  const { plan, content } = planRollout(draft, history, state)
   const before = servicesOfStack(draft, stack)
   const { steps, cursor } = nextBatch(draft, plan, done)
   const warnings = steps.flatMap((step) => executeStep(draft, step, context))
@@ -210,28 +218,39 @@ function planRollout(
   draft: Draft,
   history: StackHistory,
   state: StackState,
-  content: StackContent,
-): StackPlan {
+): { readonly plan: StackPlan; readonly content: StackContent } {
   const { intent, isRepeating, replaced } = history.rollout
+  const revision = currentRevision(history)
+  const { content, warnings } = isBackward(intent)
+    ? restorableOf(revision, { view: draft, stack: state.stack, isConfined: state.isConfined })
+    : { content: contentOf(draft, revision), warnings: [] }
   // No user reviews a return, so it must not drop a protection that the failed revision has added.
   const undone = intent === 'return' ? specsIn(draft, history, replaced) : []
   const plan = planStack(state, content, { intent, isRepeating, undone })
   // No manager has checked the plan of a return, and a secret may have been removed since any other check.
   if (plan.refusals.length > 0) throw new CodedError('conflict', refusalText(plan))
-  return plan
+  return { plan: { ...plan, warnings: [...warnings, ...plan.warnings] }, content }
 }
 
 /** Returns the rights with which the steps run, and the name that the audit trail shows for them. */
-function actorOf({ draft, stack }: RolloutScope, { author, intent, isExempt }: Rollout): Actor {
+function actorOf(scope: RolloutScope, { author, intent, isExempt }: Rollout): Actor {
+  const { draft } = scope
   const origin = describeAuthor(draft, author)
   const who = intent === 'return' ? `rollback for ${origin.who}` : origin.who
-  // A source's attempt is over as soon as its revision is stored, so `rightsOf` would refuse it.
-  const rights: Rights = isExempt
-    ? { role: 'admin' }
-    : author.type === 'source'
-      ? { role: 'deploy', stack }
+  // A source's attempt is over as soon as its revision is stored, so `rightsOf` would refuse it. An exempt
+  // return outlives its key, because half a revision must not stay when the key is removed.
+  const rights =
+    isExempt || author.type === 'source'
+      ? originalRights(scope, author)
       : rightsOf(draft, author, draft.nowMs)
-  return { rights, origin: { ...origin, who } }
+  return { rights, origin: { ...origin, who }, isExempt: isExempt === true }
+}
+
+/** Returns the rights with which the author has started a rollout, even if they have ended since. */
+function originalRights({ draft, stack }: RolloutScope, author: Author): Rights {
+  if (author.type === 'socket') return { role: 'admin' }
+  const key = author.type === 'key' ? draft.get('credential', author.id) : undefined
+  return key?.type === 'key' ? key.rights : { role: 'deploy', stack }
 }
 
 /**
@@ -357,12 +376,28 @@ function startReturn(scope: RolloutScope, history: StackHistory, target: number)
     putHistory(draft, stack, { ...history, rollout: { ...rollout, returnProblem } })
 }
 
-/** Reports whether a service of the current revision has been removed or has another spec. */
-function hasDrifted(draft: Draft, past: Past): boolean {
-  return specsIn(draft, past, past.current).some((spec) => {
-    const service = draft.named('service', spec.name)
-    return service === undefined || !isSameService(spec, runningService(draft, service).spec)
-  })
+/** Reports whether a return to the current revision could bring back something that does not run now. */
+function hasDrifted(scope: RolloutScope, past: Past, { author }: RolloutSettings): boolean {
+  const { draft: view, stack } = scope
+  const revision = revisionOf(past, past.current)
+  if (revision === undefined) return false
+  const isConfined = originalRights(scope, author).role === 'deploy'
+  const access = { view, stack, isConfined, lookups: lookupsOf({ view, stack }) }
+  const { content } = restorableOf(revision, access)
+  const grants = view.get('stack', stack)?.grants ?? []
+  const isChanged = (stored: RevisionService): boolean => {
+    const service = view.named('service', stored.spec.name)
+    if (service === undefined) return true
+    const running = runningService(view, service)
+    if (!isSameService(stored.spec, running.spec) || hasOtherImage(stored, running)) return true
+    // A revision describes a stopped service as if it ran, so a return could start it.
+    if (!isConfined || !isStopped(service.spec)) return false
+    return missingGrants(serviceNeeds(service.spec, access), grants).length > 0
+  }
+  if (content.services.some(isChanged)) return true
+  return [...contentFaults({ ...content, services: [] }, access)].some(
+    ({ object, error }) => error.code === 'forbidden' && belongsTo(object, stack),
+  )
 }
 
 function currentRevision(history: StackHistory): Revision {

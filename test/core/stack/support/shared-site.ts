@@ -6,7 +6,11 @@ import type { Author } from '../../../../core/object/access/author.ts'
 import type { Labels } from '../../../../core/object/meta.ts'
 import { namespaceLabel } from '../../../../core/object/name-scope.ts'
 import type { NetworkSpec } from '../../../../core/object/network.ts'
-import type { RevisionFile } from '../../../../core/object/stack-revision.ts'
+import {
+  type RevisionFile,
+  revisionOf,
+  type StackContent,
+} from '../../../../core/object/stack-revision.ts'
 import { by, networkSpec, secretSpec, serviceSpec, socket } from '../../command/access/support.ts'
 import { type Entry, Site, stack } from './site.ts'
 
@@ -37,6 +41,19 @@ export class SharedSite extends Site {
   file(kind: RevisionFile['kind'], name: string): RevisionFile {
     const { id, spec } = present(this.cluster.view.named(kind, name), name)
     return { kind, id, name, labels: spec.labels }
+  }
+
+  /** Adds networks and files to the current revision without any check, as Skep 0.3.0 stored them. */
+  storeUnchecked(content: Partial<Pick<StackContent, 'networks' | 'files'>>): this {
+    const [id = ''] = revisionOf(this.history, this.history.current)?.parts ?? []
+    Object.assign(present(this.cluster.view.get('stack', id)?.part, 'the part'), content)
+    return this
+  }
+
+  removeKey(): void {
+    const { author } = this
+    if (author.type === 'key')
+      this.cluster.submit(by(socket, { type: 'key.remove', id: author.id }))
   }
 
   /** Lets an administrator add labels to a config. */
