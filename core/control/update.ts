@@ -21,6 +21,7 @@ import { takesNewTasks } from './global.ts'
 import { restoredImageIds } from './image-ids.ts'
 import { withImageRollback } from './image-rollback.ts'
 import { hasLostClaims } from './rollback-claims.ts'
+import { withLoginFor } from './rollback-login.ts'
 import {
   fitsAfterStopping,
   isDirty,
@@ -453,7 +454,7 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
   const { cause, failed = [] } = reason
   const rolled = putSpec(pass.draft, {
     service: withImageRollback(
-      { ...service, ...restoredImageIds(service, spec) },
+      { ...withLoginFor(service, spec), ...restoredImageIds(service, spec) },
       {
         target: spec,
         isRejected: failed.some(

@@ -68,7 +68,7 @@ export function loginFields(json: unknown): LoginFields {
 export function parseRegistryAuth(header: string | undefined): RegistryLogin | undefined {
   if (header === undefined || header === '') return undefined
   try {
-    return readLogin(readJson(decodeText(decodeUrlBase64(header) ?? new Uint8Array()) ?? ''))
+    return readLogin(decodeHeader(header))
   } catch (cause) {
     const text = 'X-Registry-Auth is not base64-encoded JSON: log in again'
     throw new CodedError('bad-request', text, { cause })
@@ -132,6 +132,16 @@ export function findLogin<T>(logins: Readonly<Record<string, T>>, registry: stri
   const names = [wanted === 'docker.io' ? hubAddress : wanted, ...Object.keys(logins)]
   const name = names.find((each) => registryOf(each) === wanted && Object.hasOwn(logins, each))
   return name === undefined ? undefined : logins[name]
+}
+
+/** Returns the registry that X-Registry-Auth names, or undefined if it names none or is malformed. */
+export function registryOfAuth(header: string): string | undefined {
+  const address = hasLogin(header) && loginFields(decodeHeader(header))['serveraddress']
+  return typeof address === 'string' && address !== '' ? registryOf(address) : undefined
+}
+
+function decodeHeader(header: string): unknown {
+  return readJson(decodeText(decodeUrlBase64(header) ?? new Uint8Array()) ?? '')
 }
 
 /** Decodes standard or URL-safe base64, with or without padding. */

@@ -2,10 +2,11 @@
 // the command has written, so creations, updates and rollbacks share one rule. An earlier check of
 // the command itself keeps its errors from revealing anything about other stacks.
 
+import { defined } from '../../base/defined.ts'
 import { equal } from '../../base/equal.ts'
 import { CodedError, hasCode } from '../../base/error.ts'
-import type { ServiceId } from '../../base/id.ts'
 import { sanitizeText } from '../../base/text.ts'
+import { isTaskChange } from '../../control/slots.ts'
 import type { Annotations } from '../../object/meta.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import { versionLabel } from '../../object/secret.ts'
@@ -92,7 +93,8 @@ export function runConfined(
   }
   if (!isExempt) checkSharedHosts(hosts, scope)
   const warnings = edits.flatMap((edit) => dropLogins(draft, edit, command))
-  for (const id of serviceIds) dropPrivilegedSpec(draft, id, scope)
+  for (const { before } of edits)
+    if (before?.kind === 'service') dropPrivilegedSpecs(draft, before, scope)
   return { answer: { ...answer, warnings: [...answer.warnings, ...warnings] }, edits }
 }
 
@@ -110,12 +112,19 @@ export function changeNeeds(spec: ServiceSpec, scope: CommandScope): readonly st
 }
 
 /** An automatic rollback may restore what ran immediately before, but no older privileges. */
-function dropPrivilegedSpec(draft: Draft, id: ServiceId, scope: CommandScope): void {
-  const service = draft.get('service', id)
-  if (service?.healthySpec === undefined || equal(service.healthySpec, service.previousSpec)) return
-  const { healthySpec, ...rest } = service
+function dropPrivilegedSpecs(draft: Draft, before: Service, scope: CommandScope): void {
+  const service = draft.get('service', before.id)
+  if (service === undefined) return
   const grants = draft.get('stack', scope.stack)?.grants ?? []
-  if (missingGrants(changeNeeds(healthySpec, scope), grants).length > 0) draft.put<Service>(rest)
+  const isPrivileged = (spec: ServiceSpec | undefined): boolean =>
+    spec !== undefined && missingGrants(changeNeeds(spec, scope), grants).length > 0
+  const { previousSpec: previous, healthySpec: healthy, ...rest } = service
+  // A repeated spec keeps an older previous spec, although its new tasks can fail and roll back to it.
+  const isOlder = previous !== before.spec && isTaskChange(before.spec, service.spec)
+  const previousSpec = isOlder && isPrivileged(previous) ? before.spec : previous
+  const healthySpec = !equal(healthy, previousSpec) && isPrivileged(healthy) ? undefined : healthy
+  if (previousSpec !== previous || healthySpec !== healthy)
+    draft.put<Service>({ ...rest, ...defined({ previousSpec, healthySpec }) })
 }
 
 /**

@@ -143,11 +143,11 @@ function putService(draft: Draft, step: ServiceStep, context: StepContext): read
   const before = serviceOf(draft, step.before.id)
   const { id, version } = before
   const command = { type: 'service.update', id, version, rollback: false, ...fields } as const
-  const { warnings } = runAs(draft, command, updateService, around)
+  const isRepeated = step.action === 'repeat'
+  const { warnings } = runAs(draft, command, isRepeated ? repeatService : updateService, around)
   const after = serviceOf(draft, id)
-  if (step.action === 'repeat') {
-    draft.put<Service>({ ...after, ...defined({ previousSpec: before.previousSpec }) })
-  } else if (
+  if (
+    !isRepeated &&
     isBackward(context.intent) &&
     after.job === undefined &&
     isTaskChange(before.spec, after.spec)
@@ -158,6 +158,14 @@ function putService(draft: Draft, step: ServiceStep, context: StepContext): read
     draft.put<Service>({ ...after, updateStatus, healthySpec: after.spec })
   }
   return warnings
+}
+
+/** Sends an unchanged spec again, and keeps the target of `service rollback`. */
+const repeatService: typeof updateService = (draft, command) => {
+  const { previousSpec } = serviceOf(draft, command.id)
+  const answer = updateService(draft, command)
+  draft.put<Service>({ ...serviceOf(draft, command.id), ...defined({ previousSpec }) })
+  return answer
 }
 
 /** Taking something from a service needs no grant, and the service's own update follows. */

@@ -2,9 +2,11 @@
 
 import t from 'tap'
 import { asId } from '../../../core/base/id.ts'
+import { formatRegistryAuth } from '../../../core/spec/registry-login.ts'
+import { withContainer } from '../../../core/spec/same-service.ts'
 import { isStopped, withStop } from '../../../core/spec/stopped.ts'
 import { by, keyAuthor, keyCommand, networkSpec, socket } from '../command/access/support.ts'
-import { create, update } from '../machine/support/one-service.ts'
+import { create, running, update } from '../machine/support/one-service.ts'
 import { count, historyJson, many, outcomeOf } from './support/outcome.ts'
 import { labelledNetwork, privileged, SharedSite } from './support/shared-site.ts'
 import { type Options, specOf } from './support/site.ts'
@@ -114,3 +116,56 @@ t.test('the half-applied revision of a removed key is undone', async (t) => {
   site.removeKey()
   t.equal(count(site.run(10), 'good:1'), 110)
 })
+
+const selfRollback = { update: { parallelism: 1, failureAction: 'rollback' } } as const
+
+t.test("a service's own rollback does not restore a privilege from two versions ago", async (t) => {
+  const site = new SharedSite().settle({ web: privileged })
+  const web = {
+    image: 'good:2',
+    task: { restart: { condition: 'none' } },
+    rest: selfRollback,
+  } as const
+  const crash = (): void => {
+    for (const { id } of running(site.cluster, site.service('web').id)) site.cluster.kill(id, 1)
+  }
+  site.settle({ web })
+  crash()
+  site.run(30).deploy({ web }, { author: site.author })
+  site.run(2)
+  crash()
+  t.notOk(hasPrivilege(site.run(30)))
+})
+
+for (const [registry, isKept] of [
+  ['private.example', false],
+  ['public.example', true],
+] as const) {
+  t.test(`a service's own rollback sends the login for ${registry} only there`, async (t) => {
+    const site = new SharedSite()
+    site.settle(
+      { web: { image: 'public.example/good', rest: selfRollback } },
+      { author: site.author },
+    )
+    const login = { user: 'ann', password: 'hush', identityToken: '', registryToken: '' }
+    const registryAuth = formatRegistryAuth(login, registry)
+    const { id, version, spec: old } = site.service('web')
+    const spec = withContainer(old, { image: 'private.example/good' })
+    site.cluster.submit({
+      type: 'service.update',
+      id,
+      version,
+      spec,
+      registryAuth,
+      rollback: false,
+    })
+    for (const task of running(site.run(2).cluster, id)) site.cluster.kill(task.id, 1)
+    t.strictSame(
+      running(site.run(30).cluster, id).map((task) => [
+        task.spec.container.image,
+        task.registryAuth,
+      ]),
+      [['public.example/good', isKept ? registryAuth : undefined]],
+    )
+  })
+}
