@@ -85,6 +85,34 @@ export const limits = {
   /** The maximum nesting depth of a request. A stack, which is the deepest one, has eleven levels. */
   jsonDepthMax: 64,
   /**
+   * The maximum size of an ordinary request. A config with 1000 KiB of data takes less than half of the
+   * bytes in base64.
+   */
+  requestBytesMax: 4 * 1024 * 1024,
+  /** The maximum number of values in any request. 2,000 services with 150 variables each have fewer. */
+  requestValuesMax: 400_000,
+  /** The maximum length of a name, a path or a similar field. Linux allows 4,096 bytes for a path. */
+  fieldCharactersMax: 16 * 1024,
+  /**
+   * The maximum number of mounts, networks, constraints or similar items of a service. The scheduler
+   * examines each of them for every node.
+   */
+  serviceItemsMax: 1_000,
+  /** The limit of the lists that have two or three items in practice, such as a network's subnets. */
+  shortListItemsMax: 64,
+  /**
+   * The maximum size of a stack's request, and its number of services or networks. The leader plans a
+   * whole stack without a pause, and a manager with 512 MB must hold several of its revisions.
+   */
+  stackBytesMax: 16 * 1024 * 1024,
+  stackMembersMax: 2_000,
+  /** The limits on the sum of all tasks of a service or stack. See core/spec/workload.ts. */
+  workloadBytesMax: 32 * 1024 * 1024,
+  workloadValuesMax: 1_000_000,
+  workloadAttachmentsMax: 20_000,
+  workloadTemplateStepsMax: 250_000,
+  workloadWordsMax: 50_000,
+  /**
    * The maximum number of services that one service can depend on. Each dependency is checked while
    * tasks are waiting.
    */

@@ -9,10 +9,12 @@
 //
 // Parsing follows Go's encoding/json, which Docker clients expect. Names are case-insensitive, null
 // means absent, later keys win, and unknown keys are ignored (the caller can collect them). Keys
-// are written in the order of the table.
+// are written in the order of the table. Every list, map and string has a limit from limits.ts, which is
+// checked before any of its items is read.
 
 import { decodeBase64, encodeBase64 } from './base64.ts'
 import { CodedError } from './error.ts'
+import { limits } from './limits.ts'
 
 /** A position in a JSON document, such as "Spec.TaskTemplate.Env[2]". */
 export interface Path {
@@ -89,13 +91,31 @@ function describe(value: unknown): string {
   return `a ${typeof value}`
 }
 
-export const string: Codec<string> = {
-  parse(value, path) {
-    if (typeof value !== 'string') throw wrongType(path, 'a string', value)
-    return value
-  },
-  format: (value) => value,
+/** The name of an entry in `limits`. A schema takes a name instead of a number, which could be infinite. */
+export type Limit = Extract<keyof typeof limits, `${string}Max`>
+
+function checkCount(path: Path, count: number, limit: Limit): void {
+  if (count <= limits[limit]) return
+  throw badField(path, `has ${count} items, but the limit is ${limits[limit]}: use fewer`)
 }
+
+/** Returns a codec for a string whose length has the given limit. */
+export function text(limit: Limit): Codec<string> {
+  return {
+    parse(value, path) {
+      if (typeof value !== 'string') throw wrongType(path, 'a string', value)
+      if (value.length <= limits[limit]) return value
+      const what = `has ${value.length} characters, but the limit is ${limits[limit]}: shorten it`
+      throw badField(path, what)
+    },
+    format: (value) => value,
+  }
+}
+
+/** A name, a path or a similar field. */
+export const string: Codec<string> = text('fieldCharactersMax')
+/** Content, such as a variable or a file. Its object has a lower limit, with a more helpful message. */
+export const content: Codec<string> = text('requestBytesMax')
 
 /**
  * Returns a codec for an ID. Whether the object exists is checked later, when the ID is looked up.
@@ -161,7 +181,7 @@ export const durationNs: Codec<number> = int64
 /** Encodes bytes as padded base64 (RFC 4648 section 4), as Go does for []byte. */
 export const bytes: Codec<Uint8Array> = {
   parse(value, path) {
-    const decoded = decodeBase64(string.parse(value, path))
+    const decoded = decodeBase64(content.parse(value, path))
     if (decoded === undefined) throw badField(path, 'must be base64 with padding')
     return decoded
   },
@@ -172,10 +192,11 @@ export const bytes: Codec<Uint8Array> = {
 export const anything: Codec<unknown> = { parse: (value) => value, format: (value) => value }
 
 /** Returns a codec for an array. Null items are rejected. */
-export function array<T>(item: Codec<T>): Codec<readonly T[]> {
+export function array<T>(item: Codec<T>, limit: Limit): Codec<readonly T[]> {
   return {
     parse(value, path) {
       if (!Array.isArray(value)) throw wrongType(path, 'an array', value)
+      checkCount(path, value.length, limit)
       return value.map((entry, index) => item.parse(entry, itemPath(path, index)))
     },
     format: (value) => value.map(item.format),
@@ -186,13 +207,14 @@ export function array<T>(item: Codec<T>): Codec<readonly T[]> {
  * Returns a codec for a map with arbitrary keys, which are written in sorted order. The key
  * `__proto__` is rejected, because some serialization formats cannot carry that key.
  */
-export function record<T>(item: Codec<T>): Codec<Readonly<Record<string, T>>> {
+export function record<T>(item: Codec<T>, limit: Limit): Codec<Readonly<Record<string, T>>> {
   return {
     parse(value, path) {
       const entries = Object.entries(objectOf(value, path))
+      checkCount(path, entries.length, limit)
       return Object.fromEntries(
         entries.map(([key, entry]) => {
-          const at = itemPath(path, quote(key))
+          const at = itemPath(path, quote(string.parse(key, path)))
           if (key === '__proto__') throw badField(at, 'this name cannot be used')
           return [key, item.parse(entry, at)]
         }),
@@ -206,12 +228,16 @@ export function record<T>(item: Codec<T>): Codec<Readonly<Record<string, T>>> {
 }
 
 /** A codec for a map of strings. As in Go, null is parsed as the empty string. */
-export const labels: Codec<Readonly<Record<string, string>>> = record({
-  parse: (value, path) => (value === null ? '' : string.parse(value, path)),
-  format: (value) => value,
-})
+export const labels: Codec<Readonly<Record<string, string>>> = record(
+  {
+    parse: (value, path) => (value === null ? '' : content.parse(value, path)),
+    format: (value) => value,
+  },
+  'listItemsMax',
+)
 
-export const strings: Codec<readonly string[]> = array(string)
+export const strings: Codec<readonly string[]> = array(string, 'listItemsMax')
+export const contents: Codec<readonly string[]> = array(content, 'listItemsMax')
 
 /** Returns a codec for a string that must be one of `values`. */
 export function word<const T extends string>(

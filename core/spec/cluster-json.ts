@@ -129,7 +129,7 @@ const sentJson = object<Sent>({
     'CAConfig',
     object<Sent['ca']>({
       nodeCertExpiryNs: unlessZero('NodeCertExpiry', durationNs),
-      externalCas: unlessZero('ExternalCAs', array(anything)),
+      externalCas: unlessZero('ExternalCAs', array(anything, 'shortListItemsMax')),
       signingCert: unlessZero('SigningCACert', string),
       signingKey: unlessZero('SigningCAKey', string),
       forceRotate: unlessZero('ForceRotate', uint64),

@@ -65,7 +65,7 @@ const createJson = object<CreateRequest>({
     object<CreateIpam>({
       driver: always('Driver', string, ''),
       options: always('Options', labels, {}),
-      configs: always('Config', array(createConfigJson), []),
+      configs: always('Config', array(createConfigJson, 'shortListItemsMax'), []),
     }),
   ),
   options: always('Options', labels, {}),

@@ -108,7 +108,7 @@ const endpointSpecJson: Codec<EndpointSpec> = object<EndpointSpec>({
     }),
     'vip',
   ),
-  ports: omitZero('Ports', array(portJson), []),
+  ports: omitZero('Ports', array(portJson, 'portsMax'), []),
 })
 
 interface Wire extends Omit<ServiceSpec, 'hasOwnNetworks'> {

@@ -46,7 +46,7 @@ const limitsJson = object<ResourceLimits>({
 const reservationsJson = object<ResourceReservations>({
   nanoCpus: unlessZero('NanoCPUs', int64),
   memoryBytes: unlessZero('MemoryBytes', int64),
-  generic: unlessZero('GenericResources', array(genericResourceJson)),
+  generic: unlessZero('GenericResources', array(genericResourceJson, 'serviceItemsMax')),
 })
 
 const resourcesJson = object<Exclude<TaskSpec['resources'], undefined>>({
@@ -79,11 +79,14 @@ const preferenceJson = object<{ readonly spread?: Preference }>({
 })
 
 /** As in Docker, placement preferences without a strategy are dropped. */
-const preferencesJson: Codec<readonly Preference[]> = mapped(array(preferenceJson), {
-  parse: (list): readonly Preference[] =>
-    list.flatMap(({ spread }) => (spread === undefined ? [] : [spread])),
-  format: (list) => list.map((spread) => ({ spread })),
-})
+const preferencesJson: Codec<readonly Preference[]> = mapped(
+  array(preferenceJson, 'shortListItemsMax'),
+  {
+    parse: (list): readonly Preference[] =>
+      list.flatMap(({ spread }) => (spread === undefined ? [] : [spread])),
+    format: (list) => list.map((spread) => ({ spread })),
+  },
+)
 
 const platformJson = object<Partial<Platform>>({
   architecture: unlessZero('Architecture', string),
@@ -91,10 +94,10 @@ const platformJson = object<Partial<Platform>>({
 })
 
 const placementJson = object<Placement>({
-  constraints: unlessZero('Constraints', strings),
+  constraints: unlessZero('Constraints', array(string, 'serviceItemsMax')),
   preferences: unlessZero('Preferences', preferencesJson),
   maxReplicas: unlessZero('MaxReplicas', uint64),
-  platforms: unlessZero('Platforms', array(platformJson)),
+  platforms: unlessZero('Platforms', array(platformJson, 'serviceItemsMax')),
 })
 
 const networkAttachmentJson = object<NetworkAttachmentSpec>({
@@ -104,8 +107,10 @@ const networkAttachmentJson = object<NetworkAttachmentSpec>({
 })
 
 /** This codec is exported for the deprecated field ServiceSpec.Networks. */
-export const networkAttachmentsJson: Codec<readonly NetworkAttachmentSpec[]> =
-  array(networkAttachmentJson)
+export const networkAttachmentsJson: Codec<readonly NetworkAttachmentSpec[]> = array(
+  networkAttachmentJson,
+  'serviceItemsMax',
+)
 
 const containerField: Field<ContainerSpec, never> = {
   name: 'ContainerSpec',

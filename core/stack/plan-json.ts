@@ -31,7 +31,7 @@ const serviceJson = object<Pick<RevisionService, 'spec' | 'registryAuth'>>({
     parse: (value, path) => serviceSpecJson.parse(value ?? {}, path),
     format: (spec) => spec && serviceSpecJson.format(spec),
   },
-  registryAuth: unlessZero('RegistryAuth', string),
+  registryAuth: unlessZero('RegistryAuth', schema.text('loginCharactersMax')),
 })
 
 const fileJson = object<RevisionFile>({
@@ -49,15 +49,19 @@ const fileJson = object<RevisionFile>({
 })
 
 const requestJson = object<DeployRequest>({
-  services: always('Services', array(serviceJson), []),
-  networks: always('Networks', array({ ...schema.anything, parse: parseNetworkSpec }), []),
-  files: always('Files', array(fileJson), []),
+  services: always('Services', array(serviceJson, 'stackMembersMax'), []),
+  networks: always(
+    'Networks',
+    array({ ...schema.anything, parse: parseNetworkSpec }, 'stackMembersMax'),
+    [],
+  ),
+  files: always('Files', array(fileJson, 'listItemsMax'), []),
   isPruning: always('Prune', boolean, false),
   spared: always('Spared', strings, []),
   machine: always('Machine', string, ''),
   directory: always('Directory', string, ''),
   isNameImplied: always('NameImplied', boolean, false),
-  warnings: always('Warnings', strings, []),
+  warnings: always('Warnings', schema.contents, []),
   isGuarded: always('RollbackOnFailure', boolean, false),
   timeoutNs: unlessZero('Timeout', schema.uint64),
 })
@@ -110,16 +114,21 @@ export interface PlanJson {
   }[]
 }
 
-export function formatPlan({
-  steps,
-  orphans = [],
-  warnings,
-  refusals,
-}: StackProposal['plan']): PlanJson {
+/** Returns the steps that a user sees. */
+export function shownSteps({ steps }: StackPlan): readonly PlanStep[] {
   const isIdle = (step: PlanStep): boolean =>
     step.type === 'service' && step.action === 'keep' && step.wanted.isUnlisted === true
+  return steps.filter((step) => !isIdle(step))
+}
+
+/** Formatting the steps takes most of the time, so a server does that in advance, with pauses. */
+export function formatPlan(
+  plan: StackProposal['plan'],
+  Steps: readonly StepJson[] = shownSteps(plan).map(formatStep),
+): PlanJson {
+  const { orphans = [], warnings, refusals } = plan
   return {
-    Steps: steps.filter((step) => !isIdle(step)).map(formatStep),
+    Steps,
     Orphans: orphans,
     Warnings: [...new Set(warnings)],
     Refusals: refusals.map((each) => ({

@@ -6,6 +6,7 @@
 //     number: count(1, 65_535),
 //   })
 
+import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { asId, idLength, isId } from '../../core/base/id.ts'
 import { sanitizeText } from '../../core/base/text.ts'
@@ -36,6 +37,8 @@ export type Fields = Readonly<Record<string, unknown>>
 
 /** JavaScript dates are limited to 100 million days before or after 1970 (ECMA-262, 21.4.1.1). */
 const timeMsMax = 8.64e15
+/** No schema may allow a longer list. The longest ones are in the index of a backup repository. */
+const listItemsMax = 1 << 24
 
 /**
  * Returns a schema for an object with the fields that `shape` lists. The validated object has its
@@ -92,6 +95,7 @@ export function withDefault<T>(schema: Schema<T>, fallback: T): Schema<T> {
  * the name of the list.
  */
 export function list<T>(item: Schema<T>, max: number, itemName?: string): Schema<readonly T[]> {
+  assert(max <= listItemsMax, 'a list has a real limit')
   return (value, name) => {
     if (!Array.isArray(value)) throw wrongType(name, 'a list', value)
     if (value.length > max) {

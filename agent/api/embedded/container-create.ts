@@ -143,7 +143,9 @@ function accessOf(
     capabilityDrop: words(host['CapDrop']),
     privileges: privilegesOf(words(host['SecurityOpt'])),
     ...defined({ appArmorProfile: appArmorOf(words(host['SecurityOpt'])) }),
-    ulimits: parseAs(array(ulimitJson), list(host['Ulimits']), { name: 'Ulimits' }),
+    ulimits: parseAs(array(ulimitJson, 'serviceItemsMax'), list(host['Ulimits']), {
+      name: 'Ulimits',
+    }),
     ...defined({ oomScoreAdj: number(host['OomScoreAdj']) || undefined }),
   }
 }

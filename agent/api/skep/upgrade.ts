@@ -47,7 +47,7 @@ const agentFile = object<AgentFile>({
 })
 
 const upgradeRequest = object<UpgradeRequest>({
-  files: always('Files', array(agentFile), []),
+  files: always('Files', array(agentFile, 'shortListItemsMax'), []),
   nodes: always('Nodes', strings, []),
   skip: always('Skip', strings, []),
   monitorNs: given('Monitor', durationNs),

@@ -97,7 +97,7 @@ export async function cloneRequest(
   // The built-in runtime ignores a VOLUME below a task's named volume, but not for other containers.
   const mounted = list(original['Mounts']).map((mount) => record(mount)['Destination'])
   const nested = findNestedVolumes(
-    parseAs(array(mountJson), mounts, { name: 'Mounts' }),
+    parseAs(array(mountJson, 'listItemsMax'), mounts, { name: 'Mounts' }),
     imageVolumes.filter((path) => !mounted.includes(cleanPath(path))),
   ).map((volume) => mountJson.format(subpathMount(volume)))
   const Mounts = (

@@ -115,7 +115,7 @@ t.test('an error names the path and the type of the invalid value', async (t) =>
     [bytes as Codec<unknown>, 'eA', 'T: must be base64 with padding'],
     [labels as Codec<unknown>, { a: {} }, 'T["a"]: must be a string, but is an object'],
     [
-      record(number) as Codec<unknown>,
+      record(number, 'labelsMax') as Codec<unknown>,
       JSON.parse('{"__proto__": 1}'),
       'T["__proto__"]: this name cannot be used',
     ],
@@ -151,7 +151,7 @@ t.test('a union member is selected by the key that is present', async (t) => {
 })
 
 t.test('a mapped codec converts in both directions', async (t) => {
-  const doubled = mapped(array(number), {
+  const doubled = mapped(array(number, 'listItemsMax'), {
     parse: (list) => list.map((value) => value * 2),
     format: (list) => list.map((value) => value / 2),
   })
