@@ -41,6 +41,25 @@ export function memoized<Of extends object, Result extends object | boolean>(
   }
 }
 
+/** Returns the items of an immutable list as a set, for a list that is searched many times. */
+export const setOf = memoized((items: readonly string[]): ReadonlySet<string> => new Set(items))
+
+/** Works like `Map.groupBy`, for items that have any number of keys. */
+export function indexBy<Item, Key>(
+  items: Iterable<Item>,
+  keysOf: (item: Item) => Iterable<Key>,
+): ReadonlyMap<Key, readonly Item[]> {
+  const index = new Map<Key, Item[]>()
+  for (const item of items) {
+    for (const key of keysOf(item)) {
+      const group = index.get(key)
+      if (group === undefined) index.set(key, [item])
+      else if (group.at(-1) !== item) group.push(item)
+    }
+  }
+  return index
+}
+
 /**
  * A multimap. Each key maps to a group of members in insertion order, and each member has a value.
  */

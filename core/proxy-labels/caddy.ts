@@ -89,8 +89,9 @@ export function caddyClaims(services: readonly ServiceSpec[]): readonly (readonl
     const directives = blocks.flatMap((block) => imported(block, snippets))
     const addresses = words.flatMap((word) => word.split(',')).filter(Boolean)
     const isLarge = Math.max(addresses.length, directives.length) > limits.claimsPerNameMax
+    const refused = isLarge ? { fault: refusal(tooLarge) } : {}
     for (const address of addresses) {
-      const site = { ...readAddress(address), ...(isLarge ? { fault: refusal(tooLarge) } : {}) }
+      const site = { ...readAddress(address), ...refused }
       const key = `${site.schemes.join()} ${site.name ?? address}`
       const entry = sites.get(key) ?? { site, owners: new Set<number>(), directives: [] }
       sites.set(key, { ...entry, site: site.fault === undefined ? entry.site : site })

@@ -152,15 +152,16 @@ export function openingWarnings(from: ServiceSpec, to: ServiceSpec): readonly st
     (port) =>
       `Port ${port} of service ${to.name} was published only on specific addresses, and is now open on all addresses.`,
   )
-  const before = Map.groupBy(
-    portsOf(from),
-    ({ targetPort, protocol }) => `${targetPort}/${protocol}`,
-  )
-  const moved = portsOf(to).flatMap(({ targetPort, protocol, hostAddress }) => {
-    const had = before.get(`${targetPort}/${protocol}`)?.map((each) => each.hostAddress)
-    if (had === undefined || [hostAddress, ...had].some(isAnyAddress) || had.includes(hostAddress))
-      return []
-    return `Port ${targetPort}/${protocol} of service ${to.name} was published only on ${had.join(', ')}, and is now reachable on ${hostAddress}.`
+  const byTarget = (spec: ServiceSpec) =>
+    Map.groupBy(portsOf(spec), ({ targetPort, protocol }) => `${targetPort}/${protocol}`)
+  const addressesOf = (ports: readonly PortConfig[] = []) =>
+    new Set(ports.map((each) => each.hostAddress))
+  const before = byTarget(from)
+  const moved = [...byTarget(to)].flatMap(([target, ports]) => {
+    const had = addressesOf(before.get(target))
+    const added = [...addressesOf(ports)].filter((each) => !isAnyAddress(each) && !had.has(each))
+    if (had.size === 0 || added.length === 0 || [...had].some(isAnyAddress)) return []
+    return `Port ${target} of service ${to.name} was published only on ${[...had].join(', ')}, and is now reachable on ${added.join(', ')}.`
   })
   return [...opened, ...moved]
 }

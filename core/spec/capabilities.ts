@@ -26,8 +26,9 @@ export function effectiveCapabilities({ add, drop }: Capabilities): Capabilities
     const all = new Set(names.map(normalCapability))
     return all.has('ALL') ? ['ALL'] : [...all].sort()
   })
+  const kept = new Set(added)
   return {
     add: added.filter((one) => one !== 'RESET'),
-    drop: dropped.filter((one) => one !== 'RESET' && !added.includes(one)),
+    drop: dropped.filter((one) => one !== 'RESET' && !kept.has(one)),
   }
 }

@@ -3,8 +3,8 @@
 // carries protections from one spec to another, and names those that a change ends.
 
 import { defined } from '../base/defined.ts'
-import { equal } from '../base/equal.ts'
-import { memoized } from '../base/maps.ts'
+import { limits } from '../base/limits.ts'
+import { memoized, setOf } from '../base/maps.ts'
 import { hasHostLabel } from '../object/domains/host-labels.ts'
 import type { Labels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
@@ -21,7 +21,7 @@ export type Protection = NonNullable<LabelRow['protection']>
 export const allProtections: readonly Protection[] = ['access', 'backups', 'copies', 'ports']
 
 /** In this list, a label follows the labels that it requires. */
-const protectionLabels = labelsWhere(({ protection }) => protection !== undefined)
+export const protectionLabels = labelsWhere(({ protection }) => protection !== undefined)
 
 /** The labels that turn a protection on, and the consequences of their removal. */
 const losses: Readonly<Record<string, string>> = {
@@ -132,16 +132,21 @@ function withPortsOf(
   targets: readonly string[],
 ): ServiceSpec {
   const targetOf = ({ targetPort, protocol }: PortConfig): string => `${targetPort}/${protocol}`
-  const ports = portsOf(spec).flatMap((port) => {
-    if (!targets.includes(targetOf(port)) || !isAnyAddress(port.hostAddress)) return port
-    const bound = portsOf(from).filter((each) => targetOf(each) === targetOf(port))
+  const earlier = Map.groupBy(portsOf(from), targetOf)
+  const rebound = (port: PortConfig): readonly PortConfig[] => {
+    if (!setOf(targets).has(targetOf(port)) || !isAnyAddress(port.hostAddress)) return [port]
+    const bound = earlier.get(targetOf(port)) ?? []
     const same = bound.filter((each) => each.publishedPort === port.publishedPort)
     return same.length > 0
       ? same
       : bound.map((each) => ({ ...each, ...defined({ publishedPort: port.publishedPort }) }))
-  })
-  return withPorts(
-    spec,
-    ports.filter((port, at) => ports.findIndex((each) => equal(each, port)) === at),
-  )
+  }
+  const ports = new Map<string, PortConfig>()
+  for (const port of portsOf(spec)) {
+    for (const each of rebound(port))
+      ports.set(JSON.stringify(each, Object.keys(each).sort()), each)
+    // Ports and addresses multiply, and validation refuses such a spec anyway.
+    if (ports.size > limits.portsMax) break
+  }
+  return withPorts(spec, [...ports.values()])
 }

@@ -15,7 +15,24 @@ import { isFailureRetried, isHealthEnforced } from './lifecycle-labels.ts'
 
 /** Reports whether tasks with these two specs would behave in the same way. */
 export function isSameTask(a: TaskSpec, b: TaskSpec): boolean {
-  return equal(a, b) || equal(canonicalTask(a), canonicalTask(b))
+  if (equal(a, b)) return true
+  // The usual changes are found without the canonical forms, which cost a large stack much time and memory.
+  if (a.container.image !== b.container.image || hasOwnVariable(a, b) || hasOwnVariable(b, a))
+    return false
+  return equal(canonicalTask(a), canonicalTask(b))
+}
+
+/** Reports whether the first variable that differs takes effect in `a`, and is missing from `b`. */
+function hasOwnVariable(a: TaskSpec, b: TaskSpec): boolean {
+  const [own = [], other = []] = [a.container.env, b.container.env]
+  const entry = own.find((each, at) => each !== other[at])
+  if (entry === undefined || other.includes(entry)) return false
+  const name = variableName(entry)
+  return own.findLast((each) => each.startsWith(name) && variableName(each) === name) === entry
+}
+
+function variableName(entry: string): string {
+  return entry.split('=', 1)[0] ?? ''
 }
 
 /** Reports whether two lists have the same ports, in any order. */
@@ -86,7 +103,7 @@ function canonicalContainer(container: ContainerSpec): Canonical<ContainerSpec> 
     command: container.command ?? [],
     args: container.args ?? [],
     hostname: container.hostname,
-    env: lastOfEach(container.env, (text) => text.split('=', 1)[0]),
+    env: lastOfEach(container.env, variableName),
     dir: container.dir,
     user: container.user,
     groups: unordered(container.groups),
@@ -141,7 +158,11 @@ function lastOfEach<T>(list: readonly T[] | undefined, keyOf: (item: T) => unkno
 
 /** Returns the canonical form of a list whose order and duplicates have no meaning. */
 function unordered(list: readonly unknown[] = []): readonly string[] {
-  return [...new Set(list.map((item) => JSON.stringify(withoutEmpty(item))))].sort()
+  return [
+    ...new Set(
+      list.map((item) => (typeof item === 'string' ? item : JSON.stringify(withoutEmpty(item)))),
+    ),
+  ].sort()
 }
 
 /** Removes empty lists and objects at every depth, and sorts the keys of the remaining objects. */

@@ -3,7 +3,7 @@
 // service with the label skep.volume.shared=true may always share its data.
 
 import { equal } from '../base/equal.ts'
-import { memoized } from '../base/maps.ts'
+import { indexBy, memoized, setOf } from '../base/maps.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isJob, type ServiceSpec, type TaskSpec } from '../object/service.ts'
 import { cleanPath, isSystemPath, isWithin } from '../object/volume/task-storage.ts'
@@ -30,8 +30,8 @@ export const writtenData = memoized(({ container: { mounts = [] } }: TaskSpec): 
 
 /** Returns the data that `spec` writes to and `before` did not, unless the service may share it. */
 export function gainedData(spec: ServiceSpec, before: ServiceSpec | undefined): readonly string[] {
-  const had = before === undefined ? [] : writtenData(before.task)
-  const gained = writtenData(spec.task).filter((name) => !had.includes(name))
+  const had = new Set(before && writtenData(before.task))
+  const gained = writtenData(spec.task).filter((name) => !had.has(name))
   return gained.length > 0 && isSharing(spec) ? [] : gained
 }
 
@@ -40,14 +40,20 @@ export function isSharing(spec: ServiceSpec): boolean {
 }
 
 /**
- * Returns the first of the names to which the service keeps writing. A job writes only briefly. A
- * stopped stack keeps its data, because it can be started at any time.
+ * Returns the data to which the service keeps writing. A job writes only briefly. A stopped stack keeps
+ * its data, because it can be started at any time.
  */
-export function heldData(spec: ServiceSpec, names: readonly string[]): string | undefined {
+export function allHeldData(spec: ServiceSpec): readonly string[] {
   const { mode, task } = withoutStop(spec)
-  if (isJob(mode) || (mode.type === 'replicated' && mode.replicas === 0)) return undefined
-  return writtenData(task).find((name) => names.includes(name))
+  return isJob(mode) || (mode.type === 'replicated' && mode.replicas === 0) ? [] : writtenData(task)
 }
+
+/** Returns the first of the names to which the service keeps writing. */
+export function heldData(spec: ServiceSpec, names: readonly string[]): string | undefined {
+  return allHeldData(spec).find((name) => setOf(names).has(name))
+}
+
+const writersIn = memoized((specs: readonly ServiceSpec[]) => indexBy(specs, allHeldData))
 
 export const sharingAdvice = `If both are meant to write there, give the new service the label ${sharedVolumesLabel}=true`
 
@@ -63,15 +69,16 @@ export function projectConflict(
     directory = '',
   }: { readonly others: readonly ServiceSpec[]; readonly directory?: string },
 ): string | undefined {
-  const [stack, gained] = [spec.labels[namespaceLabel], gainedData(spec, before)]
-  for (const other of stack === undefined || gained.length === 0 ? [] : others) {
-    if ((other.labels[namespaceLabel] ?? stack) === stack) continue
-    const isOfProject = (name: string): boolean =>
-      [spec, other].every((each) => projectSources(each).includes(name))
+  const stack = spec.labels[namespaceLabel]
+  for (const name of stack === undefined ? [] : gainedData(spec, before)) {
+    const isOfProject = (other: ServiceSpec): boolean =>
+      [spec, other].every((each) => setOf(projectSources(each)).has(name))
         ? homeOf(other.labels) === homeOf(spec.labels)
         : isTwin(spec, other, { name, directory })
-    const name = gained.find((each) => heldData(other, [each]) && isOfProject(each))
-    if (name === undefined) continue
+    const other = writersIn(others)
+      .get(name)
+      ?.find((each) => (each.labels[namespaceLabel] ?? stack) !== stack && isOfProject(each))
+    if (other === undefined) continue
     return `a second writer could corrupt ${describeVolume(name)}, which is used by service ${other.name} of another stack. Deploy the project under that stack's name, or remove that stack first. ${sharingAdvice}`
   }
   return undefined
@@ -87,7 +94,7 @@ function isTwin(
     name.slice(labels[namespaceLabel]?.length),
     task.placement?.constraints ?? [],
   ]
-  if (!isSameProgram(a, b) || !equal(placeOf(a), placeOf(b))) return false
+  if (!equal(placeOf(a), placeOf(b)) || !isSameProgram(a, b)) return false
   const { mounts = [], env } = a.task.container
   // A volume without the stack's label is external, which declares that others use it too.
   if (!isDirectoryName(name))
@@ -96,12 +103,12 @@ function isTwin(
 }
 
 /** Returns the node's paths that stand for paths inside the service's project directory. */
-export function projectSources({ labels }: ServiceSpec): readonly string[] {
+export const projectSources = memoized(({ labels }: ServiceSpec): readonly string[] => {
   const { paths } = parseHostPaths(labels[hostPathsLabel])
   return Object.entries(paths).flatMap(([name, source]) =>
     /^(\.\.|~)(\/|$)/.test(name) ? [] : source,
   )
-}
+})
 
 /** Reports whether two specs run the same command of the same image, in any version. */
 export function isSameProgram(a: ServiceSpec, b: ServiceSpec): boolean {

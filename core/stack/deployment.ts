@@ -2,8 +2,15 @@
 // services that the deployment leaves running, and the protections that were added by hand.
 
 import { defined } from '../base/defined.ts'
+import { indexBy, setOf } from '../base/maps.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
-import { isHostMode, portsConflict, type ServiceSpec } from '../object/service.ts'
+import {
+  isHostMode,
+  type PortConfig,
+  portKey,
+  portsConflict,
+  type ServiceSpec,
+} from '../object/service.ts'
 import { belongsTo } from '../object/stack.ts'
 import type { RevisionOrigin, RevisionService, StackContent } from '../object/stack-revision.ts'
 import { isWithin } from '../object/volume/task-storage.ts'
@@ -12,8 +19,8 @@ import { portsOf } from '../spec/bound-ports.ts'
 import { objectLabelWarnings, predictLabelWarnings } from '../spec/ignored-labels.ts'
 import { withoutProtections, withProtections } from '../spec/protections.ts'
 import {
+  allHeldData,
   gainedData,
-  heldData,
   isSameProgram,
   projectConflict,
   projectSources,
@@ -58,7 +65,7 @@ export function planDeployment(
 ): DeploymentPlan {
   const listed = new Map(request.services.map(({ spec }) => [spec.name, spec]))
   const absent = [...state.services.values()].filter(({ spec }) => !listed.has(spec.name))
-  const isSpared = ({ spec }: RunningService): boolean => request.spared.includes(spec.name)
+  const isSpared = ({ spec }: RunningService): boolean => setOf(request.spared).has(spec.name)
   const orphans = request.isPruning ? [] : absent.filter((each) => !isSpared(each))
   const unlisted = [...absent.filter(isSpared), ...orphans]
   const declaredOf = declarations(options.earlier)
@@ -83,7 +90,7 @@ export function planDeployment(
   }
   const plan = planStack(state, content, options)
   const names = orphans.map(({ spec }) => spec.name)
-  const around = { state, request, orphans, origin: options.earlier.origin }
+  const around = { state, request, orphans: claimsOf(orphans), origin: options.earlier.origin }
   return {
     content,
     orphans: names,
@@ -133,10 +140,27 @@ function keptWarnings({ spec, declared }: RevisionService): readonly string[] {
   ]
 }
 
+/** The services that have left the files, indexed by what they still use. */
+interface OrphanClaims {
+  readonly data: ReadonlyMap<string, readonly ServiceSpec[]>
+  readonly hosts: ReadonlyMap<string, readonly ServiceSpec[]>
+  readonly ports: ReadonlyMap<number, readonly (readonly [PortConfig, ServiceSpec])[]>
+}
+
+function claimsOf(orphans: readonly RunningService[]): OrphanClaims {
+  const specs = orphans.map(({ spec }) => spec)
+  const ports = specs.flatMap((spec) => portsOf(spec).map((port) => [port, spec] as const))
+  return {
+    data: indexBy(specs, allHeldData),
+    hosts: indexBy(specs, ({ labels }) => hostRoutesOf(labels).map(formatRoute)),
+    ports: indexBy(ports, ([port]) => (port.publishedPort ? [portKey(port)] : [])),
+  }
+}
+
 interface Surroundings {
   readonly state: StackState
   readonly request: StackRequest
-  readonly orphans: readonly RunningService[]
+  readonly orphans: OrphanClaims
   readonly origin: RevisionOrigin | undefined
 }
 
@@ -163,31 +187,36 @@ function refusalsOf(spec: ServiceSpec, around: Surroundings): readonly PlanRefus
     projectConflict(spec, before, { others: state.others, directory: around.request.directory }),
   )
   refuse('volumes', otherProject(spec, before, around))
-  const gained = gainedData(spec, before)
-  for (const { spec: other } of orphans) {
-    const user = `service ${other.name}, which is no longer in the files; deploy with --prune to remove that service first`
-    const name = heldData(other, gained)
-    refuse(
-      'volumes',
-      name &&
-        `a second writer could corrupt ${describeVolume(name)}, because it is still used by ${user}. ${sharingAdvice}`,
-    )
-    const taken = hostRoutesOf(other.labels).map(formatRoute)
-    const host = hostRoutesOf(spec.labels)
-      .map(formatRoute)
-      .find((each) => taken.includes(each))
-    refuse('deploy.labels', host && `host ${host} is already used by ${user}`)
-    const port = portsOf(spec).find((one) =>
-      portsOf(other).some(
-        (each) => portsConflict(one, each) && !(isHostMode(one) && isHostMode(each)),
-      ),
-    )
-    refuse(
-      'ports',
-      port && `port ${port.publishedPort}/${port.protocol} is already in use by ${user}`,
-    )
-  }
-  return refusals
+  return [...refusals, ...orphanRefusals(spec, before, orphans)]
+}
+
+/** Names one conflict of each kind, because --prune resolves all of them. */
+function orphanRefusals(
+  spec: ServiceSpec,
+  before: ServiceSpec | undefined,
+  orphans: OrphanClaims,
+): readonly PlanRefusal[] {
+  const userOf = ({ name }: ServiceSpec): string =>
+    `service ${name}, which is no longer in the files; deploy with --prune to remove that service first`
+  const volumes = gainedData(spec, before).flatMap((name) => {
+    const [other] = orphans.data.get(name) ?? []
+    if (other === undefined) return []
+    return `a second writer could corrupt ${describeVolume(name)}, because it is still used by ${userOf(other)}. ${sharingAdvice}`
+  })
+  const hosts = hostRoutesOf(spec.labels).flatMap((route) => {
+    const [other] = orphans.hosts.get(formatRoute(route)) ?? []
+    return other ? `host ${formatRoute(route)} is already used by ${userOf(other)}` : []
+  })
+  const ports = portsOf(spec).flatMap((port) => {
+    const other = orphans.ports
+      .get(portKey(port))
+      ?.find(([each]) => !(isHostMode(port) && isHostMode(each)) && portsConflict(port, each))?.[1]
+    if (other === undefined) return []
+    return `port ${port.publishedPort}/${port.protocol} is already in use by ${userOf(other)}`
+  })
+  return Object.entries({ volumes, 'deploy.labels': hosts, ports }).flatMap(([place, [message]]) =>
+    message ? { service: spec.name, place: place.split('.'), message } : [],
+  )
 }
 
 /**

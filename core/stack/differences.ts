@@ -56,13 +56,15 @@ const defaults: Readonly<Record<string, unknown>> = {
   'RollbackConfig.Order': 'stop-first',
 }
 
+const defaultValues = new Set(Object.values(defaults))
+
 /** The lists whose order has no meaning. */
 const unorderedLists = /\.(Mounts|Groups|Networks|Aliases|Constraints)$/
 
 /** Returns the path and the JSON text of each value that is neither empty nor a default. */
 function fieldsOf(value: unknown, path: string): readonly (readonly [string, string])[] {
   if (!value && path !== 'Mode.Replicated.Replicas') return []
-  if (defaults[path.replace(/\[\d+\]/g, '[]')] === value) return []
+  if (defaultValues.has(value) && defaults[path.replace(/\[\d+\]/g, '[]')] === value) return []
   if (typeof value !== 'object' || value === null) return [[path, JSON.stringify(value)]]
   if (!Array.isArray(value))
     return Object.entries(value).flatMap(([key, item]) =>

@@ -24,14 +24,18 @@ export interface Packer {
 }
 
 export function createPacker(view: View, stack: string, token: string): Packer {
-  const [stored, prefix] = [partsOf(view, stack), `${stack}/${token}.`]
+  const prefix = `${stack}/${token}.`
+  const known = Map.groupBy(partsOf(view, stack), ({ content }) => namesOf(content))
   const added: StoredPart[] = []
   const idOf = (fields: Partial<StackContent>): string => {
     const content = { services: [], networks: [], files: [], ...fields }
-    const same = [...stored, ...added].find((each) => equal(each.content, content))
-    const id = same?.id ?? `${prefix}${added.length}`
-    if (same === undefined) added.push({ id, content })
-    return id
+    const alike = known.get(namesOf(content)) ?? []
+    const same = alike.find((each) => equal(each.content, content))
+    if (same !== undefined) return same.id
+    const part = { id: `${prefix}${added.length}`, content }
+    added.push(part)
+    known.set(namesOf(content), [...alike, part])
+    return part.id
   }
   return {
     add: (content) => [
@@ -47,6 +51,10 @@ export function createPacker(view: View, stack: string, token: string): Packer {
             parts: [],
           },
   }
+}
+
+function namesOf({ services, networks, files }: StackContent): string {
+  return [...services.map(({ spec }) => spec), ...networks, ...files].map(({ name }) => name).join()
 }
 
 function inGroups<T>(items: readonly T[]): readonly (readonly T[])[] {

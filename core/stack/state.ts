@@ -79,7 +79,7 @@ export function runningService(view: View, service: Service): RunningService {
   return {
     id,
     stored: spec,
-    spec: writtenSpec(withoutStop(spec), (target) => view.get('network', target)?.spec.name),
+    spec: writtenOnce(view, spec),
     ...defined({
       imageId: imageIds?.[spec.task.container.image],
       registryAuth,
@@ -87,6 +87,20 @@ export function runningService(view: View, service: Service): RunningService {
       ending: endingOf(view, service),
     }),
   }
+}
+
+/** Each batch of a rollout plans the whole stack again, and other caches are keyed by these specs. */
+const writtenSpecs = new WeakMap<ServiceSpec, ServiceSpec>()
+
+function writtenOnce(view: View, spec: ServiceSpec): ServiceSpec {
+  const nameOf = (id: string): string | undefined => view.get('network', id)?.spec.name
+  const known = writtenSpecs.get(spec)
+  const isCurrent = spec.task.networks.every(
+    ({ target }, at) => known?.task.networks[at]?.target === (nameOf(target) ?? target),
+  )
+  const written = known !== undefined && isCurrent ? known : writtenSpec(withoutStop(spec), nameOf)
+  writtenSpecs.set(spec, written)
+  return written
 }
 
 function endingOf(view: View, { id, spec }: Service): RunningService['ending'] {

@@ -2,6 +2,7 @@
 // The old service releases them before the new one gets them, and their protections pass with them.
 
 import { equal } from '../base/equal.ts'
+import { indexBy, memoized, setOf } from '../base/maps.ts'
 import { formatRoute, hostLabel, hostRoutesOf, isHostLabel } from '../object/domains/host-labels.ts'
 import type { HostRoute } from '../object/domains/host-route.ts'
 import { addressLabel, fixedAddressesOf } from '../object/fixed-address.ts'
@@ -10,10 +11,18 @@ import { isReplicaMount, keepsImageVolumes } from '../object/volume/replica-volu
 import { backupScheduleLabel } from '../object/volume/storage-labels.ts'
 import { describeVolume, isNodeVolume, isPinned } from '../object/volume/volume.ts'
 import { portsOf, withPorts } from '../spec/bound-ports.ts'
-import { allProtections, type Protection, protectionWarnings } from '../spec/protections.ts'
+import {
+  allProtections,
+  effectiveLabels,
+  type Protection,
+  protectionLabels,
+  protectionWarnings,
+} from '../spec/protections.ts'
 import { writtenData } from '../spec/writers.ts'
 import type { StackState } from './state.ts'
 import type { ReleaseStep, ServiceStep } from './steps.ts'
+
+const comparedOwnersMax = 8
 
 type Wanted = ReadonlyMap<string, ServiceSpec>
 
@@ -40,10 +49,14 @@ const protectedClaims = {
 
 /** Returns the claims that `spec` has and `other` lacks. */
 function claimsBeyond(spec: ServiceSpec, other: ServiceSpec | undefined): readonly string[] {
-  const all = (of: ServiceSpec): string[] => Object.values(claims).flatMap((list) => list(of))
-  const shared = new Set(other && all(other))
-  return all(spec).filter((claim) => !shared.has(claim))
+  if (other === undefined || allClaims(spec).length === 0) return allClaims(spec)
+  const shared = new Set(allClaims(other))
+  return allClaims(spec).filter((claim) => !shared.has(claim))
 }
+
+const allClaims = memoized((spec: ServiceSpec): readonly string[] =>
+  Object.values(claims).flatMap((list) => list(spec)),
+)
 
 /**
  * Returns a function that lists, for each kind of protection, the running services whose protection a
@@ -57,17 +70,31 @@ export function predecessorsIn(
   const released = [
     ...undone.map((spec) => [spec, services.get(spec.name)?.spec] as const),
     ...[...services.values()].map(({ spec }) => [spec, wanted.get(spec.name)] as const),
-  ].flatMap(([spec, next]) => claimsBeyond(spec, next).map((claim) => ({ claim, spec })))
-  const formerOwners = Map.groupBy(released, ({ claim }) => claim)
+  ]
+  const formerOwners = new Map(
+    [...indexBy(released, ([spec, next]) => claimsBeyond(spec, next))].map(([claim, pairs]) => [
+      claim,
+      representatives(pairs.map(([spec]) => spec)),
+    ]),
+  )
   return (spec) => {
     const own = services.get(spec.name)?.spec
     return allProtections.flatMap((kind) => {
-      const others = protectedClaims[kind](spec)
-        .flatMap((claim) => formerOwners.get(claim) ?? [])
-        .map((each) => each.spec)
+      const claimed = formerOwners.size === 0 ? [] : protectedClaims[kind](spec)
+      const others = claimed.flatMap((claim) => formerOwners.get(claim) ?? [])
       return [...new Set([own, ...others])].flatMap((each) => (each ? [[kind, each] as const] : []))
     })
   }
+}
+
+/**
+ * Each heir of a shared volume is compared with its former owners. If there are many, one owner for each
+ * protection label stands for the others, so that no protection is lost and the work stays linear.
+ */
+function representatives(owners: readonly ServiceSpec[]): readonly ServiceSpec[] {
+  if (owners.length <= comparedOwnersMax) return owners
+  const ownerOf = (label: string) => owners.find((spec) => effectiveLabels(spec)[label]) ?? []
+  return [...new Set(protectionLabels.flatMap(ownerOf))]
 }
 
 /** Names the protections that end when a service takes over from services that were just removed. */
@@ -78,7 +105,7 @@ export function lostProtections(
   return allProtections.flatMap((kind) => {
     const claimed = protectedClaims[kind](spec)
     return removed
-      .filter((old) => protectedClaims[kind](old).some((claim) => claimed.includes(claim)))
+      .filter((old) => protectedClaims[kind](old).some((claim) => setOf(claimed).has(claim)))
       .flatMap((old) => protectionWarnings(old, spec, [kind]))
   })
 }
@@ -97,13 +124,13 @@ export function planReleases(steps: readonly ServiceStep[]): readonly ReleaseSte
     const moves = moving.map(
       (claim) => `${claim} from service ${service.spec.name} to ${heirs.get(claim)?.name}`,
     )
-    const isStopping = claims.data(service.spec).some((claim) => moving.includes(claim))
+    const isStopping = claims.data(service.spec).some((claim) => setOf(moving).has(claim))
     return [{ type: 'release', service, spec: without(service.stored, moving), isStopping, moves }]
   })
 }
 
 function without(spec: ServiceSpec, moving: readonly string[]): ServiceSpec {
-  const isMoving = (claim: string): boolean => moving.includes(claim)
+  const isMoving = (claim: string): boolean => setOf(moving).has(claim)
   const hosts = (spec.labels[hostLabel] ?? '').split(',').filter(
     (item) =>
       !hostRoutesOf({ [hostLabel]: item })

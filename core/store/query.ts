@@ -84,7 +84,10 @@ export function matchesExactly(filters: QueryFilters, name: string, value: strin
 export function matchesPrefix(filters: QueryFilters, name: string, text: string): boolean {
   const values = filters.get(name)
   if (values === undefined || values.size === 0) return true
-  return [...values].some((prefix) => text.startsWith(prefix))
+  if (values.size <= text.length) return [...values].some((prefix) => text.startsWith(prefix))
+  for (let length = 0; length <= text.length; length++)
+    if (values.has(text.slice(0, length))) return true
+  return false
 }
 
 /** Reports whether every requested label (`key` or `key=value`) is present. */
@@ -158,9 +161,9 @@ export function tasksOf(
   const states = lowered(filters, 'desired-state')
   const candidates =
     services.length > 0
-      ? services.flatMap((id) => view.tasksOfService(id))
+      ? [...new Set(services)].flatMap((id) => view.tasksOfService(id))
       : nodes.length > 0
-        ? nodes.flatMap((id) => view.tasksOfNode(id))
+        ? [...new Set(nodes)].flatMap((id) => view.tasksOfNode(id))
         : view.all('task')
   const isUpToDateOnly = (filters.get('_up-to-date')?.size ?? 0) > 0
   return inOrder(candidates).filter(
