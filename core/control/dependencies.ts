@@ -14,6 +14,7 @@ import { formatTime } from '../base/time.ts'
 import {
   type Dependency,
   type DependencyCondition,
+  dependsOnLabel,
   knownDependencies,
 } from '../object/dependency.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
@@ -85,12 +86,26 @@ export function findWait(
     const dependencyState = dependencyStateOnce(pass, key, () =>
       dependencyStateOf(pass, dependency, isOrder),
     )
-    if (dependencyState === undefined || findCycle(pass.draft, spec.name, [dependency])) return []
+    if (dependencyState === undefined || closesCycle(pass, spec, dependency)) return []
     if (isOrder && !dependencyState.isComing) return []
     const text = formatTaskWait(waitOn(dependency, dependencyState))
     return [{ text, isFailing: dependencyState.isFailing && !isOrder }]
   })
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
+}
+
+const hasCycleOnce = oncePerPass<boolean>()
+
+/** Commands refuse cycles, so one search for all dependencies is almost always enough. */
+function closesCycle(
+  pass: ControlPass,
+  { name, labels }: Service['spec'],
+  one: Dependency,
+): boolean {
+  const hasCycle = (all: readonly Dependency[]): boolean =>
+    findCycle(pass.draft, name, all) !== undefined
+  const key = `${name} ${labels[dependsOnLabel]}`
+  return hasCycleOnce(pass, key, () => hasCycle(knownDependencies(labels))) && hasCycle([one])
 }
 
 function waitOn(

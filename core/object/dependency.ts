@@ -6,6 +6,7 @@
 import { CodedError } from '../base/error.ts'
 import type { TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { memoized } from '../base/maps.ts'
 import { similarNames } from '../base/similar.ts'
 import { isDnsName, type Labels } from './meta.ts'
 
@@ -44,12 +45,12 @@ export function dependenciesOf(labels: Labels): readonly Dependency[] {
   const text = labels[dependsOnLabel] ?? ''
   if (text === '') return []
   const all = text.split(',').map((item) => parseDependency(item.trim()))
-  const names = all.map(({ service }) => service)
-  const twice = names.find((name, at) => names.indexOf(name) !== at)
-  if (twice !== undefined) throw invalid(`"${twice}" is listed twice`)
   if (all.length > limits.dependenciesMax) {
     throw invalid(`${all.length} services are listed, but the limit is ${limits.dependenciesMax}`)
   }
+  const names = all.map(({ service }) => service)
+  const twice = names.find((name, at) => names.indexOf(name) !== at)
+  if (twice !== undefined) throw invalid(`"${twice}" is listed twice`)
   return all
 }
 
@@ -57,10 +58,10 @@ export function dependenciesOf(labels: Labels): readonly Dependency[] {
  * Parses the label without throwing. Items that this version does not understand, such as those
  * from a newer release, are skipped.
  */
-export function knownDependencies(labels: Labels): readonly Dependency[] {
+export const knownDependencies = memoized((labels: Labels): readonly Dependency[] => {
   const items = labels[dependsOnLabel]?.split(',') ?? []
   return items.flatMap((item) => readDependency(item.trim()) ?? [])
-}
+})
 
 /** Reports whether a service with these labels needs the named service to be running. */
 export function dependsOn(labels: Labels, name: string): boolean {

@@ -33,7 +33,7 @@ import {
 } from './ranking.ts'
 import { obstaclesOn } from './requirements.ts'
 import { formatUnplaced } from './unplaced.ts'
-import { claimVolumes } from './volumes.ts'
+import { claimVolumes, watchPlaces } from './volumes.ts'
 import { writerWaits } from './writer-waits.ts'
 
 /**
@@ -67,6 +67,7 @@ export function scheduleTasks(
   const isOpen = (task: Task): boolean =>
     unschedulable.get(task) !== worldFor(task) || isGuest(task)
   const [writerWait, subnetWait] = [writerWaits(draft), subnetWaits(draft)]
+  let limitPlaces: (() => void) | undefined
   let isAsBefore = true
   let ranking: Ranking | undefined
   for (const task of waiting.filter(isOpen).sort(byAge)) {
@@ -99,6 +100,7 @@ export function scheduleTasks(
     }
     const reserved = task.spec.resources?.reservations?.generic ?? []
     const claimed = claim(chosen.genericFree, reserved) ?? []
+    if (staysWithData(task)) limitPlaces ??= watchPlaces(draft)
     const volumes = claimVolumes(draft, task, chosen.node)
     const placed = draft.put<Task>({
       ...withSocketOn(chosen.node, task),
@@ -118,6 +120,7 @@ export function scheduleTasks(
     ranking.spread?.add(chosen.node)
     putBack(ranking, usage)
   }
+  limitPlaces?.()
 }
 
 /** How long a task waits for the nodes that have not reported on its paths. */

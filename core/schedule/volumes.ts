@@ -16,6 +16,7 @@ import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { asId, type NodeId, type TaskId, type VolumeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { indexBy } from '../base/maps.ts'
 import { minuteMs, nsPerMs } from '../base/time.ts'
 import type { Node } from '../object/node.ts'
 import { isOneOff } from '../object/one-off.ts'
@@ -224,7 +225,7 @@ export function findStoppingMove(view: View, node: Node, task: Task): VolumeGrou
 /**
  * Records that the task's volumes and pinned directories are now on the node, and returns them.
  * `isNew` marks those that the node is allowed to create. A field is absent if the task has nothing
- * of that kind, or if some managers do not support volume tracking.
+ * of that kind, or if some managers do not support volume tracking. See also `watchPlaces`.
  */
 export function claimVolumes(
   draft: Draft,
@@ -260,7 +261,7 @@ function claim(
     // The slots of one-off jobs would displace those of the services from the bounded list.
     const isRecorded = volume.isReadOnly !== true && !isOneOff(task.serviceLabels)
     const slot = isRecorded ? slotOf(task) : undefined
-    putPlace(draft, { name: volume.name, nodeId: node.id, slot, isMade })
+    writePlace(draft, { name: volume.name, nodeId: node.id, slot, isMade })
     // If no task has used the volume yet, the node is allowed to create the volume, which a user
     // might have just removed. No task's data can be lost in this case.
     return [
@@ -318,7 +319,17 @@ interface Claim {
 }
 
 /** Records a location of a volume. */
-export function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
+export function putPlace(draft: Draft, place: Claim): void {
+  if (!hasPlace(draft.get('volume', place.name), place.nodeId))
+    keepPlaces(draft, place.nodeId, (count) => Math.max(count, limits.volumesPerNodeMax) - 1)
+  writePlace(draft, place)
+}
+
+function hasPlace(volume: Volume | undefined, nodeId: NodeId): boolean {
+  return volume?.places.some((place) => place.nodeId === nodeId) === true
+}
+
+function writePlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
   const known = draft.get('volume', name)
   const places = known?.places ?? []
   const place = places.find((each) => each.nodeId === nodeId)
@@ -328,7 +339,6 @@ export function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): v
     (place.isMade === true) === isMade &&
     (slot === undefined || place.slots.includes(slot))
   if (isAsBefore) return
-  if (place === undefined) makeRoom(draft, nodeId)
   const others = places
     .filter((each) => each !== place)
     .map((each) => ({ ...each, slots: each.slots.filter((one) => one !== slot) }))
@@ -345,24 +355,41 @@ export function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): v
 }
 
 /**
- * Deletes one volume record if the node has reached the maximum number of recorded volumes. Only a
- * volume that no current task uses can be chosen. Volumes that no task has ever used come first,
- * and then older volumes come before newer ones.
+ * Returns a function to call after any number of claims. On a node that has reached the maximum number of
+ * recorded volumes, it deletes one old record for each new one.
  */
-function makeRoom(draft: Draft, nodeId: NodeId): void {
+export function watchPlaces(draft: Draft): () => void {
+  const byNode = () =>
+    indexBy(draft.all('volume'), ({ places }) => places.map(({ nodeId }) => nodeId))
+  const before = byNode()
+  return () => {
+    for (const [nodeId, { length }] of byNode()) {
+      const keptCount = Math.max(before.get(nodeId)?.length ?? 0, limits.volumesPerNodeMax)
+      if (length > keptCount) keepPlaces(draft, nodeId, () => keptCount)
+    }
+  }
+}
+
+/**
+ * Reduces the number of a node's volume records. Only a volume that no current task uses can be chosen.
+ * Volumes that no task has ever used come first, and then older volumes come before newer ones.
+ */
+function keepPlaces(draft: Draft, nodeId: NodeId, keptOf: (count: number) => number): void {
   const isHere = (place: VolumePlace): boolean => place.nodeId === nodeId
   const rank = ({ places }: Volume): number => (places.find(isHere)?.isUnclaimed === true ? 0 : 1)
   const all = draft.all('volume').filter(({ places }) => places.some(isHere))
-  if (all.length < limits.volumesPerNodeMax) return
+  const excess = all.length - keptOf(all.length)
+  if (excess <= 0) return
   const tasks = draft.tasksOfNode(nodeId).filter(({ status }) => !isEnded(status.state))
   const used = new Set(tasks.flatMap((task) => claimsOf(task).map(({ name }) => name)))
-  const [oldest] = all
+  const unused = all
     .filter(({ name }) => !used.has(name))
     .sort(
       (a, b) => rank(a) - rank(b) || a.updatedAtMs - b.updatedAtMs || (a.name < b.name ? -1 : 1),
     )
-  if (oldest === undefined) return
-  const places = oldest.places.filter((place) => !isHere(place))
-  if (places.length === 0) draft.remove('volume', oldest.id)
-  else draft.put<Volume>({ ...oldest, places })
+  for (const volume of unused.slice(0, excess)) {
+    const places = volume.places.filter((place) => !isHere(place))
+    if (places.length === 0) draft.remove('volume', volume.id)
+    else draft.put<Volume>({ ...volume, places })
+  }
 }

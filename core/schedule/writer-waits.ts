@@ -8,12 +8,12 @@ import { explainSwarmHold } from '../object/swarm-hold.ts'
 import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
 import { formatTaskWait, writerWait } from '../object/task-wait.ts'
 import { describeVolume } from '../object/volume/volume.ts'
-import { heldData, isSharing, sharingAdvice, writtenData } from '../spec/writers.ts'
+import { allHeldData, heldData, isSharing, sharingAdvice, writtenData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 
 /** Returns a function that says why a task must wait. The function is valid for one scheduler pass. */
 export function writerWaits(view: View): (task: Task) => string | undefined {
-  let leaving: readonly Leaving[] | undefined
+  let leaving: ReadonlyMap<string, readonly Leaving[]> | undefined
   return ({ serviceId, spec, serviceLabels }) => {
     const [stack, names] = [serviceLabels[namespaceLabel], writtenData(spec)]
     const service = view.get('service', serviceId)
@@ -34,14 +34,13 @@ export function writerWaits(view: View): (task: Task) => string | undefined {
       const reason = `because that service has left the stack's files but still writes to ${describeVolume(name)}; deploy with --prune. ${sharingAdvice}`
       return formatTaskWait({ type: 'removal', service: other.name, reason })
     }
-    leaving ??= view.all('task').flatMap((task) => leavingOf(view, task))
-    for (const { task: other, name } of leaving) {
+    leaving ??= Map.groupBy(
+      view.all('task').flatMap((task) => leavingOf(view, task)),
+      ({ name }) => name,
+    )
+    for (const { task: other, name } of names.flatMap((each) => leaving?.get(each) ?? [])) {
       if (other.serviceId === serviceId || other.serviceLabels[namespaceLabel] !== stack) continue
-      if (
-        !names.includes(name) ||
-        (isWanted(other) && hasShared(view, serviceId, { task: other, name }))
-      )
-        continue
+      if (isWanted(other) && hasShared(view, serviceId, { task: other, name })) continue
       return formatTaskWait(writerWait(taskName(other), name))
     }
     return undefined
@@ -58,10 +57,8 @@ function leavingOf(view: View, task: Task): readonly Leaving[] {
   if (task.status.state === 'pending' || isEnded(task.status.state)) return []
   const now = view.get('service', task.serviceId)?.spec
   // A slow or paused update leaves outdated tasks running.
-  const isKept = (name: string): boolean =>
-    now !== undefined &&
-    (isWanted(task) ? writtenData(now.task).includes(name) : heldData(now, [name]) !== undefined)
-  return writtenData(task.spec).flatMap((name) => (isKept(name) ? [] : { task, name }))
+  const kept = new Set(now && (isWanted(task) ? writtenData(now.task) : allHeldData(now)))
+  return writtenData(task.spec).flatMap((name) => (kept.has(name) ? [] : { task, name }))
 }
 
 /** Reports whether the service has run on the data at the same time as the other task. */
