@@ -23,3 +23,9 @@ export function estimateSize(value: unknown): number {
   for (const key in record) sum += key.length + 1 + estimateSize(record[key])
   return sum
 }
+
+/** Counts the values at every depth. Work on many small values takes longer than their size suggests. */
+export function countValues(value: unknown): number {
+  if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return 1
+  return Object.values(value).reduce((sum: number, item) => sum + countValues(item), 1)
+}

@@ -19,7 +19,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
-import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
+import { affordableCount, hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
 
 /** A run that seems to have been missed for longer is skipped, because the clock is likely wrong. */
 const missedMsMax = 366 * dayMs
@@ -174,7 +174,7 @@ function putJobTasks(
   if (slots.length === 0) return
   const tasks = pass.draft.tasksOfService(service.id)
   const taken = new Set(tasks.filter(({ status }) => !isEnded(status.state)).map(slotKey))
-  for (const slot of slots) {
+  for (const slot of slots.slice(0, affordableCount(pass, service, slots.length))) {
     putTask(pass, service, { slot, desiredState: taken.has(slotKey(slot)) ? 'ready' : 'running' })
   }
 }

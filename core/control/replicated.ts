@@ -5,7 +5,7 @@ import type { NodeId } from '../base/id.ts'
 import type { Service } from '../object/service.ts'
 import { slotKey, type Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
-import { putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
+import { affordableCount, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 
 /** Adds or removes replicas of a replicated service. Services in other modes are ignored. */
 export function scaleReplicas(pass: ControlPass, service: Service): void {
@@ -16,7 +16,7 @@ export function scaleReplicas(pass: ControlPass, service: Service): void {
   const leaving = takenSlots(tasks.filter(({ desiredState }) => desiredState === 'remove'))
   for (const slot of excess(slots, slots.length - replicas)) dropSlot(pass, slot)
   const taken = new Set(slots.map((slot) => slot.number))
-  let missing = replicas - slots.length
+  let missing = affordableCount(pass, service, replicas - slots.length)
   for (let number = 1; missing > 0; number++) {
     if (taken.has(number)) continue
     const desiredState = leaving.has(slotKey({ slot: number })) ? 'ready' : 'running'
@@ -36,28 +36,15 @@ function dropSlot(pass: ControlPass, slot: TaskSlot): void {
  */
 function excess(slots: readonly TaskSlot[], count: number): readonly TaskSlot[] {
   if (count <= 0) return []
-  const left = new Set(slots)
-  const onNode = new Map<NodeId | undefined, number>()
-  for (const slot of slots) count1(onNode, nodeOf(slot), 1)
-  const dropped: TaskSlot[] = []
-  while (dropped.length < count) {
-    const worst = [...left].reduce((a, b) => (isWorse(b, a, onNode) ? b : a))
-    left.delete(worst)
-    count1(onNode, nodeOf(worst), -1)
-    dropped.push(worst)
-  }
-  return dropped
-}
-
-function isWorse(
-  a: TaskSlot,
-  b: TaskSlot,
-  onNode: ReadonlyMap<NodeId | undefined, number>,
-): boolean {
-  const [runsA, runsB] = [isRunning(a), isRunning(b)]
-  if (runsA !== runsB) return runsB
-  const crowd = (onNode.get(nodeOf(a)) ?? 0) - (onNode.get(nodeOf(b)) ?? 0)
-  return crowd !== 0 ? crowd > 0 : a.number > b.number
+  const ranked = slots
+    .map((slot) => ({ slot, runs: Number(isRunning(slot)) }))
+    .sort((a, b) => b.runs - a.runs || a.slot.number - b.slot.number)
+  // Each node gives up its slots from the end, so a slot's index is the number of slots that then remain.
+  return [...Map.groupBy(ranked, ({ slot }) => nodeOf(slot)).values()]
+    .flatMap((ofNode) => ofNode.map((each, remaining) => ({ ...each, remaining })))
+    .sort((a, b) => a.runs - b.runs || b.remaining - a.remaining || b.slot.number - a.slot.number)
+    .slice(0, count)
+    .map(({ slot }) => slot)
 }
 
 function isRunning(slot: TaskSlot): boolean {
@@ -66,12 +53,4 @@ function isRunning(slot: TaskSlot): boolean {
 
 function nodeOf(slot: TaskSlot): NodeId | undefined {
   return slot.active.at(-1)?.nodeId
-}
-
-function count1(
-  counts: Map<NodeId | undefined, number>,
-  key: NodeId | undefined,
-  by: number,
-): void {
-  counts.set(key, (counts.get(key) ?? 0) + by)
 }

@@ -29,6 +29,7 @@ import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
+import { taskCountOf, workloadShareOf } from '../spec/workload.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 
@@ -271,4 +272,16 @@ export function isUnschedulable(pass: ControlPass, task: Task): boolean {
   if (task.version !== pass.draft.index) return true
   pass.wake(pass.draft.nowMs)
   return false
+}
+
+/** One pass creates at most this fraction of the work of the largest service. */
+const passShareMax = 0.2
+const passPauseMs = 20
+
+/** Returns how many of the wanted tasks this pass creates, and requests another pass for the others. */
+export function affordableCount(pass: ControlPass, { spec }: Service, wanted: number): number {
+  if (wanted <= 1) return wanted
+  const countMax = Math.ceil((taskCountOf(spec) * passShareMax) / workloadShareOf(spec))
+  if (wanted > countMax) pass.wake(pass.draft.nowMs + passPauseMs)
+  return Math.min(wanted, countMax)
 }

@@ -9,6 +9,7 @@
 
 import { defined } from '../base/defined.ts'
 import type { ServiceId } from '../base/id.ts'
+import { estimateSize } from '../base/size.ts'
 import { dependsOn, dependsOnLabel } from '../object/dependency.ts'
 import { stopGraceMsOf } from '../object/lease.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
@@ -22,6 +23,8 @@ const removalsMs = 3_000
 /** A dependent gets this time besides its grace period, mainly to drain its connections. */
 const stopSlackMs = 30_000
 const lookMs = 100
+/** A command must fit into one log entry of 4 MiB. `endLingering` marks the remaining tasks. */
+const markedBytesMax = 2 * 1024 * 1024
 
 /** Marks the tasks of a service for removal. Call this after the service has been removed from the draft. */
 export function removeTasks(draft: Draft, service: Service): void {
@@ -31,7 +34,10 @@ export function removeTasks(draft: Draft, service: Service): void {
   const { virtualIps } = service.endpoint
   // The dependencies can change without new tasks, and only the tasks outlive the service.
   const order = defined({ [dependsOnLabel]: service.spec.labels[dependsOnLabel] })
+  let sizeBytes = 0
   for (const task of tasks) {
+    sizeBytes += estimateSize(task)
+    if (sizeBytes > markedBytesMax) return
     const isLingering = dependents.length > 0 && mayLinger(task)
     const linger = isLingering ? { sinceMs: draft.nowMs, dependents, virtualIps } : undefined
     const serviceLabels = { ...task.serviceLabels, ...order }
@@ -56,6 +62,7 @@ export function endLingering(pass: ControlPass, serviceId: ServiceId): void {
   const { draft } = pass
   if (draft.get('service', serviceId) !== undefined) return
   for (const { linger, ...task } of draft.tasksOfService(serviceId)) {
+    if (task.desiredState !== 'remove') draft.put<Task>({ ...task, desiredState: 'remove' })
     if (linger === undefined) continue
     const waitedMs = draft.nowMs - linger.sinceMs
     const isAwaited = (id: ServiceId): boolean =>

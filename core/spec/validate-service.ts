@@ -40,6 +40,7 @@ import { parseImage } from './image.ts'
 import { checkServiceLabels } from './own-labels.ts'
 import { invalid, type Problem, throwFirst } from './problem.ts'
 import { checkAnnotations, checkLabels } from './validate.ts'
+import { createWorkloadCheck } from './workload.ts'
 
 type Problems = Generator<Problem, void, undefined>
 
@@ -49,10 +50,17 @@ const containerPath = `${template}.ContainerSpec`
 /** Throws the spec's first problem, and lists all problems in `detail.problems`. */
 export function validateService(spec: ServiceSpec): void {
   throwFirst(findProblems(spec))
+  createWorkloadCheck('service')(spec)
 }
 
 /** Yields every problem of the spec, in the order of the checks. */
 export function* findProblems(spec: ServiceSpec): Problems {
+  const size = estimateSize(spec)
+  if (size > limits.serviceSpecBytesMax) {
+    const message = `the spec has about ${size} bytes, but the limit is ${limits.serviceSpecBytesMax}; move large texts into configs`
+    // The other checks are not made for a spec of this size.
+    return yield { code: 'too-large', path: 'Spec', message }
+  }
   yield* checkRequest(spec.task)
   yield* checkAnnotations(spec)
   yield* checkTask(spec.task)
@@ -506,11 +514,6 @@ function* checkBounds(spec: ServiceSpec): Problems {
     if (publishedPort > limits.portMax) {
       yield invalid(`${path}.PublishedPort`, portProblem('published', publishedPort, 0))
     }
-  }
-  const size = estimateSize(spec)
-  if (size > limits.serviceSpecBytesMax) {
-    const message = `the spec has about ${size} bytes, but the limit is ${limits.serviceSpecBytesMax}; move large texts into configs`
-    yield { code: 'too-large', path: 'Spec', message }
   }
   yield* checkLabels(container.labels ?? {}, `${containerPath}.Labels`)
   for (const [name, list] of Object.entries(container)) {

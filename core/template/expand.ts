@@ -14,12 +14,12 @@ import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { quote } from '../base/schema.ts'
 import type { GenericResource, Platform } from '../object/node.ts'
-import type { ContainerSpec, Mount } from '../object/service.ts'
+import type { ContainerSpec, Mount, ServiceSpec } from '../object/service.ts'
 import { shownSlot, type Task, taskName } from '../object/task.ts'
 import type { TemplateFunction } from './functions.ts'
 import { makeStruct, type Struct } from './go-print.ts'
 import { decodeGoText, encodeGoText } from './go-text.ts'
-import { compileTemplate, runTemplate } from './template.ts'
+import { compileTemplate, runTemplate, stepCharacters } from './template.ts'
 
 /** The node properties that templates can access. */
 export interface TemplateHost {
@@ -106,17 +106,38 @@ export function expandMounts(task: TemplateTask, node: TemplateHost): readonly M
   )
 }
 
+const sampleHost: TemplateHost = { hostname: '', platform: { architecture: '', os: '' } }
+const sampleTask: NamedTask = {
+  id: asId<TaskId>('task'),
+  serviceId: asId<ServiceId>('service'),
+  serviceName: '',
+  serviceLabels: {},
+  slot: 1,
+}
+
+/** Returns the work of expanding the templates of one task. */
+export function countTemplateSteps({ name, labels, task }: ServiceSpec): number {
+  const { env = [], hostname = '', mounts = [] } = task.container
+  let characters = 0
+  const sample = { ...sampleTask, serviceName: name, serviceLabels: labels }
+  const expand = expander(sample, sampleHost, (more) => {
+    characters += more
+    if (characters > workCharactersMax) throw tooLarge()
+  })
+  try {
+    for (const text of [hostname, ...env]) expand(text)
+    for (const mount of mounts) expandMount(expand, mount)
+  } catch (error) {
+    // Validation reports an invalid template.
+    if (!(error instanceof CodedError)) throw error
+  }
+  return Math.ceil(characters / stepCharacters)
+}
+
 /** Reports whether a text is a template that can be expanded for a task. */
 export function isExpandable(text: string): boolean {
-  const task = {
-    id: asId<TaskId>('task'),
-    serviceId: asId<ServiceId>('service'),
-    serviceName: '',
-    serviceLabels: {},
-    slot: 1,
-  }
   try {
-    expander(task, { hostname: '', platform: { architecture: '', os: '' } })(text)
+    expander(sampleTask, sampleHost)(text)
     return true
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
@@ -124,9 +145,9 @@ export function isExpandable(text: string): boolean {
   }
 }
 
-function expander(task: NamedTask, node: TemplateHost): Expand {
+function expander(task: NamedTask, node: TemplateHost, onWork = limitWork()): Expand {
   let context: Struct | undefined
-  const run = limitedRunner()
+  const run = limitedRunner(onWork)
   return (text) => {
     // A spec with a longer text is rejected because of its size, so the text need not be parsed.
     if (!text.includes('{{') || text.length > limits.serviceSpecBytesMax) return text
@@ -158,15 +179,19 @@ export function limitWork(): (characters: number) => void {
 }
 
 /** Returns a function that runs templates. All of its calls share one limit. */
-function limitedRunner() {
-  const onWork = limitWork()
+function limitedRunner(onWork = limitWork()) {
+  const onToken = (): void => onWork(stepCharacters)
   return (
     text: string,
     context: Struct,
     known: Readonly<Record<string, TemplateFunction>>,
   ): string => {
     try {
-      const template = compileTemplate(text, { name: 'expansion', functions: Object.keys(known) })
+      const template = compileTemplate(text, {
+        name: 'expansion',
+        functions: Object.keys(known),
+        onToken,
+      })
       return runTemplate(template, context, { functions: known, isStrict: true, onWork })
     } catch (error) {
       // A single call can exceed the maximum length of a string, or the size of the stack.
@@ -178,7 +203,7 @@ function limitedRunner() {
 /** Expands the value of a `NAME=value` entry. The name is not expanded. */
 function expandEnv(expand: Expand, entry: string): string {
   const at = entry.indexOf('=')
-  if (at < 0) return entry
+  if (at < 0 || !entry.includes('{{')) return entry
   return wrapped(
     `expanding env ${quote(entry)}`,
     () => `${entry.slice(0, at)}=${expand(entry.slice(at + 1))}`,
@@ -278,7 +303,9 @@ export function checkTemplating({
     )
   }
   const known = [...Object.keys(functions), 'secret', 'config', 'env']
-  compileTemplate(decodeGoText(data), { name: 'expansion', functions: known })
+  const onWork = limitWork()
+  const onToken = (): void => onWork(stepCharacters)
+  compileTemplate(decodeGoText(data), { name: 'expansion', functions: known, onToken })
 }
 
 /**

@@ -67,13 +67,21 @@ export interface Template {
   readonly defined: ReadonlyMap<string, readonly TemplateNode[]>
 }
 
+export interface ParseOptions {
+  readonly name?: string
+  readonly functions?: readonly string[]
+  /** Is called for each token, and may throw to refuse an untrusted template. */
+  readonly onToken?: () => void
+}
+
 /** Parses a template. Throws `invalid-argument`: `template: NAME:1: unclosed action`. */
 export function parseTemplate(
   text: string,
-  options: { readonly name?: string; readonly functions: readonly string[] },
+  options: ParseOptions & { readonly functions: readonly string[] },
 ): Template {
   const name = options.name ?? ''
-  const parser = new Parser({ text, name, functions: options.functions, tokens: lex(text, name) })
+  const tokens = lex(text, name, options.onToken)
+  const parser = new Parser({ text, name, functions: options.functions, tokens })
   const nodes = parser.parseAll()
   return { name, text, nodes, defined: parser.defined }
 }
@@ -137,7 +145,7 @@ function patternsFor(text: string): TokenPatterns {
   return asciiPatterns.map(([type, pattern]) => [type, names[type] ?? pattern])
 }
 
-function lex(text: string, name: string): readonly Token[] {
+function lex(text: string, name: string, onToken: ParseOptions['onToken']): readonly Token[] {
   const tokens: Token[] = []
   let at = 0
   let isTrimming = false
@@ -151,8 +159,8 @@ function lex(text: string, name: string): readonly Token[] {
     if (plain !== '') tokens.push({ type: 'text', text: plain, at, isAfterSpace: false })
     if (open < 0) break
     const start = open + (isOpenTrimming ? 3 : 2)
-    const action = lexAction({ text, name, start, open, patterns })
-    tokens.push(...action.tokens)
+    const action = lexAction({ text, name, start, open, patterns, onToken })
+    for (const token of action.tokens) tokens.push(token)
     at = action.end
     isTrimming = action.isTrimming
   }
@@ -185,6 +193,7 @@ function lexAction(where: {
   start: number
   open: number
   patterns: TokenPatterns
+  onToken: ParseOptions['onToken']
 }): LexedAction {
   const { text } = where
   const fail = (at: number, what: string): CodedError =>
@@ -198,6 +207,7 @@ function lexAction(where: {
   const tokens: Token[] = [{ type: 'open', text: '{{', at: where.open, isAfterSpace: false }]
   let at = where.start
   for (;;) {
+    where.onToken?.()
     const isAfterSpace = isSpace(text[at])
     at = skipSpace(text, at)
     if (at >= text.length) throw fail(where.open, 'unclosed action')

@@ -6,6 +6,7 @@ import { baseFunctions, isTrue, lazyFunctions, type TemplateFunction } from './f
 import { formatGo, isMap, isNil, isStruct, typeName } from './go-print.ts'
 import {
   type Operand,
+  type ParseOptions,
   type Pipe,
   type PipeCommand,
   parseTemplate,
@@ -28,10 +29,7 @@ export interface RunOptions {
  * Parses a template. `functions` names the functions that are allowed in addition to Go's built-in
  * functions.
  */
-export function compileTemplate(
-  text: string,
-  options: { readonly name?: string; readonly functions?: readonly string[] } = {},
-): Template {
+export function compileTemplate(text: string, options: ParseOptions = {}): Template {
   return parseTemplate(text, {
     ...options,
     functions: [...Object.keys(baseFunctions), ...lazyFunctions, ...(options.functions ?? [])],
@@ -87,7 +85,7 @@ const stepsMax = 1_000_000
 const callsMax = 500
 
 /** One step takes about as long as processing this many characters. */
-const stepCharacters = 64
+export const stepCharacters = 64
 
 /** Reports the size of a value to `onWork`, and returns the value. */
 function counted(run: Run, value: unknown): unknown {

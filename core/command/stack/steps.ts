@@ -22,6 +22,7 @@ import { portsOf } from '../../spec/bound-ports.ts'
 import { withoutProtections } from '../../spec/protections.ts'
 import { withNetworks } from '../../spec/same-service.ts'
 import { validateNetwork } from '../../spec/validate.ts'
+import { workloadShareOf } from '../../spec/workload.ts'
 import { obsoleteFiles } from '../../stack/files.ts'
 import { sentSpec } from '../../stack/plan.ts'
 import { failureText } from '../../stack/plan-json.ts'
@@ -49,6 +50,10 @@ import { createService, removeService, serviceOf, updateService } from '../servi
 const batchStepsMax = 100
 /** The controllers and Raft need the rest of an entry's 4 MiB. */
 const batchBytesMax = 2 * 1024 * 1024
+/** One log entry causes at most this fraction of the work of the largest stack. */
+const batchShareMax = 0.1
+/** The allocation of a subnet examines all networks and tasks. */
+const networkShare = batchShareMax / 40
 
 export interface StepContext extends CommandContext {
   readonly stack: string
@@ -67,10 +72,11 @@ export function nextBatch(view: View, { steps: all }: StackPlan, cursor: number)
   const open = all.filter(
     (step) => step.type !== 'service' || (step.index >= cursor && step.action !== 'keep'),
   )
-  let sizeBytes = 0
+  let [sizeBytes, share] = [0, 0]
   const count = open.findIndex((step, at) => {
     sizeBytes += sizeOf(view, step)
-    return at >= batchStepsMax || (at > 0 && sizeBytes > batchBytesMax)
+    share += shareOf(step)
+    return at >= batchStepsMax || (at > 0 && (sizeBytes > batchBytesMax || share > batchShareMax))
   })
   const next = open[count]
   if (next === undefined) return { steps: open }
@@ -92,6 +98,11 @@ export function nextBatch(view: View, { steps: all }: StackPlan, cursor: number)
     at < count ||
     (step.type === 'service' && (isHeir(step) || released.some((each) => each === step.before)))
   return { steps: open.filter(isDue), cursor: next.type === 'service' ? next.index : cursor }
+}
+
+function shareOf(step: PlanStep): number {
+  if (step.type === 'network') return networkShare
+  return step.type === 'service' ? workloadShareOf(step.wanted.spec) : 0
 }
 
 function sizeOf(view: View, step: PlanStep): number {
