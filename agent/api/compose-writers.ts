@@ -21,6 +21,7 @@ import { mayHaveVolumes } from '../../core/schedule/volumes.ts'
 import type { View } from '../../core/store/view.ts'
 import { maySeeStorage } from './access/stack-view.ts'
 import { type ClusterRequestContext, isRestricted, stackOf } from './cluster-context.ts'
+import { mapPaced } from './http/paced.ts'
 import { answerMsMax, isValid, nodesMax } from './skep/placement.ts'
 
 /** Unlike the project's label, this label is neither on tasks nor on images that Compose has built. */
@@ -52,22 +53,23 @@ export async function checkComposeWriters(
   call: ClusterRequestContext,
   changes: readonly SpecChange[],
 ): Promise<void> {
-  const checked = changes.filter(({ spec }) => isChecked(call, spec))
+  const checked = (
+    await mapPaced(call, changes, (each) => (isChecked(call, each.spec) ? [each] : []))
+  ).flat()
   if (checked.length === 0) return
   const { backend } = call.api
   const [view, stack, ownId] = [await backend.read(), stackOf(call), backend.state().nodeId]
   const isVisible = ({ source }: ServiceWrite): boolean =>
     stack === undefined || maySeeStorage(view, stack, source)
-  const questions = view
+  const nodes = view
     .all('node')
     .filter(isAvailable)
     .sort((a, b) => Number(b.id === ownId) - Number(a.id === ownId))
-    .map((node) => ({
-      node,
-      writes: checked.flatMap((change) => newWritesOn(view, node, change)).filter(isVisible),
-    }))
-    .filter(({ writes }) => writes.length > 0)
-    .slice(0, nodesMax)
+  const found = await mapPaced(call, nodes, (node) => ({
+    node,
+    writes: checked.flatMap((change) => newWritesOn(view, node, change)).filter(isVisible),
+  }))
+  const questions = found.filter(({ writes }) => writes.length > 0).slice(0, nodesMax)
   await Promise.all(
     questions.map(async ({ node, writes }) => {
       for (const other of await listComposeWrites(call, node)) {
@@ -91,8 +93,8 @@ function isChecked(call: ClusterRequestContext, spec: ServiceSpec): boolean {
 }
 
 function newWritesOn(view: View, node: Node, { spec, before }: SpecChange): ServiceWrite[] {
-  const old = before === undefined ? [] : writesOn(view, node, before).map(({ source }) => source)
-  return writesOn(view, node, spec).filter(({ source }) => !old.includes(source))
+  const old = new Set(before && writesOn(view, node, before).map(({ source }) => source))
+  return writesOn(view, node, spec).filter(({ source }) => !old.has(source))
 }
 
 function writesOn(view: View, node: Node, spec: ServiceSpec): readonly ServiceWrite[] {

@@ -24,6 +24,7 @@ import {
 } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
+import { sendList } from './http/paced.ts'
 import {
   param,
   readJson,
@@ -105,7 +106,7 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
     list: async (call) => {
       const filters = parseFilters(call.query.get('filters') ?? undefined)
       const view = await readView(call)
-      sendJson(call, 200, kind.list(view, filters).map(kind.format))
+      await sendList(call, kind.list(view, filters), (each) => JSON.stringify(kind.format(each)))
     },
     inspect: async (call) => {
       const view = await readView(call)

@@ -32,13 +32,13 @@ import { isOlder } from '../base/api-version.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { ingressNetwork } from './cluster-networks.ts'
 import { checkComposeWriters } from './compose-writers.ts'
+import { sendList } from './http/paced.ts'
 import {
   param,
   readFlag,
   readJson,
   readObjectVersion,
   sendJson,
-  sendJsonText,
   sendNothing,
 } from './http/request-context.ts'
 import { imageVolumeWarnings } from './image-volume-warnings.ts'
@@ -60,8 +60,7 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
     : (service: Service) => formatText(service, isCounted ? countTasks(view, service) : undefined)
   const services = servicesOf(view, filters)
   noteListing(call, services)
-  const texts = services.map(toText)
-  sendJsonText(call, 200, `[${texts.join(',')}]`)
+  await sendList(call, services, toText)
 }
 
 /**

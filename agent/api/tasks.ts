@@ -9,6 +9,7 @@ import { shownError } from '../../core/status/task-messages.ts'
 import { findTask, parseFilters, tasksOf } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
+import { sendList } from './http/paced.ts'
 import { param, sendJson } from './http/request-context.ts'
 import { readView } from './read-view.ts'
 
@@ -17,13 +18,8 @@ export async function listTasks(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   const view = await readView(call)
   const reports = nodeReportsOf(view)
-  sendJson(
-    call,
-    200,
-    tasksOf(view, filters, (task) => isUpToDate(view, task)).map((task) =>
-      format(view, task, reports),
-    ),
-  )
+  const tasks = tasksOf(view, filters, (task) => isUpToDate(view, task))
+  await sendList(call, tasks, (task) => JSON.stringify(format(view, task, reports)))
 }
 
 function isUpToDate(view: View, task: Task): boolean {

@@ -15,6 +15,7 @@ import { createRouter } from '../http/router.ts'
 import { findClusterRoute, routes } from '../routes.ts'
 import { withOverrides } from './authored.ts'
 import { imageRoutes } from './image-lookup.ts'
+import { takingTurns } from './large-requests.ts'
 import { stackBackend } from './stack-backend.ts'
 
 /** The interval between the checks whether the author of an open connection still has rights. */
@@ -62,7 +63,8 @@ export async function serveScoped(
       if (rights.role === 'admin') return findClusterRoute(method, path)
       const found = findRestrictedRoute(method, path)
       const role = classified.find((route) => route === found?.route)?.role ?? 'admin'
-      if (role === 'any' || role === rights.role) return found
+      if (role === 'any' || role === rights.role)
+        return found && author.type === 'key' ? takingTurns(found, author.id) : found
       const text = `the role ${rights.role} may not use ${request}: use a key with the role ${role}`
       throw logged(request, new CodedError('forbidden', text))
     },

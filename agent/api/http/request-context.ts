@@ -5,8 +5,9 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { readJson as readJsonText } from '../../../core/base/json.ts'
+import { JsonBounds } from '../../../core/base/json-bounds.ts'
+import { limits } from '../../../core/base/limits.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
-import { readBytes } from '../../../net/base/streams.ts'
 import { systemClock } from '../../base/clock.ts'
 import { pathOf } from './version.ts'
 
@@ -24,12 +25,6 @@ export interface RequestContext {
   /** The underlying connection. It is set only if the client requested `Upgrade: tcp`. */
   readonly upgraded?: Duplex
 }
-
-/**
- * The maximum size of a JSON body. For comparison, a config object with 1000 KiB of data takes less
- * than half of this size in base64.
- */
-export const bodyBytesMax = 4 * 1024 * 1024
 
 /**
  * The timeout for request bodies that the agent reads itself. It does not apply to bodies that are
@@ -89,13 +84,13 @@ export async function readJson(call: Pick<RequestContext, 'request'>): Promise<u
  */
 export async function readBodyJson(
   call: Pick<RequestContext, 'request'>,
-  bytesMax = bodyBytesMax,
+  bytesMax: number = limits.requestBytesMax,
 ): Promise<{ readonly value: unknown; readonly bytes: Buffer }> {
   const { headers } = call.request
   const isAbsent =
     headers['transfer-encoding'] === undefined && (headers['content-length'] ?? '0') === '0'
   checkContentType(headers['content-type'] ?? '', isAbsent)
-  const bytes = await readBody(call, bytesMax)
+  const bytes = await readJsonBytes(call, bytesMax)
   const text = bytes.toString('utf8')
   if (isAbsent) return { value: {}, bytes }
   if (text.trim() === '') {
@@ -121,13 +116,22 @@ function checkContentType(type: string, isAbsent: boolean): void {
   }
 }
 
+/** Reads a body that is safe to parse as JSON. Throws as soon as the body has passed a limit. */
+export function readJsonBytes(
+  call: Pick<RequestContext, 'request'>,
+  bytesMax?: number,
+): Promise<Buffer> {
+  return readBody(call, bytesMax, new JsonBounds(limits.requestValuesMax))
+}
+
 /**
  * Reads the whole body. Throws `too-large`, or `bad-request` if the body arrives too slowly or is
  * truncated.
  */
-export function readBody(
+export async function readBody(
   { request }: Pick<RequestContext, 'request'>,
-  bytesMax = bodyBytesMax,
+  bytesMax: number = limits.requestBytesMax,
+  bounds?: JsonBounds,
 ): Promise<Buffer> {
   // A short body arrives together with the headers and can be returned without waiting. Node may
   // have buffered the whole body but not yet set `request.complete`. The body therefore also counts
@@ -135,23 +139,48 @@ export function readBody(
   const isHere =
     request.complete || request.readableLength === Number(request.headers['content-length'])
   if (isHere && request.readableLength <= bytesMax) {
-    return Promise.resolve(request.read() ?? Buffer.alloc(0))
+    // Without a size, `read` returns only the first of the buffered chunks.
+    const body: Buffer = request.read(request.readableLength) ?? Buffer.alloc(0)
+    bounds?.check(body)
+    return body
   }
-  const tooLarge = (): Error =>
-    new CodedError('too-large', `the request body is over the limit of ${bytesMax} bytes`)
   return withDeadline({ clock: systemClock, timeoutMs: bodyTimeoutMs }, async (deadline) => {
-    // The connection must stay open after a failure, so that the client receives the error.
-    const chunks = request.iterator({ destroyOnReturn: false })
     try {
-      return await untilAborted(readBytes(chunks, { sizeMax: bytesMax, error: tooLarge }), deadline)
+      return await untilAborted(receiveBody(request, bytesMax, bounds), deadline)
     } catch (error) {
-      if (hasCode(error, 'too-large')) throw error
+      if (hasCode(error, 'too-large', 'bad-request')) throw error
       const problem = deadline.aborted
         ? `did not arrive within ${bodyTimeoutMs} ms`
         : 'was truncated'
       throw new CodedError('bad-request', `the request body ${problem}`)
     }
   })
+}
+
+async function receiveBody(
+  request: IncomingMessage,
+  bytesMax: number,
+  bounds: JsonBounds | undefined,
+): Promise<Buffer> {
+  const checkSize = (sizeBytes: number): void => {
+    if (sizeBytes <= bytesMax) return
+    const text = `the request body has at least ${sizeBytes} bytes, which is over the limit of ${bytesMax} bytes: split it into smaller objects or stacks`
+    throw new CodedError('too-large', text)
+  }
+  const announcedBytes = Number(request.headers['content-length'] ?? 0)
+  checkSize(announcedBytes)
+  // The pages of the buffer take memory only when they are written.
+  let [body, length] = [Buffer.allocUnsafe(announcedBytes), 0]
+  // The connection must stay open after a failure, so that the client receives the error.
+  const chunks: AsyncIterable<Buffer> = request.iterator({ destroyOnReturn: false })
+  for await (const chunk of chunks) {
+    const end = length + chunk.length
+    checkSize(end)
+    if (end > body.length) body = Buffer.concat([body], Math.min(2 * end, bytesMax))
+    length += chunk.copy(body, length)
+    bounds?.check(body.subarray(0, length))
+  }
+  return body.subarray(0, length)
 }
 
 /**

@@ -6,7 +6,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { CodedError, errorCodes } from '../../../core/base/error.ts'
 import { apiVersionMin, isOlder } from '../../base/api-version.ts'
-import { parseQuery, type RequestContext, sendJson } from './request-context.ts'
+import { parseQuery, type RequestContext } from './request-context.ts'
 import type { Router } from './router.ts'
 import { pathOf, splitVersion } from './version.ts'
 
@@ -26,6 +26,9 @@ export interface HttpApi<Shared extends object> {
   /** How long to keep reading the body of a rejected request before the error is sent. */
   readonly unreadBodyMsMax: number
 }
+
+/** How long a refused client may keep sending before its connection is closed. */
+const lingerMsMax = 5_000
 
 export interface Failure {
   readonly status: number
@@ -146,17 +149,18 @@ async function sendError<Shared extends object>(
     return
   }
   api.setHeaders(response)
-  if (!request.complete) {
-    response.setHeader('Connection', 'close')
-    request.resume()
-  }
-  if (asked !== undefined && isOlder(asked, apiVersionMin)) {
-    // Very old clients print the body without parsing it, so send plain text.
-    response.writeHead(status, { 'Content-Type': 'text/plain; charset=utf-8' })
-    response.end(`${message}\n`)
-    return
-  }
-  sendJson({ response }, status, { message })
+  // Very old clients print the body without parsing it, so they get plain text.
+  const isPlain = asked !== undefined && isOlder(asked, apiVersionMin)
+  const body = `${isPlain ? message : JSON.stringify({ message })}\n`
+  response.writeHead(status, {
+    'Content-Type': isPlain ? 'text/plain; charset=utf-8' : 'application/json',
+    'Content-Length': Buffer.byteLength(body),
+    ...(!request.complete && { Connection: 'close' }),
+  })
+  response.write(body)
+  // Many clients read the response only after they have sent their whole body.
+  if (!request.complete) await readRest(request, lingerMsMax)
+  response.end()
 }
 
 /** Returns the HTTP status for a thrown value. */

@@ -14,7 +14,7 @@ import { endpointMacVersion, endpointSettings } from '../../containers/docker/do
 import { requireFields } from '../../containers/docker/field-versions.ts'
 import { type ConnectedEndpoint, readEndpointConfig } from '../../containers/standalone-endpoint.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { readBody, sendJson } from '../http/request-context.ts'
+import { readJsonBytes, sendJson } from '../http/request-context.ts'
 import { engineErrorOf, parseObject } from './engine.ts'
 import { forwardWhenThawed } from './exec-turns.ts'
 import { requireEndpointFields } from './older-engines.ts'
@@ -39,7 +39,7 @@ const modesOfEngine = new Set(['', 'default', 'bridge', 'host', 'none'])
  * cluster networks.
  */
 export async function createContainer(call: ClusterRequestContext): Promise<void> {
-  const body = await readBody(call)
+  const body = await readJsonBytes(call)
   const spec = parseObject(body.toString('utf8')) ?? {}
   const { Binds, Mounts } = record(spec['HostConfig'])
   const binds = list(Binds).map((bind) => text(bind).replace(/:.*/s, ''))
@@ -105,7 +105,7 @@ export async function createExec(call: ClusterRequestContext): Promise<void> {
   const { remote, engine } = call.api
   await forwardWhenThawed(call.api, call.request, async (owner) => {
     if (owner === engine) return passThrough(engine, call.request, call.response)
-    const { status, body } = await passBody(owner, call, await readBody(call))
+    const { status, body } = await passBody(owner, call, await readJsonBytes(call))
     const id = parseObject(body)?.['Id']
     if (status === 201 && typeof id === 'string') remote.noteExec(id, owner)
   })

@@ -39,7 +39,7 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import {
   isOn,
   param,
-  readBody,
+  readJsonBytes,
   sendJson,
   sendJsonText,
   sendNothing,
@@ -100,7 +100,7 @@ function readBoolean(word: string): boolean {
 
 /** POST /volumes/create */
 export async function createVolume(call: ClusterRequestContext): Promise<void> {
-  const bytes = await readBody(call)
+  const bytes = await readJsonBytes(call)
   refuseClusterVolume(parseObject(bytes.toString('utf8')) ?? {})
   await passThrough(call.api.engine, call.request, call.response, bytes)
 }

@@ -3,7 +3,9 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
-import { list, record, text } from '../../../core/base/loose-json.ts'
+import { limits } from '../../../core/base/limits.ts'
+import { list, record } from '../../../core/base/loose-json.ts'
+import { anything, array, parseAs, strings } from '../../../core/base/schema.ts'
 import type { Command } from '../../../core/command/command.ts'
 import { supports } from '../../../core/object/agent-capability.ts'
 import { type FoundPath, type Node, nodeName, pathKinds } from '../../../core/object/node.ts'
@@ -23,11 +25,15 @@ import { certainObstaclesOn } from '../../../core/schedule/requirements.ts'
 import { mayHaveVolumes } from '../../../core/schedule/volumes.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { validateService } from '../../../core/spec/validate-service.ts'
+import { createWorkloadCheck } from '../../../core/spec/workload.ts'
 import { allManagersSupport } from '../../../core/store/level.ts'
 import type { View } from '../../../core/store/view.ts'
+import { systemClock } from '../../base/clock.ts'
+import { createTurnLimiter } from '../../base/turn-limiter.ts'
 import { maySeeStorage } from '../access/stack-view.ts'
 import { type ClusterRequestContext, isRestricted, stackOf } from '../cluster-context.ts'
-import { readJson, sendJson } from '../http/request-context.ts'
+import { mapPaced } from '../http/paced.ts'
+import { readBodyJson, readJson, sendJson } from '../http/request-context.ts'
 
 /**
  * The number of nodes that are asked at most. The other nodes of a larger cluster are assumed to
@@ -72,9 +78,8 @@ export async function placementWarnings(
  * each of which has the `Index` of its spec. Nothing is changed.
  */
 export async function checkServices(call: ClusterRequestContext): Promise<void> {
-  const specs = list(record(await readJson(call))['Services']).map((each) => parseServiceSpec(each))
+  const specs = await readSpecs(call, await readJson(call))
   const view = await call.api.backend.read()
-  for (const spec of specs) validateService(spec)
   const deployments = specs.map((spec) => ({ spec, before: view.named('service', spec.name) }))
   const Problems = (await findProblems(call, view, deployments)).flatMap((problem, Index) => {
     if (problem === undefined) return []
@@ -85,6 +90,30 @@ export async function checkServices(call: ClusterRequestContext): Promise<void> 
   sendJson(call, 200, { Problems })
 }
 
+async function readSpecs(
+  call: ClusterRequestContext,
+  body: unknown,
+): Promise<readonly ServiceSpec[]> {
+  const all = parseAs(array(anything, 'stackMembersMax'), list(record(body)['Services']), {
+    name: 'Services',
+  })
+  const specs = await mapPaced(call, all, (each) => parseServiceSpec(each))
+  await checkSpecs(call, specs)
+  return specs
+}
+
+/** Throws if a spec is invalid, or if the specs together are too much for one stack. */
+export async function checkSpecs(
+  call: ClusterRequestContext,
+  specs: readonly ServiceSpec[],
+): Promise<void> {
+  const addWorkload = createWorkloadCheck('stack')
+  await mapPaced(call, specs, (spec) => {
+    validateService(spec)
+    addWorkload(spec)
+  })
+}
+
 /** POST /skep/paths/check takes `Paths`, and responds with what this node finds at each path. */
 export async function checkPaths(call: ClusterRequestContext): Promise<void> {
   const found = await call.api.backend.checkPaths(pathsOf(await readJson(call)))
@@ -92,7 +121,7 @@ export async function checkPaths(call: ClusterRequestContext): Promise<void> {
 }
 
 function pathsOf(body: unknown): readonly string[] {
-  const paths = list(record(body)['Paths']).map(text)
+  const paths = parseAs(strings, list(record(body)['Paths']), { name: 'Paths' })
   const relative = paths.find((path) => !path.startsWith('/'))
   if (relative === undefined) return paths
   throw new CodedError('bad-request', `path ${JSON.stringify(relative)} must be absolute`)
@@ -108,17 +137,17 @@ function pathJson({ path, kind }: FoundPath): unknown {
  * of the services that the node runs, may run and can run. Nothing is changed.
  */
 export async function findPaths(call: ClusterRequestContext): Promise<void> {
-  const body = await readJson(call)
+  const { value: body } = await readBodyJson(call, limits.stackBytesMax)
   const paths = pathsOf(body)
-  const specs = list(record(body)['Services']).map((each) => parseServiceSpec(each))
+  const specs = await readSpecs(call, body)
   const view = await call.api.backend.read()
-  for (const spec of specs) validateService(spec)
   const tasks = specs.map((spec) => trialTask(spec))
   const isSelf = ({ id }: Node): boolean => id === call.api.backend.state().nodeId
   const nodes = view
     .all('node')
     .filter((node) => isSelf(node) || tasks.some((task) => isAllowedOn(node, task)))
     .sort((a, b) => Number(isSelf(b)) - Number(isSelf(a)))
+  const turn = createTurnLimiter(systemClock, 1)
   const describe = async (node: Node, at: number): Promise<unknown> => {
     const { id, description, status } = node
     const isAsked = at < nodesMax && status.state === 'ready' && supports(node, 'path-reports')
@@ -127,6 +156,7 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
     for (let from = 0; from === found.length && from < questions.length; from += questionPathsMax) {
       found.push(...(await askNode(call, id, questions.slice(from, from + questionPathsMax))))
     }
+    await turn()
     const report = { found, isPartial: true }
     const fresh = description ? { ...node, description: { ...description, paths: report } } : node
     const indexes = (test: (task: Task) => boolean): readonly number[] =>
@@ -201,7 +231,9 @@ async function findProblems(
     const paths = { found: answers.get(node.id) ?? [], isPartial: true }
     return description === undefined ? node : { ...node, description: { ...description, paths } }
   })
-  return trials.map(({ tasks, before }) => findPlacementProblem(view, tasks, { nodes, before }))
+  return mapPaced(call, trials, ({ tasks, before }) =>
+    findPlacementProblem(view, tasks, { nodes, before }),
+  )
 }
 
 /** Returns each path once. Nodes are not asked about paths outside the grants of a stack. */

@@ -3,6 +3,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { limits } from '../../../core/base/limits.ts'
 import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import * as schema from '../../../core/base/schema.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
@@ -11,13 +12,16 @@ import { proposeRollback } from '../../../core/command/stack/rollback.ts'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import type { Config, Secret } from '../../../core/object/secret.ts'
 import type { RevisionService } from '../../../core/object/stack-revision.ts'
-import { validateService } from '../../../core/spec/validate-service.ts'
 import { isChangingStep } from '../../../core/stack/plan.ts'
 import {
+  type DeployRequest,
   formatPlan,
+  formatStep,
+  type PlanJson,
   parseDeployRequest,
   refusalText,
   type StepJson,
+  shownSteps,
 } from '../../../core/stack/plan-json.ts'
 import type { StackProposal } from '../../../core/stack/proposal.ts'
 import { proposeDeployment } from '../../../core/stack/proposal.ts'
@@ -27,14 +31,14 @@ import type { View } from '../../../core/store/view.ts'
 import { systemClock } from '../../base/clock.ts'
 import { type ClusterRequestContext, stackOf, stackParam, unscoped } from '../cluster-context.ts'
 import { checkComposeWriters } from '../compose-writers.ts'
+import { mapPaced } from '../http/paced.ts'
 import { readBodyJson, readJson, sendJson } from '../http/request-context.ts'
 import { imageVolumeWarnings } from '../image-volume-warnings.ts'
 import { checkNetworkNames } from '../networks.ts'
 import { imageIdOf, inspectLocalImage } from '../proxy/digest.ts'
+import { checkSpecs } from './placement.ts'
 import { rehearse, submitRevision, withContentRefusal } from './submit-revision.ts'
 
-/** The resolved files of the largest stack are about this large. */
-const requestBytesMax = 48 * 2 ** 20
 /** A deployment is computed again if another change to its stack comes first. */
 const attemptsMax = 3
 
@@ -47,7 +51,7 @@ type Propose = (view: View, state: StackState) => StackProposal
 
 export async function previewStack(call: ClusterRequestContext): Promise<void> {
   const { plan } = await proposalOf(call, await readDeployment(call))
-  sendJson(call, 200, formatPlan(await withContentRefusal(call, plan)))
+  sendJson(call, 200, await planJson(call, await withContentRefusal(call, plan)))
 }
 
 export async function deployStack(call: ClusterRequestContext): Promise<void> {
@@ -75,7 +79,14 @@ export async function rollBackStack(call: ClusterRequestContext): Promise<void> 
     await checkEngines(call, plan)
     await rehearse(call, { stack: stackParam(call), plan })
   }
-  sendJson(call, 200, { ...formatPlan(plan), Revision: number })
+  sendJson(call, 200, { ...(await planJson(call, plan)), Revision: number })
+}
+
+async function planJson(
+  call: ClusterRequestContext,
+  plan: StackProposal['plan'],
+): Promise<PlanJson> {
+  return formatPlan(plan, await mapPaced(call, shownSteps(plan), formatStep))
 }
 
 /** Finds the images without a digest that neither this manager nor a known task has any more. */
@@ -108,37 +119,46 @@ async function lostImages(
   return { warnings, refusals }
 }
 
-async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
+/** The body is read in a function of its own, so that its raw form does not stay in memory. */
+async function readRequest(call: ClusterRequestContext): Promise<DeployRequest> {
   const stack = stackParam(call)
+  const { value } = await readBodyJson(call, limits.stackBytesMax)
+  const view = await call.api.backend.read()
+  return parseDeployRequest(value, stack, (id) => view.get('network', id)?.spec.name)
+}
+
+async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
   const { backend, access } = call.api
-  const { value: body } = await readBodyJson(
+  const request = await readRequest(call)
+  await checkSpecs(
     call,
-    access?.rights.role === 'read' ? undefined : requestBytesMax,
+    request.services.map(({ spec }) => spec),
   )
-  const known = await backend.read()
-  const request = parseDeployRequest(body, stack, (id) => known.get('network', id)?.spec.name)
+  const known = backend.stale().view
   const isFromSource = access?.author.type === 'source'
   const found = new Map<string, JsonRecord>()
-  const services: RevisionService[] = []
   const imageWarnings: string[] = []
-  for (const service of request.services) {
-    // A large stack must not keep the manager from its heartbeats.
-    if (services.length % 50 === 49) await systemClock.sleep(0, call.signal)
-    const { spec } = service
-    validateService(spec)
-    const { image, labels } = spec.task.container
-    const local =
-      found.get(image) ?? (await inspectLocalImage(call.api.engine, { image, signal: call.signal }))
-    found.set(image, local)
-    imageWarnings.push(...imageVolumeWarnings(known, spec, local))
-    const running = known.named('service', spec.name)
-    const had = running?.spec.task.container.image === image ? running.imageIds?.[image] : undefined
-    // As with a tag in a registry, a commit does not pick up another image under the same name.
-    const isKept =
-      isFromSource && had !== undefined && equal(labels, running?.spec.task.container.labels)
-    const imageId = image.includes('@') || isKept ? had : (imageIdOf(local) ?? had)
-    services.push({ ...service, ...defined({ imageId }) })
-  }
+  const services = await mapPaced(
+    call,
+    request.services,
+    async (service): Promise<RevisionService> => {
+      const { spec } = service
+      const { image, labels } = spec.task.container
+      const local =
+        found.get(image) ??
+        (await inspectLocalImage(call.api.engine, { image, signal: call.signal }))
+      found.set(image, local)
+      imageWarnings.push(...imageVolumeWarnings(known, spec, local))
+      const running = known.named('service', spec.name)
+      const had =
+        running?.spec.task.container.image === image ? running.imageIds?.[image] : undefined
+      // As with a tag in a registry, a commit does not pick up another image under the same name.
+      const isKept =
+        isFromSource && had !== undefined && equal(labels, running?.spec.task.container.labels)
+      const imageId = image.includes('@') || isKept ? had : (imageIdOf(local) ?? had)
+      return { ...service, ...defined({ imageId }) }
+    },
+  )
   const timeoutMs = request.timeoutNs && request.timeoutNs / nsPerMs
   return (view, state) =>
     proposeDeployment(
@@ -180,7 +200,7 @@ async function carryOut(call: ClusterRequestContext, propose: Propose, attempt =
     return carryOut(call, propose, attempt + 1)
   }
   const { view } = call.api.backend.stale()
-  const json = formatPlan({ ...plan, warnings: [...plan.warnings, ...warnings] })
+  const json = await planJson(call, { ...plan, warnings: [...plan.warnings, ...warnings] })
   const removed = filesBefore
     .filter(({ kind, id }) => view.get(kind, id) === undefined)
     .map(

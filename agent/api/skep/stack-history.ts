@@ -13,6 +13,7 @@ import {
   stackParam,
   unscoped,
 } from '../cluster-context.ts'
+import { mapPaced } from '../http/paced.ts'
 import { readFlag, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
@@ -30,7 +31,7 @@ export async function showHistory(call: ClusterRequestContext): Promise<void> {
   const json = formatHistory(view, history, { shown, hasAuthors: !isRestricted(call) })
   if (!readFlag(call, 'differences')) return sendJson(call, 200, json)
   const contents = history.revisions.map((revision) => contentOf(view, revision))
-  const Revisions = json.Revisions.map((revision, at) => {
+  const Revisions = await mapPaced(call, json.Revisions.entries(), ([at, revision]) => {
     const [before, after] = [contents[at - 1], contents[at]]
     if (before === undefined || after === undefined) return revision
     const found = revisionDifferences(before, after, differencesMax + 1)

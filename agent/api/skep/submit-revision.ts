@@ -12,6 +12,7 @@ import { allManagersSupport, isInUse } from '../../../core/store/level.ts'
 import { historyOf } from '../../../core/store/stack-history.ts'
 import { systemClock } from '../../base/clock.ts'
 import { type ClusterRequestContext, stackOf, stackParam, unscoped } from '../cluster-context.ts'
+import { mapPaced } from '../http/paced.ts'
 import { submitWithTerms } from './acme.ts'
 import { openRehearsal } from './rehearsal.ts'
 
@@ -107,13 +108,12 @@ export async function rehearse(
   const warnings: string[] = []
   // The indexes only need to exceed those of the copied objects.
   let index = 2 ** 52
-  for (const step of plan.steps) {
-    if (step.type === 'service' && step.action === 'keep') continue
-    if (index % 20 === 0) await systemClock.sleep(0, call.signal)
+  await mapPaced(call, plan.steps, (step) => {
+    if (step.type === 'service' && step.action === 'keep') return
     const draft = store.draft({ index: ++index, nowMs: backend.leaderTime().nowMs })
     warnings.push(...run(() => executeStep(draft, step, { ...context, stack, intent: 'deploy' })))
     store.apply(index, draft.changes())
-  }
+  })
   return warnings
 }
 

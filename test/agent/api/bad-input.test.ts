@@ -2,8 +2,9 @@
 // limit. It also tests that concurrent clients each get the correct response.
 
 import { connect } from 'node:net'
+import { text } from 'node:stream/consumers'
 import t from 'tap'
-import { bodyBytesMax } from '../../../agent/api/http/request-context.ts'
+import { limits } from '../../../core/base/limits.ts'
 import { type Json, serviceBody, startCluster } from './api.ts'
 
 const api = await startCluster()
@@ -76,7 +77,7 @@ t.test('an oversized body is rejected before it has been fully sent', async (t) 
   })
   socket.on('error', () => undefined)
   const closed = new Promise((resolve) => socket.on('close', resolve))
-  while (!socket.destroyed && answer === '' && sent < 4 * bodyBytesMax) {
+  while (!socket.destroyed && answer === '' && sent < 4 * limits.requestBytesMax) {
     const hasRoom = socket.write(chunk)
     sent += chunk.length
     if (!hasRoom)
@@ -85,7 +86,7 @@ t.test('an oversized body is rejected before it has been fully sent', async (t) 
   socket.destroy()
   await closed
   t.match(answer, /^HTTP\/1\.1 413 [\s\S]*over the limit of 4194304 bytes/)
-  t.ok(sent < 4 * bodyBytesMax, `${sent} bytes were sent`)
+  t.ok(sent < 4 * limits.requestBytesMax, `${sent} bytes were sent`)
 })
 
 t.test('only one concurrent update of a version succeeds, and renaming is rejected', async (t) => {
@@ -126,4 +127,35 @@ t.test('hundreds of services can be created concurrently, listed and inspected',
   t.equal((await api.json('GET', '/services/s299')).Spec.Name, 's299')
   const filters = encodeURIComponent('{"name":["s29"]}')
   t.equal((await api.json('GET', `/services?filters=${filters}`)).length, 11)
+})
+
+t.test('a client that sends its whole body before it reads receives the refusal', async (t) => {
+  const rows = [
+    [1_300_000, /^HTTP\/1\.1 400 .*"Files has more than the limit of 10000 items/s],
+    [6_000_000, /^HTTP\/1\.1 413 .*18000014 bytes, which is over the limit of 16777216/s],
+  ] as const
+  for (const [count, refusal] of rows) {
+    const body = `{"Files":[${'{},'.repeat(count)}{}]}`
+    const head = `POST /skep/stacks/app/plan HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`
+    const socket = connect(api.socket).pause()
+    t.teardown(() => socket.destroy())
+    t.error(await new Promise((resolve) => socket.write(`${head}\r\n\r\n${body}`, resolve)))
+    t.match(await text(socket), refusal)
+  }
+})
+
+t.test('routes without a schema, and unknown fields, have the same limits', async (t) => {
+  const many = { Unknown: Array(100).fill(Array(5_000).fill(0)) }
+  for (const path of ['/containers/create', '/volumes/create', '/skep/acme', '/services/create']) {
+    t.equal((await api.ask('POST', path, many)).status, 413, path)
+    t.match((await api.ask('POST', path, Array(10_001).fill(0))).body, /10000 items/, path)
+  }
+})
+
+t.test('a long list is sent in pieces, and arrives complete', async (t) => {
+  const Data = Buffer.alloc(600_000, 'a').toString('base64')
+  for (const Name of 'abcde') await api.json('POST', '/configs/create', { Name, Data })
+  const { headers, body } = await api.ask('GET', '/configs')
+  t.equal(headers['transfer-encoding'], 'chunked')
+  t.equal(JSON.parse(body).filter(({ Spec }: Json) => Spec.Data === Data).length, 5)
 })

@@ -523,3 +523,19 @@ t.test('commands from the socket are audited only after the state level has rise
   await shop.ask('DELETE', '/services/shop_web')
   t.equal(view.count('audit'), 2)
 })
+
+t.test('the large requests of one key take turns, and delay nothing else', async (t) => {
+  const { api } = await openSite(t)
+  const [key, other] = [await openKey(t, api, { role: 'read' }), await openKey(t, api, deploy)]
+  const [path, large] = ['/skep/stacks/shop/plan', { Unknown: 'a'.repeat(100_000) }]
+  const head =
+    'Host: a\r\nContent-Type: application/json\r\nContent-Length: 100000\r\nExpect: 100-continue'
+  const first = dial(t, key.socket, `POST ${path} HTTP/1.1\r\n${head}\r\n\r\n`)
+  await first.until(/100 Continue/)
+  const second = key.ask('POST', path, large)
+  t.equal((await other.ask('POST', path, large)).status, 200)
+  t.equal((await key.ask('POST', path, {})).status, 200)
+  t.equal(await Promise.race([second, 'waiting']), 'waiting')
+  first.socket.destroy()
+  t.equal((await second).status, 200)
+})
