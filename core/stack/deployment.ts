@@ -4,6 +4,8 @@
 import { defined } from '../base/defined.ts'
 import { indexBy, setOf } from '../base/maps.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import { isOneOff } from '../object/one-off.ts'
 import {
   isHostMode,
   type PortConfig,
@@ -130,6 +132,21 @@ function orphanWarnings(names: readonly string[]): readonly string[] {
   if (names.length === 0) return []
   return [
     `These services are not in the stack's files, and keep running until you deploy with --prune: ${names.join(', ')}.`,
+  ]
+}
+
+/** Names the stack's one-off jobs among the specs. No plan removes one, because it may be a migration. */
+export function oneOffWarnings(
+  { stack, isConfined }: StackState,
+  specs: readonly ServiceSpec[],
+): readonly string[] {
+  const names = specs
+    .filter(({ labels }) => isOneOff(labels) && labels[namespaceLabel] === stack)
+    .filter((spec) => !isConfined || belongsTo(spec, stack))
+    .map(({ name }) => name)
+  if (names.length === 0) return []
+  return [
+    `Stack ${stack} has services that are marked as one-off jobs, which even --prune does not remove. To end them, run "agent service rm ${names.sort().join(' ')}".`,
   ]
 }
 

@@ -24,6 +24,7 @@ import type { View } from '../store/view.ts'
 import {
   type DeploymentPlan,
   type EarlierFiles,
+  oneOffWarnings,
   planDeployment,
   type StackRequest,
 } from './deployment.ts'
@@ -129,7 +130,16 @@ export function proposeDeployment(
     isGuarded: isGuarded || source !== undefined,
     ...defined({ timeoutMs }),
   }
-  return { plan, number, commands: [...uploads, apply] }
+  // The revision does not store this warning, which is outdated as soon as the jobs are removed.
+  const ofJobs = oneOffWarnings(
+    state,
+    view.all('service').map(({ spec }) => spec),
+  )
+  return {
+    plan: { ...plan, warnings: [...plan.warnings, ...ofJobs] },
+    number,
+    commands: [...uploads, apply],
+  }
 }
 
 export function requireHistory(view: View, stack: string): StackHistory {

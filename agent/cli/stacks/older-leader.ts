@@ -16,7 +16,11 @@ import { healthLabel, restartLabel } from '../../../core/spec/lifecycle-labels.t
 import { formatNetworkSpec, parseNetworkSpec } from '../../../core/spec/network-json.ts'
 import { writtenSpec } from '../../../core/spec/same-service.ts'
 import { parseServiceSpec, serviceSpecJson } from '../../../core/spec/service-json.ts'
-import { type DeploymentPlan, planDeployment } from '../../../core/stack/deployment.ts'
+import {
+  type DeploymentPlan,
+  oneOffWarnings,
+  planDeployment,
+} from '../../../core/stack/deployment.ts'
 import { obsoleteFiles } from '../../../core/stack/files.ts'
 import { sentSpec } from '../../../core/stack/plan.ts'
 import {
@@ -84,7 +88,14 @@ export async function planLocally(
         `Network ${Name} is not changed (${Details.join(', ')}), because ${tooOld}.`,
     )
   const steps = plan.steps.filter((step) => !ignored.some((each) => each === step))
-  return { state, plan: { ...plan, steps, warnings: [...plan.warnings, ...warnings] } }
+  return {
+    state,
+    plan: {
+      ...plan,
+      steps,
+      warnings: [...plan.warnings, ...warnings, ...oneOffWarnings(state, state.others)],
+    },
+  }
 }
 
 const tooOld = 'a manager runs an older version of Skep'

@@ -7,7 +7,7 @@
 import type { AccessKey } from '../../object/access/access-key.ts'
 import { belongsTo } from '../../object/stack.ts'
 import type { Revision, RevisionFile, StackContent } from '../../object/stack-revision.ts'
-import { contentOf } from '../../store/stack-history.ts'
+import { contentOf, historyOf } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
 import { keyAuthorName, socketAuthorName } from '../access/audit.ts'
 import { type ContentScope, contentFaults } from '../access/revision.ts'
@@ -35,11 +35,31 @@ export function restorableOf(revision: Revision, scope: ContentScope): Restorabl
       networks: networks.filter((each) => !skipped.has(each)),
       files: files.filter((each) => !skipped.has(each) && (!isConfined || belongsTo(each, stack))),
     },
-    warnings: faults.map(
-      ({ kind, error }) =>
-        `A ${kind} of revision ${revision.number} is not restored, because the revision's author could not apply it: ${error.message}`,
-    ),
+    warnings: [
+      ...removedKeyWarnings(revision, scope),
+      ...faults.map(
+        ({ kind, error }) =>
+          `A ${kind} of revision ${revision.number} is not restored, because the revision's author could not apply it: ${error.message}`,
+      ),
+    ],
   }
+}
+
+/** A rollback must not silently undo the response to a leaked key. */
+function removedKeyWarnings(revision: Revision, { view, stack }: ContentScope): readonly string[] {
+  const { number, origin, atMs } = revision
+  const earlier = historyOf(view, stack)?.revisions.findLast((each) => each.number < number)
+  // What was found running may come from any key that could change the stack since the earlier revision.
+  const authors =
+    origin.type === 'running'
+      ? keysBetween(view, earlier?.atMs ?? -Infinity, atMs).filter(({ rights }) =>
+          rights.role === 'deploy' ? rights.stack === stack : rights.role === 'admin',
+        )
+      : [keyOf(view, revision)]
+  if (!authors.some((key) => key?.ended === 'removed')) return []
+  return [
+    `Revision ${number} may contain changes by an access key that has since been removed. If that key was leaked, deploy the stack from its files instead.`,
+  ]
 }
 
 /** Reports whether the revision is known to come from an administrator, or from the cluster's own state. */

@@ -134,7 +134,13 @@ t.test('a one-off job shares the data of a running service, and survives --prune
   const site = new Site().settle(db)
   const [before] = running(site.cluster, site.service('db').id)
   const id = startRun(site, 'db')
-  t.strictSame(site.run(5).deploy({ ...db, web: 'good:1' }), [])
+  t.match(
+    site
+      .run(5)
+      .deploy({ ...db, web: 'good:1' })
+      .join(),
+    /^[^.]* one-off jobs.* shop_db-run-a1"\.$/,
+  )
   const [task] = busy(site.run(30), id)
   t.equal(task?.nodeId, before?.nodeId)
   t.equal(running(site.cluster, site.service('db').id)[0]?.id, before?.id)
