@@ -6,13 +6,14 @@ import { CodedError } from '../../../core/base/error.ts'
 import * as schema from '../../../core/base/schema.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { listedKeys } from '../../../core/command/access/key.ts'
+import { remainsOf } from '../../../core/command/access/key-remains.ts'
 import { grantsOfStack } from '../../../core/command/access/stack.ts'
 import { stateOfKey } from '../../../core/object/access/access-key.ts'
 import { compareAudit, describeAudit, kindOfAudit } from '../../../core/object/access/audit.ts'
 import { type AccessRole, accessRoles, type Rights } from '../../../core/object/access/author.ts'
 import { isInUse } from '../../../core/store/level.ts'
 import { type ClusterRequestContext, stackOf } from '../cluster-context.ts'
-import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
 interface KeyRequest {
@@ -102,7 +103,11 @@ export async function removeKey(call: ClusterRequestContext): Promise<void> {
     throw new CodedError('not-found', `access key ${name} not found: "agent key ls" lists the keys`)
   }
   await backend.submit({ type: 'key.remove', id: key.id })
-  sendNothing(call, 204)
+  if (!isOn(call, 'remains')) return sendNothing(call, 204)
+  // The key can change nothing after its removal, so the list is complete.
+  const Remains = remainsOf(backend.stale().view, key)
+  const Stack = key.rights.role === 'deploy' ? key.rights.stack : ''
+  sendJson(call, 200, { Role: key.rights.role, Stack, Remains })
 }
 
 export async function listGrants(call: ClusterRequestContext): Promise<void> {

@@ -2,6 +2,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { parseDuration } from '../../../core/base/time.ts'
+import type { RemainJson } from '../../../core/command/access/key-remains.ts'
 import { type CommandContext, exitError, forEachName, isListVerb } from '../command.ts'
 import { given } from '../flags/flags.ts'
 import { explainOldAgent } from '../hosts/host-api.ts'
@@ -17,6 +18,10 @@ export interface KeyJson {
   readonly State: string
   readonly CreatedAt: string
   readonly ExpiresAt: string | null
+}
+
+interface RemovedKeyJson extends Pick<KeyJson, 'Role' | 'Stack'> {
+  readonly Remains: readonly RemainJson[]
 }
 
 interface GrantsJson extends WarningsJson {
@@ -94,10 +99,39 @@ export async function listKeys({ api, flags, io }: CommandContext): Promise<unde
 
 export async function removeKeys({ api, args, io }: CommandContext): Promise<undefined> {
   await forEachName(args, async (name) => {
-    await explained(api.delete(`/skep/keys/${encodeURIComponent(name)}`))
+    const path = `/skep/keys/${encodeURIComponent(name)}`
+    const removed = await explained(
+      api.delete<RemovedKeyJson | undefined>(path, { query: { remains: '1' } }),
+    )
     writeLine(io.stdout, name)
+    for (const line of describeRemains(name, removed)) writeLine(io.stderr, line)
   })
   return undefined
+}
+
+function describeRemains(name: string, removed: RemovedKeyJson | undefined): readonly string[] {
+  if (removed === undefined)
+    return [
+      `This manager is too old to list what key ${name} has left running. Check "agent service ls".`,
+    ]
+  const { Role, Stack, Remains } = removed
+  const lines = Remains.map(({ Kind, ID, Name, Node }) =>
+    Node === undefined ? `  ${Kind} ${Name}` : `  ${Kind} ${ID} of ${Name} on node ${Node}`,
+  )
+  if (lines.length > 0)
+    lines.unshift(
+      `Key ${name} may have started or changed the following, which its removal does not stop:`,
+    )
+  if (Role === 'admin')
+    return [
+      ...lines,
+      `Key ${name} could also create other keys and run anything on every node. If it was leaked, treat all managers as stolen (docs/security.md).`,
+    ]
+  if (lines.length === 0) return []
+  return [
+    ...lines,
+    `If the key was leaked, run "agent stack rm ${Stack}", which keeps the volumes, and deploy the stack with new secrets. Read docs/security.md first.`,
+  ]
 }
 
 export async function allowGrants({ api, args, flags, io }: CommandContext): Promise<undefined> {

@@ -1,7 +1,7 @@
 // Uses access keys against three managers. The client is the user nobody, who can open neither the
 // agent's socket nor its state directory. The cases share the cluster and depend on their order.
 
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import type { ProcessResult } from '../../../scripts/process.ts'
@@ -10,6 +10,7 @@ import { releasedCommand, selectReleases } from '../../support/released.ts'
 import { prepareSsh } from '../../support/ssh.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
+import { parseSteps } from '../support/manual-page.ts'
 
 const cluster = await openBareCluster(t, { managers: 3, workers: 0 })
 const client = cluster.lab.host(2)
@@ -178,6 +179,77 @@ t.test('revocation and expiry close connections and refuse the next command', as
     /key brief .*expired/.test((await use(at(expiring, 0), 'node', 'ls')).stderr),
   )
   t.match(cluster.agent(1).log(), /key\.rejected/)
+})
+
+t.test('the documented response to a leak ends everything that the key has started', async (t) => {
+  const key = await createKey('stolen', '--role', 'deploy', '--stack', 'wiki')
+  const image = 'nigelpoulton/ddd-web:1.0'
+  writeFileSync(file, `services: { web: { image: "${image}", stop_grace_period: 1s } }`)
+  await must(key, ...deploy.with(-1, 'wiki'))
+  await must(key, 'service', 'run', '--detach', '--entrypoint', 'sleep', 'wiki_web', '1d')
+  const create = (name: string, ...flags: readonly string[]): Promise<string> =>
+    must(
+      key,
+      ...['service', 'create', '--detach', '--no-resolve-image', '--name', name, ...flags],
+      ...['--label', 'com.docker.stack.namespace=wiki', '--entrypoint', 'sleep', image, '1d'],
+    )
+  await create('wiki_disguised', '--label', 'io.skep.run=wiki_web', '--stop-grace-period', '1s')
+  await create('wiki_slow', '--stop-grace-period', '24h', '--constraint', 'node.hostname==n1')
+  const containers = async (): Promise<readonly string[]> => {
+    const lists = [0, 1, 2].map((place) =>
+      cluster.must(place, 'container', 'ls', '--format', '{{.Names}}'),
+    )
+    return (await Promise.all(lists)).join('\n').match(/^wiki_.*/gm) ?? []
+  }
+  await waitFor(
+    { what: 'four containers', timeoutMs: 60_000 },
+    async () => (await containers()).length === 4,
+  )
+  const started = await containers()
+  await must(key, 'service', 'rm', 'wiki_slow')
+  t.match(await cluster.cli(0, 'stack', 'diff', '--resolve-image', 'never', '-c', file, 'wiki'), {
+    code: 0,
+    stderr: 'agent service rm wiki_disguised wiki_web-run-',
+  })
+
+  const page = readFileSync(new URL('../../../docs/security.md', import.meta.url), 'utf8')
+  const words: Readonly<Record<string, string>> = {
+    ci: 'stolen',
+    shop: 'wiki',
+    'compose.yaml': file,
+  }
+  const [removeKey = [], removeStack = [], deployAgain = []] = parseSteps(page)
+    .filter((step) => step.type === 'command')
+    .map(({ text }) =>
+      text
+        .split(' ')
+        .slice(1)
+        .map((word) => words[word] ?? word),
+    )
+  t.match(await cluster.cli(0, ...removeKey), {
+    code: 0,
+    stdout: /^stolen\n$/,
+    stderr:
+      /service wiki_disguised\n.*stopping task \w+ of wiki_slow on node n1\n.*service wiki_web\n.*one-off job wiki_web-run-/,
+  })
+  const removal = cluster.must(0, ...removeStack)
+  await waitFor(
+    { what: 'one container', timeoutMs: 60_000 },
+    async () => (await containers()).length === 1,
+  )
+  t.match(await cluster.must(0, 'stack', 'ps', 'wiki'), / n1 +Remove +Running/)
+  await cluster.must(0, 'container', 'kill', ...(await containers()))
+  await removal
+  await cluster.must(0, ...deployAgain)
+  t.strictSame(
+    (await containers()).filter((name) => started.includes(name)),
+    [],
+  )
+  t.equal(
+    await cluster.must(0, 'stack', 'history', '--format', '{{.Author}}', 'wiki'),
+    'local socket',
+  )
+  t.match(await cluster.cli(0, 'service', 'rollback', 'wiki_web'), { code: 1, stderr: 'previous' })
 })
 
 t.test('the secrets of keys and join tokens are not interchangeable', async (t) => {

@@ -285,6 +285,16 @@ t.test('a preview and a deployment refuse the same content, without the leader',
   t.strictSame(submitted(), [])
 })
 
+t.test('the removal of a key has a body only if the client asks for one', async (t) => {
+  const { api } = await openSite(t)
+  const [one, other] = [await openKey(t, api, deploy), await openKey(t, api, deploy)]
+  t.equal((await api.ask('DELETE', `/skep/keys/${one.id}`)).status, 204)
+  t.has(await api.json('DELETE', `/skep/keys/${other.id}?remains=1`), {
+    Stack: 'shop',
+    Remains: [{ Kind: 'service', Name: 'shop_web' }],
+  })
+})
+
 t.test('the role admin may call every route', async (t) => {
   const { api } = await openSite(t)
   // The cluster must survive POST /swarm/leave, because the key is part of it.
