@@ -2,6 +2,7 @@
 // constant event name and fields. Callers pass each field explicitly and must never log a secret.
 
 import type { Level, Log, LogFields } from '../../core/base/log-record.ts'
+import { printableJson } from '../../core/base/text.ts'
 import { formatTime } from '../../core/base/time.ts'
 import { standardEventNames } from './log-event-names.ts'
 
@@ -32,7 +33,7 @@ export function createLog(options: LoggerOptions): Log {
     const standardEvent = standardEventNames.get(event)
     const text =
       options.format === 'json'
-        ? `${JSON.stringify({ time, level, event, ...fields, standardEvent })}\n`
+        ? `${printableJson({ time, level, event, ...fields, standardEvent })}\n`
         : `${time} ${level.toUpperCase().padEnd(5)} ${event}${formatFields(fields)}${formatFields({ event: standardEvent })}\n`
     options.write({ atMs, text })
   }
@@ -47,5 +48,5 @@ function formatFields(fields: LogFields): string {
 
 function formatValue(value: LogFields[string]): string {
   const text = String(value)
-  return /^[\w./:@+-]+$/.test(text) ? text : JSON.stringify(text)
+  return /^[\w./:@+-]+$/.test(text) ? text : printableJson(text)
 }

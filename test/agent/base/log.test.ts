@@ -9,10 +9,10 @@ import { standardEventNames } from '../../../agent/base/log-event-names.ts'
 const root = join(import.meta.dirname, '../../..')
 const time = '1970-01-01T00:00:01Z'
 
-function lineOf(format: 'text' | 'json', event: string): string {
+function lineOf(format: 'text' | 'json', event: string, what = 'a b'): string {
   const lines: string[] = []
   const write = ({ text }: { readonly text: string }): void => void lines.push(text)
-  createLog({ level: 'info', format, write, nowMs: () => 1_000 })('warn', event, { what: 'a b' })
+  createLog({ level: 'info', format, write, nowMs: () => 1_000 })('warn', event, { what })
   return lines.join('')
 }
 
@@ -62,4 +62,11 @@ t.test('each standard name identifies exactly one event', async (t) => {
     names.filter((name) => logged.has(name)),
     [],
   )
+})
+
+t.test('a field cannot send control characters to a terminal', async (t) => {
+  for (const format of ['text', 'json'] as const) {
+    const line = lineOf(format, 'a.b', '\x1b\n\x7f\x9b\u202eü')
+    t.match(line, String.raw`"\u001b\n\u007f\u009b\u202eü"`)
+  }
 })
