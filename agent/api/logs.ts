@@ -9,6 +9,7 @@ import type { ServerResponse } from 'node:http'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, formatError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 import { formatTime } from '../../core/base/time.ts'
 import { isEnded, stateRank, type Task } from '../../core/object/task.ts'
 import { findService, findTask } from '../../core/store/query.ts'
@@ -186,7 +187,7 @@ async function warnOf(
     const hostname = view.get('node', nodeId)?.description?.hostname
     return `node ${hostname ?? nodeId} is not available${hostname === undefined ? '' : ` (${reason})`}`
   })
-  const text = `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${names.join(', ')}\n`
+  const text = `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${sanitizeText(names.join(', '))}\n`
   const entry: TaskLogEntry = {
     taskId: first.taskId,
     nodeId: first.nodeId,

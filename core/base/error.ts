@@ -7,6 +7,7 @@
 // codes.
 
 import { codeOf, describeErrorCode, describeFault } from './system-faults.ts'
+import { sanitizeLines } from './text.ts'
 
 interface CodeRow {
   readonly status: number
@@ -88,8 +89,9 @@ export class CodedError extends Error {
     options: { detail?: Record<string, unknown>; cause?: unknown } = {},
   ) {
     // Replace lone surrogates, which quoted external text may contain. The message is sent to other
-    // nodes, and their decoder rejects lone surrogates.
-    const text = message.toWellFormed()
+    // nodes, and their decoder rejects lone surrogates. Docker's CLI prints the message unchanged, so
+    // control characters are replaced too.
+    const text = sanitizeLines(message)
     super(text, options.cause === undefined ? undefined : { cause: options.cause })
     this.code = code
     this.detail = options.detail ?? {}

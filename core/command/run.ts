@@ -2,6 +2,7 @@
 // then writes to the draft. If the function throws, the draft is discarded and nothing changes.
 
 import { CodedError } from '../base/error.ts'
+import { sanitizeFields } from '../base/text.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Draft } from '../store/draft.ts'
 import { forgetRemovedStack } from '../store/stack-history.ts'
@@ -206,5 +207,7 @@ export function runCommand(draft: Draft, command: Command, context: CommandConte
     throw new CodedError('unimplemented', text)
   }
   const run = runners[command.type] as Runner<CommandType>
-  return run(draft, command, context)
+  const answer = run(draft, command, context)
+  // A warning may quote a spec that another user wrote, and clients print it as one line.
+  return { ...answer, warnings: sanitizeFields(answer.warnings) }
 }

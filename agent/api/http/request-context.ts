@@ -7,6 +7,8 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { readJson as readJsonText } from '../../../core/base/json.ts'
 import { JsonBounds } from '../../../core/base/json-bounds.ts'
 import { limits } from '../../../core/base/limits.ts'
+import { record } from '../../../core/base/loose-json.ts'
+import { sanitizeFields, sanitizeLines } from '../../../core/base/text.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
 import { systemClock } from '../../base/clock.ts'
 import { pathOf } from './version.ts'
@@ -38,7 +40,18 @@ export function sendJson(
   status: number,
   value: unknown,
 ): void {
-  sendJsonText(call, status, JSON.stringify(value))
+  sendJsonText(call, status, JSON.stringify(withPrintableMessages(value)))
+}
+
+/** Docker's CLI writes these fields of a response to its terminal unchanged. */
+const messageFields: readonly string[] = ['message', 'Warning', 'Warnings']
+
+function withPrintableMessages(value: unknown): unknown {
+  const fields = record(value)
+  const messages = messageFields
+    .filter((name) => fields[name] !== undefined)
+    .map((name) => [name, sanitizeFields(fields[name], sanitizeLines)])
+  return messages.length === 0 ? value : { ...fields, ...Object.fromEntries(messages) }
 }
 
 /** Sends a response whose JSON is already serialized. */
