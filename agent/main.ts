@@ -1,6 +1,7 @@
 // The entry point. The daemon and the commands are loaded separately, so that the daemon does not keep the code of the
 // commands in memory.
 
+import { sanitizeLines } from '../core/base/text.ts'
 import { findRefusal } from './base/command-admission.ts'
 import { isSmallMachine } from './base/small-machine.ts'
 
@@ -36,7 +37,7 @@ main(process.argv.slice(2)).then(
   },
   (error: unknown) => {
     const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
-    process.stderr.write(`${text}\n`)
+    process.stderr.write(`${sanitizeLines(text)}\n`)
     process.exitCode = 1
   },
 )

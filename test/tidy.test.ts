@@ -23,6 +23,13 @@ function repositoryOf(files: Readonly<Record<string, string>>): ReadonlyMap<stri
   return new Map([entry, ...Object.entries(files)])
 }
 
+t.test('a command cannot write around the filter for control characters', async (t) => {
+  for (const code of ['io.stdout.writeVerbatim(name)', 'process.stderr.write(name)']) {
+    const findings = tidy(repositoryOf({ 'agent/cli/x.ts': `// X.\n${code}\n` }))
+    t.match(findings, [/^agent\/cli\/x.ts:2: .* is allowed only in /])
+  }
+})
+
 const planted = [
   {
     name: 'a worker that imports the manager',

@@ -6,13 +6,13 @@ import type { Duplex, Writable } from 'node:stream'
 import type { LocalKind } from '../../core/compose/service/bind-uses.ts'
 import type { LocalTree } from '../../core/compose/service/sent-files.ts'
 import type { ProgramOptions, ShownProgramOptions } from '../base/child.ts'
+import type { Writers } from './output/terminal-text.ts'
 
 /**
  * An output stream of a command. `columns` is the width of the terminal, and is absent if the
  * stream is not a terminal.
  */
-export interface CliOutput {
-  readonly write: (text: string | Uint8Array) => void
+export interface CliOutput extends Writers {
   /**
    * Resolves when the reader has caught up. Commands with unbounded output must wait for this
    * promise.

@@ -23,8 +23,9 @@ import { type AnyCommand, type CliCommand, type CommandContext, exitError } from
 import { chooseHost } from './daemon-host.ts'
 import type { Flag } from './flags/flags.ts'
 import type { HostListJson } from './hosts/host-api.ts'
-import { writeLine } from './messages.ts'
+import { writeLines } from './messages.ts'
 import { compareNatural } from './output/natural-order.ts'
+import { styled } from './output/terminal-text.ts'
 import { servicesByStack } from './stacks/stack-list.ts'
 
 const scripts: Readonly<Record<string, string>> = {
@@ -121,7 +122,7 @@ export async function completeWords(io: CliIo, request: CompletionRequest): Prom
       const isFiles = value === ':files'
       if (!value.startsWith(cursor.start) && !isFiles) continue
       const word = isFiles ? value : `${cursor.prefix}${value}`
-      writeLine(io.stdout, description === undefined ? word : `${word}\t${description}`)
+      writeLines(io.stdout, [description === undefined ? word : styled`${word}\t${description}`])
     }
   } catch (error) {
     if (!(error instanceof CodedError)) throw error

@@ -2,21 +2,28 @@
 
 import type { CliIo, CliOutput } from './cli-io.ts'
 import { paint } from './output/colour.ts'
+import { type Styled, styled, writersOf } from './output/terminal-text.ts'
 import { formatDecimalBytes } from './output/units.ts'
 
+/** Writes text that may have several lines, and ends the last line. */
 export function writeLine(output: CliOutput, text = ''): void {
   output.write(`${text}\n`)
 }
 
-/** Writes a warning to standard error. */
+/** Writes each item on exactly one line, even if it quotes text with line breaks. */
+export function writeLines(output: CliOutput, lines: readonly (string | Styled)[]): void {
+  for (const line of lines) output.write(styled`${line}\n`)
+}
+
+/** Writes a warning to standard error, on one line. */
 export function writeWarning(io: CliIo, text: string): void {
   io.onWarning?.(text)
-  writeLine(io.stderr, `${paint(io, io.stderr, { text: 'WARNING:', colour: 'yellow' })} ${text}`)
+  io.stderr.write(styled`${paint(io, io.stderr, { text: 'WARNING:', colour: 'yellow' })} ${text}\n`)
 }
 
 /** Returns an `io` that discards standard error, for reading files whose warnings do not matter. */
 export function withoutMessages(io: CliIo): CliIo {
-  return { ...io, stderr: { ...io.stderr, write: () => undefined } }
+  return { ...io, stderr: { ...io.stderr, ...writersOf(() => undefined) } }
 }
 
 /** Prints a warning and asks the user to confirm. The end of input counts as "no". */
@@ -50,7 +57,7 @@ export function writePruned(
   },
 ): void {
   const { what, names, bytes = 0 } = pruned
-  if (names.length > 0) writeLine(stdout, `Deleted ${what}:\n${names.join('\n')}\n`)
+  if (names.length > 0) writeLines(stdout, [`Deleted ${what}:`, ...names, ''])
   writeLine(stdout, `Total reclaimed space: ${formatDecimalBytes(bytes, 4)}`)
 }
 

@@ -7,6 +7,7 @@ import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import { readPrefix } from '../../net/base/streams.ts'
 import type { CliInput, CliIo, CliOutput } from './cli-io.ts'
 import { invalid } from './flags/invalid.ts'
+import { writersOf } from './output/terminal-text.ts'
 
 /** The parts that the caller supplies: the clock, and everything that differs between systems. */
 export interface CliTools
@@ -71,12 +72,12 @@ function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
     return opened
   }
   return {
-    write: (text) => {
+    ...writersOf((text) => {
       const size = Buffer.byteLength(text)
       directBytes += size
       const written = opened === undefined && directBytes <= directBytesMax ? tryWrite(fd, text) : 0
       if (written < size) stream().write(written === 0 ? text : Buffer.from(text).subarray(written))
-    },
+    }),
     drained: () =>
       opened?.writableNeedDrain === true
         ? new Promise((resolve) => stream().once('drain', () => resolve()))

@@ -8,6 +8,7 @@ import { formatTime } from '../../core/base/time.ts'
 import { describeTarget, parseTarget } from '../../core/object/volume/backup-target.ts'
 import { stateRepository } from '../../core/object/volume/state-backup.ts'
 import { attempt, type CommandContext } from '../cli/command.ts'
+import { writeWarning } from '../cli/messages.ts'
 import { writeBackups } from '../cli/volumes/volume-backups.ts'
 import { type Catalog, listedBackups, originOf } from '../volume/backups/catalog.ts'
 import { Repositories } from '../volume/backups/repositories.ts'
@@ -58,7 +59,7 @@ async function openBackups({
     input: { target, nodeId: 'restore', subjects: [subject] },
     send: async ({ Message, Warning }) => {
       if (Message !== undefined) io.stdout.write(`${Message}\n`)
-      if (Warning !== undefined) io.stderr.write(`WARNING: ${Warning}\n`)
+      if (Warning !== undefined) writeWarning(io, Warning)
     },
     signal: new AbortController().signal,
   })

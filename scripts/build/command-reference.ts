@@ -60,7 +60,10 @@ Commands that print a list or inspect an object accept these values for \`--form
 | \`table\` | A table with column headers. This is the default for lists, and is not available for \`inspect\`. |
 | \`table TEMPLATE\` | A table whose columns are defined by a Go template. This is available for lists only. |
 | \`json\` | JSON. |
-| \`TEMPLATE\` | The result of a Go template for each object, such as \`'{{.ID}}'\`. |`
+| \`TEMPLATE\` | The result of a Go template for each object, such as \`'{{.ID}}'\`. |
+
+Tables, messages and \`--pretty\` show control characters as spaces, so that a name or a label cannot manipulate your terminal.
+JSON, templates without \`table\` and the output of containers are not filtered.`
 
 const exitCodes = `## Exit codes
 

@@ -428,6 +428,30 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['core/control/upgrade-plan.ts', 'agent/containers/docker/docker-describe.ts'],
     ],
   },
+  {
+    pattern: /\bwriteVerbatim\b/,
+    what: 'output that keeps its control characters',
+    doors: [
+      'output/terminal-text',
+      // These files copy archives and the output of containers.
+      ...['containers/conversation', 'services/run-output'],
+      ...['tasks/task-logs', 'tasks/own-logs', 'stacks/stack-logs'],
+      // These files write JSON, YAML and the results of templates.
+      ...['output/list', 'output/inspect', 'system/events', 'system/info', 'system/version'],
+      ...['containers/container-stats', 'top/top', 'stacks/stack-config', 'upgrade/upgrade-output'],
+    ].map((name) => `agent/cli/${name}.ts`),
+  },
+  {
+    pattern: /\bprocess\.std(out|err)\b/,
+    what: 'output without CliOutput',
+    doors: [
+      ...['agent/cli/process-io.ts', 'agent/main.ts', 'agent/daemon/run-daemon.ts'],
+      // Another process reads the output of these files.
+      ...['agent/local/dial-stdio.ts', 'agent/local/revision/child.ts'],
+      ...['agent/containers/runtime/file-job-program.ts', 'agent/volume/backups/backup.worker.ts'],
+      'agent/web-ui/server-process.ts',
+    ],
+  },
   { pattern: /(?<![.\w])console\.\w+/, what: 'the console', doors: [] },
   {
     // Error messages from Node and the kernel are written for programmers, so reasonOf translates

@@ -7,7 +7,14 @@ import { filtersOf } from '../flags/key-value.ts'
 import { readInt } from '../flags/number.ts'
 import { displayImage } from '../images/image-names.ts'
 import { formatGoTime } from '../output/go-time.ts'
-import { formatLabels, type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
+import {
+  formatLabels,
+  formatList,
+  type ListForm,
+  type ListRow,
+  listFormat,
+  writeList,
+} from '../output/list.ts'
 import { compareText } from '../output/natural-order.ts'
 import { ellipsis, truncateId } from '../output/table.ts'
 import { formatDecimalBytes, formatHumanDuration } from '../output/units.ts'
@@ -78,8 +85,7 @@ export async function listContainers({ api, flags, io }: CommandContext): Promis
   const shown = { isWhole: flags.isOn('no-trunc'), nowMs: io.now() }
   // Render a dummy row first, so that an invalid template is reported even when there are no
   // containers.
-  const nowhere = { ...io.stdout, write: () => undefined }
-  writeList(nowhere, { form: containerForm, format, rows: [rowOf({ Id: '' }, shown)] })
+  formatList({ form: containerForm, format, rows: [rowOf({ Id: '' }, shown)] })
   const containers = await api.get<readonly ContainerJson[]>('/containers/json', {
     query: {
       all: flags.isOn('all') ? '1' : undefined,

@@ -4,7 +4,7 @@
 import type { ApiClient } from '../api.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { interruptible } from '../interruptible.ts'
-import { type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
+import { formatList, type ListForm, type ListRow, listFormat } from '../output/list.ts'
 import { truncateId } from '../output/table.ts'
 import { formatBytes, formatDecimalBytes } from '../output/units.ts'
 
@@ -74,16 +74,10 @@ export async function showContainerStats(context: CommandContext): Promise<undef
       // just means that the container was removed while this command was running.
       if (round === 0 && errors.length > 0) throw exitError(errors.join('\n'), 1)
       if (args.length > 0 && rows.length === 0) return
-      const parts: string[] = []
-      const output = {
-        ...io.stdout,
-        write: (text: string | Uint8Array) => void parts.push(`${text}`),
-      }
-      writeList(output, { form: statsForm, format, rows })
-      const text = parts.join('')
+      const text = formatList({ form: statsForm, format, rows })
       const isScreen = !isOnce && io.stdout.isTty
       const shown = `${home}${text.replaceAll('\n', `${eraseLine}\n`)}${eraseBelow}`
-      io.stdout.write(isScreen ? shown : text)
+      io.stdout.writeVerbatim(isScreen ? shown : text)
       await io.stdout.drained()
       if (isOnce) return
       // The daemon responds immediately when no container is running, so sleep to avoid a busy

@@ -96,7 +96,7 @@ export async function copyBytes(
   output: CliOutput,
 ): Promise<void> {
   for await (const bytes of source) {
-    output.write(bytes)
+    output.writeVerbatim(bytes)
     await output.drained()
   }
 }
@@ -105,7 +105,7 @@ export async function copyBytes(
 export async function copyFrames(source: AsyncIterable<Uint8Array>, io: CliIo): Promise<void> {
   for await (const { isError, bytes } of readFrames(source)) {
     const output = isError ? io.stderr : io.stdout
-    output.write(bytes)
+    output.writeVerbatim(bytes)
     await output.drained()
   }
 }

@@ -15,6 +15,7 @@ import { createRateMeter, formatTransfer } from '../../../core/status/transfer-p
 import { daemonPrefix, formatFilters } from '../api.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import { type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
+import { copyBytes } from '../containers/conversation.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { confirm, writeLine, writePruned, writeWarning } from '../messages.ts'
@@ -191,10 +192,7 @@ export async function saveImages({ api, args, flags, io }: CommandContext): Prom
     await io.saveFile(path, body)
     return undefined
   }
-  for await (const bytes of body) {
-    io.stdout.write(bytes)
-    await io.stdout.drained()
-  }
+  await copyBytes(body, io.stdout)
   return undefined
 }
 

@@ -1,7 +1,6 @@
 // Implements `node logs`, and `logs` without an argument. Both print the recent log lines of a
 // node's agent.
 
-import { sanitizeLines } from '../../../core/base/text.ts'
 import type { NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { Flag } from '../flags/flags.ts'
@@ -35,9 +34,7 @@ export async function showNodeLog(
   })
   const decoder = new TextDecoder()
   for await (const chunk of answer.body) {
-    // Control characters are filtered because a compromised node could use them to manipulate the
-    // terminal.
-    io.stdout.write(sanitizeLines(decoder.decode(chunk, { stream: true })))
+    io.stdout.write(decoder.decode(chunk, { stream: true }))
     await io.stdout.drained()
   }
   return undefined

@@ -1,12 +1,14 @@
 // Formats the output of `node inspect --pretty` in Docker's layout.
 
+import { sanitizeFields } from '../../../core/base/text.ts'
 import type { NodeJson, TlsInfoJson } from '../api-json.ts'
 import { capitalize } from '../output/list.ts'
 import { formatLabelRows, formatPrettyTime } from '../output/pretty.ts'
 import { formatBytes } from '../output/units.ts'
 import { formatAgent } from '../system/info.ts'
 
-export function formatNode(node: NodeJson): string {
+export function formatNode(json: NodeJson): string {
+  const node = sanitizeFields(json)
   const { Spec: spec = {}, Description: description = {}, Status: status = {} } = node
   const { Resources: resources = {}, Engine: engine = {}, Platform: platform = {} } = description
   const memory = resources.MemoryBytes ?? 0
@@ -30,7 +32,8 @@ export function formatNode(node: NodeJson): string {
     `\nEngine Version:\t\t${engine.EngineVersion ?? ''}`,
     node.Agent === undefined ? '' : `\nAgent Version:\t\t${formatAgent(node.Agent)}`,
     formatLabelRows('Engine Labels', engine.Labels),
-    formatTls(description.TLSInfo ?? {}),
+    // A certificate has several lines.
+    formatTls(json.Description?.TLSInfo ?? {}),
     '\n',
   ]
   return parts.join('')

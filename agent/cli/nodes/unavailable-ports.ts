@@ -5,7 +5,7 @@
 import type { ApiClient } from '../api.ts'
 import type { NodeJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
-import { writeLine } from '../messages.ts'
+import { writeWarning } from '../messages.ts'
 
 /**
  * Writes one warning to stderr for each unavailable port of the nodes. If `services` is given, only
@@ -20,7 +20,7 @@ export function warnOfUnavailablePorts(
     const name = node.Description?.Hostname ?? node.ID
     for (const { Service = '', Reason = '' } of node.DeafPorts ?? []) {
       if (services !== undefined && !services.includes(Service)) continue
-      writeLine(io.stderr, `WARNING: node ${name}, service ${Service}: ${Reason}`)
+      writeWarning(io, `node ${name}, service ${Service}: ${Reason}`)
     }
   }
 }

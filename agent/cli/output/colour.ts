@@ -2,17 +2,18 @@
 // (no-color.org), or if TERM is "dumb".
 
 import type { CliIo, CliOutput } from '../cli-io.ts'
+import { type Styled, styled } from './terminal-text.ts'
 
 const codes = { red: 31, green: 32, yellow: 33 } as const
 
 export type Colour = keyof typeof codes
 
-/** Returns the text in the given colour, or unchanged if the output does not support colour. */
+/** Returns one line of text, which has the given colour if the output supports colour. */
 export function paint(
   { env }: Pick<CliIo, 'env'>,
   output: CliOutput,
   { text, colour }: { readonly text: string; readonly colour: Colour },
-): string {
+): Styled {
   const isPlain = (env['NO_COLOR'] ?? '') !== '' || env['TERM'] === 'dumb'
-  return isPlain || !output.isTty ? text : `\x1b[${codes[colour]}m${text}\x1b[0m`
+  return isPlain || !output.isTty ? styled`${text}` : styled`\x1b[${codes[colour]}m${text}\x1b[0m`
 }

@@ -55,9 +55,9 @@ export async function inspectAll(
       errors.push(messageOf(error))
     }
   }
-  if (template !== undefined) output.write(found.length === 0 ? '\n' : found.join(''))
-  else if (format === 'json') output.write(`${compactJson(`[${found.join(',')}]`)}\n`)
-  else output.write(found.length === 0 ? '[]\n' : `${indentJson(`[${found.join(',')}]`)}\n`)
+  if (template !== undefined) output.writeVerbatim(found.length === 0 ? '\n' : found.join(''))
+  else if (format === 'json') output.writeVerbatim(`${compactJson(`[${found.join(',')}]`)}\n`)
+  else output.writeVerbatim(found.length === 0 ? '[]\n' : `${indentJson(`[${found.join(',')}]`)}\n`)
   if (errors.length > 0) throw exitError(errors.join('\n'), 1)
 }
 

@@ -1,5 +1,6 @@
 // Prints lists in Docker's formats: a table, JSON, the "raw" format, or a template from the user.
 
+import { sanitizeFields } from '../../../core/base/text.ts'
 import type { TemplateFunction } from '../../../core/template/functions.ts'
 import { isStruct, makeStruct, type Struct } from '../../../core/template/go-print.ts'
 import type { Template } from '../../../core/template/template-parse.ts'
@@ -42,23 +43,40 @@ export function isTableFormat(format: string): boolean {
   return format.startsWith('table')
 }
 
+interface List {
+  readonly form: ListForm
+  readonly format: string
+  readonly rows: readonly ListRow[]
+}
+
 /** Writes rows in the given format. Nothing is written if the template is invalid. */
-export function writeList(
-  output: Pick<CliOutput, 'write'>,
-  list: { readonly form: ListForm; readonly format: string; readonly rows: readonly ListRow[] },
-): void {
-  const { form, format } = list
+export function writeList(output: CliOutput, list: List): void {
+  output.writeVerbatim(formatList(list))
+}
+
+/**
+ * Formats rows. People read a table, so its cells lose their control characters,
+ * and only the template can begin a row or a column. Programs read the other formats.
+ */
+export function formatList({ form, format, rows }: List): string {
   const template = withTemplateError(() => compileTemplate(templateText(format)))
-  const rows = list.rows.map((row) => makeStruct(form.typeName, row.fields, row.methods))
-  const lines = rows.map((row) => `${withTemplateError(() => runRow(template, row))}\n`)
-  if (!isTableFormat(format)) {
-    output.write(lines.join(''))
-    return
-  }
+  const isTable = isTableFormat(format)
+  const lines = (isTable ? rows.map(sanitizeRow) : rows)
+    .map((row) => makeStruct(form.typeName, row.fields, row.methods))
+    .map((row) => `${withTemplateError(() => runRow(template, row))}\n`)
+  if (!isTable) return lines.join('')
   const heading = withTemplateError(() =>
     runTemplate(template, form.headings, { functions: headingFunctions }),
   )
-  output.write(alignColumns(`${heading}\n${lines.join('')}`, listShape))
+  return alignColumns(`${heading}\n${lines.join('')}`, listShape)
+}
+
+function sanitizeRow({ fields, methods = {} }: ListRow): ListRow {
+  const sanitized = Object.entries(methods).map(([name, method]) => [
+    name,
+    (argument: string) => sanitizeFields(method(argument)),
+  ])
+  return { fields: sanitizeFields(fields), methods: Object.fromEntries(sanitized) }
 }
 
 /** Works like `writeList` for a list without --quiet. `format` is the value of --format. */

@@ -8,6 +8,7 @@
 
 import type { CliOutput } from '../cli-io.ts'
 import { displayWidth } from './table.ts'
+import { asLines, type Styled, styled } from './terminal-text.ts'
 
 /**
  * An update to one progress line. A `message` is printed once, below the existing lines. After a
@@ -58,7 +59,7 @@ export function progressWriter(output: CliOutput, options: { isQuiet: boolean })
     } else if ((progress.current ?? 0) <= 0 && (progress.total ?? 0) <= 0) {
       if (printed.get(progress.id) === text) return
       printed.set(progress.id, text)
-      output.write(`${text}\n`)
+      output.write(asLines([text]))
     }
   }
 }
@@ -76,23 +77,23 @@ function drawLine(
   // at the bottom.
   if (old === undefined || up >= (output.rows || Number.POSITIVE_INFINITY)) {
     if (old?.rows.join('\n') === line.rows.join('\n')) return lines
-    output.write(line.rows.map((row) => `\n${rewriteRow(row, 1)}`).join(''))
+    output.write(styled`${line.rows.map((row) => styled`\n${rewriteRow(row, 1)}`)}`)
     return [...lines, line]
   }
   const next = lines.with(at, line)
   if (old.rows.length === line.rows.length) {
-    output.write(line.rows.map((row, index) => rewriteRow(row, up - index)).join(''))
+    output.write(styled`${line.rows.map((row, index) => rewriteRow(row, up - index))}`)
   } else {
     // The line now takes more or fewer terminal rows, so all lines below it must be redrawn too.
     const rest = next.slice(at).flatMap(({ rows }) => rows)
-    output.write(`\x1b[${up}A\r\x1b[J${rest.join('\n')}\n`)
+    output.write(styled`\x1b[${up}A\r\x1b[J${asLines(rest)}`)
   }
   return next
 }
 
 /** Returns the escape sequences that replace the row `up` rows above the cursor. */
-function rewriteRow(text: string, up: number): string {
-  return `\x1b[${up}A\x1b[2K\r${text}\r\x1b[${up}B`
+function rewriteRow(text: string, up: number): Styled {
+  return styled`\x1b[${up}A\x1b[2K\r${text}\r\x1b[${up}B`
 }
 
 /**

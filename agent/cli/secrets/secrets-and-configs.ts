@@ -2,6 +2,7 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import type { CodedError } from '../../../core/base/error.ts'
+import { sanitizeFields } from '../../../core/base/text.ts'
 import { targetWarning } from '../../../core/object/volume/backup-target.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { ObjectJson } from '../api-json.ts'
@@ -165,7 +166,7 @@ export async function inspectObjects(
     return undefined
   }
   let text = ''
-  for (const name of args) text += formatObject((await find(name)).value, kind)
+  for (const name of args) text += formatObject(sanitizeFields((await find(name)).value), kind)
   io.stdout.write(text)
   return undefined
 }

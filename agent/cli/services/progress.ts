@@ -3,7 +3,6 @@
 // are stalled. Ending the wait never stops an update.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { sanitizeText } from '../../../core/base/text.ts'
 import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError, throwAll } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -105,7 +104,7 @@ export function checkWait({ ending, errors }: WaitResult): void {
 /** A port that does not work never fails the wait, because it may be a spare or open later. */
 function warnOfPorts({ io }: CommandContext, watch: Watch): void {
   for (const text of watch.portWarnings?.slice(0, portWarningsMax) ?? []) {
-    writeWarning(io, `${nameOf(watch)}: ${sanitizeText(text, text.length)}`)
+    writeWarning(io, `${nameOf(watch)}: ${text}`)
   }
 }
 

@@ -2,14 +2,13 @@
 // only the service's name on standard output, as in Docker.
 
 import { equal } from '../../../core/base/equal.ts'
-import { sanitizeText } from '../../../core/base/text.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { writtenSpec } from '../../../core/spec/same-service.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { serviceDifferences, withoutEnvValues } from '../../../core/stack/differences.ts'
 import type { NetworkJson, ServiceJson, ServiceSpecJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { writeLine, writeLines, writeWarning } from '../messages.ts'
 
 /** `service` is the service as it was before the rollback. */
 export async function writeRollbackChanges(
@@ -37,6 +36,9 @@ export async function writeRollbackChanges(
     )
   } else if (!flags.isOn('quiet')) {
     writeLine(io.stderr, `The rollback changes these settings of ${name}:`)
-    for (const line of lines) writeLine(io.stderr, `    ${sanitizeText(line, line.length)}`)
+    writeLines(
+      io.stderr,
+      lines.map((line) => `    ${line}`),
+    )
   }
 }

@@ -154,13 +154,17 @@ async function attach(
   const close = (): void => void connection.socket.destroy()
   if (signal.aborted) close()
   signal.addEventListener('abort', close)
-  const write = (bytes: string | Uint8Array): void => {
+  const writeVerbatim = (bytes: string | Uint8Array): void => {
     seen.bytes += bytes.length
-    io.stdout.write(bytes)
+    io.stdout.writeVerbatim(bytes)
   }
   const stopSize = await forwardSize(context, path)
   try {
-    return await copyStreams({ ...io, stdout: { ...io.stdout, write } }, connection, streams)
+    return await copyStreams(
+      { ...io, stdout: { ...io.stdout, writeVerbatim } },
+      connection,
+      streams,
+    )
   } finally {
     stopSize()
   }

@@ -2,6 +2,7 @@
 // including spaces and tabs.
 
 import { hasCode } from '../../../core/base/error.ts'
+import { sanitizeFields } from '../../../core/base/text.ts'
 import { formatDuration } from '../../../core/base/time.ts'
 import { withAddress } from '../../../core/object/service.ts'
 import { formatGo, formatNumber } from '../../../core/template/go-print.ts'
@@ -47,7 +48,7 @@ export async function inspectServices(context: CommandContext): Promise<undefine
     const { value } = await findService(api, name, { isCounted: true })
     const networks = await networkNames(api, value)
     const hosts = await formatHostSection(context, value.ID)
-    text += formatService(value, { networks, hosts, nowMs: io.now() })
+    text += formatService(sanitizeFields(value), { networks, hosts, nowMs: io.now() })
   }
   io.stdout.write(text)
   return undefined

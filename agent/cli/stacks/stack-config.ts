@@ -42,7 +42,7 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
   // themselves.
   const isAsked = flags.isSet('escape-dollars') ? flags.isOn('escape-dollars') : loaded.isDiscovered
   const file = printedFile(loaded)
-  io.stdout.write(formatYaml(isAsked && isInterpolating ? escapeVariables(file) : file))
+  io.stdout.writeVerbatim(formatYaml(isAsked && isInterpolating ? escapeVariables(file) : file))
   return undefined
 }
 

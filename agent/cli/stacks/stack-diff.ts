@@ -25,10 +25,8 @@ export async function diffStack(typed: CommandContext): Promise<number> {
   else writeLine(io.stdout, `Nothing would change in stack ${resolved.loaded.stack}`)
   writePlanWarnings(io, plan)
   if (plan.Refusals.length > 0) {
-    writeWarning(
-      io,
-      `This deployment would be refused:\n${refusalOf(resolved.loaded, plan).message}`,
-    )
+    writeWarning(io, 'This deployment would be refused:')
+    writeLine(io.stderr, refusalOf(resolved.loaded, plan).message)
   }
   return flags.isOn('exit-code') && rows.length > 0 ? 1 : 0
 }

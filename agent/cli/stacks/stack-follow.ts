@@ -1,11 +1,10 @@
 // Implements `stack follow`, `stack sync` and `stack unfollow`.
 
-import { sanitizeLines } from '../../../core/base/text.ts'
 import { parseDuration } from '../../../core/base/time.ts'
 import { defaultFiles, shortRevision } from '../../../core/object/stack-source.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
 import { given } from '../flags/flags.ts'
-import { confirm, writeLine, writeWarnings } from '../messages.ts'
+import { confirm, writeLine, writeLines, writeWarnings } from '../messages.ts'
 import { checkStackName, type SourceJson, sourcePath } from './stack-list.ts'
 
 interface PreviewJson {
@@ -34,11 +33,11 @@ export async function followStack({ api, args, flags, io }: CommandContext): Pro
   }
   const preview = await api.post<PreviewJson>(`${sourcePath(stack)}/preview`, { body: source })
   const { Revision, RefName, Grants, HostAccess } = preview
-  writeLine(io.stdout, sanitizeLines(preview.Diff).trimEnd())
+  writeLine(io.stdout, preview.Diff.trimEnd())
   const grants = Grants.length === 0 ? 'nothing outside itself' : Grants.join(' ')
-  writeLine(io.stdout, sanitizeLines(`Stack ${stack} may use: ${grants}`))
-  const hostAccess = sanitizeLines(HostAccess.join(' '))
-  const risk = `Anyone who can change ${sanitizeLines(RefName) || 'the file'} can change this stack${hostAccess && `, and can take over its nodes through ${hostAccess}`}.`
+  writeLines(io.stdout, [`Stack ${stack} may use: ${grants}`])
+  const hostAccess = HostAccess.join(' ')
+  const risk = `Anyone who can change ${RefName || 'the file'} can change this stack${hostAccess && `, and can take over its nodes through ${hostAccess}`}.`
   if (!flags.isOn('yes')) {
     if (!(await confirm(io, risk))) throw exitError('nothing was changed', 1)
   } else if (hostAccess !== '' && !flags.isOn('allow-host-access')) {

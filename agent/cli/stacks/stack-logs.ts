@@ -2,6 +2,7 @@
 // their time. With --follow, each line is printed when it arrives.
 
 import { hasCode } from '../../../core/base/error.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import { isStopped } from '../../../core/spec/stopped.ts'
 import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, messageOf } from '../command.ts'
@@ -35,7 +36,7 @@ export async function showStackLogs(context: CommandContext): Promise<undefined>
     const prefix = flags.isOn('no-log-prefix') ? '' : await prefixOf(line)
     const time = flags.isOn('timestamps') ? `${line.time} ` : ''
     const output = line.isError ? io.stderr : io.stdout
-    output.write(Buffer.from(`${prefix}${time}${line.text}\n`, 'latin1'))
+    output.writeVerbatim(Buffer.from(`${prefix}${time}${line.text}\n`, 'latin1'))
     await output.drained()
   }
   const streams = chosen.map((member) => readLines(context, member))
@@ -143,6 +144,6 @@ function prefixes(
       known.set(details, name)
       width = Math.max(width, name.length)
     }
-    return `${name.padEnd(width)} | `
+    return Buffer.from(`${sanitizeText(name).padEnd(width)} | `).toString('latin1')
   }
 }

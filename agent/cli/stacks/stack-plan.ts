@@ -6,14 +6,14 @@
 //   - service shop_old (with --prune)
 
 import { CodedError } from '../../../core/base/error.ts'
-import { sanitizeLines, sanitizeText } from '../../../core/base/text.ts'
 import { formatPlace } from '../../../core/compose/place.ts'
 import { newFileId } from '../../../core/object/stack-revision.ts'
 import { formatPlan, type PlanJson, type StepJson } from '../../../core/stack/plan-json.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
-import { writeLine } from '../messages.ts'
+import { writeLines } from '../messages.ts'
 import { type Colour, paint } from '../output/colour.ts'
+import { asLines } from '../output/terminal-text.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
 import type { ResolvedStack } from './resolve/stack-resolve.ts'
 
@@ -93,13 +93,13 @@ export function writeChanges(io: CliIo, output: CliOutput, plan: PlanJson): numb
     const detail = isFile ? Details[0] : Orphan ? 'with --prune' : undefined
     const remark = Action === 'replace' ? 'its tasks are restarted' : detail
     const text = `${sign} ${Kind} ${Name}${remark === undefined ? '' : ` (${remark})`}`
-    const details = isFile ? [] : Details.map((each) => `    ${sanitizeText(each, each.length)}`)
-    return [paint(io, output, { text, colour }), ...details].join('\n')
+    const details = isFile ? [] : Details.map((each) => `    ${each}`)
+    return asLines([paint(io, output, { text, colour }), ...details])
   })
-  for (const text of texts) writeLine(output, text)
+  for (const text of texts) output.write(text)
   return texts.length
 }
 
 export function writePlanWarnings(io: CliIo, { Warnings }: Pick<PlanJson, 'Warnings'>): void {
-  for (const warning of Warnings) writeLine(io.stderr, sanitizeLines(warning))
+  writeLines(io.stderr, Warnings)
 }

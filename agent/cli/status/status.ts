@@ -2,7 +2,6 @@
 // writes the description of each problem (see core/status), and this file formats the descriptions.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { sanitizeText } from '../../../core/base/text.ts'
 import { blockedPortsOf } from '../../../core/object/blocked-ports.ts'
 import {
   applyChange,
@@ -15,9 +14,10 @@ import { formatCount, formatHeadline, formatStackScope } from '../../../core/sta
 import type { ApiClient } from '../api.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
-import { writeLine } from '../messages.ts'
+import { writeLines } from '../messages.ts'
 import { paint } from '../output/colour.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
+import { asLines, type Styled } from '../output/terminal-text.ts'
 
 const conditionForm: ListForm = {
   typeName: '*status.conditionContext',
@@ -113,7 +113,7 @@ function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
  * Formats the status report. It consists of a headline, the problems with their consequences and
  * advice, the changes in progress, and a summary of the warnings from `agent doctor`.
  */
-export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout'>): string {
+export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout'>): Styled {
   const { Cluster, Conditions, MoreConditions, Transitions, Nodes } = overview
   const changes = `${formatCount(Transitions.length, 'change')} in progress`
   const isOnlyChanging = Conditions.length === 0 && Transitions.length > 0
@@ -121,34 +121,26 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
     ? changes
     : formatHeadline(Conditions.length + MoreConditions).toLowerCase()
   const changing = Transitions.flatMap((row) => [
-    plain(row.Message),
-    ...below(row).map((line) => `  ${plain(line)}`),
+    row.Message,
+    ...below(row).map((line) => `  ${line}`),
   ])
-  const wrong = Conditions.flatMap((row) => {
-    const text = plain(row.Message)
-    return [
-      paint(io, io.stdout, { text, colour: row.Urgent ? 'red' : 'yellow' }),
-      ...below(row).map((line) => `  ${plain(line)}`),
-    ]
-  })
+  const wrong = Conditions.flatMap((row) => [
+    paint(io, io.stdout, { text: row.Message, colour: row.Urgent ? 'red' : 'yellow' }),
+    ...below(row).map((line) => `  ${line}`),
+  ])
   const blocks = [
     [
-      plain(
-        `${Cluster.Scope === 'cluster' ? 'Cluster ' : ''}${Cluster.Name}: ${headline}${formatStackScope(Cluster.Stack)}`,
-      ),
+      `${Cluster.Scope === 'cluster' ? 'Cluster ' : ''}${Cluster.Name}: ${headline}${formatStackScope(Cluster.Stack)}`,
     ],
     [...wrong, ...(MoreConditions === 0 ? [] : [`... and ${MoreConditions} more.`])],
     isOnlyChanging || changing.length === 0
       ? changing
       : [`There ${Transitions.length === 1 ? 'is' : 'are'} also ${changes}:`, ...changing],
-    (Cluster.Notes ?? []).map(plain),
+    Cluster.Notes ?? [],
     warningLines(Nodes),
-    Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [plain(Cluster.Notice)] : [],
+    Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [Cluster.Notice] : [],
   ]
-  return `${blocks
-    .filter((lines) => lines.length > 0)
-    .map((lines) => lines.join('\n'))
-    .join('\n\n')}\n`
+  return asLines(blocks.flatMap((lines) => (lines.length === 0 ? [] : ['', ...lines])).slice(1))
 }
 
 /**
@@ -182,15 +174,7 @@ function warningLines(nodes: readonly NodeRow[]): readonly string[] {
     names.length > 4
       ? `${names.slice(0, 3).join(', ')} and ${formatCount(names.length - 3, 'other')}`
       : names.join(', ')
-  return [plain(`There are warnings on ${shown}. Run "agent doctor" there to see them.`)]
-}
-
-/**
- * Removes terminal control characters, because node names and task errors come from untrusted
- * sources.
- */
-function plain(text: string): string {
-  return sanitizeText(text, text.length)
+  return [`There are warnings on ${shown}. Run "agent doctor" there to see them.`]
 }
 
 /**
@@ -213,8 +197,8 @@ export async function warnOfTasks(
   for (const row of Conditions) {
     const Follows = row.Follows.filter(isAsked)
     if (!isAsked(row) && Follows.length === 0) continue
-    writeLine(io.stderr, `WARNING: ${plain(row.Message)}`)
-    for (const line of below({ ...row, Follows })) writeLine(io.stderr, `  ${plain(line)}`)
+    const details = below({ ...row, Follows }).map((line) => `  ${line}`)
+    writeLines(io.stderr, [`WARNING: ${row.Message}`, ...details])
     messages.push(...[row, ...Follows].map(({ Message }) => Message))
   }
   return messages

@@ -5,6 +5,7 @@ import { describeRetention, parseRetention } from '../../../core/object/volume/s
 import { type CommandContext, exitError, isListVerb } from '../command.ts'
 import { acceptanceQuery } from '../flags/acceptance-flags.ts'
 import { explainOldAgent } from '../hosts/host-api.ts'
+import { writeWarning } from '../messages.ts'
 import { type ListForm, writeFormatted } from '../output/list.ts'
 import { type BackupJson, writeBackups } from '../volumes/volume-backups.ts'
 import { backupSwarm, readKeyFile } from './backup.ts'
@@ -63,7 +64,7 @@ export async function runBackupCommand(context: CommandContext): Promise<undefin
 async function listStoredBackups(context: CommandContext): Promise<undefined> {
   const answer = context.api.get<JobJson>('/skep/backup/stored')
   const { Backups = [], Warnings = [] } = await explainOldAgent(answer, '"agent backup ls"')
-  for (const warning of Warnings) context.io.stderr.write(`WARNING: ${warning}\n`)
+  for (const warning of Warnings) writeWarning(context.io, warning)
   writeBackups(context, Backups)
   return undefined
 }
@@ -90,7 +91,7 @@ async function scheduleBackups(context: CommandContext): Promise<undefined> {
     ? ['forget', { backup: flags.text('forget') }]
     : ['run', acceptanceQuery(context)]
   const { ID, Messages, Warnings } = await api.post<JobJson>(`/skep/backup/${action}`, { query })
-  for (const warning of Warnings ?? []) io.stderr.write(`WARNING: ${warning}\n`)
+  for (const warning of Warnings ?? []) writeWarning(io, warning)
   for (const message of Messages ?? []) io.stdout.write(`${message}\n`)
   if (ID !== undefined) io.stdout.write(`Stored the cluster state as backup ${ID.slice(0, 8)}.\n`)
   return undefined

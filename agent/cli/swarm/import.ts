@@ -21,7 +21,7 @@ import { isOlder } from '../../base/api-version.ts'
 import type { ApiClient } from '../api.ts'
 import type { InfoJson, NodeJson, ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
-import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
+import { type WarningsJson, writeLines, writeWarning, writeWarnings } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { inBatches } from '../stacks/resolve/stack-placement.ts'
 import { readLists, SwarmSource } from './import-source.ts'
@@ -36,12 +36,15 @@ export async function importSwarm(context: CommandContext): Promise<undefined> {
   const source = new SwarmSource(flags.text('from'))
   const { plan, cluster } = await makePlan(context, source).finally(() => source.close())
   await checkServices(api, plan)
-  const say = (line = ''): void => writeLine(io.stdout, printable(line))
+  const say = (line = ''): void => writeLines(io.stdout, [line])
   for (const note of plan.notes) say(note)
-  for (const warning of plan.warnings) writeWarning(io, printable(warning))
+  for (const warning of plan.warnings) writeWarning(io, warning)
   if (plan.obstacles.length > 0) {
     const head = `Nothing was imported, because of ${formatCount(plan.obstacles.length, 'obstacle')}:`
-    throw exitError([head, ...plan.obstacles.map((each) => `- ${printable(each)}`)].join('\n'), 1)
+    throw exitError(
+      [head, ...plan.obstacles.map((each) => `- ${sanitizeText(each)}`)].join('\n'),
+      1,
+    )
   }
   const isDry = flags.isOn('dry-run')
   const writes = writesOf(api, { plan, cluster })
@@ -66,10 +69,6 @@ export async function importSwarm(context: CommandContext): Promise<undefined> {
   ))
     say(`  ${line}`)
   return undefined
-}
-
-function printable(line: string): string {
-  return sanitizeText(line, line.length)
 }
 
 /** Docker's CLI may be set up for Skep, where `docker stack rm` would remove the imported stacks. */

@@ -7,6 +7,7 @@ import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 import { readJsonLines } from '../json-lines.ts'
+import { writeLines } from '../messages.ts'
 import { compareText } from '../output/natural-order.ts'
 import { compileTemplate, runTemplate } from '../output/template.ts'
 
@@ -28,9 +29,9 @@ export async function showEvents({ api, flags, io }: CommandContext): Promise<un
   })
   for await (const line of readJsonLines<EventJson>(answer.body)) {
     const isJson = format === 'json' || format === '{{json .}}'
-    if (isJson) io.stdout.write(`${line.text}\n`)
-    else if (template === undefined) io.stdout.write(`${formatEvent(line.value, line.text)}\n`)
-    else io.stdout.write(`${runTemplate(template, eventStruct(line.value))}\n`)
+    if (isJson) io.stdout.writeVerbatim(`${line.text}\n`)
+    else if (template === undefined) writeLines(io.stdout, [formatEvent(line.value, line.text)])
+    else io.stdout.writeVerbatim(`${runTemplate(template, eventStruct(line.value))}\n`)
     await io.stdout.drained()
   }
   return undefined

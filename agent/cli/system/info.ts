@@ -1,6 +1,7 @@
 // Implements `info`, which describes the daemon, its container engine and its cluster.
 
 import { hasCode } from '../../../core/base/error.ts'
+import { sanitizeFields } from '../../../core/base/text.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { version as programVersion } from '../../base/version.ts'
 import type { AgentJson, InfoJson, SwarmInfoJson } from '../api-json.ts'
@@ -20,10 +21,10 @@ export async function showInfo({ api, flags, io }: CommandContext): Promise<unde
     const { text, value } = await api.getRaw<InfoJson>('/info')
     if (template === undefined) {
       const inner = compactJson(text).slice(1, -1)
-      writeLine(io.stdout, `{${inner},"ClientInfo":${JSON.stringify(client)}}`)
+      io.stdout.writeVerbatim(`{${inner},"ClientInfo":${JSON.stringify(client)}}\n`)
     } else {
       const data = { ...value, ClientInfo: client, ServerErrors: [], ClientErrors: [] }
-      writeLine(io.stdout, runTemplate(template, data, { isStrict: true }))
+      io.stdout.writeVerbatim(`${runTemplate(template, data, { isStrict: true })}\n`)
     }
     return undefined
   }
@@ -32,7 +33,7 @@ export async function showInfo({ api, flags, io }: CommandContext): Promise<unde
   )
   try {
     const info = await api.get<InfoJson>('/info')
-    io.stdout.write(formatInfo(info))
+    io.stdout.write(formatInfo(sanitizeFields(info)))
     writeWarnings(io.stderr, info)
   } catch (error) {
     if (hasCode(error, 'unavailable') && error.detail['isConnect'] === true) throw error

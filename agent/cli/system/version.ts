@@ -56,8 +56,9 @@ export async function showVersion({ api, flags, io }: CommandContext): Promise<n
     Arch: process.arch === 'x64' ? 'amd64' : process.arch,
   }
   const data = { Client: client, Server: server ?? null }
-  if (format === 'json') io.stdout.write(`${formatJson(data, { isHtmlSafe: false })}\n`)
-  else if (template !== undefined) io.stdout.write(`${runTemplate(template, goNames(data))}\n`)
+  if (format === 'json') io.stdout.writeVerbatim(`${formatJson(data, { isHtmlSafe: false })}\n`)
+  else if (template !== undefined)
+    io.stdout.writeVerbatim(`${runTemplate(template, goNames(data))}\n`)
   else io.stdout.write(`${alignColumns(formatVersions(client, server), versionShape)}\n`)
   if (error === undefined) return 0
   if (error instanceof CodedError && error.detail['isConnect'] === true) {

@@ -2,11 +2,11 @@
 // has received for a service.
 
 import { hasCode } from '../../../core/base/error.ts'
-import { sanitizeText } from '../../../core/base/text.ts'
 import type { ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 import { readJsonLines } from '../json-lines.ts'
+import { writeLines, writeWarning } from '../messages.ts'
 
 interface AccessLineJson {
   readonly Time?: string
@@ -37,17 +37,12 @@ export async function showAccessLog(
   const name = isResolving ? service.Spec?.Name : service.ID
   for await (const { value } of readJsonLines<AccessLineJson>(answer.body)) {
     const { Time = '', Node, NodeID, Line, Warning } = value
-    if (Warning !== undefined) io.stderr.write(printable(`WARNING: ${Warning}`))
+    if (Warning !== undefined) writeWarning(io, Warning)
     if (Line === undefined) continue
     const stamp = flags.isOn('timestamps') ? `${Time} ` : ''
     const prefix = flags.isOn('raw') ? '' : `${name}@${isResolving ? Node : NodeID}    | `
-    io.stdout.write(printable(`${stamp}${prefix}${Time.slice(0, 23)}Z ${Line}`))
+    writeLines(io.stdout, [`${stamp}${prefix}${Time.slice(0, 23)}Z ${Line}`])
     await io.stdout.drained()
   }
   return undefined
-}
-
-/** Removes control characters, with which a compromised node could manipulate the terminal. */
-function printable(line: string): string {
-  return `${sanitizeText(line, line.length)}\n`
 }

@@ -1,5 +1,6 @@
 // Implements `logs` on a worker, which has only the logs of its own tasks.
 
+import { sanitizeText } from '../../../core/base/text.ts'
 import type { CliOutput } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { copyContainerLogs } from '../containers/containers.ts'
@@ -22,7 +23,7 @@ export async function showOwnLogs(context: CommandContext, signal: AbortSignal):
   const copy = ({ containerId, id, slotName, hostname }: OwnTask): Promise<void> => {
     const shownId = flags.isOn('no-trunc') ? id : truncateId(id)
     const name = flags.isOn('no-task-ids') ? slotName : `${slotName}.${shownId}`
-    const prefix = `${name}@${hostname}    | `
+    const prefix = sanitizeText(`${name}@${hostname}    | `)
     const own = { ...io, stdout: prefixed(io.stdout, prefix), stderr: prefixed(io.stderr, prefix) }
     return copyContainerLogs({ ...context, io: flags.isOn('raw') ? io : own }, containerId, signal)
   }
@@ -34,13 +35,13 @@ export async function showOwnLogs(context: CommandContext, signal: AbortSignal):
 /** Returns an output that writes the prefix at the start of every line. */
 function prefixed(output: CliOutput, prefix: string): CliOutput {
   let isAtStart = true
-  const write: CliOutput['write'] = (data) => {
+  const writeVerbatim: CliOutput['writeVerbatim'] = (data) => {
     for (let rest = Buffer.from(data); rest.length > 0; ) {
       const line = rest.subarray(0, rest.indexOf(newline) + 1 || rest.length)
-      output.write(isAtStart ? Buffer.concat([Buffer.from(prefix), line]) : line)
+      output.writeVerbatim(isAtStart ? Buffer.concat([Buffer.from(prefix), line]) : line)
       isAtStart = line.at(-1) === newline
       rest = rest.subarray(line.length)
     }
   }
-  return { ...output, write }
+  return { ...output, writeVerbatim }
 }

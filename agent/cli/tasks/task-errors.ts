@@ -27,12 +27,14 @@ const abbreviations: readonly (readonly [RegExp, string])[] = [
 export function checkError({ Status }: TaskJson): string {
   if (Status?.FailedHealthCheck === undefined) return ''
   const { ExitCode: exitCode, Output: output } = Status.FailedHealthCheck
-  return plain(`the health check ${describeCheck({ exitCode, output })}`)
+  return sanitizeText(`the health check ${describeCheck({ exitCode, output })}`)
 }
 
 /** Returns the task's error, followed by the output of its failing health check, as one line. */
 export function fullError(task: TaskJson): string {
-  return [plain(task.Status?.Err ?? ''), checkError(task)].filter((part) => part !== '').join('; ')
+  return [sanitizeText(task.Status?.Err ?? ''), checkError(task)]
+    .filter((part) => part !== '')
+    .join('; ')
 }
 
 /** Returns the text of the ERROR column. The untruncated column quotes Swarm's error unchanged. */
@@ -42,12 +44,12 @@ export function errorCell(
 ): string {
   const parts = isTruncated
     ? [ellipsis(shortError(task), cellWidthMax)]
-    : [plain(task.Status?.Err ?? ''), checkError(task)]
+    : [sanitizeText(task.Status?.Err ?? ''), checkError(task)]
   return parts.flatMap((part) => (part === '' ? [] : [`"${part}"`])).join(' ')
 }
 
 function shortError({ Status }: TaskJson): string {
-  const error = plain(Status?.Err ?? '')
+  const error = sanitizeText(Status?.Err ?? '')
   const check = Status?.FailedHealthCheck
   if (check === undefined) {
     return abbreviations.reduce(
@@ -55,7 +57,7 @@ function shortError({ Status }: TaskJson): string {
       error,
     )
   }
-  const output = plain(check.Output) || `exit code ${check.ExitCode}`
+  const output = sanitizeText(check.Output) || `exit code ${check.ExitCode}`
   return `${Status?.State === 'starting' ? 'health check' : 'unhealthy container'}: ${output}`
 }
 
@@ -84,8 +86,4 @@ export function errorNotes(
 
 function fits(text: string): boolean {
   return displayWidth(text) <= cellWidthMax
-}
-
-function plain(text: string): string {
-  return sanitizeText(text, text.length)
 }

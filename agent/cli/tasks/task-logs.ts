@@ -5,6 +5,7 @@
 //   line:  [timestamp ] com.docker.swarm.node.id=..,..task.id=.. text
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import type { ApiClient } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import type { CliOutput } from '../cli-io.ts'
@@ -60,7 +61,7 @@ export async function showLogs(
   const unfinished = new Set<CliOutput>()
   for await (const frame of readFrames(answer.body)) {
     const output = frame.isError ? io.stderr : io.stdout
-    if (isRaw) output.write(frame.bytes)
+    if (isRaw) output.writeVerbatim(frame.bytes)
     else {
       if (unfinished.delete(output)) output.write('\n')
       await writeLogLine(output, { context, line: frame.bytes, prefix })
@@ -147,7 +148,7 @@ function taskPrefix(how: {
     const shownId = flags.isOn('no-trunc') ? id : truncateId(id)
     const name = `${serviceName}.${slot}${flags.isOn('no-task-ids') ? '' : `.${shownId}`}`
     const padding = ' '.repeat(Math.max(0, how.width - String(slot).length))
-    const text = `${name}@${nodeName}${padding}`
+    const text = sanitizeText(`${name}@${nodeName}${padding}`)
     cache.set(task, text)
     return text
   }
@@ -175,7 +176,7 @@ async function writeLogLine(
   const prefix = Buffer.from(`${await entry.prefix(from)}    | `).toString('latin1')
   const time = hasTime ? `${stamped.before} ` : ''
   const shownDetails = flags.isOn('details') ? `${details.join(',')} ` : ''
-  output.write(Buffer.from(`${time}${prefix}${shownDetails}${text}`, 'latin1'))
+  output.writeVerbatim(Buffer.from(`${time}${prefix}${shownDetails}${text}`, 'latin1'))
 }
 
 const contextKeys = {

@@ -5,7 +5,7 @@
 import { formatTime } from '../../../core/base/time.ts'
 import { formatCount, formatHeadline, formatStackScope } from '../../../core/status/wording.ts'
 import type { Colour } from '../output/colour.ts'
-import { type ListForm, writeList } from '../output/list.ts'
+import { formatList, type ListForm } from '../output/list.ts'
 import { displayWidth, ellipsis } from '../output/table.ts'
 import {
   type NodeColumn,
@@ -185,12 +185,7 @@ export function formatServices(
         Note: isWhole ? note : ellipsis(note, noteWidthMax),
       },
     }))
-  let text = ''
-  const write = (part: string | Uint8Array): void => {
-    text += part
-  }
-  writeList({ write }, { form: serviceForm, format, rows })
-  return text
+  return formatList({ form: serviceForm, format, rows })
 }
 
 /**

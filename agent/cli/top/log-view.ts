@@ -6,6 +6,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { CommandContext } from '../command.ts'
 import { logFlags } from '../flags/common-flags.ts'
 import { flagValues } from '../flags/flags.ts'
+import { writersOf } from '../output/terminal-text.ts'
 import { showLogs } from '../tasks/task-logs.ts'
 import { fit, type Line } from './layout.ts'
 import { shown } from './rows.ts'
@@ -33,7 +34,7 @@ export class LogView {
       isTty: false,
       onResize: io.stdout.onResize,
       drained: () => Promise.resolve(),
-      write: (text: string | Uint8Array) => this.#add(Buffer.from(text).toString()),
+      ...writersOf((text) => this.#add(Buffer.from(text).toString())),
     }
     const given = { follow: ['true'], 'no-task-ids': ['true'], tail: [String(linesMax)] }
     const flags = flagValues(logFlags, new Map(Object.entries(given)))

@@ -8,6 +8,7 @@ import type { UsageSnapshot } from '../../../core/usage/usage.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { paint } from '../output/colour.ts'
+import { styled } from '../output/terminal-text.ts'
 import { fit, formatServices, type Line, layOut } from './layout.ts'
 import { LogView } from './log-view.ts'
 import {
@@ -33,9 +34,14 @@ export interface ScreenOptions {
  * The escape sequences that switch to the terminal's alternate screen, hide the cursor and disable
  * line wrapping. Without wrapping, an unexpectedly wide character cannot shift later lines.
  */
-const takeOver = '\x1b[?1049h\x1b[?25l\x1b[?7l'
-const giveBack = '\x1b[?7h\x1b[?25h\x1b[?1049l'
-const [eraseAll, eraseLine, reverse, plain] = ['\x1b[2J', '\x1b[2K', '\x1b[7m', '\x1b[0m']
+const takeOver = styled`\x1b[?1049h\x1b[?25l\x1b[?7l`
+const giveBack = styled`\x1b[?7h\x1b[?25h\x1b[?1049l`
+const [eraseAll, eraseLine, reverse, plain] = [
+  styled`\x1b[2J`,
+  styled`\x1b[2K`,
+  styled`\x1b[7m`,
+  styled`\x1b[0m`,
+]
 const [ctrlC, escapeKey] = ['\x03', '\x1b']
 /** Matches the escape sequence of a special key, or a single character. */
 const keyPattern = new RegExp(`${escapeKey}(?:\\[[\\d;]*[@-~]|O.)|.`, 'gsu')
@@ -221,14 +227,15 @@ class Screen {
       : []
     const lines = [...body, ...keys].map(({ text, colour, isSelected }) => {
       const painted = colour === undefined ? text : paint(io, io.stdout, { text, colour })
-      return isSelected === true && hasKeys ? reverse + painted + plain : painted
+      return isSelected === true && hasKeys ? styled`${reverse}${painted}${plain}` : painted
     })
-    let output = this.#drawn === undefined ? eraseAll : ''
+    let output = this.#drawn === undefined ? eraseAll : styled``
     for (let at = 0; at < rows; at++) {
       const line = lines[at] ?? ''
-      if (line !== (this.#drawn?.[at] ?? '')) output += `\x1b[${at + 1};1H${eraseLine}${line}`
+      if (String(line) !== (this.#drawn?.[at] ?? ''))
+        output = styled`${output}\x1b[${at + 1};1H${eraseLine}${line}`
     }
-    this.#drawn = lines
+    this.#drawn = lines.map(String)
     io.stdout.write(output)
   }
 

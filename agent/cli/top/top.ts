@@ -8,7 +8,7 @@ import type { UsageSnapshot } from '../../../core/usage/usage.ts'
 import type { ApiClient } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { readJsonLines } from '../json-lines.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { writeLines, writeWarning } from '../messages.ts'
 import { paint } from '../output/colour.ts'
 import { formatServices, layOut } from './layout.ts'
 import { nodeLines, serviceLines, type TopData } from './rows.ts'
@@ -59,7 +59,7 @@ function printOnce(
   const { scene, format, isWhole } = what
   const services = serviceLines(scene, { order: 'trouble', filter: '' })
   if (format !== '') {
-    io.stdout.write(formatServices(services, { format, isWhole }))
+    io.stdout.writeVerbatim(formatServices(services, { format, isWhole }))
     for (const { Name, Reason } of scene.usage?.Missed ?? []) {
       writeWarning(io, `Resource usage is not available for ${Name}: ${Reason}`)
     }
@@ -68,7 +68,7 @@ function printOnce(
   const size = { columns: io.stdout.columns ?? Infinity, rows: Infinity }
   const tables = { nodes: nodeLines(scene), services }
   for (const { text, colour } of layOut(scene, { ...tables, ...size, isWhole }).lines) {
-    writeLine(io.stdout, colour === undefined ? text : paint(io, io.stdout, { text, colour }))
+    writeLines(io.stdout, [colour === undefined ? text : paint(io, io.stdout, { text, colour })])
   }
 }
 

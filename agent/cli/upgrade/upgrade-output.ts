@@ -32,7 +32,7 @@ const blockedMsMax = 30_000
 
 export function writeProgress({ io, flags }: CommandContext, progress: UpgradeProgress): void {
   const format = listFormat(form, { format: flags.text('format'), isQuiet: flags.isOn('quiet') })
-  if (format === 'json') return writeLine(io.stdout, JSON.stringify(progress))
+  if (format === 'json') return io.stdout.writeVerbatim(`${JSON.stringify(progress)}\n`)
   const rows = progress.Nodes.map((node) => ({ fields: { ...node } }))
   if (rows.length > 0) writeList(io.stdout, { form, format, rows })
   if (format === form.table) writeLine(io.stdout, progress.Message)

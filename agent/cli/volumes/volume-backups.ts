@@ -4,8 +4,10 @@ import { formatHumanDuration, minuteMs, parseTime } from '../../../core/base/tim
 import { readBytes } from '../../../net/base/streams.ts'
 import type { Query } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
+import { copyBytes } from '../containers/conversation.ts'
 import { acceptanceQuery } from '../flags/acceptance-flags.ts'
 import { readJsonLines } from '../json-lines.ts'
+import { writeWarning } from '../messages.ts'
 import { type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
 import { progressWriter } from '../output/progress-lines.ts'
 import { formatDecimalBytes } from '../output/units.ts'
@@ -64,7 +66,7 @@ export async function listBackups(context: CommandContext): Promise<undefined> {
   const { headers, body } = await api.stream('GET', pathOf(context, 'backups'), { query })
   const backups: readonly BackupJson[] = JSON.parse(Buffer.from(await readBytes(body)).toString())
   for (const warning of new URLSearchParams(headers['skep-warnings']).values()) {
-    io.stderr.write(`WARNING: ${warning}\n`)
+    writeWarning(io, warning)
   }
   writeBackups(context, backups)
   return undefined
@@ -109,12 +111,7 @@ export async function restoreVolume(context: CommandContext): Promise<undefined>
   } else if (file === '' || (file === '-' && io.stdout.isTty)) {
     throw exitError('--output needs a file name, or "-" with a redirected standard output', 1)
   } else if (file !== '-') await io.saveFile(file, follow(context, 'download'))
-  else {
-    for await (const bytes of follow(context, 'download')) {
-      io.stdout.write(bytes)
-      await io.stdout.drained()
-    }
-  }
+  else await copyBytes(follow(context, 'download'), io.stdout)
   return undefined
 }
 
@@ -133,7 +130,7 @@ async function* follow(
     const { Status, Current = 0, Total = 0, Message, Data } = value
     if (value.Error !== undefined) throw exitError(value.Error, 1)
     if (Data !== undefined) yield Buffer.from(Data, 'base64')
-    if (value.Warning !== undefined) io.stderr.write(`WARNING: ${value.Warning}\n`)
+    if (value.Warning !== undefined) writeWarning(io, value.Warning)
     if (Message !== undefined) write({ id: '', message: Message })
     if (Status === undefined || !output.isTty) continue
     const sizes = [Current, Total]

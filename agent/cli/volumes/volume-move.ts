@@ -2,7 +2,6 @@
 // its progress. The command keeps waiting while the agent restarts or a leader is elected.
 
 import { shellWord } from '../../../core/base/shell-word.ts'
-import { sanitizeText } from '../../../core/base/text.ts'
 import { minuteMs } from '../../../core/base/time.ts'
 import type { MoveJson } from '../../../core/status/volume/volume-json.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
@@ -37,7 +36,7 @@ export async function moveVolume(context: CommandContext): Promise<number> {
     Force: flags.isOn('force'),
   }
   const first = await api.post<MoveJson & WarningsJson>(path, { body })
-  for (const warning of first.Warnings ?? []) writeWarning(io, plain(warning))
+  for (const warning of first.Warnings ?? []) writeWarning(io, warning)
   if (flags.isOn('detach')) {
     writeLine(io.stdout, name)
     return 0
@@ -50,9 +49,9 @@ export async function moveVolume(context: CommandContext): Promise<number> {
     writeContinuing(write, `agent volume mv ${shellWord(name)} ${shellWord(node)}`)
     return 130
   }
-  if (last.State === 'failed') throw exitError(plain(last.Message), 1)
-  if (last.State === 'done') write({ id: '', message: plain(last.Message) })
-  else writeWarning(io, plain(`${last.Message} Run "agent status" to see why.`))
+  if (last.State === 'failed') throw exitError(last.Message, 1)
+  if (last.State === 'done') write({ id: '', message: last.Message })
+  else writeWarning(io, `${last.Message} Run "agent status" to see why.`)
   return 0
 }
 
@@ -71,7 +70,7 @@ async function follow(
     if (move.State !== 'starting') movingAtMs = io.now()
     else if (io.now() - movingAtMs > startMsMax) return move
     const action = describe(move, io.now())
-    if (action !== undefined) how.write({ id, action: plain(action) })
+    if (action !== undefined) how.write({ id, action })
     move = await pollPatiently<MoveJson>(context, {
       ...how,
       advice: 'The move continues in the background. Repeat the command to see its progress.',
@@ -102,9 +101,4 @@ function progressDescriber(isTty: boolean): (move: MoveJson, nowMs: number) => s
     else if (!isTty && !isNewPhase) return undefined
     return `${Phase} (${formatBytes(ReadBytes)} of ${formatBytes(TotalBytes)} read, ${formatBytes(SentBytes)} sent${rate})`
   }
-}
-
-/** Removes control characters, because node names and errors come from other nodes. */
-function plain(text: string): string {
-  return sanitizeText(text, text.length)
 }

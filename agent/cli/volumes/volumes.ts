@@ -13,6 +13,7 @@ import {
   confirm,
   type WarningsJson,
   writeLine,
+  writeLines,
   writePruned,
   writeWarning,
   writeWarnings,
@@ -102,12 +103,8 @@ export async function listVolumes(context: CommandContext): Promise<undefined> {
   const usual = format === volumeForm.table && hasSizes ? sizesTable : format
   // With --quiet, a volume name that exists on several nodes is printed only once, because the
   // output is used as the input of other commands.
-  const isFirst = ({ Name }: VolumeJson, at: number): boolean => volumes[at - 1]?.Name !== Name
-  writeList(io.stdout, {
-    form: volumeForm,
-    format: isQuiet ? '{{.Name}}' : usual,
-    rows: (isQuiet ? volumes.filter(isFirst) : volumes).map(rowOf),
-  })
+  if (isQuiet) writeLines(io.stdout, [...new Set(volumes.map(({ Name }) => Name))])
+  else writeList(io.stdout, { form: volumeForm, format: usual, rows: volumes.map(rowOf) })
   warnOfUnreachableNodes(context, answer)
   return undefined
 }

@@ -16,6 +16,7 @@ import {
 import { isWithin } from '../../../core/object/volume/task-storage.ts'
 import { systemClock } from '../../base/clock.ts'
 import type { CliIo } from '../../cli/cli-io.ts'
+import { writersOf } from '../../cli/output/terminal-text.ts'
 import type { Entry } from '../../stack-source/git/fetch-commit.ts'
 
 export interface Checkout {
@@ -38,7 +39,12 @@ export function revisionIo(
     throw new CodedError('not-supported', "a followed stack can use only its repository's files")
   }
   const ignore = () => () => undefined
-  const output = { write, drained: async () => undefined, isTty: false, onResize: ignore }
+  const output = {
+    ...writersOf(write),
+    drained: async () => undefined,
+    isTty: false,
+    onResize: ignore,
+  }
   return {
     stdout: output,
     stderr: output,

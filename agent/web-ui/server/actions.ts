@@ -5,6 +5,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { redactDifference, redactWarning } from '../../../core/stack/redacted-differences.ts'
 import { runCliAt } from '../../cli/cli.ts'
 import type { CliIo, CliOutput } from '../../cli/cli-io.ts'
+import { writersOf } from '../../cli/output/terminal-text.ts'
 import { type Action, type RunLine, wordsOf } from '../browser/protocol.ts'
 import type { AgentConnection } from './agent-connection.ts'
 
@@ -70,9 +71,9 @@ export async function runAction(words: readonly string[], options: RunOptions): 
   const { line, send, signal } = options
   let sent = Promise.resolve()
   const output: CliOutput = {
-    write: (text) => {
+    ...writersOf((text) => {
       sent = send({ type: 'output', text: redactOutput(Buffer.from(text).toString()) })
-    },
+    }),
     drained: () => sent,
     isTty: false,
     onResize: () => () => undefined,

@@ -14,7 +14,8 @@ function shell(line: string, count: number): ReturnType<typeof spawnSync> {
     import { processIo } from '${join(import.meta.dirname, '../../../agent/cli/process-io.ts')}'
     const { stdout } = processIo({})
     for (let at = 0; at < ${count}; at++) {
-      stdout.write(at % 2 === 0 ? 'ä' + at + '\\n' : Buffer.from('ä' + at + '\\n'))
+      if (at % 2 === 0) stdout.write('ä' + at + '\\n')
+      else stdout.writeVerbatim(Buffer.from('ä' + at + '\\n'))
       await stdout.drained()
     }`
   const write = 'write() { "$0" --no-warnings --input-type=module -e "$1"; }; set -o pipefail'

@@ -126,7 +126,7 @@ export class CounterSite extends Cluster {
     const io = { env: {}, stdout: {} } as Parameters<typeof formatStatus>[1]
     return this.until(`status ${pattern}`, async () => {
       const change = await this.agent(n1).json({ path: '/skep/overview?services=false' })
-      const text = formatStatus(applyChange(undefined, change as OverviewChange), io)
+      const text = formatStatus(applyChange(undefined, change as OverviewChange), io).toString()
       return pattern.exec(text.replaceAll(/\s+/g, ' ')) ?? undefined
     })
   }

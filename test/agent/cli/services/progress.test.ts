@@ -3,6 +3,7 @@
 import t from 'tap'
 import type { ServiceJson, TaskJson } from '../../../../agent/cli/api-json.ts'
 import { progressWriter } from '../../../../agent/cli/output/progress-lines.ts'
+import { writersOf } from '../../../../agent/cli/output/terminal-text.ts'
 import { progressView } from '../../../../agent/cli/services/progress-views.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
@@ -13,9 +14,9 @@ function screen(options: { isTty: boolean; columns?: number; rows?: number }) {
     ...options,
     drained: () => Promise.resolve(),
     onResize: () => () => undefined,
-    write: (more: string | Uint8Array): void => {
+    ...writersOf((more) => {
       text += more
-    },
+    }),
   }
   const write = progressWriter(output, { isQuiet: false })
   const taken = (): string => {

@@ -97,7 +97,7 @@ t.test('the command follows the advice that introduces it', async (t) => {
   const overview = { Cluster: { Name: 'c' }, Conditions: [row], Transitions: [], Nodes: [] }
   const io = { env: {}, stdout: {} } as Parameters<typeof formatStatus>[1]
   t.match(
-    formatStatus(overview as unknown as Overview, io),
+    formatStatus(overview as unknown as Overview, io).toString(),
     'run:\n  agent token worker -q\n  db.1 is waiting.\n',
   )
 })

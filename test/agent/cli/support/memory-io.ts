@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { runProgram } from '../../../../agent/base/child.ts'
 import { type LocalCommands, runCli } from '../../../../agent/cli/cli.ts'
 import type { CliIo } from '../../../../agent/cli/cli-io.ts'
+import { writersOf } from '../../../../agent/cli/output/terminal-text.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 
 /** The simulated environment of a command. */
@@ -71,15 +72,15 @@ export function memoryIo(written: { out: string; err: string }, options: MemoryO
   return {
     stdout: {
       ...tty,
-      write: (text) => {
+      ...writersOf((text) => {
         written.out += textOf(text)
-      },
+      }),
     },
     stderr: {
       ...tty,
-      write: (text) => {
+      ...writersOf((text) => {
         written.err += textOf(text)
-      },
+      }),
     },
     stdin: {
       isTty: tty.isTty,
