@@ -6,7 +6,13 @@ import type { RemainJson } from '../../../core/command/access/key-remains.ts'
 import { type CommandContext, exitError, forEachName, isListVerb } from '../command.ts'
 import { given } from '../flags/flags.ts'
 import { explainOldAgent } from '../hosts/host-api.ts'
-import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
+import {
+  type WarningsJson,
+  writeLine,
+  writeLines,
+  writeWarning,
+  writeWarnings,
+} from '../messages.ts'
 import { expiryFields, formatMinute, writeExpiry } from '../output/expiry.ts'
 import { type ListForm, listFormat, writeFormatted, writeList } from '../output/list.ts'
 
@@ -143,8 +149,9 @@ export async function allowGrants({ api, args, flags, io }: CommandContext): Pro
     if (flags.isOn('rm')) throw exitError('--rm needs at least one grant after the stack', 125)
     const listed = await explained(api.get<GrantsJson>(`${path}/grants`))
     const rows = listed.Grants.map((Grant) => ({ fields: { Stack: stack, Grant } }))
-    const format = flags.text('format') || '{{.Grant}}'
-    writeFormatted(io.stdout, { form: grantForm, format, rows })
+    const format = flags.text('format')
+    if (format === '') writeLines(io.stdout, listed.Grants)
+    else writeFormatted(io.stdout, { form: grantForm, format, rows })
     return undefined
   }
   if (flags.isSet('format')) throw exitError('--format lists the grants: omit GRANT', 125)
