@@ -6,6 +6,7 @@ import { parseArgs } from 'node:util'
 import { type HostPort, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Level } from '../../core/base/log-record.ts'
+import { withoutCredentials } from '../../core/base/url-credentials.ts'
 import { formatHostPort, parseHostPort, splitHostPort } from './addresses.ts'
 import {
   type DaemonFlag,
@@ -17,12 +18,7 @@ import {
 } from './daemon-flags.ts'
 import { logLevels } from './log.ts'
 import { type NodeTraits, parseEngineLabels, parseNodeResources } from './node-traits.ts'
-import {
-  parseInsecureRegistry,
-  parseMirror,
-  type RegistrySettings,
-  withoutCredentials,
-} from './registry-settings.ts'
+import { parseInsecureRegistry, parseMirror, type RegistrySettings } from './registry-settings.ts'
 
 export interface DaemonConfig {
   readonly stateDirectory: string

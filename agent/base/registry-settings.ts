@@ -35,11 +35,6 @@ export function parseMirror(text: string): string {
   return url.href.replace(/\/*$/, '/')
 }
 
-/** Removes the user name and password from a URL, so that it is safe to display. */
-export function withoutCredentials(url: string): string {
-  return url.replace(/^(.*:\/\/)?.*@/s, '$1...@')
-}
-
 function invalid(why: string): CodedError {
   return new CodedError('invalid-argument', why)
 }

@@ -3,6 +3,7 @@
 
 import type { Duplex } from 'node:stream'
 import { CodedError } from '../../core/base/error.ts'
+import { withoutCredentials } from '../../core/base/url-credentials.ts'
 import { defaultSocket } from '../base/daemon-flags.ts'
 import type { CliIo } from './cli-io.ts'
 import type { HttpTarget } from './client/unix-http.ts'
@@ -92,7 +93,7 @@ function parseSshHost(host: string): HttpTarget {
 }
 
 function invalidHost(host: string, why: string): CodedError {
-  return invalid(`unable to parse host ${JSON.stringify(host)}: ${why}`)
+  return invalid(`unable to parse host ${JSON.stringify(withoutCredentials(host))}: ${why}`)
 }
 
 const startAdvice =

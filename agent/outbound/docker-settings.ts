@@ -7,11 +7,11 @@ import { reasonOf } from '../../core/base/error.ts'
 import { readJson } from '../../core/base/json.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { type JsonRecord, list, record, text } from '../../core/base/loose-json.ts'
+import { withoutCredentials } from '../../core/base/url-credentials.ts'
 import {
   parseInsecureRegistry,
   parseMirror,
   type RegistrySettings,
-  withoutCredentials,
 } from '../base/registry-settings.ts'
 import { readFileSync } from '../base/startup-files.ts'
 import type { ConnectionSettings } from './connections.ts'

@@ -14,7 +14,7 @@ import {
   sameIp,
 } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { withoutCredentials } from '../base/registry-settings.ts'
+import { withoutCredentials } from '../../core/base/url-credentials.ts'
 
 export interface ProxySettings {
   /** The proxy for HTTPS requests, as a URL or as the HOST:PORT of an HTTP proxy. */

@@ -1,6 +1,7 @@
 // Contains the readers for option forms that only Docker Compose supports. The forms that `docker
 // stack` supports are in syntax.ts.
 
+import { withoutCredentials } from '../base/url-credentials.ts'
 import { devicesLabel, hostAccessOf } from '../object/host-access.ts'
 import { isCdiName } from '../spec/hardware.ts'
 import type { ComposeEnvFile, Extends, Include } from './compose-file.ts'
@@ -12,7 +13,9 @@ import { textOrList } from './syntax.ts'
 const localPath: Reader<string> = (value, spot) => {
   const path = text(value, spot)
   if (path === undefined || !isRemote(path)) return path
-  return spot.reject(`is not a local file (${path}): download it first, and give its local path`)
+  return spot.reject(
+    `is not a local file (${withoutCredentials(path)}): download it first, and give its local path`,
+  )
 }
 
 const localPaths: Reader<readonly string[]> = (value, spot) =>

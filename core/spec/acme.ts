@@ -5,6 +5,7 @@ import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
+import { withoutCredentials } from '../base/url-credentials.ts'
 import { type AcmeChange, type AcmeSettings, acceptsPrivateNames } from '../object/cluster.ts'
 
 /** The longest address that SMTP can carry (RFC 5321, 4.5.3.1.3). */
@@ -87,7 +88,7 @@ export function checkUrl(url: string, what: string): void {
   const form = /^https:\/\/(?:\[[\da-fA-F:.]+\]|[\w.-]+)(?::(\d{1,5}))?(?:[/?][!-~]*)?$/.exec(url)
   if (form !== null && Number(form[1] ?? 443) <= limits.portMax) return
   throw invalid(
-    `${what}: "${sanitizeText(url, 200)}" is not a URL of the form https://HOST[:PORT]/PATH`,
+    `${what}: "${sanitizeText(withoutCredentials(url), 200)}" is not a URL of the form https://HOST[:PORT]/PATH`,
   )
 }
 

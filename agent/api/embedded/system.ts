@@ -2,10 +2,10 @@
 
 import { cpus, hostname, release, totalmem } from 'node:os'
 import { formatTime } from '../../../core/base/time.ts'
+import { withoutCredentials } from '../../../core/base/url-credentials.ts'
 import { hubAddress } from '../../../core/spec/registry-login.ts'
 import { apiVersionMin, apiVersionNewest } from '../../base/api-version.ts'
 import { readTextOrEmpty } from '../../base/async-files.ts'
-import { withoutCredentials } from '../../base/registry-settings.ts'
 import { sha256Hex } from '../../base/sha256.ts'
 import { version as agentVersion } from '../../base/version.ts'
 import { logDrivers, volumeDrivers } from '../../containers/runtime/drivers/supported.ts'

@@ -1,6 +1,7 @@
 // Parses the options of the `journald` and `syslog` log drivers, with Docker's names and defaults.
 
 import { CodedError } from '../../../../core/base/error.ts'
+import { withoutCredentials } from '../../../../core/base/url-credentials.ts'
 import { forwardingLogDrivers, localLogDrivers, logDrivers } from './supported.ts'
 
 export type LogOptions = Readonly<Record<string, string>>
@@ -121,6 +122,6 @@ export function selectorOf(options: LogOptions, kind: 'labels' | 'env'): (name: 
 }
 
 function invalid(options: LogOptions, name: string, expected: string): CodedError {
-  const text = `invalid log-opt ${name}=${options[name]}: expected ${expected}`
+  const text = `invalid log-opt ${name}=${withoutCredentials(options[name] ?? '')}: expected ${expected}`
   return new CodedError('invalid-argument', text)
 }
