@@ -6,6 +6,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { type DocumentPath, type Findings, formatPlace } from './place.ts'
+import { mayHoldPassword } from './private-places.ts'
 import { isMapping } from './reader.ts'
 import type { StackRules } from './rules.ts'
 import {
@@ -39,6 +40,7 @@ export function interpolate(
   let isTooLarge = false
   const visitText = (text: string, place: DocumentPath): string => {
     const name = formatPlace(place)
+    const isHidden = mayHoldPassword(place)
     try {
       const { value, missing, warning } = interpolateText(text, env, rulesAt(place))
       characters += value.length
@@ -47,7 +49,10 @@ export function interpolate(
       for (const variable of missing) if (!unset.has(variable)) unset.set(variable, place)
       // The note omits the interpolated value, because it may be a password and errors are often
       // logged.
-      const note = missing.size > 0 ? notSet([...missing]) : `the file has ${shortText(text)}`
+      const note =
+        missing.size > 0
+          ? notSet([...missing])
+          : `the file has ${isHidden ? 'a variable' : shortText(text)}`
       if (value !== text) findings.variables.set(name, ` (${note})`)
       return value
     } catch (error) {
@@ -55,7 +60,7 @@ export function interpolate(
       isTooLarge = error.detail['isTooLarge'] === true
       const why =
         error.detail['isSyntax'] === true
-          ? `invalid interpolation format ${shortText(text)}; you may need to escape any $ with another $`
+          ? `invalid interpolation format${isHidden ? '' : ` ${shortText(text)}`}; you may need to escape any $ with another $`
           : error.message
       findings.problems.push({ place, message: `${name}: ${why}` })
       return text
@@ -104,9 +109,11 @@ export function interpolateText(
 /** Returns a warning if Docker Compose would not interpolate `text` to `value`. */
 function difference(text: string, value: string, scope: Scope): string | undefined {
   const unescaped = text.replaceAll('$$', ' ')
-  const [, variable, rest = ''] = /\$([_a-z]\w*)(:?[-?][^}]{0,80})/i.exec(unescaped) ?? []
+  const [, variable, operator] = /\$([_a-z]\w*)(:?[-?])/i.exec(unescaped) ?? []
   if (variable !== undefined) {
-    return `$${variable}${rest} is interpreted as \${${variable}${rest}}; write \${${variable}} if the variable name ends there`
+    // The rest of the value may hold a password.
+    const start = `${variable}${operator}...`
+    return `$${start} is interpreted as \${${start}}; write \${${variable}} if the variable name ends there`
   }
   const [, outer] = /\$\{(\w+):?-[^}$]*\$[{_a-z]/i.exec(unescaped) ?? []
   if (outer !== undefined) {

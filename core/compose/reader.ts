@@ -11,6 +11,7 @@ import { CodedError } from '../base/error.ts'
 import { similarNames } from '../base/similar.ts'
 import { Numeral } from './numeral.ts'
 import { type DocumentPath, type Findings, formatPlace } from './place.ts'
+import { mayHoldPassword } from './private-places.ts'
 
 /**
  * Holds the current path in the Compose document during validation, and collects the problems and
@@ -42,7 +43,7 @@ export class Cursor {
 
   /** Records a type mismatch such as `services.web.ports must be a list, not "80"`. */
   expected(what: string, value: unknown): undefined {
-    return this.reject(`must be ${what}, not ${shownValue(value)}`)
+    return this.reject(`must be ${what}, not ${shownValue(value, this.place)}`)
   }
 
   warn(message: string): void {
@@ -54,24 +55,25 @@ export class Cursor {
 export type Reader<T = unknown> = (value: unknown, spot: Cursor) => T | undefined
 
 /** Describes an unexpected value for an error message. */
-function shownValue(value: unknown): string {
+function shownValue(value: unknown, place: DocumentPath): string {
   if (value === null || value === undefined) return 'nothing'
+  const isHidden = mayHoldPassword(place)
+  if (isHidden && isNumber(value)) return 'a number'
   if (value instanceof Numeral) return value.written
   if (typeof value === 'object') return Array.isArray(value) ? 'a list' : 'a mapping'
   if (typeof value !== 'string') return String(value)
   const short =
     value.length > shownCharactersMax ? `${value.slice(0, shownCharactersMax)}...` : value
   const isOdd = /:[\u00a0\u2000-\u200b\u3000]/.test(value)
-  return `${JSON.stringify(short)}${isOdd ? ' (the colon is followed by a special space character; replace it with a normal space)' : ''}`
+  return `${isHidden ? 'a string' : JSON.stringify(short)}${isOdd ? ' (the colon is followed by a special space character; replace it with a normal space)' : ''}`
 }
 
 const shownCharactersMax = 80
 
 export const text: Reader<string> = (value, spot) => {
   if (typeof value === 'string') return value
-  const written = isNumber(value) || typeof value === 'boolean' ? shownValue(value) : undefined
-  if (written === undefined) return spot.expected('a string', value)
-  return spot.reject(`must be a string: put ${written} in quotes`)
+  if (!isNumber(value) && typeof value !== 'boolean') return spot.expected('a string', value)
+  return spot.reject(`must be a string: put ${shownValue(value, spot.place)} in quotes`)
 }
 
 /** Reads a name and rejects an empty string, which usually comes from an unset variable. */
@@ -89,9 +91,10 @@ export const scalar: Reader<string> = (value, spot) => {
   if (!isNumber(value)) return text(value, spot)
   if (value instanceof Numeral && /^[-+]?0\w|_/.test(value.written)) {
     const name = formatPlace(spot.place)
-    spot.warn(
-      `${name}: ${value.written} is read as the number ${value}; put it in quotes to keep it as written`,
-    )
+    const reading = mayHoldPassword(spot.place)
+      ? 'the value is read as a number'
+      : `${value.written} is read as the number ${value}`
+    spot.warn(`${name}: ${reading}; put it in quotes to keep it as written`)
   }
   return String(value)
 }

@@ -52,7 +52,7 @@ export async function followStack({ api, args, flags, io }: CommandContext): Pro
 function parseVariable(text: string): readonly [string, string] {
   const [, name, value = ''] = /^([^=]+)=(.*)$/s.exec(text) ?? []
   if (name !== undefined) return [name, value]
-  throw exitError(`invalid --env ${JSON.stringify(text)}: specify NAME=VALUE`, 125)
+  throw exitError('invalid --env: specify NAME=VALUE', 125)
 }
 
 export async function syncStack({ api, args, flags, io }: CommandContext): Promise<undefined> {

@@ -61,7 +61,7 @@ t.test(
       {
         place: ['d'],
         message:
-          'd: $SET-slim is interpreted as ${SET-slim}; write ${SET} if the variable name ends there',
+          'd: $SET-... is interpreted as ${SET-...}; write ${SET} if the variable name ends there',
       },
     ])
   },

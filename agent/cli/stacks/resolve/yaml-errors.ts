@@ -40,7 +40,7 @@ export function explainSyntax({ code, message }: SyntaxError, { text, line }: Wh
   const odd = [here, lines[line - 2] ?? ''].find((each) => oddSpace.test(each))
   if (odd !== undefined) return oddSpaceIn(odd)
   return (
-    words[code]?.(shortened(here.trim()), shortened(message)) ??
+    words[code]?.(shortened(withoutValue(here.trim())), shortened(message)) ??
     `invalid YAML: ${shortened(message)}`
   )
 }
@@ -50,6 +50,12 @@ const quotedCharactersMax = 200
 
 function shortened(text: string): string {
   return text.length > quotedCharactersMax ? `${text.slice(0, quotedCharactersMax)}...` : text
+}
+
+/** Cuts a line after its key, because the value may hold a password. */
+function withoutValue(line: string): string {
+  const [key = ''] = /^- (?:[\w.]+(?:=|: ))?|^(?:\w[\w.-]*[:=]? ?)?/.exec(line) ?? []
+  return key === line ? line : `${key}...`
 }
 
 function oddSpaceIn(text: string): string {

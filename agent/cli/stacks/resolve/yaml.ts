@@ -306,7 +306,7 @@ class NodeReader {
 
   /**
    * Warns about an unknown tag, which Docker ignores. The usual cause is an unquoted value that
-   * starts with "!".
+   * starts with "!". That value may be a password, so the warning does not quote the tag.
    */
   #checkTag(node: Node): void {
     const { tag = '!' } = node as { readonly tag?: string }
@@ -314,7 +314,8 @@ class NodeReader {
     if (name === '!!binary')
       throw this.#error(node, '!!binary is not supported: write the text itself')
     if (name === '!' || name.startsWith('!!') || resetTags.has(name)) return
-    const message = `the tag ${name} is ignored; if it is text, put the whole value in quotes`
+    const message =
+      'the tag that starts with "!" is ignored; if it is text, put the whole value in quotes'
     this.warnings.push({ line: this.#lineAt(offsetOf(node) ?? 0), message })
   }
 
@@ -387,8 +388,10 @@ class NodeReader {
       const why = this.#anchors.has(name)
         ? 'refers to an anchor that contains it'
         : 'refers to an undefined anchor'
-      const remedy = `put the value in quotes if it is text, or define &${name} earlier in the file`
-      throw this.#error(node, `*${name} ${why}: ${remedy}`)
+      // The name is not quoted, because it may be a password that starts with "*".
+      const remedy =
+        'put the value in quotes if it is text, or define the anchor earlier in the file'
+      throw this.#error(node, `the alias that starts with "*" ${why}: ${remedy}`)
     }
     this.#deepest = Math.max(this.#deepest, depth + anchored.height)
     if (this.#deepest > depthMax) throw this.#error(node, tooDeep)

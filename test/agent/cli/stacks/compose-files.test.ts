@@ -109,7 +109,7 @@ const warned: readonly Case[] = [
     name: 'a number that changes when it is parsed causes a warning',
     text: `${web}    environment: {UMASK: 022}\n`,
     has: ['      UMASK: "18"'],
-    err: 'WARNING: a.yml:4: services.web.environment.UMASK: 022 is read as the number 18; put it in quotes to keep it as written',
+    err: 'WARNING: a.yml:4: services.web.environment.UMASK: the value is read as a number; put it in quotes to keep it as written',
   },
   {
     name: 'a decimal mode that looks octal causes a warning',
@@ -133,7 +133,7 @@ const warned: readonly Case[] = [
     name: 'text that looks like a tag causes a warning',
     text: `${web}    hostname: !me you\n`,
     has: ['    hostname: you'],
-    err: 'WARNING: a.yml:4: the tag !me is ignored; if it is text, put the whole value in quotes',
+    err: 'WARNING: a.yml:4: the tag that starts with "!" is ignored; if it is text, put the whole value in quotes',
   },
 ]
 for (const each of warned) check(each)
@@ -178,12 +178,12 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
   [
     'a recursive anchor',
     'x-a: &a\n  b: *a\n',
-    'a.yml:2: *a refers to an anchor that contains it: put the value in quotes if it is text, or define &a earlier in the file',
+    'a.yml:2: the alias that starts with "*" refers to an anchor that contains it: put the value in quotes if it is text, or define the anchor earlier in the file',
   ],
   [
     'a star without quotes',
     `${web}    labels:\n      hosts: *.example.com\n`,
-    'a.yml:5: *.example.com refers to an undefined anchor: put the value in quotes if it is text, or define &.example.com earlier in the file',
+    'a.yml:5: the alias that starts with "*" refers to an undefined anchor: put the value in quotes if it is text, or define the anchor earlier in the file',
   ],
   [
     'braces without quotes',
@@ -239,7 +239,7 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
   [
     'a malformed variable',
     `${web}    healthcheck: {test: 'check; [ \${?} -eq 2 ] && echo $HOME'}\n`,
-    `a.yml:4: services.web.healthcheck.test: invalid interpolation format "check; [ \${?} -eq 2 ] && echo $HOME"; you may need to escape any $ with another $`,
+    'a.yml:4: services.web.healthcheck.test: invalid interpolation format; you may need to escape any $ with another $',
   ],
   [
     'a secret without a source',
