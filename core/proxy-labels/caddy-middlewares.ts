@@ -7,6 +7,7 @@ import {
   readCookieName,
   readForwardAuth,
   readNetworks,
+  withoutHeaderValue,
 } from '../object/domains/host-middleware.ts'
 import type { FixedHeader } from '../object/domains/host-route.ts'
 import { allowOnly, type Block, takeMatcher, unsupportedDirective } from './caddy-labels.ts'
@@ -167,7 +168,9 @@ function readHeaders(directives: readonly Block[], side: HeaderSide): RouteSetti
         const isPlain = sign === '-' ? value === undefined : value && !/\{\S*\}|^\{$/.test(value)
         if (name !== undefined && isPlain && replacement === undefined)
           return { name, value: value ?? '' }
-        throw unsupportedDirective({ name: `${directive} ${field} in this form` })
+        throw unsupportedDirective({
+          name: `${directive} ${withoutHeaderValue(field)} in this form`,
+        })
       }),
   )
   return headerSettings(headers, { side, owner: directives[0]?.name ?? '' })

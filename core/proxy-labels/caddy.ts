@@ -8,6 +8,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
+import { withoutCredentials } from '../base/url-credentials.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import {
   allowOnly,
@@ -309,7 +310,7 @@ function readProxy(proxy: Block): Proxied {
   const match = upstreamsPattern.exec(proxy.words.join(' '))
   if (match === null) {
     throw refusal(
-      `it proxies to "${shown(proxy.words.join(' '))}", but only {{upstreams PORT}} is supported`,
+      `it proxies to "${shown(withoutCredentials(proxy.words.join(' ')))}", but only {{upstreams PORT}} is supported`,
     )
   }
   const protocol = readProtocol(match[1] ?? match[2] ?? 'http')

@@ -26,7 +26,7 @@ export function parseRule(text: string): Rule {
   const take = (token: string): boolean => tokens.at(-1) === token && tokens.pop() !== undefined
   const unexpected = (): CodedError => {
     const token = tokens.at(-1)
-    const where = token === undefined ? 'the rule is incomplete' : `at ${shown(token)}`
+    const where = token === undefined ? 'the rule is incomplete' : describePart(token, text)
     return refusal(`its rule cannot be parsed: ${where}`)
   }
   const next = (pattern: RegExp): string => {
@@ -75,7 +75,8 @@ export function parseFrontendRule(
   let stripped: readonly string[] = []
   for (const part of text.split(';').filter((each) => each.trim() !== '')) {
     const [, matcher, list = ''] = /^(\w+) *:(.*)$/s.exec(part.trim()) ?? []
-    if (matcher === undefined) throw refusal(`its rule cannot be parsed: at ${shown(part)}`)
+    if (matcher === undefined)
+      throw refusal(`its rule cannot be parsed: ${describePart(part, text)}`)
     const values = splitList(list)
     if (matcher === 'AddPrefix') {
       added.push(list.trim())
@@ -85,6 +86,11 @@ export function parseFrontendRule(
     rule = both(rule, readMatcher(matcher === 'PathPrefixStrip' ? 'PathPrefix' : matcher, values))
   }
   return { ...rule, stripped, added }
+}
+
+/** A rule that matches a header or a query may contain a token, so no part of it is quoted. */
+function describePart(part: string, rule: string): string {
+  return /header|query/i.test(rule) ? 'check its quotes and separators' : `at ${shown(part)}`
 }
 
 /** Splits a comma-separated list such as "a, b", as Traefik does. */

@@ -93,6 +93,11 @@ export interface LabelRow {
   readonly obstacle?: (spec: ServiceSpec) => string | undefined
   /** A `free` label cannot reach anything outside its stack, and needs no grant. */
   readonly grant: GrantRule | 'free'
+  /**
+   * Whether messages may quote the value. Choose `never` if it can hold a password. A label that names
+   * a secret has the pattern of that name, because a user may write the secret's content instead.
+   */
+  readonly quoted: 'always' | 'never' | RegExp
   /** What the label protects. Removing such a label puts data at risk or exposes the service. */
   readonly protection?: 'access' | 'backups' | 'copies' | 'ports'
   /** What all managers must support before a service can have the label. */
@@ -104,10 +109,16 @@ export interface LabelRow {
 }
 
 const service = (row: Omit<LabelRow, 'places'>): LabelRow => ({ places: ['service'], ...row })
-const hostOption = service({ serviceFault: hostOptionFault, grant: 'free' })
-const guard: LabelRow = { ...hostOption, protection: 'access' }
+/** The columns that several labels share. Each of these labels decides whether it may be quoted. */
+type SharedColumns = Omit<LabelRow, 'quoted'>
+const hostOption: SharedColumns = {
+  places: ['service'],
+  serviceFault: hostOptionFault,
+  grant: 'free',
+}
+const guard: SharedColumns = { ...hostOption, protection: 'access' }
 /** `ingressLabelFaults` validates these labels together, and also rejects empty values. */
-const ingress = service({ obstacle: ingressObstacle, grant: 'free' })
+const ingress = service({ obstacle: ingressObstacle, grant: 'free', quoted: 'always' })
 /** lifted-labels.ts makes a service label take effect in these other places. */
 const onContainer = { places: ['service', 'container'] } as const
 const onVolume = {
@@ -115,98 +126,144 @@ const onVolume = {
   capability: 'volume-groups',
 } as const
 /** These labels apply to the service's mounts, which need their own grants. */
-const copies: LabelRow = { ...onVolume, grant: 'free', protection: 'copies' }
-const backup: LabelRow = { ...onVolume, grant: 'backup', protection: 'backups' }
-const hardware = service({ grant: 'device-items', capability: 'hardware-labels' })
+const copies: LabelRow = { ...onVolume, grant: 'free', quoted: 'always', protection: 'copies' }
+const backup: SharedColumns = { ...onVolume, grant: 'backup', protection: 'backups' }
+const hardware = service({ grant: 'device-items', quoted: 'always', capability: 'hardware-labels' })
 /** The agent adds these labels to the containers, networks and images in its engine. */
-const engine: LabelRow = { places: [], grant: 'free', isInternal: true }
+const engine: LabelRow = { places: [], grant: 'free', quoted: 'never', isInternal: true }
 
 const rows: Readonly<Record<string, LabelRow>> = {
-  'skep.schedule': service({ serviceFault: scheduleFault, grant: 'free' }),
-  'skep.devices': service({ serviceFault: hostAccessFault, grant: 'device-paths' }),
-  'skep.privileged': service({ serviceFault: hostAccessFault, grant: 'privileged' }),
-  'skep.rebalance': service({ serviceFault: rebalanceFault, grant: 'free' }),
+  'skep.schedule': service({ serviceFault: scheduleFault, grant: 'free', quoted: 'always' }),
+  'skep.devices': service({
+    serviceFault: hostAccessFault,
+    grant: 'device-paths',
+    quoted: 'always',
+  }),
+  'skep.privileged': service({
+    serviceFault: hostAccessFault,
+    grant: 'privileged',
+    quoted: 'always',
+  }),
+  'skep.rebalance': service({ serviceFault: rebalanceFault, grant: 'free', quoted: 'always' }),
   'skep.address': service({
     serviceFault: (value, { mode }) => addressLabelFault(value, mode),
     grant: 'address',
+    quoted: 'always',
     capability: 'address-label',
   }),
-  'skep.on-disconnect': service({ fault: oneOf('keep', 'stop'), grant: 'free' }),
-  'skep.dns': service({ fault: oneOf(...nameScopes), grant: 'free' }),
+  'skep.on-disconnect': service({ fault: oneOf('keep', 'stop'), grant: 'free', quoted: 'always' }),
+  'skep.dns': service({ fault: oneOf(...nameScopes), grant: 'free', quoted: 'always' }),
   // A link renames only what the service can already resolve.
-  'skep.links': service({ fault: linksFault, grant: 'free', capability: 'name-labels' }),
-  'skep.domainname': service({ fault: domainNameFault, grant: 'free', capability: 'name-labels' }),
-  'skep.health': service({ fault: oneOf(...healthModes), grant: 'free' }),
-  'skep.restart': service({ fault: oneOf(...restartModes), grant: 'free' }),
-  'skep.pull': service({ fault: oneOf(...pullPolicies), grant: 'free' }),
+  'skep.links': service({
+    fault: linksFault,
+    grant: 'free',
+    quoted: 'always',
+    capability: 'name-labels',
+  }),
+  'skep.domainname': service({
+    fault: domainNameFault,
+    grant: 'free',
+    quoted: 'always',
+    capability: 'name-labels',
+  }),
+  'skep.health': service({ fault: oneOf(...healthModes), grant: 'free', quoted: 'always' }),
+  'skep.restart': service({ fault: oneOf(...restartModes), grant: 'free', quoted: 'always' }),
+  'skep.pull': service({ fault: oneOf(...pullPolicies), grant: 'free', quoted: 'always' }),
   // Either socket gives root access to the node, and the mount needs its own grant.
-  'skep.docker-socket': service({ fault: oneOf('cluster', 'engine'), grant: 'free' }),
+  'skep.docker-socket': service({
+    fault: oneOf('cluster', 'engine'),
+    grant: 'free',
+    quoted: 'always',
+  }),
   // For data, this label changes the cluster object, which the role deploy cannot do.
-  'skep.await-swarm': service({ fault: (value) => void parseSwarmHold(value), grant: 'free' }),
+  'skep.await-swarm': service({
+    fault: (value) => void parseSwarmHold(value),
+    grant: 'free',
+    quoted: 'always',
+  }),
   'skep.ports': service({
     fault: (value) => void parseBoundPorts(value),
     grant: 'port',
+    quoted: 'always',
     protection: 'ports',
     capability: 'ports-label',
   }),
-  'skep.depends-on': service({ serviceFault: dependsOnFault, grant: 'depends-on' }),
+  'skep.depends-on': service({
+    serviceFault: dependsOnFault,
+    grant: 'depends-on',
+    quoted: 'always',
+  }),
   'skep.device-cgroup-rules': { ...hardware, fault: eachItem(parseCgroupRule) },
   'skep.cdi-devices': { ...hardware, fault: eachItem(parseCdiRequest) },
   'skep.network-of': service({
     serviceFault: networkOfFault,
     grant: 'network-of',
+    quoted: 'always',
     capability: 'namespace-labels',
   }),
   'skep.namespaces': service({
     serviceFault: namespacesFault,
     grant: 'namespace',
+    quoted: 'always',
     capability: 'namespace-labels',
   }),
   'skep.update': service({
     serviceFault: imagePolicyFault,
     grant: 'free',
+    quoted: 'always',
     capability: 'update-label',
   }),
-  'skep.update.schedule': service({ serviceFault: imageScheduleFault, grant: 'free' }),
+  'skep.update.schedule': service({
+    serviceFault: imageScheduleFault,
+    grant: 'free',
+    quoted: 'always',
+  }),
 
   // Each of these labels follows the labels that it requires.
-  'skep.volume.shared': { ...onContainer, fault: booleanFault, grant: 'free' },
+  'skep.volume.shared': { ...onContainer, fault: booleanFault, grant: 'free', quoted: 'always' },
   'skep.volume.pin': {
     ...onContainer,
     serviceFault: pinFault,
     grant: 'free',
+    quoted: 'always',
     capability: 'pin-label',
   },
   'skep.volume.copies': { ...copies, serviceFault: copiesFault },
   'skep.volume.interval': { ...copies, fault: intervalFault, obstacle: intervalObstacle },
   'skep.volume.failover': { ...copies, serviceFault: failoverFault },
   'skep.volume.pause': { ...copies, fault: pauseFault },
-  'skep.backup.schedule': { ...backup, serviceFault: backupScheduleFault },
-  'skep.backup.target': { ...backup, fault: backupTargetFault },
-  'skep.backup.keep': { ...backup, fault: (value) => void parseRetention(value) },
-  'skep.backup.command': { ...backup, ...onContainer, serviceFault: backupCommandFault },
-  'skep.backup.verify': { ...backup, serviceFault: backupVerifyFault },
+  'skep.backup.schedule': { ...backup, serviceFault: backupScheduleFault, quoted: 'always' },
+  'skep.backup.target': { ...backup, fault: backupTargetFault, quoted: /^[\w.-]+$/ },
+  'skep.backup.keep': { ...backup, fault: (value) => void parseRetention(value), quoted: 'always' },
+  'skep.backup.command': {
+    ...backup,
+    ...onContainer,
+    serviceFault: backupCommandFault,
+    quoted: 'never',
+  },
+  'skep.backup.verify': { ...backup, serviceFault: backupVerifyFault, quoted: 'always' },
 
-  'skep.host': service({ serviceFault: hostFault, grant: 'host' }),
+  'skep.host': service({ serviceFault: hostFault, grant: 'host', quoted: 'always' }),
   'skep.host.https': {
     ...hostOption,
     grant: 'certificate',
+    quoted: 'always',
     capability: 'acme-mode',
     gatedValue: 'acme',
   },
-  'skep.host.http': hostOption,
-  'skep.host.strip': hostOption,
-  'skep.host.protocol': hostOption,
-  'skep.host.nodes': hostOption,
-  'skep.host.auth': { ...guard, grant: 'passwords' },
-  'skep.host.allow': guard,
-  'skep.host.forward-auth': { ...guard, grant: 'forward-auth' },
-  'skep.host.request-headers': hostOption,
-  'skep.host.response-headers': hostOption,
-  'skep.host.hsts': hostOption,
-  'skep.host.sticky': hostOption,
-  'skep.host.log': hostOption,
-  'skep.host.compress': hostOption,
+  'skep.host.http': { ...hostOption, quoted: 'always' },
+  'skep.host.strip': { ...hostOption, quoted: 'always' },
+  'skep.host.protocol': { ...hostOption, quoted: 'always' },
+  'skep.host.nodes': { ...hostOption, quoted: 'always' },
+  'skep.host.auth': { ...guard, grant: 'passwords', quoted: /^secret:[\w.-]+$/ },
+  'skep.host.allow': { ...guard, quoted: 'always' },
+  'skep.host.forward-auth': { ...guard, grant: 'forward-auth', quoted: 'never' },
+  'skep.host.request-headers': { ...hostOption, quoted: 'never' },
+  'skep.host.response-headers': { ...hostOption, quoted: 'never' },
+  'skep.host.hsts': { ...hostOption, quoted: 'always' },
+  'skep.host.sticky': { ...hostOption, quoted: 'always' },
+  'skep.host.log': { ...hostOption, quoted: 'always' },
+  'skep.host.compress': { ...hostOption, quoted: 'always' },
 
   'skep.ingress.prefer': ingress,
   'skep.ingress.affinity': ingress,
@@ -217,29 +274,64 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'skep.ingress.drain-timeout': ingress,
   'skep.ingress.client-connections-max': ingress,
 
-  'skep.offline': { places: ['secret'], fault: booleanFault, grant: 'free' },
+  'skep.offline': { places: ['secret'], fault: booleanFault, grant: 'free', quoted: 'always' },
   // core/command/access/confine.ts requires the value to be a name of the stack.
-  'skep.version-of': { places: ['secret', 'config'], grant: 'free', isInternal: true },
-  'skep.alert': { places: ['secret'], fault: alertLabelFault, grant: 'alerts' },
-  'skep.encrypted': { places: ['secret'], fault: encryptionFault, grant: 'free' },
+  'skep.version-of': {
+    places: ['secret', 'config'],
+    grant: 'free',
+    quoted: 'never',
+    isInternal: true,
+  },
+  'skep.alert': { places: ['secret'], fault: alertLabelFault, grant: 'alerts', quoted: 'never' },
+  'skep.encrypted': { places: ['secret'], fault: encryptionFault, grant: 'free', quoted: 'always' },
 
   // No grant allows a deploy key to change the cluster.
-  'skep.offline-secrets': { places: ['cluster'], fault: booleanFault, grant: 'free' },
-  'skep.link': { places: ['cluster'], fault: oneOf(...trafficProfiles), grant: 'free' },
-  'skep.name': { places: ['cluster'], fault: clusterNameFault, grant: 'free' },
+  'skep.offline-secrets': {
+    places: ['cluster'],
+    fault: booleanFault,
+    grant: 'free',
+    quoted: 'always',
+  },
+  'skep.link': {
+    places: ['cluster'],
+    fault: oneOf(...trafficProfiles),
+    grant: 'free',
+    quoted: 'always',
+  },
+  'skep.name': { places: ['cluster'], fault: clusterNameFault, grant: 'free', quoted: 'always' },
 
   // Older leaders reject an unknown label that begins with "skep.", but accept these.
-  'io.skep.host-paths': service({ grant: 'recorded-paths', isInternal: true }),
-  'io.skep.lifted-labels': service({ grant: 'free', isInternal: true }),
-  'io.skep.stack.rules': service({ grant: 'free', isInternal: true }),
-  'io.skep.stack.edition': service({ grant: 'free', isInternal: true }),
-  'io.skep.stack.container-dns': service({ grant: 'free', isInternal: true }),
-  'io.skep.container.name': { places: ['container'], grant: 'free', isInternal: true },
-  'io.skep.container.expose': { places: ['container'], grant: 'free', isInternal: true },
-  'io.skep.stack.image-id': { places: ['container', 'service'], grant: 'free', isInternal: true },
-  'io.skep.stack.stopped': service({ grant: 'free', isInternal: true }),
-  'io.skep.run': service({ grant: 'free', isInternal: true }),
-  'io.skep.stack.remounted': { places: ['container'], grant: 'free', isInternal: true },
+  'io.skep.host-paths': service({ grant: 'recorded-paths', quoted: 'never', isInternal: true }),
+  'io.skep.lifted-labels': service({ grant: 'free', quoted: 'never', isInternal: true }),
+  'io.skep.stack.rules': service({ grant: 'free', quoted: 'never', isInternal: true }),
+  'io.skep.stack.edition': service({ grant: 'free', quoted: 'never', isInternal: true }),
+  'io.skep.stack.container-dns': service({ grant: 'free', quoted: 'never', isInternal: true }),
+  'io.skep.container.name': {
+    places: ['container'],
+    grant: 'free',
+    quoted: 'never',
+    isInternal: true,
+  },
+  'io.skep.container.expose': {
+    places: ['container'],
+    grant: 'free',
+    quoted: 'never',
+    isInternal: true,
+  },
+  'io.skep.stack.image-id': {
+    places: ['container', 'service'],
+    grant: 'free',
+    quoted: 'never',
+    isInternal: true,
+  },
+  'io.skep.stack.stopped': service({ grant: 'free', quoted: 'never', isInternal: true }),
+  'io.skep.run': service({ grant: 'free', quoted: 'never', isInternal: true }),
+  'io.skep.stack.remounted': {
+    places: ['container'],
+    grant: 'free',
+    quoted: 'never',
+    isInternal: true,
+  },
 
   'skep.node': engine,
   'skep.slot': engine,
@@ -255,6 +347,17 @@ export const labelTable: ReadonlyMap<string, LabelRow> = new Map(Object.entries(
 export function labelRowAt(label: string, ...places: readonly LabelPlace[]): LabelRow | undefined {
   const row = labelTable.get(label)
   return row?.places.some((place) => places.includes(place)) ? row : undefined
+}
+
+/** Reports whether a message may quote these values of the label. An unknown label is never quoted. */
+export function isQuotable(label: string, ...values: readonly string[]): boolean {
+  const quoted = labelTable.get(label)?.quoted
+  return quoted instanceof RegExp ? values.every((each) => quoted.test(each)) : quoted === 'always'
+}
+
+/** Returns `label="value"` for a message, or only the label if its value may hold a password. */
+export function describeLabel(label: string, value: string): string {
+  return isQuotable(label, value) ? `${label}="${value}"` : label
 }
 
 /** Returns the names of the labels whose rows satisfy the condition, in the table's order. */

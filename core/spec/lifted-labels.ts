@@ -11,7 +11,7 @@ import {
   backupVerifyLabel,
 } from '../object/volume/storage-labels.ts'
 import { isNodeVolume, isPinned } from '../object/volume/volume.ts'
-import { labelsAt } from './label-table.ts'
+import { isQuotable, labelsAt } from './label-table.ts'
 
 /** The service label that holds a `LiftRecord` as JSON. */
 export const liftedLabel = 'io.skep.lifted-labels'
@@ -145,15 +145,16 @@ function merge({ spec, faultOf, ignored }: Lifting, base: Labels, source: LabelS
   let labels = base
   for (const [label, value] of Object.entries(changesOf(base, source.labels))) {
     const next = { ...labels, [label]: value }
+    const other = isQuotable(label, base[label] ?? '')
+      ? `the value "${base[label]}"`
+      : 'another value'
+    const setting = isQuotable(label, value) ? `${label}=${value}` : label
     const fault =
       base[label] && !source.isOverriding
-        ? `it conflicts with the value "${base[label]}", which applies to the whole service; remove one of the two labels`
+        ? `it conflicts with ${other}, which applies to the whole service; remove one of the two labels`
         : faultOf({ ...spec, labels: next }, label)?.replace(`label ${label}: `, '')
     if (fault === undefined) labels = next
-    else
-      ignored.push(
-        `${label}=${value} on ${source.place} of service ${spec.name} is ignored: ${fault}.`,
-      )
+    else ignored.push(`${setting} on ${source.place} of service ${spec.name} is ignored: ${fault}.`)
   }
   return labels
 }

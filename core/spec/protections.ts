@@ -12,7 +12,7 @@ import { isAnyAddress, type PortConfig, type ServiceSpec } from '../object/servi
 import { copiesLabel } from '../object/volume/storage-labels.ts'
 import { pinLabel } from '../object/volume/volume.ts'
 import { openedPorts, openingWarnings, portsOf, withPorts } from './bound-ports.ts'
-import { type LabelRow, labelsWhere, labelTable } from './label-table.ts'
+import { describeLabel, isQuotable, type LabelRow, labelsWhere, labelTable } from './label-table.ts'
 import { liftedLabel, liftLabels } from './lifted-labels.ts'
 import { serviceLabelFault } from './own-labels.ts'
 
@@ -104,12 +104,13 @@ export function protectionWarnings(
     if (isForeign)
       return `Service ${to.name} ${has[label] ? 'changes' : 'loses'} the label ${label}, which may control who can reach it.`
     if (kind === 'access' && !hasHostLabel(has)) return []
-    if (has[label])
-      return `Service ${to.name} changes ${label} from "${had[label]}" to "${has[label]}".`
+    const [old = '', now = ''] = [had[label], has[label]]
+    const values = isQuotable(label, old, now) ? ` from "${old}" to "${now}"` : ''
+    if (now !== '') return `Service ${to.name} changes ${label}${values}.`
     // The copies of a stack's service outlive their label, and volume-warnings.ts says so.
     if (label === copiesLabel && has[namespaceLabel]) return []
     const loss = label === copiesLabel ? 'its copies are deleted' : losses[label]
-    return `Service ${to.name} loses the label ${label}="${had[label]}", so ${loss ?? 'the default applies'}.`
+    return `Service ${to.name} loses the label ${describeLabel(label, old)}, so ${loss ?? 'the default applies'}.`
   })
   return kinds.includes('ports') ? [...warnings, ...openingWarnings(from, to)] : warnings
 }

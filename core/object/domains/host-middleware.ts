@@ -120,7 +120,7 @@ export function readForwardAuth(url: string, headers: readonly string[]): Forwar
     ? parseIp(host.replace(/^\[(.*:.*)\]$/, '$1')) !== undefined
     : /^[\w-]+(?:\.[\w-]+)*\.?$/.test(host)
   if (!isHost || Number(port) < 1 || Number(port) > limits.portMax) {
-    throw invalid(`${quoted(url)} is not an HTTP or HTTPS URL such as http://auth:9091/verify`)
+    throw invalid('the address is not an HTTP or HTTPS URL such as http://auth:9091/verify')
   }
   checkHeaderCount(headers.length)
   for (const name of headers) checkHeaderName(name, 'request')
@@ -153,11 +153,9 @@ function readHeaderList(text: string, side: HeaderSide): readonly FixedHeader[] 
     const colon = item.indexOf(':')
     const name = item.slice(0, Math.max(colon, 0)).trim()
     if (token.test(name)) return { name, value: item.slice(colon + 1) }
-    // A request header may hold a credential, so the error shows only its first word.
-    const [start = ''] = item.trim().split(/[=:]/)
-    const shown = side === 'request' ? (start.split(/\s/)[0] ?? '') : item.trim()
+    // A header may hold a credential, so the error gives only its position.
     throw invalid(
-      `header ${at + 1}, which starts with ${quoted(shown)}, is not in the form "Name: value"; separate headers with || or line breaks`,
+      `header ${at + 1} is not in the form "Name: value"; separate headers with || or line breaks`,
     )
   })
   return readFixedHeaders(headers, side)
@@ -194,13 +192,19 @@ export function readFixedHeaders(
   return checked
 }
 
+/** Cuts a malformed header after its name, because the rest may be a credential. */
+export function withoutHeaderValue(text: string): string {
+  return text.replace(/(?<=[\s:=]).+/s, '...')
+}
+
 function checkHeaderCount(count: number): void {
   if (count <= middlewareLimits.headersMax) return
   throw invalid(`${count} headers are listed, but the limit is ${middlewareLimits.headersMax}`)
 }
 
 function checkHeaderName(name: string, side: HeaderSide): void {
-  if (!token.test(name)) throw invalid(`${quoted(name)} is not a valid header name`)
+  if (!token.test(name))
+    throw invalid(`${quoted(withoutHeaderValue(name))} is not a valid header name`)
   const lower = name.toLowerCase()
   if (connectionHeaders.includes(lower) || (side === 'request' && lower === 'host')) {
     throw invalid(`header ${name} cannot be changed, because the proxy controls it: remove it`)

@@ -99,7 +99,7 @@ t.test('an invalid value is rejected with the reason and without its credentials
     ['forward-auth', 'http://1.2.3.999/', 'is not an HTTP or HTTPS URL'],
     ['forward-auth', 'http://ann:hunter2@auth/', 'must not contain a user name or a password'],
     ['forward-auth', 'http://auth/ Content-Length', 'header Content-Length cannot be changed'],
-    ['request-headers', 'Authorization Bearer hunter2', 'starts with "Authorization", is not'],
+    ['request-headers', 'Authorization Bearer hunter2', 'header 1 is not in the form'],
     ['request-headers', 'X-Key=hunter2', 'is not in the form "Name: value"'],
     ['request-headers', 'X-Key: hunter2\rX-B: c', 'contains a control character'],
     ['request-headers', 'Host: a.lan', 'header Host cannot be changed'],
