@@ -17,6 +17,7 @@ import {
 } from '../object/stack-revision.ts'
 import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { parseImage } from '../spec/image.ts'
+import { describeLabel } from '../spec/label-table.ts'
 import {
   allProtections,
   effectiveLabels,
@@ -141,7 +142,7 @@ export function hasOtherImage(a: RevisionService, b: RevisionService): boolean {
 /** Begins a sentence about the labels that `kept` has in addition to those of `plain`. */
 export function keptText(plain: ServiceSpec, kept: ServiceSpec): string {
   const labels = Object.entries(kept.labels).filter(([key, value]) => plain.labels[key] !== value)
-  return `Service ${kept.name} keeps ${labels.map(([key, value]) => `${key}="${value}"`).join(', ')}`
+  return `Service ${kept.name} keeps ${labels.map(([key, value]) => describeLabel(key, value)).join(', ')}`
 }
 
 function actionOf(

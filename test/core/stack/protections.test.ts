@@ -73,7 +73,7 @@ t.test('protections that were added by hand survive deployments and a rename', a
       .find((text) => text.includes('which its file does not mention'))
     t.has(site.service(key).spec.labels, all)
     t.strictSame(
-      Object.keys(all).filter((label) => !kept?.includes(`${label}=`)),
+      Object.keys(all).filter((label) => !kept?.split(/[ ,=]/).includes(label)),
       [],
     )
   }
