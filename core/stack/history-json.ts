@@ -9,6 +9,7 @@ import {
 } from '../object/rollout-phase.ts'
 import type { Intent, Revision, StackHistory } from '../object/stack-revision.ts'
 import { shortRevision } from '../object/stack-source.ts'
+import { redactWarning } from '../spec/released-warnings.ts'
 import { contentOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { mountedFiles } from './files.ts'
@@ -77,7 +78,7 @@ export function formatHistory(
       Changes: revision.summary,
       Failure: verdict === 'failed' ? shown(revision.failure ?? '') : '',
       Obstacle: lost === undefined ? '' : `${lost.kind} ${lost.name} has been removed`,
-      Warnings: [...revision.fileWarnings, ...revision.warnings].map(shown),
+      Warnings: [...revision.fileWarnings, ...revision.warnings].map(redactWarning).map(shown),
     }
   }
   return {
@@ -88,7 +89,7 @@ export function formatHistory(
       State: states[phaseOf(rollout).type],
       Failure: shown(failure),
       ReturnProblem: shown(returnProblem),
-      Warnings: (rollout.warnings ?? []).map(shown),
+      Warnings: (rollout.warnings ?? []).map(redactWarning).map(shown),
     },
   }
 }

@@ -5,6 +5,7 @@ import { shellWord } from '../base/shell-word.ts'
 import { deploymentPatienceMs } from '../control/source-deployment.ts'
 import { type FailedPhase, phaseOf } from '../object/rollout-phase.ts'
 import { fallbackOf, isBackward, revisionOf, type StackHistory } from '../object/stack-revision.ts'
+import { redactWarning } from '../spec/released-warnings.ts'
 import type { View } from '../store/view.ts'
 import { checkEach } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -42,7 +43,7 @@ export function commitWarnings(history: StackHistory | undefined): readonly stri
   const revision = revisionOf(history, history?.current)
   const own =
     revision?.origin.type === 'commit' ? [...revision.fileWarnings, ...revision.warnings] : []
-  return [...own, ...(history?.rollout.warnings ?? [])]
+  return [...own, ...(history?.rollout.warnings ?? [])].map(redactWarning)
 }
 
 function rolloutFindings(name: string, history: StackHistory): readonly Finding[] {

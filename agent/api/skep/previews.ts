@@ -11,11 +11,12 @@ import type { Command } from '../../../core/command/command.ts'
 import { runCommand } from '../../../core/command/run.ts'
 import { runControllers } from '../../../core/control/pipeline.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
+import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import { writtenSpec } from '../../../core/spec/same-service.ts'
 import { isSameTask } from '../../../core/spec/same-task.ts'
 import { sharingAdvice } from '../../../core/spec/writers.ts'
 import { serviceDifferences } from '../../../core/stack/differences.ts'
-import { redactDifferences, redactWarning } from '../../../core/stack/redacted-differences.ts'
+import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
 import {
   type PreviewJson,
   previewDrain,

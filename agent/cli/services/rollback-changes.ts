@@ -5,7 +5,8 @@ import { equal } from '../../../core/base/equal.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { writtenSpec } from '../../../core/spec/same-service.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
-import { serviceDifferences, withoutEnvValues } from '../../../core/stack/differences.ts'
+import { serviceDifferences } from '../../../core/stack/differences.ts'
+import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
 import type { NetworkJson, ServiceJson, ServiceSpecJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeLines, writeWarning } from '../messages.ts'
@@ -22,7 +23,7 @@ export async function writeRollbackChanges(
   const names = new Map(networks.map(({ Id, Name = Id }) => [Id, Name]))
   const written = (spec: ServiceSpecJson): ServiceSpec =>
     writtenSpec(parseServiceSpec(spec), (each) => names.get(each))
-  const lines = withoutEnvValues(serviceDifferences(written(from), written(to)))
+  const lines = redactDifferences(serviceDifferences(written(from), written(to)))
   const isForced = from.TaskTemplate?.ForceUpdate !== to.TaskTemplate?.ForceUpdate
   if (lines.length === 0 && isForced && !to.TaskTemplate?.ContainerSpec?.Image?.includes('@')) {
     writeLine(

@@ -18,6 +18,7 @@ import { type ResolvedStack, resolveStack } from './resolve/stack-resolve.ts'
 import {
   type AppliedJson,
   fetchPlan,
+  redactPlan,
   refusalOf,
   stackPath,
   writeChanges,
@@ -98,7 +99,7 @@ function warnOfSwitch(io: CliIo, { stack, deployed, file }: LoadedFiles, plan: P
     io,
     `Stack ${stack} switches from ${rulesTitles[deployed.stored.rules]} to ${rulesTitles[rules]}, with the following changes. The tasks of a service are replaced if its TaskTemplate changes.`,
   )
-  writeChanges(io, io.stderr, plan)
+  writeChanges(io, io.stderr, redactPlan(plan))
 }
 
 /** Prints Docker's lines. As in Docker, "Updating service" also appears for an unchanged service. */

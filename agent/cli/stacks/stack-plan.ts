@@ -9,6 +9,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { formatPlace } from '../../../core/compose/place.ts'
 import { newFileId } from '../../../core/object/stack-revision.ts'
 import { formatPlan, type PlanJson, type StepJson } from '../../../core/stack/plan-json.ts'
+import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLines } from '../messages.ts'
@@ -82,6 +83,12 @@ export function changesOf({
       (Name) => ({ Action: 'remove', Kind: 'service', Name, Details: [], Orphan: true }) as const,
     ),
   ]
+}
+
+/** Hides possible passwords. Only a user who asks for a preview sees all values. */
+export function redactPlan(plan: PlanJson): PlanJson {
+  const Steps = plan.Steps.map((step) => ({ ...step, Details: redactDifferences(step.Details) }))
+  return { ...plan, Steps }
 }
 
 /** Prints the differences of a plan, and returns their number. */

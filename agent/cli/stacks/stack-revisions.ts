@@ -3,13 +3,18 @@
 import { defined } from '../../../core/base/defined.ts'
 import { hasCode } from '../../../core/base/error.ts'
 import { formatHumanDuration } from '../../../core/base/time.ts'
-import { withoutEnvValues } from '../../../core/stack/differences.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import { type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
 import { writeLine } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { checkStackName, servicesByName } from './stack-list.ts'
-import { type AppliedJson, stackPath, writeChanges, writePlanWarnings } from './stack-plan.ts'
+import {
+  type AppliedJson,
+  redactPlan,
+  stackPath,
+  writeChanges,
+  writePlanWarnings,
+} from './stack-plan.ts'
 import { changesOf, followDeployment } from './stack-wait.ts'
 
 const historyForm: ListForm = {
@@ -77,10 +82,7 @@ export async function rollBackStack(context: CommandContext): Promise<undefined>
     io.stdout,
     `${body.DryRun ? 'Would roll' : 'Rolling'} stack ${stack} back to revision ${revision}`,
   )
-  const Steps = applied.Steps.map((step) =>
-    body.DryRun ? step : { ...step, Details: withoutEnvValues(step.Details) },
-  )
-  if (writeChanges(io, io.stdout, { ...applied, Steps }) === 0)
+  if (writeChanges(io, io.stdout, body.DryRun ? applied : redactPlan(applied)) === 0)
     writeLine(io.stdout, 'Nothing changes, because the stack already runs these settings')
   writePlanWarnings(io, applied)
   throwAll(Refusals.map(({ Service, Message }) => `service ${Service}: ${Message}`))

@@ -7,6 +7,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { sanitizeLines } from '../../../core/base/text.ts'
 import { formatGrants, missingGrants } from '../../../core/command/access/grants.ts'
 import { defaultFiles } from '../../../core/object/stack-source.ts'
+import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import { ApiClient, type ApiRequest, daemonPrefix } from '../../cli/api.ts'
 import type { HttpResponse } from '../../cli/client/unix-http.ts'
 import { type CommandContext, messageOf } from '../../cli/command.ts'
@@ -64,7 +65,10 @@ export async function runStep(
     await submitStack(context)
     return { type: 'deployed' }
   } catch (error) {
-    const reason = cut(shown(messageOf(error)).replace(/\s*\n\s*/g, '; '), reasonCharactersMax)
+    const reason = cut(
+      redactWarning(shown(messageOf(error))).replace(/\s*\n\s*/g, '; '),
+      reasonCharactersMax,
+    )
     if (api.hasFailed) return { type: 'interrupted', reason }
     return { type: 'refused', reason, missingGrants: [] }
   }

@@ -2,7 +2,7 @@
 // process, as if the user had typed them.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { redactDifference, redactWarning } from '../../../core/stack/redacted-differences.ts'
+import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import { runCliAt } from '../../cli/cli.ts'
 import type { CliIo, CliOutput } from '../../cli/cli-io.ts'
 import { writersOf } from '../../cli/output/terminal-text.ts'
@@ -51,11 +51,6 @@ function actionsOn(before: string, last: string): readonly Action[] {
   return actions
 }
 
-/** A rollback prints the settings that it changes, each on an indented line. */
-export function redactOutput(text: string): string {
-  return redactWarning(text.replace(/(?<=^ {4})[A-Z][^\n]*/gm, redactDifference))
-}
-
 export interface RunOptions {
   readonly io: CliIo
   readonly line: AgentConnection
@@ -72,7 +67,7 @@ export async function runAction(words: readonly string[], options: RunOptions): 
   let sent = Promise.resolve()
   const output: CliOutput = {
     ...writersOf((text) => {
-      sent = send({ type: 'output', text: redactOutput(Buffer.from(text).toString()) })
+      sent = send({ type: 'output', text: redactWarning(Buffer.from(text).toString()) })
     }),
     drained: () => sent,
     isTty: false,

@@ -1,8 +1,9 @@
 // Asks the cluster what an action of the web UI would do. No request here changes anything.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import type { PlanJson } from '../../../core/stack/plan-json.ts'
-import { redactDifferences, redactWarning } from '../../../core/stack/redacted-differences.ts'
+import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
 import type { PreviewJson } from '../../../core/status/previews.ts'
 import type { Preview } from '../browser/details.ts'
 import type { Action } from '../browser/protocol.ts'

@@ -2,9 +2,9 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { hasCode } from '../../../core/base/error.ts'
+import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import type { HistoryJson, RevisionJson } from '../../../core/stack/history-json.ts'
 import type { StepJson } from '../../../core/stack/plan-json.ts'
-import { redactWarning } from '../../../core/stack/redacted-differences.ts'
 import type { Change, Revision, RevisionList } from '../browser/details.ts'
 import { displayMessageOf } from './agent-connection.ts'
 import { type Get, isUnknownRoute } from './get.ts'

@@ -4,7 +4,7 @@ import t from 'tap'
 import { protectionWarnings } from '../../../core/spec/protections.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { serviceDifferences } from '../../../core/stack/differences.ts'
-import { redactDifferences, redactWarning } from '../../../core/stack/redacted-differences.ts'
+import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
 
 function specWith(value: string, Image = 'web:1') {
   const Options = { o: value }
@@ -42,10 +42,7 @@ t.test('no value that may be a credential survives, whatever it contains', async
         [other, spec],
       ] as const) {
         const warnings = protectionWarnings(from, to)
-        const texts = [
-          ...redactDifferences(serviceDifferences(from, to)),
-          ...warnings.map(redactWarning),
-        ]
+        const texts = [...redactDifferences(serviceDifferences(from, to)), ...warnings]
         t.notMatch(texts.join('\n'), 'hunter2')
       }
     }
