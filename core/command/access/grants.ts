@@ -72,6 +72,7 @@ export function missingGrants(needed: Iterable<string>, granted: readonly string
     const writable = need.replace(/^(bind|volume)-ro:/, '$1:')
     return (
       have.has(need) ||
+      have.has(withoutPasswords(need)) ||
       [wider, writable].some((each) => each !== need && (have.has(each) || all.has(each)))
     )
   }
@@ -122,8 +123,20 @@ export function parseGrant(text: string): string {
 export function formatGrants(grants: readonly string[]): string {
   const words = grants
     .slice(0, shownMax)
-    .map((each) => shellWord(sanitizeText(each, grantCharactersMax)))
+    .map((each) => shellWord(sanitizeText(withoutPasswords(each), grantCharactersMax)))
   return words.join(' ')
+}
+
+/**
+ * Replaces the credentials in a grant with `*`. The result covers the same server with any credentials, so
+ * a message can suggest it. A stored grant that has credentials still covers only those.
+ */
+function withoutPasswords(grant: string): string {
+  if (grant.startsWith('forward-auth:')) return grant.replace(/\?.*/s, '?*')
+  if (!/^(log|volume)-driver:/.test(grant)) return grant
+  return grant
+    .replace(/(?<=:\/\/)[^/?#\\\s,"]*@/g, '*@')
+    .replace(/(?<=(secret|token|(api|access|secret).?key)=)[^\\\s,"&]*/gi, '*')
 }
 
 export function capabilityName(text: string): string {

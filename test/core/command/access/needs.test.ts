@@ -2,7 +2,12 @@
 
 import t from 'tap'
 import { asId, type NetworkId } from '../../../../core/base/id.ts'
-import { isHostAccess, missingGrants, parseGrant } from '../../../../core/command/access/grants.ts'
+import {
+  formatGrants,
+  isHostAccess,
+  missingGrants,
+  parseGrant,
+} from '../../../../core/command/access/grants.ts'
 import { dataNeeds, networkNeeds, serviceNeeds } from '../../../../core/command/access/needs.ts'
 import type { Mount } from '../../../../core/object/service.ts'
 import { checkOwnLabels, checkServiceLabels } from '../../../../core/spec/own-labels.ts'
@@ -227,4 +232,19 @@ t.test('the other services are searched once, however many aliases a spec has', 
   }))
   t.same(serviceNeeds(serviceSpec('shop_web', { task: { networks } }), { view, stack: 'shop' }), [])
   t.equal(searches, 1)
+})
+
+t.test('a suggested grant has no credentials, and covers only the same server', async (t) => {
+  const needs = [
+    'forward-auth:https://auth.example/verify?token=hush',
+    'log-driver:loki loki-url=https://bee:hush@logs.example/push',
+    'volume-driver:local device=ceph.example:/ o=name=bee,secret=hush type=ceph',
+  ]
+  for (const need of needs) {
+    const suggested = parseGrant(formatGrants([need]).replaceAll("'", ''))
+    const [elsewhere, changed] = [need.replace('.example', '.test'), need.replace('hush', 'new')]
+    t.notMatch(suggested, /hush/)
+    t.strictSame(missingGrants([need, changed, elsewhere], [suggested]), [elsewhere])
+    t.strictSame(missingGrants([need, changed], [need]), [changed])
+  }
 })
