@@ -5,6 +5,7 @@
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { CodedError, errorCodes } from '../../../core/base/error.ts'
+import { sanitizeLines } from '../../../core/base/text.ts'
 import { apiVersionMin, isOlder } from '../../base/api-version.ts'
 import { parseQuery, type RequestContext } from './request-context.ts'
 import type { Router } from './router.ts'
@@ -134,7 +135,7 @@ async function sendError<Shared extends object>(
   if ((socket ?? response).destroyed) return
   if (!request.complete && api.unreadBodyMsMax > 0) await readRest(request, api.unreadBodyMsMax)
   const status = statusOf(error)
-  const message = api.formatError(error)
+  const message = sanitizeLines(api.formatError(error))
   if (status >= 500) api.logFailure(request, { status, message, error })
   if (socket !== undefined && response.socket === null) {
     // The connection has switched from HTTP to a raw byte stream, so closing it is the only way to
