@@ -101,11 +101,12 @@ export const limits = {
   /** The limit of the lists that have two or three items in practice, such as a network's subnets. */
   shortListItemsMax: 64,
   /**
-   * The maximum size of a stack's request, and its number of services or networks. The leader plans a
+   * The maximum size of a stack's request, and its numbers of services and networks. The leader plans a
    * whole stack without a pause, and a manager with 512 MB must hold several of its revisions.
    */
   stackBytesMax: 16 * 1024 * 1024,
-  stackMembersMax: 2_000,
+  stackServicesMax: 2_000,
+  stackNetworksMax: 1_000,
   /** The limits on the sum of all tasks of a service or stack. See core/spec/workload.ts. */
   workloadBytesMax: 32 * 1024 * 1024,
   workloadValuesMax: 1_000_000,

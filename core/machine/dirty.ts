@@ -2,7 +2,7 @@
 // cost of a controller pass depends on the changes and not on the size of the cluster.
 
 import { equal } from '../base/equal.ts'
-import type { NodeId, ServiceId } from '../base/id.ts'
+import { asId, type NodeId, type ServiceId } from '../base/id.ts'
 import { supports } from '../object/agent-capability.ts'
 import { isOnlyAlertChange } from '../object/cluster.ts'
 import { knownDependencies } from '../object/dependency.ts'
@@ -17,6 +17,9 @@ import { writtenData } from '../spec/writers.ts'
 import type { Change } from '../store/change.ts'
 import { isInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
+
+/** Stands for the services whose pending tasks may now be schedulable, so that they are listed only once. */
+const allPending = asId<ServiceId>('')
 
 /**
  * Returns the services that these changes affect. Call it before the changes are applied to `view`.
@@ -33,6 +36,7 @@ export function dirtyServices(view: View, changes: readonly Change[]): ReadonlyS
       else if (object !== undefined) mark(view, object, dirty)
     }
   }
+  if (dirty.delete(allPending)) for (const task of view.pendingTasks()) dirty.add(task.serviceId)
   markSharedNetworks(view, changes, dirty)
   return dirty
 }
@@ -65,11 +69,11 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       dirty.add(object.id)
       // The service may have left a network or been removed, which frees addresses and data for
       // pending tasks.
-      if (mayBlockTasks(view.get('service', object.id))) markPending(view, dirty)
+      if (mayBlockTasks(view.get('service', object.id))) dirty.add(allPending)
       return
     // A task that waits for a volume or an address may now be schedulable.
     case 'volume': {
-      markPending(view, dirty)
+      dirty.add(allPending)
       const { places = [] } = view.get('volume', object.id) ?? {}
       if (places.every(({ nodeId }) => object.places.some((each) => each.nodeId === nodeId))) return
       // The home of a Compose project follows data that has left its node.
@@ -77,10 +81,10 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       return
     }
     case 'attachment':
-      markPending(view, dirty)
+      dirty.add(allPending)
       return
     case 'volume-group':
-      markPending(view, dirty)
+      dirty.add(allPending)
       // The tasks of a drained node are evicted if their move is abandoned.
       if (view.get('volume-group', object.id)?.move !== undefined && object.move === undefined) {
         for (const task of view.tasksOfNode(object.primaryId)) dirty.add(task.serviceId)
@@ -89,7 +93,7 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
     case 'task':
       dirty.add(object.serviceId)
       // The task's resources are free now, and pending tasks may be waiting for them.
-      if (isEnded(object.status.state)) markPending(view, dirty)
+      if (isEnded(object.status.state)) dirty.add(allPending)
       return
     case 'cluster':
       if (!isOnlyAlertChange(view.cluster(), object)) markAll(view, dirty)
@@ -164,12 +168,7 @@ function markNode(view: View, { id }: Node, dirty: Set<ServiceId>): void {
     const isHome = homeOf(service.spec.labels) === id
     if (isGlobal(service) || isRebalanced(service) || isDisplaced || isHome) dirty.add(service.id)
   }
-  markPending(view, dirty)
-}
-
-/** Marks the services that have pending tasks, because those tasks may now be schedulable. */
-function markPending(view: View, dirty: Set<ServiceId>): void {
-  for (const task of view.pendingTasks()) dirty.add(task.serviceId)
+  dirty.add(allPending)
 }
 
 function isGlobal(service: Service): boolean {

@@ -4,6 +4,7 @@
 
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
+import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import { filters, ownerFilter } from './filters.ts'
@@ -16,12 +17,17 @@ interface Group {
   readonly guests: readonly Task[]
 }
 
+export type GuestServices = ReadonlyMap<string | undefined, readonly Service[]>
+
+/** Groups the services by the name of the service whose network they join. */
+export function guestServicesOf(view: View): GuestServices {
+  return Map.groupBy(view.all('service'), ({ spec }) => networkOwnerOf(spec.labels))
+}
+
 /** Returns the newest task of each service that would join the network of this task. */
-export function guestsOf(view: View, owner: Task): readonly Task[] {
+export function guestsOf(view: View, owner: Task, known?: GuestServices): readonly Task[] {
   if (owner.slot === 0) return []
-  const services = view
-    .all('service')
-    .filter(({ spec }) => networkOwnerOf(spec.labels) === owner.serviceName)
+  const services = (known ?? guestServicesOf(view)).get(owner.serviceName) ?? []
   if (services.length === 0) return []
   if (firstReplicaOf(view.tasksOfService(owner.serviceId))[0]?.slot !== owner.slot) return []
   return services.flatMap(({ id }) => {

@@ -14,7 +14,13 @@ import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import { roundsOn } from './failed-nodes.ts'
 import { filters } from './filters.ts'
-import { guestsOf, isUnansweredFor, suitedToGuests } from './guests.ts'
+import {
+  type GuestServices,
+  guestServicesOf,
+  guestsOf,
+  isUnansweredFor,
+  suitedToGuests,
+} from './guests.ts'
 import { hasPathTemplates } from './host-paths.ts'
 import { forTask, type NodeUsage, tasksOf } from './node-usage.ts'
 import { obstaclesOn } from './requirements.ts'
@@ -38,6 +44,8 @@ export interface Ranking {
   readonly unanswered: readonly NodeUsage[]
   /** True if the nodes were chosen to suit the tasks that join the network of `task` (guests.ts). */
   readonly hasGuests: boolean
+  /** Services do not change during a pass, so each ranking hands this index to the next one. */
+  readonly guestServices: GuestServices
   /** The cached explanation of why no node is eligible. */
   why: string | undefined
 }
@@ -72,7 +80,8 @@ export function rankNodes(
   const isSameVersion =
     before?.task.serviceId === task.serviceId && before.task.specVersion === task.specVersion
   const troubled = isSameVersion ? before.troubled : failingNodes(view, task)
-  const guests = guestsOf(view, task)
+  const guestServices = before?.guestServices ?? guestServicesOf(view)
+  const guests = guestsOf(view, task, guestServices)
   const passing = eligibleNodes(usages, task)
     .map((usage) => forTask(usage, task))
     .filter((usage) => isEligible(view, usage, task))
@@ -89,7 +98,17 @@ export function rankNodes(
     ),
   )
   const hasGuests = guests.length > 0
-  return { view, task, candidates, spread, troubled, unanswered, hasGuests, why: undefined }
+  return {
+    view,
+    task,
+    candidates,
+    spread,
+    troubled,
+    unanswered,
+    hasGuests,
+    guestServices,
+    why: undefined,
+  }
 }
 
 /** Reports whether the scheduler can use the same ranking of nodes for both tasks. */

@@ -140,9 +140,9 @@ function answersDueMs(draft: Draft, { unanswered, candidates }: Ranking, task: T
   return sinceMs + answerMsMax
 }
 
-function explainUnanswered({ view, unanswered, task }: Ranking): string | undefined {
+function explainUnanswered({ view, unanswered, task, guestServices }: Ranking): string | undefined {
   if (unanswered.length === 0) return undefined
-  const tasks = [task, ...guestsOf(view, task)]
+  const tasks = [task, ...guestsOf(view, task, guestServices)]
   const nodes = unanswered.map(({ node }) => ({
     node,
     obstacles: tasks

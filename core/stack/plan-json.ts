@@ -49,10 +49,10 @@ const fileJson = object<RevisionFile>({
 })
 
 const requestJson = object<DeployRequest>({
-  services: always('Services', array(serviceJson, 'stackMembersMax'), []),
+  services: always('Services', array(serviceJson, 'stackServicesMax'), []),
   networks: always(
     'Networks',
-    array({ ...schema.anything, parse: parseNetworkSpec }, 'stackMembersMax'),
+    array({ ...schema.anything, parse: parseNetworkSpec }, 'stackNetworksMax'),
     [],
   ),
   files: always('Files', array(fileJson, 'listItemsMax'), []),

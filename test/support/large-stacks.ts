@@ -72,7 +72,7 @@ function list(countMax: number, parts: (names: readonly string[]) => Parts): Lar
   }
 }
 
-const most = limits.stackMembersMax
+const most = limits.stackServicesMax
 
 export const largeStacks: Readonly<Record<string, LargeStack>> = {
   'plain services': services(most, (_, version) => ({ container: { Image: `good:${version}` } })),
@@ -99,6 +99,18 @@ export const largeStacks: Readonly<Record<string, LargeStack>> = {
   'a chain of dependencies': services(most, (at, version) => ({
     labels: { 'skep.depends-on': at < version ? '' : `shop_s${at - version}` },
   })),
+  'services on one network': {
+    countMax: most,
+    build: (count, version) => ({
+      Networks: [{ ...network('n'), IPAM: { Config: [{ Subnet: '100.64.0.0/16' }] } }],
+      Services: times(count, (at) =>
+        serviceJson(at, {
+          container: { Image: `good:${version}` },
+          task: { Networks: [{ Target: 'shop_n' }] },
+        }),
+      ),
+    }),
+  },
   'renamed services': {
     countMax: most,
     build: (count, version) => ({

@@ -94,7 +94,7 @@ async function readSpecs(
   call: ClusterRequestContext,
   body: unknown,
 ): Promise<readonly ServiceSpec[]> {
-  const all = parseAs(array(anything, 'stackMembersMax'), list(record(body)['Services']), {
+  const all = parseAs(array(anything, 'stackServicesMax'), list(record(body)['Services']), {
     name: 'Services',
   })
   const specs = await mapPaced(call, all, (each) => parseServiceSpec(each))

@@ -53,7 +53,7 @@ const batchBytesMax = 2 * 1024 * 1024
 /** One log entry causes at most this fraction of the work of the largest stack. */
 const batchShareMax = 0.1
 /** The allocation of a subnet examines all networks and tasks. */
-const networkShare = batchShareMax / 40
+const networkShare = batchShareMax / 20
 
 export interface StepContext extends CommandContext {
   readonly stack: string
