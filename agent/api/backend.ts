@@ -68,6 +68,11 @@ export interface ControlApi {
    */
   readonly verdict: () => Promise<Verdict | undefined>
   /**
+   * On a worker, asks its manager whether the `container_name` of one of its tasks means something else
+   * in the cluster. Throws `not-in-swarm`.
+   */
+  readonly isNameTaken: (name: string) => Promise<boolean>
+  /**
    * Submits a command and resolves when it is committed. Throws the same errors as `read`, or the
    * command's own error.
    */

@@ -178,6 +178,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().status.verdict()
   }
 
+  async isNameTaken(name: string): Promise<boolean> {
+    return this.#local.member().names.isTaken(name)
+  }
+
   /** Returns the warnings of /info that the node description does not already contain. */
   #warnings(): readonly string[] {
     const { ofNetworks, ofContainers } = this.#cachedLacks()

@@ -47,6 +47,7 @@ import { createJoinService } from '../manager/join-service.ts'
 import type { Manager } from '../manager/manager.ts'
 import { ManagerLifecycle, type ManagerStart } from '../manager/manager-lifecycle.ts'
 import { createMemberTablePublisher, type MemberTablePublisher } from '../manager/member-table.ts'
+import { createNameService, type NameService } from '../manager/name-service.ts'
 import { createStatusService, type StatusService } from '../manager/status-service.ts'
 import type { StandaloneContainers } from '../network/standalone-containers.ts'
 import type { TaskLog } from '../peers/log-merge.ts'
@@ -94,6 +95,7 @@ export class ClusterNode {
   readonly usage: LazyUsage
   /** Asks the leader or this node's manager on behalf of `agent status`. */
   readonly status: StatusService
+  readonly names: NameService
   readonly #options: NodeOptions
   readonly #parts: NodeParts
   readonly #incarnation: string
@@ -264,8 +266,15 @@ export class ClusterNode {
       gateway: () => this.#session.gateway,
       judge: options.judgeCluster,
     })
+    this.names = createNameService({
+      peers: this.#peers,
+      clock,
+      view: () => this.#manager?.machine.view,
+      gateway: () => this.#session.gateway,
+    })
     addHandlers(this.#handlers, [
       this.status.handlers,
+      this.names.handlers,
       certificateHandlers(() => this.#openedManager(), { clock }),
       this.#session.handlers,
       this.#tableCatchUp.handlers,

@@ -2,18 +2,27 @@
 // knows the container only by the task's name, because two tasks of a replica can exist together.
 
 import type { IncomingMessage } from 'node:http'
-import { CodedError } from '../../../core/base/error.ts'
-import { containerNameLabel } from '../../../core/object/container-labels.ts'
-import { isStarted, slotName, type Task, taskName } from '../../../core/object/task.ts'
+import { text } from '../../../core/base/loose-json.ts'
+import { matchId } from '../../../core/object/name-meaning.ts'
+import { taskName } from '../../../core/object/task.ts'
+import {
+  overruledError,
+  type Rival,
+  rivalsAmongTasks,
+  rivalsInCluster,
+  taskOfContainerName,
+  withContainerName,
+} from '../../../core/store/container-names.ts'
 import type { ApiContext } from '../cluster-context.ts'
-import { isKnown, taskOfContainer } from './remote-containers.ts'
+import { inspectLocal } from './remote-containers.ts'
 
 const containerUrl = /^((?:\/v[\d.]+)?\/containers\/)([\w.-]+)(\/.*)$/
-const containerId = /^[0-9a-f]{64}$/
+/** The ID of a container that has been removed must not lead to another container either. */
+const containerId = /^(?:[0-9a-f]{12}|[0-9a-f]{64})$/
 
 /**
- * Replaces a `container_name` in the request's URL with the name of the task. The name or ID of a
- * container takes precedence. A worker finds only its own tasks. Throws `conflict`.
+ * Replaces a `container_name` in the request's URL with the name of the task. A worker finds only its
+ * own tasks. Throws `conflict` if the name is ambiguous, and `not-found` if it means another object.
  */
 export async function resolveContainerName(
   { backend, engine }: ApiContext,
@@ -24,25 +33,21 @@ export async function resolveContainerName(
   const { isManager, state } = backend.state()
   if (state !== 'active') return
   const view = isManager ? backend.stale().view : undefined
-  const named = (view?.all('task') ?? backend.own().tasks).filter(
-    ({ spec }) => spec.container.labels?.[containerNameLabel] === name,
-  )
-  if (named.length === 0 || (view && taskOfContainer(view, name))) return
-  if (await isKnown(engine, name)) return
-  const task = chooseTask(name, named)
-  if (task !== undefined) request.url = `${start}${taskName(task)}${rest}`
-}
-
-/** Returns the newest task that has started, or else the newest task that has had a container. */
-export function chooseTask(name: string, named: readonly Task[]): Task | undefined {
-  const started = named.filter(isStarted)
-  const slots = [...new Set(started.map(slotName))].sort()
-  if (slots.length > 1) {
-    throw new CodedError(
-      'conflict',
-      `the container name ${name} belongs to ${slots.join(' and ')}: use the name or ID of one container instead`,
-    )
+  const tasks = view?.all('task') ?? backend.own().tasks
+  const named = withContainerName(tasks, name)
+  if (named.length === 0) return
+  const { Id, Name } = (await inspectLocal(engine, name)) ?? {}
+  const reference = text(Name).slice(1)
+  // These routes ask for a container, so a service of the same name is no rival of its real name.
+  if (reference === name) return
+  const match = matchId(name, text(Id))
+  const local: readonly Rival[] =
+    match === undefined ? [] : [{ match, title: 'the ID', reference, isContainer: true }]
+  const rivals = view ? rivalsInCluster(view, name, named) : rivalsAmongTasks(tasks, name)
+  const task = taskOfContainerName(name, named, [...local, ...rivals])
+  if (task === undefined) return
+  if (!isManager && (await backend.isNameTaken(name))) {
+    throw overruledError(name, 'another object of the cluster', [task])
   }
-  const tasks = started.length > 0 ? started : named.filter(({ status }) => status.container)
-  return tasks.toSorted((a, b) => b.createdAtMs - a.createdAtMs)[0]
+  request.url = `${start}${taskName(task)}${rest}`
 }

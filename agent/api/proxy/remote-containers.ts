@@ -9,6 +9,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
+import { type JsonRecord, record } from '../../../core/base/loose-json.ts'
 import { type Task, taskName } from '../../../core/object/task.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ControlApi } from '../backend.ts'
@@ -68,7 +69,7 @@ export function createRemoteContainers(backend: ControlApi, local: EngineProxy):
       if (exec !== undefined) return execs.get(exec) ?? local
       const reference = containerPath.exec(path)?.[1]
       const nodeId = reference === undefined ? undefined : nodeOf(backend, reference)
-      if (nodeId === undefined || (await isKnown(local, reference ?? ''))) return local
+      if (nodeId === undefined || (await inspectLocal(local, reference ?? ''))) return local
       return agentOf(nodeId)
     },
     agentOf,
@@ -140,12 +141,15 @@ export function taskOfContainer(view: View, reference: string): Task | undefined
 }
 
 /**
- * Reports whether the local engine has the container. A local container takes precedence over a
+ * Returns the container if the local engine has it. A local container takes precedence over a
  * remote task of the same name.
  */
-export async function isKnown(engine: EngineProxy, reference: string): Promise<boolean> {
-  if (engine.socketPath === undefined) return false
+export async function inspectLocal(
+  engine: EngineProxy,
+  reference: string,
+): Promise<JsonRecord | undefined> {
+  if (engine.socketPath === undefined) return undefined
   const path = `/containers/${encodeURIComponent(reference)}/json`
   const answer = await engine.json({}, { path }).catch(() => undefined)
-  return answer?.status === 200
+  return answer?.status === 200 ? record(answer.json) : undefined
 }

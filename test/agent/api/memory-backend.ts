@@ -234,6 +234,7 @@ export function createMemoryBackend(): MemoryBackend {
     makeJoinSecret: () => crypto.randomUUID().replaceAll('-', '').slice(0, 25),
     stale: () => ({ view: store.committed, ageMs: 0 }),
     leaderReport: async () => ({ type: 'report', awaitedIds: [], learnerIds: [] }),
+    isNameTaken: async () => false,
     verdict: async () => ({ kinds: [], problemCount: 0, isUrgent: false, transitionCount: 0 }),
     leaderTime: () => ({
       nowMs: Date.now(),

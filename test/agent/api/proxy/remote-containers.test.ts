@@ -2,7 +2,6 @@
 // falsely claims to have the container.
 
 import t from 'tap'
-import { chooseTask } from '../../../../agent/api/proxy/container-names.ts'
 import { taskOfContainer } from '../../../../agent/api/proxy/remote-containers.ts'
 import { asId, type NodeId, type TaskId } from '../../../../core/base/id.ts'
 import type { Task } from '../../../../core/object/task.ts'
@@ -65,16 +64,5 @@ t.test('a container ID that two nodes report is rejected as a conflict', async (
   t.throws(() => found(view, 'abc'.padEnd(64, '0')), {
     code: 'conflict',
     message: /is reported by both web\.1\.\d+ and web\.2\.\d+: use the task name instead/,
-  })
-})
-
-t.test('a container name selects the started task, and only of one replica', async (t) => {
-  const [one, two] = viewOf('a', 'b').all('task') as [Task, Task]
-  const ended: Task = { ...two, createdAtMs: 2_000, status: { ...two.status, state: 'failed' } }
-  t.equal(chooseTask('site', [one, ended]), one)
-  t.equal(chooseTask('site', [ended]), ended)
-  t.throws(() => chooseTask('site', [one, two]), {
-    code: 'conflict',
-    message: /site belongs to web\.1 and web\.2/,
   })
 })
