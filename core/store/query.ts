@@ -6,6 +6,7 @@
 
 import { CodedError } from '../base/error.ts'
 import type { Labels } from '../object/meta.ts'
+import { matchId } from '../object/name-meaning.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import type { Config, Secret } from '../object/secret.ts'
 import type { Service } from '../object/service.ts'
@@ -268,10 +269,15 @@ export function findNode(view: View, reference: string): Node {
 const typedCharactersMin = 4
 
 /**
- * Finds a task by ID, name (service.slot.id) or ID prefix. Throws the same errors as findService.
+ * Finds a task by ID, name (service.slot.id) or ID prefix, or by the ID of its container, in full or
+ * as listings shorten it. Throws the same errors as findService.
  */
 export function findTask(view: View, reference: string): Task {
-  const exact = view.get('task', reference)
+  const exact =
+    view.get('task', reference) ??
+    view
+      .tasksOfContainer(reference)
+      .find(({ status }) => matchId(reference, status.container?.id) === 'id')
   if (exact !== undefined) return exact
   return find({ kind: 'task', reference }, view.all('task'), taskName)
 }

@@ -434,6 +434,38 @@ t.test('nodes are asked only about the paths that the stack was granted', async 
   t.same([...asked], ['/srv/media'])
 })
 
+t.test("a key finds a task by its container's ID, but only within its role", async (t) => {
+  const { api } = await openSite(t)
+  const [shop, reader] = [await openKey(t, api, deploy), await openKey(t, api, { role: 'read' })]
+  for (const { id, serviceName, status } of api.backend.stale().view.all('task')) {
+    for (const name of [status.container?.id, status.container?.id.slice(0, 12)]) {
+      t.has(await reader.json('GET', `/tasks/${name}`), { ID: id })
+      const want = serviceName === 'shop_web' ? { ID: id } : { message: `task ${name} not found` }
+      t.has(await shop.json('GET', `/tasks/${name}`), want)
+    }
+  }
+})
+
+t.test('a deploy key cannot name an object like the ID of another', async (t) => {
+  const { api } = await openSite(t)
+  const shop = await openKey(t, api, deploy)
+  for (const kind of ['services', 'networks', 'secrets', 'configs']) {
+    const { ID, Id = ID } = await api.json('GET', `/${kind}/bank_web`)
+    const more = {
+      Labels: inStack('shop'),
+      Data: base64('x'),
+      ...(kind === 'networks' && { Driver: 'overlay' }),
+    }
+    for (const name of [Id, Id.slice(0, 12)]) {
+      t.equal(
+        (await shop.ask('POST', `/${kind}/create`, service(name, {}, more))).status,
+        403,
+        kind,
+      )
+    }
+  }
+})
+
 t.test('a stored login is sent only to its own registry', async (t) => {
   const { api, engine } = await openSite(t)
   const shop = await openKey(t, api, deploy)
