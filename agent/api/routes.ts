@@ -108,7 +108,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /skep/nodes/{id}/drain', lazy(previews, 'previewNodeDrain')),
   route('any', 'GET /skep/services/{id}/requests', lazy(requestCounts, 'countRequests')),
   route('admin', 'POST /skep/paths/check', lazy(placement, 'checkPaths')),
-  route('deploy', 'POST /skep/paths/find', lazy(placement, 'findPaths')),
+  route('any', 'POST /skep/paths/find', lazy(placement, 'findPaths')),
   route('admin', 'POST /skep/stacks/{name}/files', lazy(projectFiles, 'receiveFiles')),
   route('admin', 'POST /skep/stacks/{name}/files/digests', lazy(projectFiles, 'digestFiles')),
   route('admin', 'POST /skep/backup', backupSwarm),

@@ -236,12 +236,16 @@ async function findProblems(
   )
 }
 
-/** Returns each path once. Nodes are not asked about paths outside the grants of a stack. */
+/**
+ * Returns each path once. Nodes are not asked about paths outside the grants of a stack, and the role
+ * `read` learns nothing about their files.
+ */
 function visible(
   call: ClusterRequestContext,
   view: View,
   paths: readonly string[],
 ): readonly string[] {
+  if (call.api.access?.rights.role === 'read') return []
   const stack = stackOf(call)
   return [...new Set(paths)].filter(
     (path) => stack === undefined || maySeeStorage(view, stack, path),

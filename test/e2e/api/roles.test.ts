@@ -1,6 +1,6 @@
 // Tests that the everyday commands of both command line clients work with a deploy key or a read key.
 
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -120,6 +120,55 @@ t.test('a read key shows the whole cluster, and changes nothing', async (t) => {
   for (const path of [paths.stacks, paths.volumes, paths.domains, paths.config, paths.ports]) {
     t.equal((await page.ask({ path: `${path}?service=shop_web` })).status, 200, path)
   }
+})
+
+t.test('a read key previews a project, and learns nothing about its secrets', async (t) => {
+  const write = (name: string, text: string): void => writeFileSync(join(lab.directory, name), text)
+  const web = {
+    image,
+    secrets: ['plain', 'sealed'],
+    configs: ['motd'],
+    volumes: ['./page:/page:ro', './tls.key:/tls.key:ro'],
+    deploy: { replicas: 0 },
+  }
+  const secrets = {
+    plain: { file: './plain' },
+    sealed: { file: './sealed', labels: { 'skep.encrypted': 'age' } },
+  }
+  const configs = { motd: { file: './motd' } }
+  const recipient = await agent.mustCli('stack', 'recipient', 'wiki')
+  write('wiki.yml', JSON.stringify({ services: { web }, secrets, configs }))
+  for (const name of ['motd', 'page']) write(name, 'hello')
+  const setSecrets = (value: string): void => {
+    write('plain', value)
+    // A mounted file that only its owner may read is sent as a secret.
+    writeFileSync(join(lab.directory, 'tls.key'), value, { mode: 0o600 })
+    writeFileSync(
+      join(lab.directory, 'sealed'),
+      execFileSync('age', ['-r', recipient], { input: value }),
+    )
+  }
+  const project = ['--rules', 'compose', '-c', join(lab.directory, 'wiki.yml'), 'wiki']
+  const admin = await openClient('boss', '--role', 'admin')
+  for (const value of ['first', 'second']) {
+    setSecrets(value)
+    await admin.must('stack', 'deploy', '--detach', ...project)
+    const right = await viewer.cli('stack', 'diff', '--exit-code', ...project)
+    t.match(right, {
+      code: 0,
+      stderr: /Secrets were not compared.*wiki_plain, wiki_sealed, wiki_\S*tls/,
+    })
+    setSecrets('guess')
+    const wrong = await viewer.cli('stack', 'diff', '--exit-code', ...project)
+    t.same([wrong.code, wrong.stdout, wrong.stderr], [0, right.stdout, right.stderr])
+  }
+  for (const name of ['motd', 'page']) write(name, 'changed')
+  t.equal((await viewer.must('stack', 'diff', ...project)).match(/^[+~] config/gm)?.length, 2)
+  t.match(await viewer.cli('stack', 'rollback', '--dry-run', 'wiki'), {
+    code: 1,
+    stderr: 'role deploy',
+  })
+  await agent.mustCli('stack', 'rm', 'wiki')
 })
 
 t.test('a deploy key updates, rolls back, scales and removes its services', async (t) => {

@@ -20,9 +20,9 @@ import { newFileId } from '../../../../core/object/stack-revision.ts'
 import { formatFilters } from '../../api.ts'
 import type { ObjectJson } from '../../api-json.ts'
 import type { CliIo } from '../../cli-io.ts'
-import { attempt, type CommandContext, exitError, messageOf } from '../../command.ts'
+import { attempt, type CommandContext, exitError, messageOf, unlessFailing } from '../../command.ts'
 import { keyHost } from '../../daemon-host.ts'
-import { writeLine } from '../../messages.ts'
+import { writeLine, writeWarning } from '../../messages.ts'
 import type { DataObjectKind } from '../../secrets/secrets-and-configs.ts'
 import { readSmallFile } from '../../small-file.ts'
 import type { LoadedFiles } from './compose-files.ts'
@@ -167,8 +167,12 @@ function versionOf(kind: DataObjectKind, object: StackObject): StackObject {
   // The same file gives other contents if it is decrypted, so it must then get another name.
   const salt = own[encryptedLabel] ? `${object.name} decrypted` : object.name
   const digest = versionDigest(kind, { name: salt, data })
-  const name = `${object.name.slice(0, stemCharactersMax)}.${digest}`
-  const labels = { ...own, [versionLabel]: object.name }
+  return asVersion(object, `${object.name.slice(0, stemCharactersMax)}.${digest}`)
+}
+
+function asVersion(object: StackObject, name: string): StackObject {
+  if (name === object.name) return object
+  const labels = { ...(object.body['Labels'] as Json), [versionLabel]: object.name }
   return { ...object, name, body: { ...object.body, Name: name, Labels: labels } }
 }
 
@@ -179,16 +183,26 @@ export interface StackFile extends StackObject {
   readonly id: string
 }
 
-/** Finds the versions of the stack's own secrets and configs. Nothing is changed. */
+/**
+ * Finds the versions of the stack's own secrets and configs. Nothing is changed. A preview with the role
+ * `read` assumes the newest version of each secret, because a comparison would confirm a guessed value.
+ */
 export async function findVersions(
   context: CommandContext,
   {
     stack,
     file,
     contents,
-  }: { readonly stack: string; readonly file: ComposeFile; readonly contents: Contents },
+    isPreview,
+  }: {
+    readonly stack: string
+    readonly file: ComposeFile
+    readonly contents: Contents
+    readonly isPreview: boolean
+  },
 ): Promise<readonly StackFile[]> {
   const files: StackFile[] = []
+  const uncompared: string[] = []
   for (const kind of ['secret', 'config'] as const) {
     const own = stackFiles(stack, file[`${kind}s`], (key) => contents.get(`${kind}s.${key}`) ?? '')
     const known = await findObjects(
@@ -197,7 +211,15 @@ export async function findVersions(
       own.map(({ name }) => name.slice(0, stemCharactersMax)),
     )
     const byName = new Map(known.map((each) => [each.Spec?.Name, each]))
+    const isHidden =
+      isPreview && kind === 'secret' && known.length > 0 && (await hasReadRole(context))
     for (const object of own) {
+      const newest = isHidden ? newestVersion(known, { stack, name: object.name }) : undefined
+      if (newest !== undefined) {
+        files.push({ ...asVersion(object, newest.Spec?.Name ?? ''), kind, id: newest.ID })
+        uncompared.push(object.name)
+        continue
+      }
       const old = byName.get(object.name)
       const isFirst =
         old === undefined
@@ -207,7 +229,26 @@ export async function findVersions(
       files.push({ ...version, kind, id: byName.get(version.name)?.ID ?? '' })
     }
   }
+  if (uncompared.length > 0) {
+    writeWarning(
+      context.io,
+      `Secrets were not compared, because the role read may not learn their contents. The preview assumes that these are unchanged: ${uncompared.join(', ')}. To compare them, use a key with the role deploy.`,
+    )
+  }
   return files
+}
+
+async function hasReadRole({ api }: CommandContext): Promise<boolean> {
+  const rights = await unlessFailing(api.get<{ readonly Role?: string }>('/skep/rights'))
+  return rights?.Role === 'read'
+}
+
+function newestVersion(
+  known: readonly ObjectJson[],
+  of: Parameters<typeof isVersion>[1],
+): ObjectJson | undefined {
+  const versions = known.filter((each) => isVersion(each, of))
+  return versions.toSorted((a, b) => (b.Version?.Index ?? 0) - (a.Version?.Index ?? 0))[0]
 }
 
 /**

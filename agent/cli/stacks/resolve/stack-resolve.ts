@@ -74,9 +74,11 @@ export async function resolveStack(
   const deployed = await servicesByName(api, stack)
   const specOf = (key: string): ServiceSpecJson | undefined =>
     deployed.get(scopedName(stack, key))?.Spec
-  const files = await findVersions(context, { stack, file, contents }).catch((error: unknown) => {
-    throw explain(error)
-  })
+  const files = await findVersions(context, { stack, file, contents, isPreview }).catch(
+    (error: unknown) => {
+      throw explain(error)
+    },
+  )
   const question = { specOf, logins, isPreview, isDeploying }
   const { supplied, pendingImages, services } = await supplyImages(context, loaded, question)
   const images = await pinImages(context, { ...question, stack, file, supplied })

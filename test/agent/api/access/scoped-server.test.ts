@@ -148,7 +148,7 @@ const forBoth = [
   'GET /skep/services/{id}/requests',
   ...['GET /skep/stacks/{name}/history', 'POST /skep/stacks/{name}/plan'],
   ...['GET /events', 'GET /skep/usage', 'GET /skep/figures', 'GET /skep/overview'],
-  ...['GET /skep/rights', 'GET /skep/ui'],
+  ...['GET /skep/rights', 'GET /skep/ui', 'POST /skep/paths/find'],
 ]
 const forRead = [
   ...['GET /skep/metrics', 'GET /skep/upgrade', 'GET /skep/addresses'],
@@ -161,7 +161,7 @@ const forDeploy = [
     `DELETE /${kind}/{id}`,
   ]),
   ...['POST /networks/create', 'DELETE /networks/{id}', 'POST /skep/services/{id}/rebalance'],
-  ...['POST /skep/services/check', 'POST /skep/paths/find', 'GET /skep/services/{id}/preview'],
+  ...['POST /skep/services/check', 'GET /skep/services/{id}/preview'],
   ...['POST /skep/stacks/{name}/deploy', 'POST /skep/stacks/{name}/rollback'],
   'POST /skep/sources/{stack}/sync',
   ...['GET /distribution/{name*}/json', 'GET /images/{name*}/json'],
@@ -431,6 +431,9 @@ t.test('nodes are asked only about the paths that the stack was granted', async 
   t.match(Problems, [{ Message: '/srv/media' }])
   t.notMatch(Problems, [{ Message: '/srv/other' }])
   t.equal((await shop.ask('POST', '/services/create', spec)).status, 403)
+  const reader = await openKey(t, api, { role: 'read' })
+  const seen = await reader.json('POST', '/skep/paths/find', { Paths, Services: [spec] })
+  t.same(seen.Nodes[0].Paths, [])
   t.same([...asked], ['/srv/media'])
 })
 
