@@ -17,7 +17,7 @@ import { type CommandContext, exitError } from '../command.ts'
 import { cut } from '../flags/key-value.ts'
 import { writeLine } from '../messages.ts'
 import { formatDecimalBytes } from '../output/units.ts'
-import { containerOfName } from '../tasks/task-names.ts'
+import { findContainer } from '../tasks/find-container.ts'
 import { copyBytes } from './conversation.ts'
 
 interface Place {
@@ -39,7 +39,7 @@ export async function copyFiles(context: CommandContext): Promise<undefined> {
   const name = from.container ?? to.container
   if (name === undefined) throw exitError('must specify at least one container source', 1)
   const isChange = to.container !== undefined
-  const archive = pathOf(await containerOfName(context, name, { isChange, isServiceAllowed: true }))
+  const archive = pathOf(await findContainer(context, name, { isChange }))
   await (isChange ? copyIn : copyOut)(context, archive, { from, to })
 }
 

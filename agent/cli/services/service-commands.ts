@@ -20,7 +20,7 @@ import {
 } from '../flags/common-flags.ts'
 import { runFlags } from './run-flags.ts'
 import { createFlags, detachFlag, updateCommandFlags } from './service-flags.ts'
-import { withShortNames } from './short-names.ts'
+import { withNameHints, withShortNames } from './short-names.ts'
 
 const commands: readonly CliCommand[] = [
   {
@@ -129,9 +129,11 @@ const commands: readonly CliCommand[] = [
   },
 ]
 
-export const serviceCommands: readonly CliCommand[] = commands.map((command) =>
-  ['create', 'ls'].includes(command.name) ? command : withShortNames(command),
-)
+export const serviceCommands: readonly CliCommand[] = commands.map((command) => {
+  // A command that also takes tasks resolves the name itself.
+  if (command.usage.includes('TASK')) return withNameHints(command)
+  return command.usage.includes('SERVICE') ? withShortNames(command) : command
+})
 
 function checkScaleArguments(args: readonly string[], resolved: ResolvedCommand): void {
   const wrong = args.find((arg) => !/^[^=]+=[\s\S]+$/.test(arg))

@@ -7,26 +7,42 @@ import type { ServiceJson } from '../api-json.ts'
 import type { CliCommand } from '../command.ts'
 
 /** The commands that can be given a guessed name without any risk. */
-const readingCommands = ['inspect', 'logs', 'ps']
+const readingCommands = ['inspect', 'ps', 'top']
 
 /**
- * Wraps a command whose arguments name services, as NAME, NAME.SLOT or NAME=REPLICAS. In a project's
- * directory, the command accepts "web" for the stack service "shop_web". If the command fails because
- * of such a name elsewhere, the error suggests the full name, and keeps its message and exit code.
+ * Wraps a command whose arguments name only services, as NAME, NAME.SLOT or NAME=REPLICAS. In a
+ * project's directory, the command accepts "web" for the stack service "shop_web".
  */
 export function withShortNames(command: CliCommand): CliCommand {
   const run: CliCommand['run'] = async (context) => {
-    // In a command such as `exec`, only the first argument is a service name. The other arguments
-    // are the command to run.
-    const typed = command.isInterspersed === false ? context.args.slice(0, 1) : context.args
-    const { withServiceNames } = await import('../stacks/project-names.ts')
+    const { resolveServiceNames } = await import('../tasks/resolve-name.ts')
     const isChange = !readingCommands.includes(command.name)
-    const args = await withServiceNames(context, typed, { isChange })
+    const names = await resolveServiceNames(context, namesOf(command, context.args), { isChange })
+    const args = [...names, ...context.args.slice(names.length)]
+    return withNameHints(command).run({ ...context, args })
+  }
+  return { ...command, run }
+}
+
+/** In a command such as `exec`, the arguments after the first are the command to run. */
+function namesOf(command: CliCommand, args: readonly string[]): readonly string[] {
+  return command.isInterspersed === false ? args.slice(0, 1) : args
+}
+
+/**
+ * If the command fails because of a short name outside the project's directory, the error suggests the
+ * full name, and keeps its message and exit code.
+ */
+export function withNameHints(command: CliCommand): CliCommand {
+  const run: CliCommand['run'] = async (context) => {
     try {
-      return await command.run({ ...context, args: [...args, ...context.args.slice(args.length)] })
+      return await command.run(context)
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      const mentioned = args.filter((arg) => error.message.includes(splitArgument(arg).name))
+      const words = error.code === 'conflict' ? [] : error.message.split(/[^\w-]+/)
+      const mentioned = namesOf(command, context.args).filter((arg) =>
+        words.includes(splitArgument(arg).name),
+      )
       const hints = await findFullNames(context.api, mentioned)
       if (hints.length === 0) throw error
       const list = hints.map((hint) => `    ${hint}`).join('\n')

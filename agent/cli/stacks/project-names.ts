@@ -1,5 +1,5 @@
 // Completes the names on a command line from the Compose project in the current directory: a missing
-// stack name, and "web" for the service "shop_web". A name that the user gives always wins.
+// stack name, and "web" for the service "shop_web".
 //
 // Projects in different directories can have the same name. If the stack of that name comes from
 // elsewhere, a command that changes something is refused, and any other command warns.
@@ -9,6 +9,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
 import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import { splitSlot } from '../../../core/object/name-meaning.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import type { ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError, unlessFailing } from '../command.ts'
@@ -53,30 +54,52 @@ export async function withStackName(
   return [stack, ...args]
 }
 
-/** Replaces short service names in arguments of the form NAME, NAME.SLOT or NAME=REPLICAS. */
-export async function withServiceNames(
-  context: CommandContext,
-  args: readonly string[],
-  use: NameUse,
-): Promise<readonly string[]> {
-  const project = args.length === 0 ? undefined : await projectIfAny(context)
-  if (project === undefined) return args
+/** What the project in the current directory contributes to tasks/resolve-name.ts. */
+export interface ProjectNames {
+  /** All services of the cluster, or undefined if this node cannot list them. */
+  readonly services: readonly ServiceJson[] | undefined
+  /** Returns the full form of NAME or NAME.SLOT, if NAME is short for a service of the stack. */
+  readonly expand: (name: string) => string | undefined
+  /** Works like `expand` for the services in the project's files, which need not be deployed. */
+  readonly declared: (name: string) => string | undefined
+  /** Calls `checkOrigin` for a short name that has been replaced with `example`. */
+  readonly checkOrigin: (example: string, use: NameUse) => Promise<void>
+}
+
+export async function readProjectNames(context: CommandContext): Promise<ProjectNames | undefined> {
+  const project = await projectIfAny(context)
+  if (project === undefined) return undefined
+  const { stack, sources } = project
   // The command itself reports that the cluster is unreachable.
-  const services = (await unlessFailing(context.api.get<readonly ServiceJson[]>('/services'))) ?? []
-  const all = new Set(services.map(({ Spec }) => Spec?.Name))
-  const own = namesIn(services, project.stack)
-  const completed = args.map((arg) => {
+  const services = await unlessFailing(context.api.get<readonly ServiceJson[]>('/services'))
+  const deployed = namesIn(services ?? [], stack)
+  // No other stack has chosen these names, so they are never taken for short names.
+  const fullNames = [...deployed, ...namesIn(services ?? [], undefined)]
+  // A project that was deployed under another name is still found by its own container names.
+  const isElsewhere = services !== undefined && deployed.length === 0
+  const written = servicesInFiles(sources).flatMap(([key, service]) =>
+    isElsewhere && record(service)['container_name'] === key ? [] : scopedName(stack, key),
+  )
+  const expand = (name: string, among: readonly string[]): string | undefined => {
     // A key of a Compose file may contain dots, but the name of a service may not.
-    const names = [arg.replace(/=.*/s, ''), arg.replace(/\.\d+$/, ''), arg.replace(/[.=].*/s, '')]
-    for (const name of names.some((each) => all.has(each)) ? [] : names) {
-      const full = fullName(project.stack, name, own)
-      if (full !== undefined) return `${full}${arg.slice(name.length)}`
-    }
-    return arg
-  })
-  const example = completed.find((arg, at) => arg !== args[at])
-  if (example !== undefined) await checkOrigin(context, project, { ...use, services, example })
-  return completed
+    const keys = [name, name.replace(/\.\d+$/, ''), splitSlot(name).service]
+    if (keys.some((key) => fullNames.includes(key))) return undefined
+    const key = keys.find((each) => among.includes(scopedName(stack, each)))
+    return key === undefined ? undefined : `${scopedName(stack, key)}${name.slice(key.length)}`
+  }
+  return {
+    services,
+    expand: (name) => expand(name, deployed),
+    declared: (name) => expand(name, written),
+    checkOrigin: (example, use) =>
+      checkOrigin(context, project, { ...use, services: services ?? [], example }),
+  }
+}
+
+function servicesInFiles(sources: Project['sources']): readonly (readonly [string, unknown])[] {
+  return [...sources.values()].flatMap(({ data }) =>
+    Object.entries(record(record(data)['services'])),
+  )
 }
 
 /** Returns the one of `names` that a full name or a key of the stack's Compose file stands for. */
@@ -125,9 +148,7 @@ export async function checkOrigin(
   const { Revisions = [] } = (await unlessFailing(api.get<HistoryJson>(path))) ?? {}
   const origin = Revisions.findLast(({ Origin }) => Origin !== 'found running')?.Origin
   if (origin === `${hostname()}:${directory}`) return
-  const keys = [...sources.values()].flatMap(({ data }) =>
-    Object.keys(record(record(data)['services'])),
-  )
+  const keys = servicesInFiles(sources).map(([key]) => key)
   const isRelated = keys.length === 0 || keys.some((key) => fullName(stack, key, deployed))
   if (origin === undefined && isRelated) {
     if (use.isChange)
@@ -176,8 +197,8 @@ export async function warnOfServiceName(context: CommandContext, name: string): 
   )
 }
 
-function namesIn(services: readonly ServiceJson[], stack: string): readonly string[] {
+function namesIn(services: readonly ServiceJson[], stack: string | undefined): readonly string[] {
   return services.flatMap(({ Spec }) =>
-    Spec?.Labels?.[namespaceLabel] === stack ? (Spec.Name ?? []) : [],
+    Spec?.Labels?.[namespaceLabel] === stack ? (Spec?.Name ?? []) : [],
   )
 }

@@ -8,7 +8,9 @@ import type { ApiClient } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { type InspectedObject, inspectAll } from '../output/inspect.ts'
-import { containerOfName, taskOfName } from '../tasks/task-names.ts'
+import { findContainer, onlyOwnTask, resolveIfKnown, tasksOf } from '../tasks/find-container.ts'
+import { taskIdLabel } from '../tasks/own-tasks.ts'
+import { resolveName, resolveServiceNames, type Target } from '../tasks/resolve-name.ts'
 
 /** Throws `not-found` if there is no such object. */
 type Finder = (context: CommandContext, name: string) => Promise<InspectedObject>
@@ -34,11 +36,11 @@ const volume: Kind = { name: 'volume', type: 'volume.Volume', find: findVolume }
 
 /** The kinds of object, in the order in which they are searched. Skep's own kinds have no Go type. */
 const kinds: readonly Kind[] = [
-  { name: 'container', type: 'container.InspectResponse', find: findContainer },
+  { name: 'container', type: 'container.InspectResponse', find: inspectContainer },
   { name: 'image', type: 'image.InspectResponse', find: at('/images', '/json') },
   { name: 'network', type: 'network.Inspect' },
   volume,
-  { name: 'service', type: 'swarm.Service', isOfCluster: true },
+  { name: 'service', type: 'swarm.Service', isOfCluster: true, find: findService },
   { name: 'task', type: 'swarm.Task', isOfCluster: true, find: findTask },
   { name: 'node', type: 'swarm.Node', isOfCluster: true },
   { name: 'secret', type: 'swarm.Secret', isOfCluster: true },
@@ -70,30 +72,68 @@ export async function inspectAny(
 }
 
 /**
- * A search looks for containers and volumes on this node first. A name such as web.1 therefore means
+ * Returns the kinds to search for a name that has been resolved to `target`. A name such as web.1 means
  * the task, and a service precedes another node's volume of the same name.
  */
-const ownFinders: Readonly<Record<string, Finder>> = { container: getContainer, volume: getVolume }
-const searched = [
-  ...kinds.map((kind) => ({ ...kind, ...defined({ find: ownFinders[kind.name] }) })),
-  volume,
-]
+function searchedKinds(name: string, target: Target | undefined): readonly Kind[] {
+  const finders: Readonly<Record<string, Finder>> = {
+    container: (context) =>
+      getContainer(
+        context,
+        target?.type === 'own' ? onlyOwnTask(name, target.tasks).containerId : name,
+      ),
+    volume: getVolume,
+    service: (context) => at('/services')(context, target?.type === 'service' ? target.name : name),
+    task: (context) => getTask(context, name, target),
+  }
+  const shown = shownKinds(name, target)
+  const searched = kinds
+    .filter((kind) => !resolvedKinds.includes(kind.name) || shown.includes(kind.name))
+    .map((kind) => ({ ...kind, ...defined({ find: finders[kind.name] }) }))
+  return [...searched, volume]
+}
+
+const resolvedKinds = ['container', 'service', 'task']
+
+/** As in Docker, the name or ID of a task's container shows the container rather than the task. */
+function shownKinds(name: string, target: Target | undefined): readonly string[] {
+  switch (target?.type) {
+    case undefined:
+      return resolvedKinds
+    case 'service':
+      return ['service']
+    case 'slot':
+      return ['task']
+    case 'task':
+      return target.task.ID.startsWith(name) ? ['task'] : ['container', 'task']
+    case 'container':
+      return ['container']
+    case 'own':
+      // A worker cannot show a service.
+      return target.tasks.some(({ slotName }) => slotName.split('.')[0] === name)
+        ? ['service']
+        : ['container']
+  }
+}
 
 async function search(context: CommandContext, name: string): Promise<InspectedObject> {
-  for (const kind of searched) {
+  const target = await resolveIfKnown(context, name, { isChange: false })
+  for (const kind of searchedKinds(name, target)) {
     try {
       return await get(context, kind, name)
     } catch (error) {
       if (hasCode(error, 'unavailable') && kind.isOfCluster && (await isNoManager(context.api))) {
-        const own = await containerOfName(context, name, { isChange: false })
-        if (own !== name) return search(context, own)
         throw exitError(`No such object: ${name} (only managers can look up cluster objects)`, 1)
       }
       // The name of a service need not be a valid name for an image or a host. Skep's own kinds may
       // also be unknown to the agent, or hidden from the user's role.
       const isOptional = kind.name === 'image' || kind.type === undefined
       const isSkipped = isOptional && hasCode(error, 'bad-request', 'not-supported')
-      if (!hasCode(error, 'not-found') && !isSkipped) throw error
+      const isHidden = error instanceof CodedError && error.detail['status'] === 403
+      // The managers know a task even while the node of its container is down.
+      const isAway =
+        kind.name === 'container' && target?.type === 'task' && hasCode(error, 'unavailable')
+      if (!hasCode(error, 'not-found') && !isSkipped && !isHidden && !isAway) throw error
     }
   }
   throw exitError(`No such object: ${name}`, 1)
@@ -116,8 +156,11 @@ async function get(context: CommandContext, kind: Kind, name: string): Promise<I
   return { ...(await find(context, name)), type }
 }
 
-async function findContainer(context: CommandContext, name: string): Promise<InspectedObject> {
-  return getContainer(context, await containerOfName(context, name, { isChange: false }))
+async function inspectContainer(context: CommandContext, name: string): Promise<InspectedObject> {
+  return getContainer(
+    context,
+    await findContainer(context, name, { isChange: false, kind: 'container' }),
+  )
 }
 
 /** Returns this node's volume, or else another node's. Docker and workers know only their own. */
@@ -133,9 +176,27 @@ async function findVolume(context: CommandContext, name: string): Promise<Inspec
   }
 }
 
+async function findService(context: CommandContext, name: string): Promise<InspectedObject> {
+  const [full = name] = await resolveServiceNames(context, [name], { isChange: false })
+  return at('/services')(context, full)
+}
+
 async function findTask(context: CommandContext, name: string): Promise<InspectedObject> {
-  const task = name.includes('.') ? await taskOfName(context, name, { isChange: false }) : undefined
-  return at('/tasks')(context, task?.ID ?? name)
+  return getTask(
+    context,
+    name,
+    await resolveName(context, name, { isChange: false, kind: 'service' }),
+  )
+}
+
+async function getTask(
+  context: CommandContext,
+  name: string,
+  target: Target | undefined,
+): Promise<InspectedObject> {
+  const [task] = target?.type === 'slot' ? await tasksOf(context.api, target) : []
+  const id = target?.type === 'container' ? target.labels[taskIdLabel] : task?.ID
+  return at('/tasks')(context, id ?? name)
 }
 
 async function findStack({ api }: CommandContext, name: string): Promise<InspectedObject> {

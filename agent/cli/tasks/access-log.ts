@@ -7,6 +7,7 @@ import { type CommandContext, exitError } from '../command.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { writeLines, writeWarning } from '../messages.ts'
+import { resolveServiceNames } from './resolve-name.ts'
 
 interface AccessLineJson {
   readonly Time?: string
@@ -17,10 +18,12 @@ interface AccessLineJson {
 }
 
 export async function showAccessLog(
-  { api, args, flags, io }: CommandContext,
+  context: CommandContext,
   signal: AbortSignal,
 ): Promise<undefined> {
-  const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(args[0] ?? '')}`)
+  const { api, args, flags, io } = context
+  const [full = ''] = await resolveServiceNames(context, args, { isChange: false })
+  const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(full)}`)
   const since = flags.text('since')
   const query = {
     follow: flags.isOn('follow') ? '1' : undefined,

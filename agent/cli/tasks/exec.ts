@@ -2,11 +2,11 @@
 
 import type { CommandContext } from '../command.ts'
 import { runExec } from '../containers/exec.ts'
-import { findContainer } from './find-container.ts'
+import { findLiveContainer } from './find-container.ts'
 
 export async function execInTask(context: CommandContext): Promise<number | undefined> {
   const [name = '', ...command] = context.args
   const find = async (): Promise<string> =>
-    (await findContainer(context.api, name, 'commands can only be run in')).id
+    (await findLiveContainer(context, name, 'commands can only be run in')).id
   return runExec(context, { find, command })
 }

@@ -1,33 +1,38 @@
-// Resolves the name of a task, a slot or a service to one container, for `exec` and `port-forward`.
+// Chooses one container of the service, slot or task that a name stands for.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { containerNameLabel } from '../../../core/object/container-labels.ts'
-import type { Labels } from '../../../core/object/meta.ts'
+import { splitSlot } from '../../../core/object/name-meaning.ts'
 import type { ApiClient } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
-import { exitError } from '../command.ts'
-import { ownContainer } from './own-tasks.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { type OwnTask, serviceNameLabel } from './own-tasks.ts'
+import { type Question, resolveName, type Target } from './resolve-name.ts'
 import { isLive, slotTasks } from './slot-tasks.ts'
 import { nameResolver, taskName } from './task-list.ts'
 
 /**
- * Returns the ID or name of the container of the named task, which need not be healthy yet. The task
- * is absent on a worker, and for a `container_name`. `use` explains in an error why the task must be live.
+ * Returns the ID or name of a container that runs, but need not be healthy yet. The task is absent on a
+ * worker, and for the name of a container. `use` explains in an error why the task must be live.
  */
-export async function findContainer(
-  api: ApiClient,
+export async function findLiveContainer(
+  context: CommandContext,
   name: string,
   use: string,
-): Promise<{ readonly id: string; readonly task?: TaskJson }> {
-  let task: TaskJson | undefined
-  try {
-    task = await findTask(api, name)
-  } catch (error) {
-    const id = hasCode(error, 'unavailable') ? await ownContainer(api, name) : undefined
-    if (id === undefined) throw error
-    return { id }
+): Promise<{
+  readonly id: string
+  readonly task?: TaskJson
+  readonly service?: string | undefined
+}> {
+  const { api } = context
+  const target = await resolveName(context, name, { isChange: true })
+  if (target === undefined) throw exitError(`no such task or slot: ${name}`, 1)
+  if (target.type === 'container')
+    return { id: target.id, service: target.labels[serviceNameLabel] }
+  if (target.type === 'own') {
+    const { containerId, slotName } = onlyOwnTask(name, target.tasks)
+    return { id: containerId, service: splitSlot(slotName).service }
   }
-  if (task === undefined) return { id: await findNamedContainer(api, name) }
+  const [task] = await tasksOf(api, target)
   if (!isLive(task)) {
     throw new CodedError(
       'failed-precondition',
@@ -36,36 +41,71 @@ export async function findContainer(
   }
   // An older agent does not report the container's ID until the task is healthy.
   const id =
-    task.Status?.ContainerStatus?.ContainerID ??
+    containerOf(task) ??
     `${await taskName(nameResolver(api, { isResolving: true }), task)}.${task.ID}`
   return { id, task }
 }
 
-/** Returns the ID of the container whose Compose file gives it this `container_name`. */
-async function findNamedContainer(api: ApiClient, name: string): Promise<string> {
-  try {
-    const path = `/containers/${encodeURIComponent(name)}/json`
-    const { Id, Config } = await api.get<{ Id: string; Config?: { Labels?: Labels } }>(path)
-    if (Config?.Labels?.[containerNameLabel] === name) return Id
-  } catch (error) {
-    if (!hasCode(error, 'not-found')) throw error
-  }
-  const isService = await api.get(`/services/${encodeURIComponent(name)}`).then(
-    () => true,
-    () => false,
-  )
-  const hint = isService ? '; the service is stopped, or has no task yet' : ''
-  throw exitError(`no such task or slot: ${name}${hint}`, 1)
+/**
+ * Returns the ID of a container that need not run. The name is returned unchanged if it means nothing,
+ * so that the agent reports it in Docker's words, and if the agent knows the container by that name.
+ */
+export async function findContainer(
+  context: CommandContext,
+  name: string,
+  question: Question,
+): Promise<string> {
+  const target = await resolveIfKnown(context, name, question)
+  if (target === undefined || target.type === 'container') return name
+  if (target.type === 'own') return onlyOwnTask(name, target.tasks).containerId
+  // A task that is waiting to replace a failed one has no container yet.
+  const tasks = await tasksOf(context.api, target)
+  const id = tasks.map(containerOf).find(Boolean)
+  if (id !== undefined) return id
+  throw exitError(`No such container: ${name}; its task is ${tasks[0].Status?.State}`, 1)
 }
 
-/** Finds a task by its ID, its slot or its service. Throws if the name matches several tasks. */
-export async function findTask(api: ApiClient, name: string): Promise<TaskJson | undefined> {
-  try {
-    return await api.get<TaskJson>(`/tasks/${encodeURIComponent(name)}`)
-  } catch (error) {
-    if (!hasCode(error, 'not-found')) throw error
-  }
-  const all = await slotTasks(api, name)
+/** Works like `resolveName`, but leaves a failed lookup to the caller's own request. */
+export function resolveIfKnown(
+  context: CommandContext,
+  name: string,
+  question: Question,
+): Promise<Target | undefined> {
+  return resolveName(context, name, question).catch((error: unknown) => {
+    if (!hasCode(error, 'unavailable', 'bad-request')) throw error
+    return undefined
+  })
+}
+
+export function onlyOwnTask(name: string, tasks: readonly OwnTask[]): OwnTask {
+  const [task] = tasks
+  if (task !== undefined && tasks.length === 1) return task
+  const list = tasks.map(({ slotName }) => slotName).join(', ')
+  throw exitError(`${name} has ${tasks.length} tasks on this node; specify one of them: ${list}`, 1)
+}
+
+/** Returns the current task, followed by all tasks. Throws unless exactly one task is current. */
+export async function tasksOf(
+  api: ApiClient,
+  target: Exclude<Target, { readonly type: 'container' | 'own' }>,
+): Promise<readonly [TaskJson, ...TaskJson[]]> {
+  if (target.type === 'task') return [target.task]
+  const all = target.type === 'slot' ? target.tasks : await slotTasks(api, target.service.ID)
+  const task = await currentTask(api, target.name, all)
+  if (task !== undefined) return [task, ...all]
+  const hint = target.type === 'service' ? '; the service is stopped, or has no task yet' : ''
+  throw new CodedError('not-found', `no such task or slot: ${target.name}${hint}`)
+}
+
+function containerOf({ Status }: TaskJson): string | undefined {
+  return Status?.ContainerStatus?.ContainerID
+}
+
+async function currentTask(
+  api: ApiClient,
+  name: string,
+  all: readonly TaskJson[],
+): Promise<TaskJson | undefined> {
   const wanted = all.filter(({ DesiredState: state }) => state !== 'shutdown' && state !== 'remove')
   const present = wanted.filter(({ Status }) => Status?.State !== 'complete')
   const slots = [...new Map(present.map((task) => [task.Slot || task.NodeID, task])).values()]

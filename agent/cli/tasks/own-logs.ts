@@ -6,15 +6,16 @@ import type { CommandContext } from '../command.ts'
 import { copyContainerLogs } from '../containers/containers.ts'
 import { writeLine } from '../messages.ts'
 import { truncateId } from '../output/table.ts'
-import { type OwnTask, ownTasks } from './own-tasks.ts'
+import type { OwnTask } from './own-tasks.ts'
 
 const newline = 10
 
-/** Returns false, and prints nothing, unless this node is a worker that has a task of that name. */
-export async function showOwnLogs(context: CommandContext, signal: AbortSignal): Promise<boolean> {
-  const { api, args, flags, io } = context
-  const tasks = await ownTasks(api, args[0] ?? '')
-  if (tasks.length === 0) return false
+export async function showOwnLogs(
+  context: CommandContext,
+  tasks: readonly OwnTask[],
+  signal: AbortSignal,
+): Promise<void> {
+  const { flags, io } = context
   const names = tasks.map(({ slotName }) => slotName).join(', ')
   writeLine(
     io.stderr,
@@ -29,7 +30,6 @@ export async function showOwnLogs(context: CommandContext, signal: AbortSignal):
   }
   if (flags.isOn('follow')) await Promise.all(tasks.map(copy))
   else for (const task of tasks) await copy(task)
-  return true
 }
 
 /** Returns an output that writes the prefix at the start of every line. */

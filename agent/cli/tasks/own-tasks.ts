@@ -2,10 +2,15 @@
 // them, so `exec` and `logs` work there even while no manager is reachable.
 
 import type { Labels } from '../../../core/object/meta.ts'
+import { type Match, matchId } from '../../../core/object/name-meaning.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
-import { exitError, unlessFailing } from '../command.ts'
+import { unlessFailing } from '../command.ts'
 import { compareNatural } from '../output/natural-order.ts'
+
+/** The labels of a task's container. The author of a service cannot override them. */
+export const serviceNameLabel = 'com.docker.swarm.service.name'
+export const taskIdLabel = 'com.docker.swarm.task.id'
 
 export interface OwnTask {
   readonly containerId: string
@@ -30,12 +35,15 @@ export async function workerInfo(api: ApiClient): Promise<InfoJson | undefined> 
 }
 
 /**
- * Returns a worker's tasks that match a service, a slot or a task ID. Each slot is represented by its
- * running task, or else by its newest one. The list is empty if the node is not a worker.
+ * Returns a worker's tasks that match a service, a slot, or the ID of a task or its container. Each slot
+ * is represented by its running task, or else by its newest one. Other nodes have no such tasks.
  */
-export async function ownTasks(api: ApiClient, name: string): Promise<readonly OwnTask[]> {
+export async function ownTasks(
+  api: ApiClient,
+  name: string,
+): Promise<{ readonly match: Match; readonly tasks: readonly OwnTask[] }> {
   const { Swarm, Name: hostname = '' } = (await workerInfo(api)) ?? {}
-  if (Swarm === undefined || name === '') return []
+  if (Swarm === undefined || name === '') return { match: 'name', tasks: [] }
   const filters = formatFilters({ label: [`com.docker.swarm.node.id=${Swarm.NodeID}`] })
   const all = await api.get<readonly ContainerJson[]>('/containers/json', {
     query: { all: '1', filters },
@@ -47,21 +55,16 @@ export async function ownTasks(api: ApiClient, name: string): Promise<readonly O
       const fullName = Labels?.['com.docker.swarm.task.name'] ?? ''
       const [service, slot, id = ''] = fullName.split('.')
       const slotName = `${service}.${slot === Swarm.NodeID ? hostname : slot}`
-      const names = [service, `${service}.${slot}`, slotName, fullName]
-      return { containerId: Id, id, slotName, hostname, names }
+      const names = [service, `${service}.${slot}`, slotName]
+      return { containerId: Id, id, slotName, hostname, names, fullName }
     })
-  const named = tasks.filter(({ names }) => names.includes(name))
-  // A short word is more likely to name a service that runs on another node.
-  const found =
-    named.length > 0 ? named : tasks.filter(({ id }) => name.length >= 12 && id.startsWith(name))
-  const bySlot = new Map(found.map((task) => [task.slotName, task]))
-  return [...bySlot.values()].toSorted((a, b) => compareNatural(a.slotName, b.slotName))
-}
-
-/** Returns the container of one of the worker's tasks. Throws if the name matches several. */
-export async function ownContainer(api: ApiClient, name: string): Promise<string | undefined> {
-  const tasks = await ownTasks(api, name)
-  if (tasks.length <= 1) return tasks[0]?.containerId
-  const list = tasks.map(({ slotName }) => slotName).join(', ')
-  throw exitError(`${name} has ${tasks.length} tasks on this node; specify one of them: ${list}`, 1)
+  // A shorter prefix is more likely to name a service that runs on another node.
+  const identified = tasks.filter(
+    ({ id, containerId, fullName }) =>
+      fullName === name || matchId(name, id) === 'id' || matchId(name, containerId) === 'id',
+  )
+  const match = identified.length > 0 ? 'id' : 'name'
+  const found = match === 'id' ? identified : tasks.filter(({ names }) => names.includes(name))
+  const bySlot = [...new Map(found.map((task) => [task.slotName, task])).values()]
+  return { match, tasks: bySlot.toSorted((a, b) => compareNatural(a.slotName, b.slotName)) }
 }

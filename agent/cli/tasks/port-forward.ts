@@ -12,8 +12,8 @@ import { type ApiClient, daemonPrefix } from '../api.ts'
 import type { UpgradedConnection } from '../client/http-upgrade.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { interruptible } from '../interruptible.ts'
-import { writeLine } from '../messages.ts'
-import { findContainer } from './find-container.ts'
+import { withoutMessages, writeLine } from '../messages.ts'
+import { findLiveContainer } from './find-container.ts'
 import { nameResolver, taskName } from './task-list.ts'
 
 /** This is half of the streams that a manager can open to one node. */
@@ -26,14 +26,24 @@ interface Target {
   readonly path: string
   /** The name in messages, such as "shop_db.1 on n2". */
   readonly name: string
+  /** The name of the container's service, if it has one. */
+  readonly service: string | undefined
 }
 
-export async function forwardPort({ api, args, io }: CommandContext): Promise<undefined> {
+export async function forwardPort(context: CommandContext): Promise<undefined> {
+  const { api, args, io } = context
   const [name = '', ports = ''] = args
   const { localPort, port } = parsePorts(ports)
-  const first = await findTarget(api, name, port)
+  const first = await findTarget(context, name, port)
   const dial = createDialer(api, first, {
-    find: () => findTarget(api, name, port),
+    find: async () => {
+      const found = await findTarget({ ...context, io: withoutMessages(io) }, name, port)
+      if (found.service === first.service) return found
+      throw exitError(
+        `${name} now means another service: run the command again to forward to it`,
+        1,
+      )
+    },
     onMove: (target) => announce(target),
   })
   const opening = createSemaphore(openingMax)
@@ -91,14 +101,23 @@ function parsePorts(text: string): { readonly localPort: number; readonly port: 
 }
 
 /** Finds the container, and checks that this client may reach it and that the agents can. */
-async function findTarget(api: ApiClient, given: string, port: number): Promise<Target> {
-  const { id, task } = await findContainer(api, given, 'a port can only be forwarded to')
+async function findTarget(context: CommandContext, given: string, port: number): Promise<Target> {
+  const { api } = context
+  const { id, task, service } = await findLiveContainer(
+    context,
+    given,
+    'a port can only be forwarded to',
+  )
   const names = nameResolver(api, { isResolving: true })
   const name =
     task === undefined
       ? given
       : `${await taskName(names, task)} on ${await names.node(task.NodeID ?? '')}`
-  const target = { name, path: `/skep/containers/${encodeURIComponent(id)}/dial?port=${port}` }
+  const target = {
+    name,
+    service: service ?? (task && (await names.service(task.ServiceID ?? ''))),
+    path: `/skep/containers/${encodeURIComponent(id)}/dial?port=${port}`,
+  }
   try {
     await api.post(target.path)
     return target

@@ -3,6 +3,7 @@
 // tasks of all replicas.
 
 import { hasCode } from '../../../core/base/error.ts'
+import { splitSlot } from '../../../core/object/name-meaning.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { NodeJson, TaskJson } from '../api-json.ts'
 import { compareText } from '../output/natural-order.ts'
@@ -13,8 +14,7 @@ import { compareText } from '../output/natural-order.ts'
  * the name of a node or a prefix of the node's ID.
  */
 export async function slotTasks(api: ApiClient, name: string): Promise<readonly TaskJson[]> {
-  // The name of a node may contain dots, but the name of a service may not.
-  const [, service = name, slot] = /^([^.]+)\.(.+)$/.exec(name) ?? []
+  const { service, slot } = splitSlot(name)
   const tasks = (await tasksOfService(api, service)).toSorted((one, other) =>
     compareText(other.CreatedAt ?? '', one.CreatedAt ?? ''),
   )

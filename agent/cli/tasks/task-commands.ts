@@ -2,7 +2,7 @@
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { execFlags, logFlags, nodeLogFlags, taskFlags } from '../flags/common-flags.ts'
-import { withShortNames } from '../services/short-names.ts'
+import { withNameHints } from '../services/short-names.ts'
 
 const commands: readonly CliCommand[] = [
   {
@@ -56,7 +56,7 @@ const commands: readonly CliCommand[] = [
   },
 ]
 
-export const taskCommands: readonly CliCommand[] = commands.map(withShortNames)
+export const taskCommands: readonly CliCommand[] = commands.map(withNameHints)
 
 /** Lets a command accept a task such as web.1 wherever its usage line says CONTAINER. */
 export function withTaskNames(command: CliCommand): CliCommand {

@@ -4,10 +4,9 @@
 //
 //   line:  [timestamp ] com.docker.swarm.node.id=..,..task.id=.. text
 
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
-import type { ApiClient } from '../api.ts'
-import type { ServiceJson, TaskJson } from '../api-json.ts'
+import type { TaskJson } from '../api-json.ts'
 import type { CliOutput } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { copyBytes, readFrames } from '../containers/conversation.ts'
@@ -15,7 +14,9 @@ import { cut } from '../flags/key-value.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 import { compareText } from '../output/natural-order.ts'
 import { truncateId } from '../output/table.ts'
-import { isLive, slotTasks } from './slot-tasks.ts'
+import { taskIdLabel } from './own-tasks.ts'
+import { resolveName, type Target } from './resolve-name.ts'
+import { isLive } from './slot-tasks.ts'
 import { type NameResolver, nameResolver } from './task-list.ts'
 
 const newline = 10
@@ -25,17 +26,31 @@ export async function showLogs(
   context: CommandContext,
   signal = new AbortController().signal,
 ): Promise<undefined> {
+  if (context.flags.isOn('access'))
+    return (await import('./access-log.ts')).showAccessLog(context, signal)
+  const [name = ''] = context.args
+  const isOfService = context.path === 'agent service logs'
+  const named = await resolveName(context, name, {
+    isChange: false,
+    ...(isOfService && { kind: 'service' }),
+  })
+  const taskId = named?.type === 'container' ? named.labels[taskIdLabel] : undefined
+  const target = taskId ? await resolveName(context, taskId, { isChange: false }) : named
+  if (target?.type === 'own') {
+    await (await import('./own-logs.ts')).showOwnLogs(context, target.tasks, signal)
+  } else if (target?.type === 'container' && !isOfService) {
+    const { copyContainerLogs } = await import('../containers/containers.ts')
+    await copyContainerLogs(context, target.id, signal)
+  } else await copyLogs(context, sourceOf(name, target), signal)
+  return undefined
+}
+
+async function copyLogs(
+  context: CommandContext,
+  source: LogSource,
+  signal: AbortSignal,
+): Promise<undefined> {
   const { api, flags, io } = context
-  if (flags.isOn('access')) return (await import('./access-log.ts')).showAccessLog(context, signal)
-  const name = context.args[0] ?? ''
-  let source: LogSource
-  try {
-    source = await findSource(api, name)
-  } catch (error) {
-    if (!hasCode(error, 'unavailable')) throw error
-    if (await (await import('./own-logs.ts')).showOwnLogs(context, signal)) return undefined
-    throw error
-  }
   const isRaw = flags.isOn('raw')
   if (source.isTty && !isRaw) throw exitError('tty service logs only supported with --raw', 1)
   const since = flags.text('since')
@@ -82,20 +97,20 @@ interface LogSource {
   readonly slotWidth: number
 }
 
-async function findSource(api: ApiClient, name: string): Promise<LogSource> {
-  const encoded = encodeURIComponent(name)
-  try {
-    const service = await api.get<ServiceJson>(`/services/${encoded}`)
-    const replicas = service.Spec?.Mode?.Replicated?.Replicas
+function sourceOf(name: string, target: Target | undefined): LogSource {
+  if (target?.type === 'service') {
+    const { Spec } = target.service
+    const replicas = Spec?.Mode?.Replicated?.Replicas
     return {
-      path: `/services/${encoded}`,
-      isTty: service.Spec?.TaskTemplate?.ContainerSpec?.TTY === true,
+      path: `/services/${encodeURIComponent(target.name)}`,
+      isTty: Spec?.TaskTemplate?.ContainerSpec?.TTY === true,
       slotWidth: replicas === undefined ? 1 : String(replicas).length,
     }
-  } catch (error) {
-    if (!hasCode(error, 'not-found')) throw error
   }
-  const task = (await findTask(api, encoded)) ?? (await newestOfSlot(api, name))
+  const task =
+    target?.type === 'task'
+      ? target.task
+      : newestOfSlot(target?.type === 'slot' ? target.tasks : [])
   if (task === undefined) throw exitError(`no such task or service: ${name}`, 1)
   return {
     path: `/tasks/${task.ID}`,
@@ -104,21 +119,11 @@ async function findSource(api: ApiClient, name: string): Promise<LogSource> {
   }
 }
 
-async function findTask(api: ApiClient, encoded: string): Promise<TaskJson | undefined> {
-  try {
-    return await api.get<TaskJson>(`/tasks/${encoded}`)
-  } catch (error) {
-    if (!hasCode(error, 'not-found')) throw error
-    return undefined
-  }
-}
-
 /**
  * Returns the live task of a replica such as "web.1". While the next task is not yet starting, the
  * logs of its predecessor are the ones that explain what happened.
  */
-async function newestOfSlot(api: ApiClient, name: string): Promise<TaskJson | undefined> {
-  const tasks = await slotTasks(api, name)
+function newestOfSlot(tasks: readonly TaskJson[]): TaskJson | undefined {
   const hasRun = ({ Status }: TaskJson): boolean =>
     Status?.ContainerStatus !== undefined ||
     Status?.State === 'failed' ||

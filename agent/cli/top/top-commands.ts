@@ -2,8 +2,9 @@
 
 import { atLeast, type CliCommand } from '../command.ts'
 import { listFormatFlag } from '../flags/common-flags.ts'
+import { withShortNames } from '../services/short-names.ts'
 
-export const topCommand: CliCommand = {
+export const topCommand: CliCommand = withShortNames({
   type: 'command',
   name: 'top',
   usage: '[OPTIONS] [SERVICE...]',
@@ -19,4 +20,4 @@ export const topCommand: CliCommand = {
     { name: 'no-trunc', kind: 'bool', help: 'Do not truncate output' },
   ],
   run: async (context) => (await import('./top.ts')).showTop(context),
-}
+})

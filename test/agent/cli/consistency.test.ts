@@ -181,7 +181,8 @@ t.test(
       Status: { State: 'running', ContainerStatus: { ContainerID: 'c1' } },
     }
     const { agent, requests } = await openAgent(t, {
-      'GET /containers/own.1/json': () => ({ body: {} }),
+      'GET /containers/own.1/json': () => ({ body: { Id: 'c2' } }),
+      'GET /services/web': () => ({ body: { ID: 's', Spec: { Name: 'web' } } }),
       'GET /tasks/': () => ({ status: 404 }),
       'GET /tasks': () => ({ body: [task] }),
       DELETE: () => ({ status: 204 }),

@@ -87,6 +87,58 @@ t.test('the socket finds a container by its container_name, with its metadata', 
   t.equal(await n1.mustCli('exec', 'shop-store', 'cat', '/w/index.html'), 'saved')
 })
 
+t.test("a container_name never captures another stack's name, on either runtime", async (t) => {
+  // The rivals of shop_web and shop_db each run on the node that lacks that service.
+  const rivals = { shop_web: n2, shop_db: n1, db: n1, 'two_db.1': n2 }
+  await Promise.all(
+    Object.entries(rivals).map(([name, { host }], at) =>
+      n1.mustCli(
+        ...['service', 'create', '--name', `tool_${at}`, '--stop-grace-period=0s'],
+        ...['--label', 'com.docker.stack.namespace=tool', '--update-monitor=1ms'],
+        ...['--container-label', `io.skep.container.name=${name}`],
+        ...['--constraint', `node.hostname==${host.name}`, image, 'sleep', '1d'],
+      ),
+    ),
+  )
+  for (const [name, owner] of [
+    ['shop_web', 'shop-front'],
+    ['shop_db', 'shop-store'],
+    ['db', 'shop-store'],
+    ['two_db.1', 'two-store'],
+  ] as const) {
+    t.has(await site.run('shop', 'cp', 'compose.yaml', `${name}:/${name}`), { code: 0 }, name)
+    t.equal(await docker(n1, 'exec', owner, 'ls', `/${name}`), `/${name}`)
+    for (const agent of name === 'db' ? [] : [n1, n2]) {
+      await t.rejects(docker(agent, 'exec', name, 'true'), /No such container/, name)
+    }
+  }
+  t.equal(await docker(n1, 'inspect', '--format', '{{.Spec.Name}}', 'shop_db'), 'shop_db')
+  t.match(await n2.cli('exec', 'shop_web', 'true'), { code: 1, stderr: /on a manager/ })
+  t.equal(await n2.mustCli('exec', 'two_db.1', 'ls', '/two_db.1'), '/two_db.1')
+  t.equal(await n2.mustCli('exec', 'two-store', 'ls', '/two_db.1'), '/two_db.1')
+  await n1.mustCli('stack', 'rm', '--detach=false', 'tool')
+  await waitFor({ what: 'the removal of the rivals', timeoutMs: 60_000 }, async () => {
+    return !(await docker(n1, 'ps')).includes('tool_')
+  })
+})
+
+t.test("a container's ID works like its task's ID, on its own node and on a manager", async (t) => {
+  for (const [agent, name] of [
+    [n1, 'shop-front'],
+    [n1, 'shop-store'],
+    [n2, 'shop-store'],
+  ] as const) {
+    const id = await docker(agent, 'inspect', '--format', '{{.Id}}', name)
+    const short = id.slice(0, 12)
+    t.equal(
+      await agent.mustCli('exec', short, 'hostname'),
+      await docker(agent, 'exec', name, 'hostname'),
+    )
+    t.has(await agent.cli('service', 'logs', id), { code: 0 })
+    t.equal(await docker(n1, 'inspect', '--type', 'task', '--format', '{{.Slot}}', short), '1')
+  }
+})
+
 t.test("a service's name resolves to its container, which keeps its address", async (t) => {
   const resolved = async (): Promise<string | undefined> =>
     /\(([\d.]+)\)/.exec(await docker(n1, 'exec', 'shop-front', 'ping', '-c1', 'db'))?.[1]

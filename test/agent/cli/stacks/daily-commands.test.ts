@@ -39,6 +39,8 @@ async function open(
         wanted.every((each) => Object.entries(labels).some((pair) => pair.join('=') === each))
       return { body: services.filter(({ Spec }) => has(Spec.Labels)) }
     },
+    'GET /tasks/web': () => ({ status: 404 }),
+    'GET /containers/web/': () => ({ status: 404 }),
     'GET /': () => ({ body: [] }),
     'POST /': () => ({ body: { ID: 'job' } }),
     'DELETE /': () => ({}),

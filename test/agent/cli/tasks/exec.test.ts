@@ -18,6 +18,7 @@ async function start(t: Test, tasks: readonly object[], talk: (socket: Duplex) =
     {
       'GET /tasks/': () => ({ status: 404, body: { message: 'no such task' } }),
       'GET /tasks': () => ({ body: tasks }),
+      'GET /services/web': () => ({ body: { ID: 's', Spec: { Name: 'web' } } }),
       'GET /services/s': () => ({ body: { Spec: { Name: 'web' } } }),
       'GET /nodes': () => ({
         body: [

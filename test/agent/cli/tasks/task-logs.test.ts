@@ -25,7 +25,7 @@ t.test('a log line is shown with its task and node', async (t) => {
       }
     },
     'GET /services/web': () => ({
-      body: { ID: 's', Spec: { Mode: { Replicated: { Replicas: 10 } } } },
+      body: { ID: 's', Spec: { Name: 'web', Mode: { Replicated: { Replicas: 10 } } } },
     }),
     'GET /services/s': () => ({ body: { ID: 's', Spec: { Name: 'web' } } }),
     'GET /nodes/n': () => ({ body: { ID: 'n', Description: { Hostname: 'n1' } } }),
@@ -54,6 +54,7 @@ t.test('the logs of a slot come from its newest task that had a container', asyn
   const task = (ID: string, more: object) => ({ ID, Slot: 2, ...more })
   const ran = { Status: { ContainerStatus: { ContainerID: 'c' } } }
   const server = await startApiServer({
+    'GET /services/web': () => ({ body: { ID: 's', Spec: { Name: 'web' } } }),
     'GET /tasks/new/logs': () => ({ body: frame(1, 'why it failed\n') }),
     'GET /tasks/': () => ({ status: 404, body: { message: 'no such task' } }),
     'GET /tasks': () => ({
