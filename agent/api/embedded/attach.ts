@@ -7,6 +7,7 @@
 // attach request waits for the container to start, so the client does not miss the first output.
 
 import type { Socket } from 'node:net'
+import { hasCode } from '../../../core/base/error.ts'
 import { encodeFrame } from '../../base/log-frames.ts'
 import type { ContainerEvent } from '../../containers/runtime/containers.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
@@ -67,8 +68,11 @@ async function copyOutput(
   const found = containers.find(id)
   if (found === undefined || stream.signal.aborted) return
   const { config, state } = found
-  if (hasInput && config.isTty && state.status === 'running') {
-    pipeTerminalInput(stream, containers.terminal(id).stream)
+  try {
+    if (hasInput && config.isTty) pipeTerminalInput(stream, containers.terminal(id).stream)
+  } catch (error) {
+    // A container that has exited takes no input, but its output is still sent.
+    if (!hasCode(error, 'failed-precondition')) throw error
   }
   const entries = containers.logs(
     id,

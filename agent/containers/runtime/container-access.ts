@@ -6,6 +6,7 @@ import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import { takeDescriptorOf } from '../../../net/linux/spawn.ts'
+import { hasErrno } from '../../../net/native/ffi.ts'
 import { exists } from '../../base/async-files.ts'
 import type { Clock } from '../../base/clock.ts'
 import { writePipe } from '../../base/sockets.ts'
@@ -82,12 +83,12 @@ export class ContainerAccess {
    * is not running.
    */
   terminal({ config, state, status }: HeldContainer): ContainerTerminal {
-    if (!config.isTty || state.status !== 'running' || status === undefined) {
+    const fd = config.isTty && state.status === 'running' ? takeTerminal(status) : undefined
+    if (fd === undefined) {
       const text = `container ${config.name} has no terminal or is not running`
       throw new CodedError('failed-precondition', text)
     }
-    const { launcher: pid, terminal: fd } = status
-    return openTerminal(takeDescriptorOf({ pid: Number(pid), fd: Number(fd) }))
+    return openTerminal(fd)
   }
 
   /**
@@ -97,8 +98,8 @@ export class ContainerAccess {
    */
   input({ config, state, status }: HeldContainer): Socket | undefined {
     if (config.isTty || state.status !== 'running' || !status?.terminal) return undefined
-    const { launcher: pid, terminal: fd } = status
-    return writePipe(takeDescriptorOf({ pid: Number(pid), fd: Number(fd) }))
+    const fd = takeTerminal(status)
+    return fd === undefined ? undefined : writePipe(fd)
   }
 
   async files({ config, state }: HeldContainer, hasMounts: boolean): Promise<ContainerFileView> {
@@ -155,5 +156,15 @@ export class ContainerAccess {
     } finally {
       closeSync(processFd)
     }
+  }
+}
+
+/** Returns undefined if the launcher has exited, which the agent may not have noticed yet. */
+function takeTerminal(status: HeldContainer['status']): number | undefined {
+  try {
+    return status && takeDescriptorOf({ pid: Number(status.launcher), fd: Number(status.terminal) })
+  } catch (error) {
+    if (hasErrno(error, 'ESRCH', 'EBADF')) return undefined
+    throw error
   }
 }
