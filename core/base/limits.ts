@@ -112,7 +112,10 @@ export const limits = {
   workloadValuesMax: 1_000_000,
   workloadAttachmentsMax: 20_000,
   workloadTemplateStepsMax: 250_000,
+  /** These limits count each service once. */
+  workloadSettingsMax: 150_000,
   workloadWordsMax: 50_000,
+  workloadNetworksMax: 5_000,
   /**
    * The maximum number of services that one service can depend on. Each dependency is checked while
    * tasks are waiting.

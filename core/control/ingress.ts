@@ -2,7 +2,7 @@
 // rather than the container, so they can change without restarting the task.
 
 import { equal } from '../base/equal.ts'
-import { isHostMode, type Service } from '../object/service.ts'
+import { isHostMode, listenerKey, type PortConfig, type Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { hostPorts, isActive } from './slots.ts'
@@ -20,5 +20,9 @@ export function followIngress(pass: ControlPass, service: Service): void {
 }
 
 function samePorts(a: Task['ports'], b: Task['ports']): boolean {
-  return a.length === b.length && a.every((port) => b.some((other) => equal(port, other)))
+  if (equal(a, b)) return true
+  const keyOf = (port: PortConfig): string => `${listenerKey(port)} ${port.targetPort}`
+  const others = Map.groupBy(b, keyOf)
+  const isKept = (port: PortConfig) => others.get(keyOf(port))?.some((other) => equal(port, other))
+  return a.length === b.length && a.every(isKept)
 }

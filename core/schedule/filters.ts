@@ -4,7 +4,7 @@
 import { supports } from '../object/agent-capability.ts'
 import { shownStateOf } from '../object/agent-restart.ts'
 import { type Node, nodeName, type Platform } from '../object/node.ts'
-import { isHostMode, portsConflict } from '../object/service.ts'
+import { isHostMode, portKey, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { writtenConstraints } from '../spec/project-home.ts'
@@ -146,10 +146,14 @@ export const filters: readonly Filter[] = [
   },
   {
     name: 'host-port',
-    passes: ({ takenPorts }, task) =>
-      task.ports.every(
-        (port) => !isHostMode(port) || !takenPorts.some((other) => portsConflict(port, other)),
-      ),
+    passes: ({ takenPorts }, task) => {
+      const wanted = task.ports.filter((port) => isHostMode(port) && port.publishedPort)
+      if (wanted.length === 0) return true
+      const taken = Map.groupBy(takenPorts, portKey)
+      return wanted.every(
+        (port) => !taken.get(portKey(port))?.some((other) => portsConflict(port, other)),
+      )
+    },
     explain: (count) => `host-mode port already in use on ${nodes(count)}`,
     advise: () => 'only one task on each node can use a host-mode port',
   },

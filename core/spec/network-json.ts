@@ -10,6 +10,7 @@ import {
   labels,
   object,
   parseAs,
+  record,
   string,
   unlessZero,
 } from '../base/schema.ts'
@@ -43,7 +44,7 @@ const createConfigJson = object<IpamConfig>({
   subnet: unlessZero('Subnet', string),
   range: unlessZero('IPRange', string),
   gateway: unlessZero('Gateway', string),
-  reserved: unlessZero('AuxiliaryAddresses', labels),
+  reserved: unlessZero('AuxiliaryAddresses', record(string, 'labelsMax')),
 })
 
 const createJson = object<CreateRequest>({

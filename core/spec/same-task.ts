@@ -37,8 +37,13 @@ function variableName(entry: string): string {
 
 /** Reports whether two lists have the same ports, in any order. */
 export function isSamePorts(a: readonly PortConfig[], b: readonly PortConfig[]): boolean {
-  return equal(a, b) || equal(unordered(a), unordered(b))
+  if (equal(a, b)) return true
+  const [left, right] = [new Set(a.flatMap(canonicalPort)), new Set(b.flatMap(canonicalPort))]
+  return left.size === right.size && [...left].every((each) => right.has(each))
 }
+
+/** All tasks of a service have the same ports, and each task is compared with the service. */
+const canonicalPort = memoized((port: PortConfig) => unordered([port]))
 
 /** Reports whether two sets of service labels give a container the same access to its node. */
 export function isSameHostAccess(a: Labels, b: Labels): boolean {

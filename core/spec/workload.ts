@@ -30,7 +30,7 @@ const measures: readonly Measure[] = [
     unit: 'values',
     max: limits.workloadValuesMax,
     isPerTask: true,
-    of: ({ task, labels }) => countValues([task, labels]),
+    of: (spec) => countValues([spec.task, spec.labels, portsOf(spec)]),
   },
   {
     unit: 'mounts',
@@ -50,9 +50,21 @@ const measures: readonly Measure[] = [
     isPerTask: true,
     of: countTemplateSteps,
   },
+  {
+    unit: 'values besides variables',
+    max: limits.workloadSettingsMax,
+    isPerTask: false,
+    of: ({ task, labels }) => countValues([task, labels]) - (task.container.env?.length ?? 0),
+  },
+  {
+    unit: 'virtual IPs',
+    max: limits.workloadNetworksMax,
+    isPerTask: false,
+    of: ({ task }) => task.networks.length,
+  },
   { unit: 'ports', max: limits.listItemsMax, isPerTask: false, of: (spec) => portsOf(spec).length },
   {
-    unit: 'words in labels and host entries',
+    unit: 'words in labels, constraints and hosts',
     max: limits.workloadWordsMax,
     isPerTask: false,
     of: countWords,
@@ -95,13 +107,16 @@ function amountOf({ of, isPerTask }: Measure, spec: ServiceSpec): number {
 }
 
 /** Counts the items of the texts that Skep takes apart. A long word counts once for every 32 characters. */
-function countWords({ labels, task: { container } }: ServiceSpec): number {
+function countWords({ labels, task: { container, placement } }: ServiceSpec): number {
   const { mounts = [], hosts = [] } = container
   const values = [labels, container.labels, ...mounts.map(({ volume }) => volume?.labels)]
     .flatMap((each) => Object.entries(each ?? {}))
     .flatMap(([label, value]) => (/^(skep\.|traefik\.|caddy)/i.test(label) ? value : []))
-  const count = (text: string): number => text.match(/[^\s,]{1,32}/g)?.length ?? 0
-  return [...values, ...hosts].reduce((sum, text) => sum + count(text), 0)
+  const count = (text: string): number => text.match(/[^\s,]{1,32}/g)?.length ?? 1
+  return [...values, ...hosts, ...(placement?.constraints ?? [])].reduce(
+    (sum, text) => sum + count(text),
+    0,
+  )
 }
 
 /** A global service counts once, because no request chooses the number of nodes. */

@@ -86,20 +86,20 @@ function collectHosts(view: View): Hosts {
   const services = view
     .servicesWithHosts()
     .toSorted((a, b) => a.createdAtMs - b.createdAtMs || compare(a.id, b.id))
-  const byName = new Map<string, ServiceRoute[]>()
+  const byName = new Map<string, Map<string, ServiceRoute>>()
   const webUi = view.cluster()?.webUi
   for (const service of [...webUiOwner(view), ...services]) {
     for (const route of routesOfService(view, service)) {
       if (service.id !== webUiId && isReservedByWebUi(webUi, route.name)) continue
-      const all = byName.get(route.name)
-      if (all === undefined) byName.set(route.name, [{ route, service }])
-      else if (all.every((each) => each.route.path !== route.path)) all.push({ route, service })
+      const byPath = byName.get(route.name) ?? new Map<string, ServiceRoute>()
+      if (!byPath.has(route.path))
+        byName.set(route.name, byPath.set(route.path, { route, service }))
     }
   }
   if (byName.size === 0) return noHosts
   const hosts = new Map<string, Host>()
   for (const name of [...byName.keys()].sort())
-    hosts.set(name, hostOf(name, byName.get(name) ?? []))
+    hosts.set(name, hostOf(name, [...(byName.get(name)?.values() ?? [])]))
   return hosts
 }
 
@@ -133,16 +133,19 @@ export function routesReservedBy(
  * Caches each `Host` object, keyed by its first route. The same object is reused while its routes
  * and services are unchanged.
  */
-const madeHosts = new WeakMap<HostRoute, Host>()
+const madeHosts = new WeakMap<
+  HostRoute,
+  { readonly host: Host; readonly from: readonly ServiceRoute[] }
+>()
 
 function hostOf(name: string, all: readonly ServiceRoute[]): Host {
   const [first] = all
   const had = first && madeHosts.get(first.route)
-  const isKnown = ({ route, service }: ServiceRoute): boolean =>
-    had?.routes.some((each) => each.route === route && each.service === service) === true
-  if (had?.routes.length === all.length && all.every(isKnown)) return had
+  const isKnown = ({ route, service }: ServiceRoute, at: number): boolean =>
+    had?.from[at]?.route === route && had.from[at].service === service
+  if (had?.from.length === all.length && all.every(isKnown)) return had.host
   const host = makeHost(name, all)
-  if (first !== undefined) madeHosts.set(first.route, host)
+  if (first !== undefined) madeHosts.set(first.route, { host, from: all })
   return host
 }
 

@@ -9,10 +9,12 @@
 // A node expands the templates when it creates a container. Managers also expand them for a dummy
 // task, so that an invalid template is reported to the user who submits it.
 
+import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { quote } from '../base/schema.ts'
+import type { Labels } from '../object/meta.ts'
 import type { GenericResource, Platform } from '../object/node.ts'
 import type { ContainerSpec, Mount, ServiceSpec } from '../object/service.ts'
 import { shownSlot, type Task, taskName } from '../object/task.ts'
@@ -115,9 +117,17 @@ const sampleTask: NamedTask = {
   slot: 1,
 }
 
+/** A deployment measures each spec several times. */
+const stepCounts = new WeakMap<
+  Labels,
+  { readonly container: ContainerSpec; readonly count: number }
+>()
+
 /** Returns the work of expanding the templates of one task. */
 export function countTemplateSteps({ name, labels, task }: ServiceSpec): number {
   const { env = [], hostname = '', mounts = [] } = task.container
+  const known = stepCounts.get(labels)
+  if (equal(known?.container, task.container)) return known?.count ?? 0
   let characters = 0
   const sample = { ...sampleTask, serviceName: name, serviceLabels: labels }
   const expand = expander(sample, sampleHost, (more) => {
@@ -131,7 +141,9 @@ export function countTemplateSteps({ name, labels, task }: ServiceSpec): number 
     // Validation reports an invalid template.
     if (!(error instanceof CodedError)) throw error
   }
-  return Math.ceil(characters / stepCharacters)
+  const count = Math.ceil(characters / stepCharacters)
+  if (count > 0) stepCounts.set(labels, { container: task.container, count })
+  return count
 }
 
 /** Reports whether a text is a template that can be expanded for a task. */

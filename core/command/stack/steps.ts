@@ -18,6 +18,7 @@ import {
   type StackContent,
 } from '../../object/stack-revision.ts'
 import type { Task } from '../../object/task.ts'
+import { mayAffectHosts } from '../../proxy-labels/foreign-routes.ts'
 import { portsOf } from '../../spec/bound-ports.ts'
 import { withoutProtections } from '../../spec/protections.ts'
 import { withNetworks } from '../../spec/same-service.ts'
@@ -54,6 +55,8 @@ const batchBytesMax = 2 * 1024 * 1024
 const batchShareMax = 0.1
 /** The allocation of a subnet examines all networks and tasks. */
 const networkShare = batchShareMax / 20
+/** A change to a service with host names rebuilds the table of all routes. */
+const hostShare = batchShareMax / 40
 
 export interface StepContext extends CommandContext {
   readonly stack: string
@@ -102,7 +105,9 @@ export function nextBatch(view: View, { steps: all }: StackPlan, cursor: number)
 
 function shareOf(step: PlanStep): number {
   if (step.type === 'network') return networkShare
-  return step.type === 'service' ? workloadShareOf(step.wanted.spec) : 0
+  if (step.type !== 'service') return 0
+  const { spec } = step.wanted
+  return Math.max(workloadShareOf(spec), mayAffectHosts(spec) ? hostShare : 0)
 }
 
 function sizeOf(view: View, step: PlanStep): number {

@@ -4,6 +4,7 @@
 
 import { hostname } from 'node:os'
 import { present } from '../../../../core/base/assert.ts'
+import { limits } from '../../../../core/base/limits.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../../core/compose/depends-on.ts'
 import { withOwnersLast } from '../../../../core/compose/service/namespaces.ts'
@@ -128,7 +129,7 @@ export async function resolveStack(
         context.args.length === 0 &&
         file.name === undefined &&
         stack === normalizeProjectName(directory.slice(directory.lastIndexOf('/'))),
-      Warnings: [...warnings, ...images.warnings],
+      Warnings: [...warnings, ...images.warnings].slice(0, limits.listItemsMax),
     }
   }
   return { loaded, deployed, files, pendingImages, request }
