@@ -89,6 +89,11 @@ const uiRow: CliCommand = {
     preferMemoryToSpeed()
     const { pageFiles } = await import('../web-ui/server/page-files.ts')
     const { runUi } = await import('../web-ui/server/ui.ts')
+    const { routeUncaughtErrors, stackOf } = await import('../web-ui/server/boundary.ts')
+    routeUncaughtErrors((error) => {
+      call.io.stderr.write(`${stackOf(error)}\n`)
+      return process.exit(1)
+    })
     return runUi(call, { files: pageFiles(), clock: systemClock })
   },
 }

@@ -1,5 +1,6 @@
 // Loads the gateway to the web UI (agent/web-ui/gateway) when the first client of its domain arrives.
 
+import { incidentMs } from '../../core/base/bugs.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { createKeyService } from '../access/key-service.ts'
@@ -19,7 +20,9 @@ export function createWebUi(
     open: async (scope) => {
       const { Gateway } = await import('../web-ui/gateway/gateway.ts')
       const { admit } = createKeyService({ node, serveScoped, clock })
-      return new Gateway({ ...scope, node, admit, serveScoped, log })
+      const onBug = (error: unknown): void =>
+        bugs.report('a request to the web UI', error, incidentMs)
+      return new Gateway({ ...scope, node, admit, serveScoped, log, onBug })
     },
     close: (gateway) => gateway.close(),
   })

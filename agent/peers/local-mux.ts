@@ -18,7 +18,7 @@ export interface LocalMuxOptions extends Partial<Pick<MuxHandlers, 'onRequest' |
   readonly output: Writable
   readonly isAgent: boolean
   readonly clock: Pick<Clock, 'after' | 'soon'>
-  /** If the promise rejects with a CodedError, the stream is reset. Other errors go to `onFault`. */
+  /** If the promise rejects, the stream is reset. An error without a code also goes to `onFault`. */
   readonly onStream: (stream: MuxStream) => Promise<void>
 }
 
@@ -73,9 +73,11 @@ export function openLocalMux(options: LocalMuxOptions): Mux {
       onClose: ignore,
       onFault,
       onStream: (stream) =>
-        void onStream(stream).catch((error: unknown) =>
-          error instanceof CodedError ? stream.reset(error) : onFault(error),
-        ),
+        void onStream(stream).catch((error: unknown) => {
+          if (error instanceof CodedError) return stream.reset(error)
+          stream.reset(new CodedError('internal', 'the stream has failed because of a bug in Skep'))
+          onFault(error)
+        }),
     },
   })
   mux.start()

@@ -11,11 +11,13 @@ import { becomeUnprivileged } from '../base/unprivileged.ts'
 import type { CliIo } from '../cli/cli-io.ts'
 import { openLocalMux } from '../peers/local-mux.ts'
 import { asDuplex } from '../peers/stream-duplex.ts'
+import { routeUncaughtErrors, stackOf } from './server/boundary.ts'
 import { createHostedServer } from './server/hosted.ts'
 import { pageFiles } from './server/page-files.ts'
 
 const reportFd = 4
 const timeoutMs = 30_000
+const reportCharactersMax = 4_096
 const noBytes = new Uint8Array(0)
 const readClient = struct('client', { address: text(64) })
 
@@ -25,7 +27,7 @@ export function runWebUi(io: CliIo): Promise<never> {
     writeFileSync(reportFd, reasonOf(error))
     return process.exit(1)
   }
-  process.on('uncaughtException', crash).on('unhandledRejection', crash)
+  routeUncaughtErrors(crash)
   preferMemoryToSpeed()
   writeFileSync('/proc/self/comm', 'skep-web-ui')
   // The process inherits the daemon's protection from the OOM killer, but must die before a container.
@@ -37,8 +39,15 @@ export function runWebUi(io: CliIo): Promise<never> {
     // The traffic process fails in the same way, and logs the reason.
   }
   forbidCoreDumps()
+  const onBug = (error: unknown): void => {
+    const [message, stack] = [reasonOf(error), stackOf(error)].map((each) =>
+      each.slice(0, reportCharactersMax).toWellFormed(),
+    )
+    mux.request('bug', { message, stack }, { timeoutMs }).catch(() => undefined)
+  }
   const accept = createHostedServer({
     files,
+    onBug,
     clock,
     // Standard output belongs to the multiplexer.
     io: { ...io, stdout: io.stderr },
@@ -52,6 +61,7 @@ export function runWebUi(io: CliIo): Promise<never> {
     input: process.stdin.on('close', () => process.exit(0)),
     output: process.stdout.on('error', () => process.exit(0)),
     isAgent: false,
+    onFault: onBug,
     clock,
     onStream: async (stream) =>
       accept(asDuplex(stream, noBytes), readClient(stream.header).address),

@@ -265,7 +265,14 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   ],
   'agent/cli': ['core/*', 'net/base', 'net/native', 'agent/base', 'agent/upgrade'],
   'agent/web-ui/browser': ['core/*', 'agent/base'],
-  'agent/web-ui/server': ['core/*', 'net/base', 'agent/base', 'agent/cli', 'agent/web-ui/browser'],
+  'agent/web-ui/server': [
+    'core/*',
+    'net/base',
+    'net/wire',
+    'agent/base',
+    'agent/cli',
+    'agent/web-ui/browser',
+  ],
   'agent/web-ui/gateway': [
     'core/*',
     'net/*',

@@ -17,7 +17,7 @@
 //
 //   400 invalid request        403 the web UI is read-only    421 wrong Host header
 //   401 invalid key or link    404 not found                  429 too many browsers, streams or commands
-//   503 the agent is not responding
+//   413 the body is too large  431 the URL is too long        500 a bug    503 the agent is not responding
 
 import type { OverviewChange } from '../../../core/status/overview.ts'
 import type { UsageSnapshot } from '../../../core/usage/usage.ts'

@@ -1,5 +1,5 @@
 // Connects the clients of the web UI's domain to the server process, and that process to the API. The
-// process runs only while the web UI is in use.
+// process runs only while the web UI is in use. Only the loss of that process fails the whole feature.
 
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
@@ -31,6 +31,8 @@ export interface GatewayOptions extends FeatureScope {
   readonly admit: (secret: string) => Promise<CredentialId>
   readonly serveScoped: (connection: Duplex, author: Author) => Promise<void>
   readonly log: Log
+  /** Reports an exception that has failed one request, here or in the server process. */
+  readonly onBug: (error: unknown) => void
 }
 
 interface ServerProcess {
@@ -48,6 +50,7 @@ const readClient = struct('header', {
 })
 /** `secret` is an access key in a login, and otherwise the token of a session. */
 const readClaim = struct('claim', { secret: text(4_096), address })
+const readBug = struct('bug', { message: text(4_096), stack: text(4_096) })
 
 export class Gateway {
   readonly #options: GatewayOptions
@@ -66,13 +69,17 @@ export class Gateway {
     this.#cancelIdle()
     this.#clientCount++
     try {
-      this.#process ??= this.#start()
+      this.#process ??= this.#start().catch((error: unknown) => {
+        this.#options.fail(error)
+        throw new CodedError('unavailable', 'the server of the web UI cannot be started')
+      })
+      const { mux } = await this.#process
       await stream.write(new Uint8Array(1))
-      await joinStreams(stream, (await this.#process).mux.openStream('client', client))
+      await joinStreams(stream, mux.openStream('client', client))
     } catch (error) {
       if (error instanceof CodedError) throw error
-      this.#options.fail(error)
-      throw new CodedError('unavailable', 'the server of the web UI has failed')
+      this.#options.onBug(error)
+      throw new CodedError('internal', 'the request has failed because of a bug in Skep')
     } finally {
       if (--this.#clientCount === 0)
         this.#cancelIdle = this.#options.clock.after(idleMs, () => this.close())
@@ -88,7 +95,7 @@ export class Gateway {
   }
 
   async #start(): Promise<ServerProcess> {
-    const { clock, fail } = this.#options
+    const { clock, fail, onBug } = this.#options
     const child = await startWithDescriptor([...ownProgram(), '__web-ui'], undefined)
     const started = this.#process
     const mux = openLocalMux({
@@ -97,8 +104,11 @@ export class Gateway {
       isAgent: true,
       clock,
       onStream: (stream) => this.#serveApi(stream),
-      onRequest: (kind, body) => (kind === 'login' ? this.#logIn(body) : this.#authorOf(body)),
-      onFault: fail,
+      onRequest: (kind, body) => {
+        if (kind === 'bug') return onBug(Object.assign(new Error(), readBug(body)))
+        return kind === 'login' ? this.#logIn(body) : this.#authorOf(body)
+      },
+      onFault: onBug,
     })
     void Promise.allSettled([readText(child.reports), once(child.output, 'close')]).then(
       ([report]) => {
@@ -123,7 +133,7 @@ export class Gateway {
       // A login must work without a leader, because that is when the web UI is needed most.
       log('info', 'web-ui.login', { key: node.stale().view.get('credential', id)?.name, address })
       node.submit({ type: 'web-ui.login', id, address }).catch((error: unknown) => {
-        if (!(error instanceof CodedError)) this.#options.fail(error)
+        if (!(error instanceof CodedError)) this.#options.onBug(error)
       })
       return makeSession(node.stale().view, id, node.leaderTime().nowMs)
     } catch (error) {
@@ -140,7 +150,7 @@ export class Gateway {
   }
 
   async #serveApi(stream: MuxStream): Promise<void> {
-    const { serveScoped, clock } = this.#options
+    const { serveScoped, clock, onBug } = this.#options
     const author = this.#authorOf(stream.header)
     const connection = asDuplex(stream, new Uint8Array(0))
     // An open tab follows a stream, which must end with the session.
@@ -150,7 +160,7 @@ export class Gateway {
         cancelCheck = clock.after(sessionCheckMs, check)
       } catch (error) {
         connection.destroy()
-        if (!(error instanceof CodedError)) throw error
+        if (!(error instanceof CodedError)) onBug(error)
       }
     }
     let cancelCheck = clock.after(sessionCheckMs, check)

@@ -6,7 +6,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
-import { type KeyResponse, keyHeader, paths } from '../browser/protocol.ts'
+import { type KeyResponse, keyHeader } from '../browser/protocol.ts'
 import { userIdOf } from './local-browser.ts'
 import type { PageRoute, PageRoutes, PageSite } from './server.ts'
 
@@ -17,7 +17,8 @@ export function localSite(
     files,
     routes,
     host,
-  }: Pick<PageSite, 'files'> & { readonly routes: PageRoutes; readonly host: string },
+    onBug,
+  }: Pick<PageSite, 'files' | 'onBug'> & { readonly routes: PageRoutes; readonly host: string },
 ): PageSite {
   const message =
     'the web UI must be opened by its IP address; use the link exactly as agent ui prints it, or give the web UI a domain with "agent ui enable DOMAIN"'
@@ -25,7 +26,9 @@ export function localSite(
     files,
     screen: ({ headers }) =>
       isAllowedHost(headers.host ?? '', host) ? undefined : { status: 421, message },
-    openRoutes: new Map([[`POST ${paths.key}`, keyRoute(access)]]),
+    openRoutes: { key: keyRoute(access) },
+    onBug,
+    bugRemedy: 'the terminal of agent ui shows the error',
     enter: async ({ headers }) => ({ routes, leave: access.enter(`${headers[keyHeader]}`) }),
   }
 }
@@ -40,16 +43,10 @@ function isAllowedHost(header: string, host: string): boolean {
 }
 
 /** Returns the route that exchanges the secret of a link for a session key. */
-function keyRoute(access: Access): PageRoute {
-  return {
-    atOnceMax: limits.uiRequestsMax,
-    handle: async (call) => {
-      const { secret } = await call.readJson()
-      if (typeof secret !== 'string')
-        throw new CodedError('bad-request', 'secret: must be a string')
-      const key = await access.redeemLink(secret, () => userIdOf(call.socket))
-      call.sendJson({ key } satisfies KeyResponse)
-    },
+function keyRoute(access: Access): PageRoute<'key'> {
+  return async ({ secret }, call) => {
+    const key = await access.redeemLink(secret, () => userIdOf(call.socket))
+    call.sendJson({ key } satisfies KeyResponse)
   }
 }
 

@@ -21,8 +21,8 @@ export function isVolumeName(text: string): boolean {
 }
 
 /** Returns the action whose command has exactly these arguments. Throws `bad-request` otherwise. */
-export function parseAction(words: unknown): Action {
-  const [before = '', last = ''] = Array.isArray(words) ? words.slice(-2).map(String) : []
+export function parseAction(words: readonly string[]): Action {
+  const [before = '', last = ''] = words.slice(-2)
   const found = actionsOn(before, last).find(
     (action) => JSON.stringify(wordsOf(action)) === JSON.stringify(words),
   )

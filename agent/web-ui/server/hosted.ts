@@ -8,13 +8,14 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { CliIo } from '../../cli/cli-io.ts'
-import { loginHeader, notLoggedIn, paths } from '../browser/protocol.ts'
+import { loginHeader, notLoggedIn } from '../browser/protocol.ts'
 import { openAgentConnection } from './agent-connection.ts'
 import { limitLogins } from './login-limit.ts'
 import { pageRoutes } from './routes.ts'
 import {
   type Admission,
   type PageCall,
+  type PageRoute,
   type PageSite,
   type Refusal,
   servePageConnections,
@@ -26,7 +27,7 @@ interface Claim {
   readonly address: string
 }
 
-export interface HostedOptions extends Pick<PageSite, 'files'> {
+export interface HostedOptions extends Pick<PageSite, 'files' | 'onBug'> {
   readonly io: CliIo
   readonly clock: Clock
   /** Each function throws `unauthenticated` for an invalid claim. */
@@ -50,29 +51,23 @@ const connectionsMax = { all: 512, ofClient: 64 }
 export function createHostedServer(
   options: HostedOptions,
 ): (connection: Duplex, address: string) => void {
-  const { files, clock, agent } = options
+  const { files, clock, agent, onBug } = options
   const addresses = new Map<Duplex, string>()
   const addressOf = (connection: Duplex): string => addresses.get(connection) ?? ''
   const attempt = limitLogins(clock)
-  const logIn = async (call: PageCall): Promise<void> => {
-    const { key: secret } = await call.readJson()
-    if (typeof secret !== 'string') throw new CodedError('bad-request', 'key: must be a string')
+  const login: PageRoute<'login'> = async ({ key: secret }, call) => {
     const address = addressOf(call.socket)
-    const token = await attempt(address, () =>
-      agent.logIn({ secret: secret.toWellFormed(), address }),
-    )
+    const token = await attempt(address, () => agent.logIn({ secret, address }))
     setCookie(call, token, limits.uiSessionMs)
   }
-  const atOnceMax = connectionsMax.all
   const enterSession = createSessions(options)
   const serve = servePageConnections({
     files,
     screen,
     headers,
-    openRoutes: new Map([
-      [`POST ${paths.login}`, { atOnceMax, handle: logIn }],
-      [`POST ${paths.logout}`, { atOnceMax, handle: async (call) => setCookie(call, '', 0) }],
-    ]),
+    onBug,
+    bugRemedy: '"agent status" shows the error',
+    openRoutes: { login, logout: async (_, call) => setCookie(call, '', 0) },
     enter: async ({ headers, socket }) => {
       const secret = cookiePattern.exec(headers.cookie ?? '')?.[1]
       if (secret === undefined) throw new CodedError('unauthenticated', notLoggedIn)

@@ -22,6 +22,7 @@ import { readUint } from '../../cli/flags/number.ts'
 import { writeLine } from '../../cli/messages.ts'
 import { createAccess, localSite } from './access.ts'
 import { type AgentConnection, openAgentConnection } from './agent-connection.ts'
+import { stackOf } from './boundary.ts'
 import { hasBrowser, openBrowser } from './local-browser.ts'
 import { pageRoutes } from './routes.ts'
 import { type PageFile, type PageServer, startPageServer } from './server.ts'
@@ -109,10 +110,15 @@ async function serve({ io, flags }: CommandContext, serving: Serving): Promise<v
   const farewell = `agent ui has stopped on ${machine}; start it again there to reconnect`
   const { onSeen } = unseen
   const routes = pageRoutes({ io, clock, line, machine, canRun: isLocal, farewell, onSeen })
+  const onBug = (error: unknown): void =>
+    writeLine(
+      io.stderr,
+      `A request has failed because of a bug in Skep. Please report this error:\n${stackOf(error)}`,
+    )
   let server: PageServer
   try {
     server = await startPageServer(
-      localSite(access, { files, routes, host: address.host }),
+      localSite(access, { files, routes, host: address.host, onBug }),
       address,
     )
   } catch (cause) {

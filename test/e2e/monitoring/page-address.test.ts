@@ -252,6 +252,10 @@ t.test("a session has its key's role, and reaches only the web UI's routes", asy
   for (const path of ['/swarm', '/v1.46/secrets', '/skep/keys', '/key'])
     t.match(await admin({ path }), { status: 404 }, path)
   t.match(await admin({ path: '/run', body: { words: ['key', 'create', 'x'] } }), { status: 400 })
+  t.match(await read({ path: '/preview?words=[{"toString":1}]' }), { status: 400 })
+  for (const size of [20_000, 60_000])
+    t.match(await ask({ path: `/?${'a'.repeat(size)}` }), { status: 431, text: /16384 bytes/ })
+  t.match(await ask({ path: '/', method: 'BREW' }), { status: 400 })
   const others = [
     'https://bank.example.lan',
     `http://${domain}`,

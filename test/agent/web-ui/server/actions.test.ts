@@ -3,6 +3,7 @@
 import t from 'tap'
 import { type Action, wordsOf } from '../../../../agent/web-ui/browser/protocol.ts'
 import { parseAction } from '../../../../agent/web-ui/server/actions.ts'
+import { routeTable } from '../../../../agent/web-ui/server/route-table.ts'
 import { lookAt, openAnswer, openPage } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { runningUi } from './running-ui.ts'
@@ -30,7 +31,7 @@ t.test("any command other than the web UI's actions is rejected", async (t) => {
   ]
   const others = [undefined, 'service rollback web', [], {}, ['service', 'rollback', ['web']]]
   for (const words of [...lines.map((line) => line.split(' ')), ...others]) {
-    t.throws(() => parseAction(words), { code: 'bad-request' }, JSON.stringify(words))
+    t.throws(() => routeTable.run.read({ words }), { code: 'bad-request' }, JSON.stringify(words))
   }
 })
 

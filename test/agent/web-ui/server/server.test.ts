@@ -119,6 +119,25 @@ t.test("a key gives access to the listed routes, but not to the agent's API", as
   })
 })
 
+t.test('wrong input is refused, and names its field', async (t) => {
+  const { link, written } = await runningUi(t)
+  const page = await openPage(link)
+  const lists = ['[{"toString":1}]', '[', `${'['.repeat(2_000)}${']'.repeat(2_000)}`]
+  for (const words of [...lists, JSON.stringify(Array(17).fill('a'))]) {
+    t.match(await page.ask({ path: `/preview?words=${words}` }), { status: 400, text: /words/ })
+    t.match(await page.ask({ path: '/run', body: `{"words":${words}}` }), { status: 400 })
+  }
+  for (const [path, text] of [
+    [`/requests?domain=${'a'.repeat(5_000)}`, /domain has 5000 characters, at most 4096/],
+    ['/last-lines?crashed=a,b,c,d,e', /crashed has 5 items, at most 4/],
+    ['/log?service=web&skip=1601', /skip must be a number from 0 to 1600/],
+  ] as const)
+    t.match(await page.ask({ path }), { status: 400, text })
+  t.match(await page.ask({ path: `/?${'a'.repeat(20_000)}` }), { status: 431, text: /16384 bytes/ })
+  t.match(await page.ask({ path: '/', method: 'BREW' }), { status: 400, text: /not valid HTTP/ })
+  t.equal(written.err, '')
+})
+
 t.test(
   'a ninth browser is rejected while eight are active, and replaces one that becomes idle',
   async (t) => {
