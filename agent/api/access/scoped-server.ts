@@ -102,14 +102,21 @@ async function closeWithRights(
   check: () => Rights | CodedError,
 ): Promise<void> {
   let failures = 0
+  const { promise, resolve, reject } = Promise.withResolvers<unknown>()
   const timer = setInterval(() => {
-    const result = check()
-    failures = result instanceof CodedError ? failures + 1 : 0
-    const isRefused = hasCode(result, 'unauthenticated')
-    if (failures >= (isRefused ? refusedChecksMax : unansweredChecksMax)) connection.destroy()
+    try {
+      const result = check()
+      failures = result instanceof CodedError ? failures + 1 : 0
+      const isRefused = hasCode(result, 'unauthenticated')
+      if (failures >= (isRefused ? refusedChecksMax : unansweredChecksMax)) connection.destroy()
+    } catch (error) {
+      // An exception in a timer would end the daemon.
+      reject(error)
+      connection.destroy()
+    }
   }, checkMs)
-  await new Promise((resolve) => connection.once('close', resolve))
-  clearInterval(timer)
+  connection.once('close', resolve)
+  await promise.finally(() => clearInterval(timer))
 }
 
 /** Returns a function that writes a refusal to the agent's log and returns the error. */

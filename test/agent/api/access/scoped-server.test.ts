@@ -3,6 +3,7 @@
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { join } from 'node:path'
+import { PassThrough } from 'node:stream'
 import t, { type Test } from 'tap'
 import { imageRoutes } from '../../../../agent/api/access/image-lookup.ts'
 import { routes } from '../../../../agent/api/routes.ts'
@@ -583,4 +584,17 @@ t.test('the large requests of one key take turns, and delay nothing else', async
   t.equal(await Promise.race([second, 'waiting']), 'waiting')
   first.socket.destroy()
   t.equal((await second).status, 200)
+})
+
+t.test('a bug in the periodic check of a key fails only its connection', async (t) => {
+  const { api } = await openSite(t)
+  const { id } = await openKey(t, api, deploy)
+  const connection = new PassThrough()
+  const served = api.server.serveScoped(connection, { type: 'key', id, address: '192.0.2.1' })
+  await once(connection, 'resume')
+  api.backend.leaderTime = () => {
+    throw new TypeError('injected')
+  }
+  await t.rejects(served, /injected/)
+  t.ok(connection.destroyed)
 })
