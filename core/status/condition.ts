@@ -175,6 +175,8 @@ export interface Note {
   /** The note with its advice. */
   readonly text: string
   readonly serviceId?: ServiceId
+  /** The name of the stack whose revisions the note concerns. */
+  readonly stack?: string
 }
 
 export interface Conditions {

@@ -107,9 +107,9 @@ export function conditionsOf(view: View, circumstances: StatusContext): Status {
   const found = facts.filter(({ isNote }) => isNote !== true)
   const notes = facts
     .filter(({ isNote }) => isNote === true)
-    .map(({ message, help, command, serviceId }) => ({
+    .map(({ message, help, command, serviceId, kind, subject }) => ({
       text: [asSentence(message), help, command].filter(Boolean).join(' '),
-      ...defined({ serviceId }),
+      ...defined({ serviceId, stack: kind === 'stack' ? subject : undefined }),
     }))
     .sort((a, b) => (a.text < b.text ? -1 : 1))
   const isTransition = ({ expectedUntilMs = -Infinity }: FoundCondition): boolean =>

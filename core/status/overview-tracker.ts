@@ -215,11 +215,15 @@ function clusterRow(input: OverviewInput, foundNotes: readonly Note[]): ClusterR
   const ServiceNotes = foundNotes.flatMap(({ text, serviceId }) =>
     serviceId === undefined ? [] : [{ ServiceID: shortId(serviceId), Text: text }],
   )
+  const StackNotes = foundNotes.flatMap(({ text, stack }) =>
+    stack === undefined ? [] : [{ Stack: stack, Text: text }],
+  )
   const common = {
     AnsweredBy: ownName,
     UtcOffsetMs: utcOffsetMs,
     ...(notes.length === 0 ? {} : { Notes: notes }),
     ...(ServiceNotes.length === 0 ? {} : { ServiceNotes }),
+    ...(StackNotes.length === 0 ? {} : { StackNotes }),
   }
   if (alone !== undefined) {
     const isWorker = alone.type === 'worker'

@@ -68,6 +68,8 @@ export interface ClusterRow {
   readonly Notes?: readonly string[]
   /** Repeats the notes that concern one service. */
   readonly ServiceNotes?: readonly { readonly ServiceID: string; readonly Text: string }[]
+  /** Repeats the notes that concern the revisions of one stack. */
+  readonly StackNotes?: readonly { readonly Stack: string; readonly Text: string }[]
   /** The time of the last backup, if one is known. */
   readonly LastBackupMs?: number
 }

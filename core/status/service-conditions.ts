@@ -27,9 +27,11 @@ import { isNodeLost } from '../store/volume-groups.ts'
 import { checkEach, describeService } from './check.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
+import { pauseCauseOf } from './pause-cause.ts'
 import { findPreventedTasks } from './prevented-tasks.ts'
 import { findProgress } from './service-progress.ts'
 import { withSourceCause } from './source-conditions.ts'
+import { stackRollbackAdvice } from './stack-conditions.ts'
 import {
   adviceOf,
   failureReason,
@@ -68,7 +70,7 @@ export function findServiceConditions(
       waitIn(slot) === undefined ? (failureIn(slot, nowMs) ?? []) : [],
     )
     const found = [
-      ...updatePaused(service, slots),
+      ...updatePaused(view, service, slots),
       ...(failures.length > 0
         ? tasksFail(view, service, failures)
         : tasksUnhealthy(view, service, slots)),
@@ -139,7 +141,11 @@ export function countUpdated(service: Service, slots: readonly TaskSlot[]): numb
   }).length
 }
 
-function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly FoundCondition[] {
+function updatePaused(
+  view: View,
+  service: Service,
+  slots: readonly TaskSlot[],
+): readonly FoundCondition[] {
   const { id, spec, updateStatus: status, previousSpec } = service
   if (status?.state !== 'paused' && status?.state !== 'rollback_paused') return []
   const isBack = status.state === 'rollback_paused'
@@ -155,11 +161,12 @@ function updatePaused(service: Service, slots: readonly TaskSlot[]): readonly Fo
       subject: spec.name,
       serviceId: id,
       title: `${spec.name}: ${isBack ? 'rollback' : 'update'} paused`,
-      message: `${spec.name}: ${asSentence(oneLine(status.message))} ${progress}${running}.`,
+      message: `${spec.name}: ${asSentence(oneLine(pauseCauseOf(status.message)))} The ${isBack ? 'rollback' : 'update'} is paused, and ${progress}${running}.`,
       sinceMs: service.updatedAtMs,
       isUrgent: false,
       follows: [],
       command: `agent service ${mayGoBack ? 'rollback' : 'ps --no-trunc'} ${spec.name}`,
+      ...(mayGoBack ? stackRollbackAdvice(view, service) : undefined),
     },
   ]
 }

@@ -3,15 +3,19 @@
 
 import { shellWord } from '../base/shell-word.ts'
 import { deploymentPatienceMs } from '../control/source-deployment.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { type FailedPhase, phaseOf } from '../object/rollout-phase.ts'
+import type { Service } from '../object/service.ts'
 import { fallbackOf, isBackward, revisionOf, type StackHistory } from '../object/stack-revision.ts'
 import { redactWarning } from '../spec/released-warnings.ts'
+import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { checkEach } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { asSentence } from './wording.ts'
 
 type Finding = Omit<FoundCondition, 'id' | 'kind' | 'subject' | 'sinceMs' | 'isUrgent' | 'follows'>
+type Advice = Required<Pick<FoundCondition, 'help' | 'command'>>
 
 export function findStackConditions(view: View, context: StatusContext): readonly FoundCondition[] {
   const describe = ({ name }: { readonly name: string }): string => `stack ${name}`
@@ -68,6 +72,27 @@ function rolloutFindings(name: string, history: StackHistory): readonly Finding[
   }
 }
 
+/**
+ * Returns the advice to roll back a stack, if the stack's note gives it and the service's update belongs to
+ * that deployment. A rollback of that service alone would leave the stack with parts of two revisions.
+ */
+export function stackRollbackAdvice(view: View, { id, spec }: Service): Advice | undefined {
+  const name = spec.labels[namespaceLabel] ?? ''
+  const history = historyOf(view, name)
+  if (history?.rollout.awaited[id] === undefined) return undefined
+  const advice = rollbackAdvice(name)
+  return rolloutFindings(name, history).some(({ command }) => command === advice.command)
+    ? advice
+    : undefined
+}
+
+function rollbackAdvice(name: string): Advice {
+  return {
+    help: 'To undo the whole deployment, run:',
+    command: `agent stack rollback ${shellWord(name)}`,
+  }
+}
+
 function titleOf(name: string, { current }: StackHistory): string {
   return `${name} has not finished deploying revision ${current}`
 }
@@ -100,14 +125,5 @@ function failureFindings(
   if (returnProblem !== undefined)
     return [{ title, message: `${message} It was not rolled back: ${returnProblem}`, ...list }]
   if ((fallbackOf(history) ?? current) === current) return []
-  const help = 'To undo the whole deployment, run:'
-  return [
-    {
-      title,
-      message: `Stack ${message}`,
-      isNote: true,
-      help,
-      command: `agent stack rollback ${shellWord(name)}`,
-    },
-  ]
+  return [{ title, message: `Stack ${message}`, isNote: true, ...rollbackAdvice(name) }]
 }

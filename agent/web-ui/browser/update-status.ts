@@ -1,6 +1,7 @@
 // Describes the last update of a service, and the schedule of a job, in words.
 
 import { formatDay } from '../../../core/base/time.ts'
+import { pauseCauseOf } from '../../../core/status/pause-cause.ts'
 import { formatClock } from '../../../core/status/wording.ts'
 import type { Schedule } from './details.ts'
 import type { ServiceStatus } from './status.ts'
@@ -30,11 +31,8 @@ export function updateOutcome(
   if (row.Update === undefined) return undefined
   const { State, Message, StartedMs } = row.Update
   if (State.endsWith('paused')) {
-    const reason = Message.replace(/^(update|rollback) paused/, '').trim()
     const kind = State === 'paused' ? 'last update' : 'rollback of the last update'
-    return asSentence(
-      `The ${kind} is paused${/^(due to|because)/.test(reason) ? ' ' : reason && ': '}${reason}`,
-    )
+    return `${asSentence(pauseCauseOf(Message))} The ${kind} is paused.`
   }
   if (!State.startsWith('rollback')) return undefined
   const verb = State === 'rollback_completed' ? 'was' : 'is being'

@@ -5,6 +5,7 @@ import { asId } from '../../../core/base/id.ts'
 import { versionLabel } from '../../../core/object/secret.ts'
 import type { RevisionCommand } from '../../../core/object/stack-revision.ts'
 import type { StackProposal } from '../../../core/stack/proposal.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import { secretSpec } from '../command/access/support.ts'
 import { SmallCluster } from '../machine/support/small-cluster.ts'
 import { FollowedSite } from './support/followed-site.ts'
@@ -77,6 +78,21 @@ t.test('a repeated deployment keeps the target of "stack rollback"', async (t) =
   const site = new Site().settle({ web: 'good:1' }).settle({ web: 'good:2' })
   site.settle({ web: 'good:2' }).rollBack()
   t.equal(outcomeOf(site), 'rollback to 1 watching: good, good')
+})
+
+t.test('a paused update suggests the same rollback as its failed revision', async (t) => {
+  const site = new Site().settle({ web: 'good:1' })
+  const status = () => conditionsOf(site.cluster.view, { nowMs: site.cluster.nowMs })
+  site.deploy({ web: 'crash:100' })
+  site.run(60)
+  const command = `agent stack rollback ${stack}`
+  t.match(status(), {
+    conditions: [{ kind: 'update', command }],
+    notes: [{ stack, text: command }],
+  })
+  site.change('web', { image: 'crash:200' })
+  site.run(60)
+  t.match(status().conditions, [{ command: 'agent service rollback' }], 'after a change by hand')
 })
 
 t.test('a revision no longer counts as chosen by hand once a commit asks for it', async (t) => {

@@ -409,7 +409,10 @@ t.test('the failures of updated tasks are listed under the paused update', async
   update(small, id, spec('broken', {}, five))
   small.advance(60_000)
   const lines = wrongIn(small)
-  t.match(lines[0], /^- web: update paused due to failure .*\. 0 of 5 tasks were updated\.$/)
+  t.match(
+    lines[0],
+    /^- web: a new task failed: No such image: broken\. The update is paused, and 0 of 5 tasks were updated\.$/,
+  )
   t.equal(lines.at(-1), '  $ agent service rollback web')
   t.equal(lines.filter((line) => !line.startsWith(' ')).length, 1)
 })
@@ -547,7 +550,7 @@ t.test('a paused update counts updated tasks even if they are all failing', asyn
   update(small, id, spec('crash:500', {}, two))
   small.advance(60_000)
   while (small.view.all('task').some(({ status }) => status.state === 'running')) small.advance(100)
-  t.match(wrongIn(small)[0], /\. 2 of 2 tasks were updated \(0 running\)\.$/)
+  t.match(wrongIn(small)[0], / 2 of 2 tasks were updated \(0 running\)\.$/)
 })
 
 t.test('problems of equal urgency are ordered by impact before age', async (t) => {

@@ -40,10 +40,21 @@ t.test('a paused or rolled back update is explained, and a successful update is 
     updateOutcome(service, { clock, cause })
   const rolledBack = { State: 'rollback_completed', StartedMs: 0 } as const
   t.equal(outcome(serviceWith({ State: 'completed' })), undefined)
-  t.equal(
-    outcome(serviceWith({ State: 'paused', Message: 'update paused due to failure of task x' })),
-    'The last update is paused due to failure of task x.',
-  )
+  for (const [stored, shown] of [
+    [
+      'due to failure or early termination of task x: task: non-zero exit (3)',
+      'A new task failed: non-zero exit (3)',
+    ],
+    ['due to failure or early termination of task x', 'A new task failed'],
+    ['because the health check of task x failed', 'The health check of a new task failed'],
+    [
+      'because task x could not be scheduled: no node',
+      'A new task could not be scheduled: no node',
+    ],
+  ]) {
+    const service = serviceWith({ State: 'paused', Message: `update paused ${stored}` })
+    t.equal(outcome(service), `${shown}. The last update is paused.`)
+  }
   t.equal(
     outcome(serviceWith(rolledBack), 'exit 3'),
     'The last update failed and was rolled back automatically (01:00). Cause: exit 3.',
