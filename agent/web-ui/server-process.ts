@@ -32,9 +32,8 @@ export function runWebUi(io: CliIo): Promise<never> {
   writeFileSync('/proc/self/comm', 'skep-web-ui')
   // The process inherits the daemon's protection from the OOM killer, but must die before a container.
   writeFileSync('/proc/self/oom_score_adj', '1000')
-  const files = pageFiles()
   try {
-    becomeUnprivileged([])
+    becomeUnprivileged({ kept: [], descriptors: [reportFd] })
   } catch {
     // The traffic process fails in the same way, and logs the reason.
   }
@@ -46,7 +45,7 @@ export function runWebUi(io: CliIo): Promise<never> {
     mux.request('bug', { message, stack }, { timeoutMs }).catch(() => undefined)
   }
   const accept = createHostedServer({
-    files,
+    files: pageFiles(),
     onBug,
     clock,
     // Standard output belongs to the multiplexer.

@@ -23,7 +23,6 @@ const checkMs = 500
 /** Serves until the process is no longer needed, and returns the exit code. */
 export async function runTraffic([socketPath, build]: readonly string[]): Promise<number> {
   if (socketPath === undefined || build === undefined) return 0
-  writeFileSync('/proc/self/comm', trafficName)
   const clock = withoutSteps(systemClock)
   const server = new TrafficServer({ build, clock })
   const crash = (error: unknown): never => {
@@ -35,11 +34,17 @@ export async function runTraffic([socketPath, build]: readonly string[]): Promis
     return process.exit(1)
   }
   process.on('uncaughtException', crash).on('unhandledRejection', crash)
-  // Clients come before containers, but a flood of TLS handshakes must not delay the agent's heartbeats.
-  preferThisThread('high')
   try {
-    // Low ports need the first capability, and connections from a client's address need the second.
-    becomeUnprivileged(['NET_BIND_SERVICE', 'NET_RAW'])
+    becomeUnprivileged({
+      // Low ports need the first capability, and connections from a client's address need the second.
+      kept: ['NET_BIND_SERVICE', 'NET_RAW'],
+      descriptors: [mailboxFd],
+      prepare: () => {
+        writeFileSync('/proc/self/comm', trafficName)
+        // Clients come before containers, but a flood of TLS handshakes must not delay the agent's heartbeats.
+        preferThisThread('high')
+      },
+    })
   } catch (error) {
     server.link.log('warn', 'traffic.privileges-kept', { reason: reasonOf(error) })
   }

@@ -225,6 +225,8 @@ t.test('the traffic process has few privileges, no open file and no key', async 
     [...new Set(stdout.match(new RegExp(`(?<=^${name}:\\s).*`, 'gm')))].sort()
   t.same(valuesOf('Uid'), ['65529\t65529\t65529\t65529'])
   t.same(valuesOf('CapPrm'), ['0000000000000000', '0000000000002400'])
+  t.same(valuesOf('CapBnd'), ['0000000000000000'])
+  t.same(valuesOf('NoNewPrivs'), ['1'])
   const files = await n1.run(['sh', '-c', `readlink /proc/${pid}/fd/* | grep ^/ | sort -u`])
   t.equal(files.stdout, '/dev/null\n')
   const secret = `a secret of ${process.pid}`
