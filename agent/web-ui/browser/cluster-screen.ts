@@ -9,7 +9,7 @@ import {
 } from '../../../core/status/wording.ts'
 import { isFolded, nodeRows, smallMap } from './node-map.ts'
 import { eventList, heading, note } from './parts.ts'
-import { problemList } from './problem-list.ts'
+import { problemList, revisionsLink } from './problem-list.ts'
 import { domainTable, portTable, serviceTable } from './service-table.ts'
 import { type Content, h } from './tree.ts'
 import type { View } from './view.ts'
@@ -33,7 +33,10 @@ export function clusterScreen(view: View): Content {
       problemList(view),
       MoreConditions > 0 && note(`And ${MoreConditions} more.`),
       upgrades.map(({ Message }) => note(Message)),
-      (Cluster.Notes ?? []).map((text) => note(text)),
+      (Cluster.Notes ?? []).map((text) => {
+        const stack = Cluster.StackNotes?.find(({ Text }) => Text === text)?.Stack
+        return note(text, stack && [h('br', {}), revisionsLink(stack)])
+      }),
     ),
     h(
       'section',

@@ -61,6 +61,7 @@ export function frame(view: View, place: Place, silentMs: number): Content {
       'header',
       {},
       h('a', { class: 'hide skip', href: formatPlace(place), onclick: skip }, 'Skip to content'),
+      userLine(view.known),
       h(
         'div',
         { class: 'bar' },
@@ -118,6 +119,18 @@ export function emptyFrame(known: StreamState, place: Place): Content {
 }
 
 const productName = h('a', { class: 'product', href: '#/' }, 'Skep')
+
+/** A client of the local socket has no access key, and therefore no name. */
+function userLine({ hello }: StreamState): Content {
+  if (hello?.user?.Key === undefined) return undefined
+  const { Key, Role, Stack } = hello.user
+  const role = `(role ${Role}${Stack === undefined ? '' : `, stack ${Stack}`})`
+  return h(
+    'div',
+    { key: 'user', class: 'user' },
+    h('p', {}, 'Logged in as ', h('b', {}, Key), ` ${role}`),
+  )
+}
 
 function helpLink({ type }: Place): Tree {
   return h(

@@ -37,7 +37,9 @@ export function problemList(view: View): Content {
     // The link to the log replaces a command that would only show the log.
     const isLogCommand = service !== undefined && Command?.startsWith('agent service logs ')
     const command = isLogCommand && !Help?.endsWith(':') ? undefined : Command
+    const stack = /^agent stack rollback ([\w.-]+)$/.exec(Command ?? '')?.[1]
     const links = [
+      stack && view.place.type !== 'stack' && revisionsLink(stack),
       href && h('a', { href }, linkText(href)),
       service &&
         h('a', { href: formatPlace({ type: 'logs', name: service }) }, `Logs of ${service}`),
@@ -65,6 +67,11 @@ export function problemList(view: View): Content {
     )
   }
   return problems.length > 0 && h('ul', { class: 'wrong' }, problems.map(item))
+}
+
+/** Links to the screen that can roll a stack back. */
+export function revisionsLink(name: string): Tree {
+  return h('a', { href: formatPlace({ type: 'stack', name }) }, `Revisions of stack ${name}`)
 }
 
 /** Returns a text such as "Open service web" or "Open volumes". */

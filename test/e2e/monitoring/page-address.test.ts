@@ -101,10 +101,13 @@ const scale = (service: string) => ({
   body: { words: ['service', 'scale', `${service}=1`] },
 })
 
-async function serverUsers(): Promise<readonly string[]> {
-  const script = 'grep -sl ^skep-web-ui /proc/*/comm | sed s/comm/status/ | xargs -r grep -h ^Uid'
+/** Returns the distinct values of a field among all threads of the server processes. */
+async function serverStatus(field: string): Promise<readonly string[]> {
+  const script =
+    'for file in $(grep -sl ^skep-web-ui /proc/*/comm); do cat $(dirname $file)/task/*/status; done'
   const results = await Promise.all(lab.hosts.map((host) => host.run(['sh', '-c', script])))
-  return results.flatMap(({ stdout }) => stdout.match(/(?<=Uid:\s+)\d+/g) ?? [])
+  const pattern = new RegExp(`(?<=^${field}:\\s)\\w+`, 'gm')
+  return results.flatMap(({ stdout }) => [...new Set(stdout.match(pattern))])
 }
 
 t.test('one command enables the address, and only managers serve it', async (t) => {
@@ -123,7 +126,7 @@ t.test('one command enables the address, and only managers serve it', async (t) 
   await manager.mustCli('address', 'add', '10.99.0.201')
   const { stderr } = await manager.cli('ui', 'enable', domain)
   t.same(stderr.match(/(?<=floating address )[\d.]+\d/g), ['10.99.0.201'], 'a worker can hold it')
-  t.same(await serverUsers(), [], 'no server runs before the first client')
+  t.same(await serverStatus('Uid'), [], 'no server runs before the first client')
   ca = await manager.mustCli('host', 'ca')
   await waitFor({ what: 'the page', timeoutMs }, () =>
     ask({ path: '/' }).then(
@@ -131,7 +134,9 @@ t.test('one command enables the address, and only managers serve it', async (t) 
       () => false,
     ),
   )
-  t.same(await serverUsers(), ['65529'])
+  t.same(await serverStatus('Uid'), ['65529'])
+  t.same(await serverStatus('NoNewPrivs'), ['1'])
+  for (const set of ['CapBnd', 'CapPrm']) t.same(await serverStatus(set), ['0'.repeat(16)], set)
   const wget = ['busybox', 'wget', '-qO-', '-Y', 'off', '--header', `Host: ${domain}`]
   t.match(await lab.runOnSwitch([...wget, `http://${worker.host.address}/`]), { stderr: /404/ })
   t.match(await ask({ path: '/stacks' }), { status: 401 })
@@ -174,6 +179,7 @@ t.test(
     await phone()
     await submit(key)
     await tab.awaitText(/^shop(_web)?$/, 'h1')
+    await tab.awaitText(/Logged in as ada \(role deploy, stack shop\)/, 'header')
     t.same(await checkLegibility(tab, 'logged-in'), [])
     await phone()
     t.same(await tab.run(() => [globalThis.document.cookie, globalThis.localStorage.length]), [
@@ -183,7 +189,10 @@ t.test(
     await tab.awaitText(/FATAL: no database/, '.wrong')
     await tab.choose('Logs of shop_web')
     await tab.awaitText(/FATAL: no database/, '#log')
-    await tab.go('#/stack/shop', /Roll back to revision 1/)
+    await tab.go('#/', /shop_web: a new task failed: .*agent stack rollback shop/)
+    t.notMatch(await tab.text(), /service rollback|early termination/)
+    await tab.choose('Revisions of stack shop')
+    await tab.awaitText(/Roll back to revision 1/)
     await tab.choose('Roll back to revision 1')
     await tab.awaitText(/Run/, '#panel')
     await tab.choose('Run')
