@@ -36,6 +36,14 @@ has() {
   command -v "$1" >/dev/null 2>&1
 }
 
+# Prints a text without the login of a URL in it. A password may contain any character.
+without_login() {
+  case $1 in
+    *://*@*) printf '%s\n' "${1%%://*}://***@${1##*@}" ;;
+    *) printf '%s\n' "$1" ;;
+  esac
+}
+
 any_exists() {
   for path; do [ ! -e "$path" ] || return 0; done
   return 1
@@ -74,22 +82,47 @@ choose_format() {
   fi
 }
 
+# fetch_with_wget URL FILE fails if an HTTPS URL has led to another protocol. No option prevents that:
+# --https-only affects only recursive downloads, and BusyBox has no option for redirects. The headers
+# are checked instead. The first such redirect arrives over HTTPS, so nobody can hide it.
+fetch_with_wget() {
+  case $1 in http://*) wget -q -O "$2" "$1"; return ;; esac
+  log=$private/wget.log safe='https://|/'
+  # BusyBox, which has no --version, takes a relative path for the name of an HTTP server.
+  if wget --version >/dev/null 2>&1; then safe="$safe|[^:/?[:space:]]+([/?[:space:]]|\$)"; fi
+  LC_ALL=C wget -S -O "$2" "$1" >"$log" 2>&1
+  wget_status=$?
+  if grep -i '^ *location *:' "$log" | grep -Eiv "^ *location: *($safe)" >/dev/null; then
+    [ "$shown" = "$source" ] || echo "BusyBox's wget sends the password to the target of a redirect. If this machine uses it, change the password." >&3
+    fail "$shown redirects away from HTTPS, so nothing was installed. Correct the server, or copy the release to this machine and pass its directory." 2>&3
+  fi
+  grep -E '^wget:|ERROR|[Ff]ailed' "$log" >&2
+  return $wget_status
+}
+
 # fetch NAME DIRECTORY copies a file of the release into the directory.
 fetch() {
-  from=$source/$1 to=$2/$1
+  from=$source/$1 to=$2/$1 status=0
   case $source in
     http://* | https://*)
       if has curl; then
         curl -fsSL --proto-redir "=https,${source%%:*}" --retry 2 --connect-timeout 30 \
           --speed-time 60 -o "$to" "$from"
       elif has wget; then
-        wget -q -O "$to" "$from"
+        fetch_with_wget "$from" "$to"
       else
-        fail 'Neither curl nor wget is installed. Install one of them, or copy the release to this machine and pass its directory.'
+        fail 'Neither curl nor wget is installed. Install one of them, or copy the release to this machine and pass its directory.' 2>&3
       fi
       ;;
     *) cat -- "$from" >"$to" ;;
-  esac </dev/null || fail "Cannot copy $from to ${2%/*}, so nothing was installed."
+  esac </dev/null 3>&2 2>"$private/errors" || status=$?
+  # The programs quote a URL that they cannot parse, or take a part of its password for the host.
+  case $status:$source in
+    [!0]*://*[!A-Za-z0-9._~%:-]*@*) echo 'Special characters in the login of a URL must be percent-encoded.' ;;
+    *://*@*) grep -v @ "$private/errors" || true ;;
+    *) cat "$private/errors" ;;
+  esac >&2
+  [ $status = 0 ] || fail "Cannot copy $shown/$1 to ${2%/*}, so nothing was installed."
 }
 
 # Sets name, version and checksum from the line of SHA256SUMS that fits the format.
@@ -104,12 +137,12 @@ find_file() {
     case $file in
       *[!A-Za-z0-9._+~-]*) ;;
       "$prefix"*"$suffix")
-        [ -z "$name" ] || fail "$source/SHA256SUMS lists both $name and $file, so nothing was installed. Keep each release in its own directory."
+        [ -z "$name" ] || fail "$shown/SHA256SUMS lists both $name and $file, so nothing was installed. Keep each release in its own directory."
         name=$file checksum=$sum
         ;;
     esac
   done <"$private/SHA256SUMS"
-  [ -n "$name" ] || fail "$source/SHA256SUMS does not list ${prefix}VERSION$suffix, so nothing was installed. Check that the release is complete."
+  [ -n "$name" ] || fail "$shown/SHA256SUMS does not list ${prefix}VERSION$suffix, so nothing was installed. Check that the release is complete."
   version=${name#"$prefix"}
   version=${version%"$suffix"}
 }
@@ -140,7 +173,7 @@ find_installed() {
 download() {
   mkdir -p "$1"
   stage=$(mktemp -d "$1/.skep-install.XXXXXX")
-  echo "Installing $name from $source."
+  echo "Installing $name from $shown."
   fetch "$name" "$stage"
   actual=$(sha256sum <"$stage/$name")
   [ "${actual%% *}" = "$checksum" ] ||
@@ -208,15 +241,16 @@ case ${1:-} in
 esac
 case $format in
   '' | deb | executable | archive) ;;
-  *) fail_usage "The format \"$format\" is unknown." ;;
+  *) fail_usage "The format \"$(without_login "$format")\" is unknown." ;;
 esac
 case ${1:-} in
   '') fail_usage 'The URL or the directory of the release is missing.' ;;
-  -*) fail_usage "The option $1 is unknown." ;;
+  -*) fail_usage "The option $(without_login "$1") is unknown." ;;
   http://* | https://*) ;;
   *) [ -d "$1" ] || fail_usage 'SOURCE is neither a directory nor a URL that starts with http:// or https://.' ;;
 esac
 source=${1%/}
+shown=$(without_login "$source")
 shift
 case ${1:-} in
   join)

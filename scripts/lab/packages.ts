@@ -46,6 +46,7 @@ const labNeeds: readonly Need[] = [
   { program: 'ip', debianPackage: 'iproute2' },
   { program: 'nsenter', debianPackage: 'util-linux' },
   { program: 'curl', debianPackage: 'curl' },
+  { program: 'wget', debianPackage: 'wget' },
   { program: 'pgrep', debianPackage: 'procps' },
 ]
 

@@ -36,8 +36,8 @@ export async function serveDirectory(lab: Lab, directory: string): Promise<strin
  * Creates a root directory that has only BusyBox, and thus no C library, package manager or zstd.
  * Returns the command prefix that enters it.
  */
-export async function addBusyboxRoot(host: Host): Promise<string> {
-  const directory = join(host.directory, 'busybox')
+export async function addBusyboxRoot(host: Host, name = 'busybox'): Promise<string> {
+  const directory = join(host.directory, name)
   const create = `mkdir -p "$1/bin"; cd "$1"; mkdir tmp run proc sys dev; cp "$2" bin/busybox
     chroot . /bin/busybox --install -s /bin
     for path in proc sys dev; do mount --rbind /$path $path; done`

@@ -2,13 +2,15 @@
 // stand-ins, which print their file name. test/long/release.test.ts installs a complete release on a
 // bare Debian.
 
-import { cpSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { cpSync, mkdirSync, readFileSync, realpathSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import { writeChecksums } from '../../scripts/build/release.ts'
 import { composeRoot } from '../../scripts/lab/engines.ts'
 import { type Host, type Lab, openLab } from '../support/lab.ts'
+import { waitFor } from '../support/wait.ts'
 import {
   addBusyboxRoot,
   checkNodes,
@@ -122,6 +124,58 @@ t.test('a machine with only BusyBox gets the archive', { skip }, async (t) => {
   const enter = await addBusyboxRoot(host)
   t.match(await install(`${url}/good init`, enter), { code: 0, stdout: `${files.archive} init\n` })
   t.equal(await mustShell(host, `${enter} /usr/local/bin/agent`), files.archive)
+})
+
+t.test('no download leaves HTTPS, and no message shows a password', { skip }, async (t) => {
+  const secure = 'https://10.99.0.1:8443'
+  const targets = {
+    http: `${url}/good`,
+    upper: `${url.toUpperCase()}/good`,
+    twice: '/http',
+    bare: '10.99.0.1:8000/good',
+    https: `${secure}/path`,
+    path: '/good',
+  }
+  // BusyBox's TLS needs RSA with SHA-1.
+  const weak = { ciphers: 'DEFAULT@SECLEVEL=0', sigalgs: 'RSA-PSS+SHA256:RSA+SHA1' }
+  const pem = await mustShell(host, 'openssl req -x509 -newkey rsa -nodes -subj /CN=a -keyout -')
+  const server = `https.createServer(${JSON.stringify({ key: pem, cert: pem, ...weak })}, ({ url }, response) => {
+    const [, first, file] = url.split('/'), target = ${JSON.stringify(targets)}[first]
+    if (target) response.writeHead(302, { Location: target + '/' + file }).end()
+    else fs.readFile('${served}' + url, (error, bytes) => response.writeHead(error ? 404 : 200).end(bytes))
+  }).listen(8443)`
+  lab.startOnSwitch('https', [process.execPath, '--eval', server])
+  await waitFor({ what: 'the HTTPS server', timeoutMs: 30_000 }, async () => {
+    return (await lab.runOnSwitch(['curl', '-sk', '--noproxy', '*', secure])).code === 0
+  })
+  for (const program of ['busybox', 'wget', 'curl']) {
+    const root = join(host.directory, `only-${program}`)
+    const enter = `${await addBusyboxRoot(host, `only-${program}`)} env -i HOME=/ PATH=/usr/bin:/bin`
+    // BusyBox's own shell would prefer its wget to the one in PATH.
+    const paths = ['/usr/bin/dash', ...(program === 'busybox' ? [] : [`/usr/bin/${program}`])]
+    for (const path of [
+      ...paths,
+      ...(String(execFileSync('ldd', paths)).match(/\/\S+(?= \()/g) ?? []),
+    ])
+      cpSync(realpathSync(path), join(root, path))
+    writeFileSync(join(root, '.wgetrc'), 'check_certificate = off\n')
+    writeFileSync(join(root, '.curlrc'), 'insecure\n')
+    const check = async (path: string, expected: object, password = 'hunter2'): Promise<void> => {
+      const source = `${secure.replace('//', `//ada:${password}@`)}/${path}`
+      const result = await shell(host, `${enter} dash -s -- "$2" <"$1"`, installScript, source)
+      t.match(result, expected, `${program} ${source}`)
+      t.notMatch(result.stdout + result.stderr, /hunter/)
+    }
+    const stderr = program === 'curl' ? /Protocol "http"/i : /redirects away from HTTPS/
+    for (const path of ['http', 'upper', 'twice']) await check(path, { code: 1, stderr })
+    await check('bare', { code: 1 })
+    await check('nothing', { code: 1, stderr: /404.*Cannot copy https:..\*\*\*@10/s })
+    for (const password of ['hunter/2', 'hunter[2']) await check('nothing', { code: 1 }, password)
+    const warning = program === 'busybox' ? /validation not implemented/ : /^$/
+    await check('https', { code: 0, stdout: 'Installed Skep', stderr: warning })
+  }
+  for (const option of ['--url=', '--format '])
+    t.match(await install(`${option}https://ada:hunter2@a`), { code: 2, stderr: 'https://***@a' })
 })
 
 t.test('the kernel decides the architecture', { skip }, async (t) => {
