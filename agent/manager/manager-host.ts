@@ -311,9 +311,7 @@ export class ManagerHost {
     this.#isClosed = true
     this.#timer?.cancel()
     this.#cancelDeadline?.()
-    for (const request of this.#requests.values()) {
-      request.reject(new CodedError('unavailable', 'the agent is stopping'))
-    }
+    for (const request of this.#requests.values()) request.reject(stopping())
     this.#requests.clear()
   }
 
@@ -321,6 +319,8 @@ export class ManagerHost {
     what: string,
     event: (requestId: number, nowMs: number) => ManagerEvent,
   ): Promise<CommandAnswer> {
+    // A closed host has no timers and steps no events, so nothing would settle the request.
+    if (this.#isClosed) return Promise.reject(stopping())
     const requestId = ++this.#lastRequestId
     const { clock } = this.#options
     return new Promise((resolve, reject) => {
@@ -560,4 +560,8 @@ export class ManagerHost {
     this.#tickedAtMs += ticks * this.#tickMs
     return ticks
   }
+}
+
+function stopping(): CodedError {
+  return new CodedError('unavailable', 'the agent is stopping')
 }

@@ -226,3 +226,12 @@ t.test('a step of the date changes the time of day, but not the cluster time', a
     t.same([nowMs - before.nowMs, wallMs - before.wallMs], [0, steppedMs])
   }
 })
+
+t.test('a closed host refuses new requests instead of leaving them unanswered', async (t) => {
+  const { host } = await openStage()
+  host.close()
+  await t.rejects(Promise.race([host.read(), settled()]), { code: 'unavailable' })
+  await t.rejects(Promise.race([host.submit(makeConfig('late')), settled()]), {
+    code: 'unavailable',
+  })
+})
