@@ -3,6 +3,7 @@
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
+import { lookUp } from '../../core/base/look-up.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
 import { hasHostLabel } from '../../core/object/domains/host-labels.ts'
@@ -315,7 +316,7 @@ function restoredImage(
 ): LocalImage | undefined {
   const { image } = spec.task.container
   const imageId =
-    image === service.spec.task.container.image ? service.imageIds?.[image] : undefined
+    image === service.spec.task.container.image ? lookUp(service.imageIds, image) : undefined
   const intent = historyOf(view, spec.labels[namespaceLabel] ?? '')?.rollout.intent
   if (imageId === undefined || intent === undefined || !isBackward(intent)) return undefined
   if (found?.imageId === undefined || found.imageId === imageId) return undefined

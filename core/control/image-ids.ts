@@ -2,6 +2,7 @@
 // the IDs of the specs to which the service can roll back are also kept for each of those specs.
 
 import { defined } from '../base/defined.ts'
+import { lookUp } from '../base/look-up.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 
 type ImageIds = Pick<Service, 'imageIds' | 'earlierImageIds'>
@@ -21,9 +22,9 @@ export function imageIdsAfter(
   const byName = { ...service?.imageIds, [imageOf(spec)]: imageId }
   const bySpec = service && {
     ...service.earlierImageIds,
-    [keyOf(service.spec)]: service.imageIds?.[imageOf(service.spec)],
+    [keyOf(service.spec)]: lookUp(service.imageIds, imageOf(service.spec)),
   }
-  const rebuilt = earlier.filter((each) => bySpec?.[keyOf(each)] !== byName[imageOf(each)])
+  const rebuilt = earlier.filter((each) => bySpec?.[keyOf(each)] !== lookUp(byName, imageOf(each)))
   return defined({
     imageIds: pick(byName, [spec, ...earlier].map(imageOf)),
     earlierImageIds: pick(bySpec ?? {}, rebuilt.map(keyOf)) ?? (service?.earlierImageIds && {}),
@@ -45,7 +46,7 @@ function pick(
   keys: readonly string[],
 ): Readonly<Record<string, string>> | undefined {
   const found = keys.toSorted().flatMap((key) => {
-    const id = known[key]
+    const id = lookUp(known, key)
     return id === undefined ? [] : [[key, id] as const]
   })
   return found.length === 0 ? undefined : Object.fromEntries(found)

@@ -5,6 +5,7 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { makeId, type TaskId } from '../base/id.ts'
+import { lookUp } from '../base/look-up.ts'
 import { dockerSocketLabel, socketOfTask } from '../object/docker-socket.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
 import type { Labels } from '../object/meta.ts'
@@ -157,7 +158,7 @@ export function putTask(
 ): Task {
   const { slot, desiredState, from, restarts, startAtMs, isHeldBack, error } = options
   const spec: TaskSpec = from?.spec ?? service.spec.task
-  const imageId = service.imageIds?.[spec.container.image]
+  const imageId = lookUp(service.imageIds, spec.container.image)
   const next = desiredState === 'running' ? goalOf(service) : desiredState
   const hold = holdOf(pass, service, { specVersion: from?.specVersion, next })
   return pass.draft.put<Task>({

@@ -3,6 +3,7 @@
 
 import { defined } from '../base/defined.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
+import { lookUp } from '../base/look-up.ts'
 import { isActive, slotsOf } from '../control/slots.ts'
 import type { Annotations } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
@@ -81,7 +82,7 @@ export function runningService(view: View, service: Service): RunningService {
     stored: spec,
     spec: writtenOnce(view, spec),
     ...defined({
-      imageId: imageIds?.[spec.task.container.image],
+      imageId: lookUp(imageIds, spec.task.container.image),
       registryAuth,
       updateState: updateStatus?.state,
       ending: endingOf(view, service),

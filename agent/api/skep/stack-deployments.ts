@@ -4,6 +4,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
+import { lookUp } from '../../../core/base/look-up.ts'
 import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import * as schema from '../../../core/base/schema.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
@@ -151,7 +152,7 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
       imageWarnings.push(...imageVolumeWarnings(known, spec, local))
       const running = known.named('service', spec.name)
       const had =
-        running?.spec.task.container.image === image ? running.imageIds?.[image] : undefined
+        running?.spec.task.container.image === image ? lookUp(running.imageIds, image) : undefined
       // As with a tag in a registry, a commit does not pick up another image under the same name.
       const isKept =
         isFromSource && had !== undefined && equal(labels, running?.spec.task.container.labels)

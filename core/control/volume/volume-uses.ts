@@ -3,6 +3,7 @@
 
 import { defined } from '../../base/defined.ts'
 import type { NodeId } from '../../base/id.ts'
+import { lookUp } from '../../base/look-up.ts'
 import { networkOwnerOf } from '../../object/host-access.ts'
 import type { Node } from '../../object/node.ts'
 import { isOneOff } from '../../object/one-off.ts'
@@ -55,7 +56,7 @@ function trialsOf(
   const { registryAuth, imageIds, spec } = service
   const first = {
     ...trialTask(spec, service),
-    ...defined({ registryAuth, imageId: imageIds?.[spec.task.container.image] }),
+    ...defined({ registryAuth, imageId: lookUp(imageIds, spec.task.container.image) }),
   }
   if (first.slot === 0) {
     return [...new Set(tasks.flatMap(({ nodeId }) => nodeId ?? []))].map((nodeId) => ({

@@ -558,3 +558,17 @@ t.test('a template that formats an invalid code point does not crash the leader'
   cluster.submit({ type: 'service.create', spec: { name: 'web', labels: {}, mode, task } })
   t.equal(cluster.view.count('service'), 1)
 })
+
+t.test('an image named "constructor" gets no image ID from the prototype of objects', async (t) => {
+  const cluster = new SmallCluster()
+  const imageId = `sha256:${'1'.repeat(64)}`
+  const created = cluster.submit({ type: 'service.create', spec: spec('web', 'good', 1), imageId })
+  const id = asId<ServiceId>(created.id)
+  cluster.advance(20_000)
+  update(cluster, id, spec('web', 'constructor', 1))
+  cluster.advance(20_000)
+  const tasks = cluster.view.tasksOfService(id)
+  t.strictSame(new Set(tasks.map((task) => task.imageId)), new Set([imageId, undefined]))
+  update(cluster, id, spec('web', 'good:2', 1))
+  t.notOk(Object.hasOwn(service(cluster, id).imageIds ?? {}, 'constructor'))
+})
