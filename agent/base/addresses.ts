@@ -4,6 +4,7 @@
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
 import { containsIp, type HostPort, ipBits, parseCidr, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
+import { lookUp } from '../../core/base/look-up.ts'
 import { readTextIfAny } from '../../net/linux/kernel-files.ts'
 
 const defaultPort = 2377
@@ -72,7 +73,7 @@ function resolveInterface(name: string): string {
   // An IP address is not an interface name, so skip the lookup. The lookup is slow: listing the
   // interfaces takes as long as a whole API request, and each container makes it slower.
   if (/^[\d.]*$|:/.test(name)) return name
-  const own = withoutGuests(networkInterfaces()[name] ?? [])
+  const own = withoutGuests(lookUp(networkInterfaces(), name) ?? [])
   return bestAddress(own.map(({ address }) => ({ name, address }))) ?? name
 }
 

@@ -10,6 +10,7 @@
 // A top-level network, volume, secret or config is replaced as a whole by a later definition.
 
 import { defined } from '../base/defined.ts'
+import { lookUp } from '../base/look-up.ts'
 import type {
   ComposeFile,
   ComposeFileReference,
@@ -79,7 +80,7 @@ const special: Readonly<Record<string, Merge>> = {
 export function mergeMappings(old: Mapping, later: Mapping, path: string): Mapping {
   const merged: Record<string, unknown> = { ...old }
   for (const [key, value] of Object.entries(later)) {
-    const before = merged[key]
+    const before = lookUp(merged, key)
     const merge = special[`${path}.${key}`] ?? mergeValues
     merged[key] = before === undefined ? value : merge(before, value, `${path}.${key}`)
   }

@@ -4,12 +4,12 @@
 // would discover only in production that it has no effect.
 
 import { isIP } from 'node:net'
-
 import { derivedMac } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
 import { limits } from '../../../core/base/limits.ts'
+import { lookUp } from '../../../core/base/look-up.ts'
 import {
   type JsonRecord,
   list,
@@ -440,7 +440,7 @@ const usual: Readonly<Record<string, readonly string[]>> = {
 
 function checkSupported(host: JsonRecord): void {
   for (const [name, value] of Object.entries(host)) {
-    if (known.has(name) || isEmpty(value) || usual[name]?.includes(text(value))) continue
+    if (known.has(name) || isEmpty(value) || lookUp(usual, name)?.includes(text(value))) continue
     throw unsupported(`HostConfig.${name} ${JSON.stringify(value)}`)
   }
   readRestartPolicy(host)

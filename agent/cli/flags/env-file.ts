@@ -3,6 +3,7 @@
 // not set there.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { lookUp } from '../../../core/base/look-up.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import type { CliIo } from '../cli-io.ts'
 import { readSmallFile } from '../small-file.ts'
@@ -53,7 +54,7 @@ function parseEnvFile(
       if (name === '') throw fail(`no variable name on line '${line}'`)
       if (/[ \t]/.test(name)) throw fail(`variable '${name}' contains whitespaces`)
       if (isCut) return [line]
-      const value = file.env[name]
+      const value = lookUp(file.env, name)
       return value === undefined ? [] : [`${name}=${value}`]
     })
 }

@@ -1,6 +1,7 @@
 // Parses --mount values such as `type=bind,src=/a,dst=/b,readonly`, for bind, volume, tmpfs and
 // image mounts.
 
+import { lookUp } from '../../../core/base/look-up.ts'
 import { parseMemoryBytes } from '../../../core/base/quantity.ts'
 import type { MountJson } from '../api-json.ts'
 import { parseCsv } from './csv.ts'
@@ -58,7 +59,7 @@ const fields: Readonly<Record<string, FieldReader>> = {
   'bind-propagation': (mount, { value }) => bind(mount, { Propagation: value.toLowerCase() }),
   'bind-nonrecursive': (mount, field) => bind(mount, { NonRecursive: switchOf(field) }),
   'bind-recursive': (mount, { key, value }) => {
-    const options = recursion[value]
+    const options = lookUp(recursion, value)
     if (options !== undefined) return options === null ? mount : bind(mount, options)
     throw invalid(
       `invalid value for ${key}: ${value} (must be "enabled", "disabled", "writable", or "readonly")`,

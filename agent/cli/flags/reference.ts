@@ -2,6 +2,7 @@
 // --credential-spec. The names are resolved to IDs later, through the API.
 
 import { reasonOf } from '../../../core/base/error.ts'
+import { lookUp } from '../../../core/base/look-up.ts'
 import type { CredentialSpecJson, FileTargetJson, NetworkAttachmentJson } from '../api-json.ts'
 import { parseCsv } from './csv.ts'
 import { invalid } from './invalid.ts'
@@ -114,7 +115,7 @@ function networkField(
 export function parseCredentialSpec(text: string): CredentialSpecJson {
   const { before, after, isCut } = cut(text, '://')
   if (text === '') return { Config: '', File: '', Registry: '' }
-  const field = isCut ? credentialFields[before] : undefined
+  const field = isCut ? lookUp(credentialFields, before) : undefined
   if (field === undefined) {
     throw invalid(
       'invalid credential spec: value must be prefixed with "config://", "file://", or "registry://"',

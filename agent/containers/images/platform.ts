@@ -2,6 +2,7 @@
 // manifest for each platform.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { lookUp } from '../../../core/base/look-up.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 
 export interface ImagePlatform {
@@ -99,7 +100,7 @@ const otherNames: Readonly<Record<string, readonly [architecture: string, varian
 export function platformOf(row: JsonRecord): ImagePlatform {
   const platform = record(row['platform'])
   const named = text(platform['architecture'])
-  const [architecture, ownVariant = ''] = otherNames[named.toLowerCase()] ?? [named]
+  const [architecture, ownVariant = ''] = lookUp(otherNames, named.toLowerCase()) ?? [named]
   const variant = text(platform['variant']).replace(/^(?=\d)/, 'v') || ownVariant
   return { os: text(platform['os']), architecture, variant }
 }

@@ -6,6 +6,7 @@ import { chmod, mkdir, writeFile } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { lookUp } from '../../../core/base/look-up.ts'
 import type { DeviceRule } from '../../../net/linux/device-filter.ts'
 import { existsSync, readdirSync } from '../../../net/linux/kernel-files.ts'
 import { isInUserNamespace } from '../../../net/linux/user-namespace.ts'
@@ -364,7 +365,7 @@ async function mountOf(
     case 'bind': {
       const { source, isRecursive, propagation } = mount
       const isFile = context.sourceFiles.get(mount.target) === true
-      const flag = propagation === undefined ? undefined : propagations[propagation]
+      const flag = propagation === undefined ? undefined : lookUp(propagations, propagation)
       if (propagation !== undefined && flag === undefined) {
         const text = `bind propagation ${propagation} is not supported: the embedded runtime supports only private and slave`
         throw new CodedError('not-supported', text)
@@ -439,7 +440,7 @@ function tmpfsOf(target: string, options: readonly string[], isReadOnly: boolean
   let flags: number = mountFlags.noSuid | mountFlags.noDev | mountFlags.noExec
   const data: string[] = []
   for (const option of isReadOnly ? [...options, 'ro'] : options) {
-    const found = optionFlags[option]
+    const found = lookUp(optionFlags, option)
     if (found === undefined) data.push(option)
     else flags = found[1] ? flags | found[0] : flags & ~found[0]
   }

@@ -1,6 +1,7 @@
 // Handles the `build` key: the names of built images, and the arguments for the program that builds
 // them. Skep never reads a Dockerfile.
 
+import { lookUp } from '../../base/look-up.ts'
 import { formatImage, parseImage } from '../../spec/image.ts'
 import type { ComposeFile, ComposeService } from '../compose-file.ts'
 import { isRemote } from '../include.ts'
@@ -124,7 +125,7 @@ function resolveBuild(build: unknown, directory: string, env: Environment = {}):
     if (long[key] === undefined) continue
     const pairs = pairsOf(long[key]).map(([name, value]) => {
       if (key === 'additional_contexts') return [name, located(value ?? '')]
-      return [name, value ?? (key === 'args' ? (env[name] ?? null) : '')]
+      return [name, value ?? (key === 'args' ? (lookUp(env, name) ?? null) : '')]
     })
     long[key] = Object.fromEntries(pairs)
   }

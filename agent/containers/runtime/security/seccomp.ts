@@ -11,6 +11,8 @@
 // See linux/seccomp.h and linux/bpf_common.h.
 
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
+import { lookUp } from '../../../../core/base/look-up.ts'
+import { text } from '../../../../core/base/loose-json.ts'
 import { ENOSYS, EPERM } from '../../../../net/linux/constants.ts'
 import {
   type Processor,
@@ -202,7 +204,7 @@ export function profileFilter(
     const { caps, arches } = fieldsOf(value ?? {}, 'includes')
     return (
       (caps === undefined ||
-        listOf(caps).every((cap) => capabilities.has(String(cap).slice(4) as Capability))) &&
+        listOf(caps).every((cap) => capabilities.has(text(cap).slice(4) as Capability))) &&
       (arches === undefined || listOf(arches).includes(architectures[processor]))
     )
   }
@@ -219,7 +221,7 @@ export function profileFilter(
     }
     const names = call['names'] ?? [call['name']]
     for (const name of listOf(names)) {
-      const number = syscallNumbers(processor).get(String(name))
+      const number = syscallNumbers(processor).get(text(name))
       if (number !== undefined) rules.set(number, [...(rules.get(number) ?? []), rule])
     }
   }
@@ -240,13 +242,13 @@ function hasAny(
   const { caps = [], arches = [] } = fieldsOf(value, 'excludes')
   const { processor, capabilities } = options
   return (
-    listOf(caps).some((cap) => capabilities.has(String(cap).slice(4) as Capability)) ||
+    listOf(caps).some((cap) => capabilities.has(text(cap).slice(4) as Capability)) ||
     listOf(arches).includes(architectures[processor])
   )
 }
 
 function actionOf(name: unknown, errno: unknown): number {
-  const action = actions[String(name)]
+  const action = lookUp(actions, text(name))
   if (action === undefined) throw badProfile(`action ${JSON.stringify(name)}`)
   if (action !== refusedWith) return action
   return action | (typeof errno === 'number' ? errno & 0xffff : EPERM)
@@ -254,9 +256,12 @@ function actionOf(name: unknown, errno: unknown): number {
 
 function conditionOf(value: unknown): Condition {
   const { index, op, value: one = 0, valueTwo: two = 0 } = fieldsOf(value, 'an entry of args')
-  const operator = String(op).replace(/^SCMP_CMP_/, '')
+  const operator = text(op).replace(/^SCMP_CMP_/, '')
   const isKnown = ['NE', 'LT', 'LE', 'EQ', 'GE', 'GT', 'MASKED_EQ'].includes(operator)
-  if (!isKnown || typeof index !== 'number' || index < 0 || index > 5) {
+  const isWhole = [one, two].every(
+    (each) => (each === null || typeof each !== 'object') && Number.isInteger(Number(each)),
+  )
+  if (!isKnown || !isWhole || typeof index !== 'number' || index < 0 || index > 5) {
     throw badProfile(`args ${JSON.stringify(value)}`)
   }
   const [first, second] = [one, two].map((each) => BigInt(Number(each)))

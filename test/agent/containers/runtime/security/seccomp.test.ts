@@ -148,6 +148,12 @@ t.test("a profile in Docker's JSON format is compiled and validated", async (t) 
   for (const [text, message] of [
     ['{', /seccomp profile/],
     ['{"defaultAction":"X"}', /action "X"/],
+    ['{"defaultAction":"constructor"}', /action "constructor"/],
+    ['{"defaultAction":{"toString":1}}', /action \{/],
+    [
+      '{"syscalls":[{"action":"SCMP_ACT_ALLOW","args":[{"index":0,"op":"EQ","value":0.5}]}]}',
+      /args \{/,
+    ],
     ['{"defaultAction":"SCMP_ACT_ALLOW","syscalls":4}', /4 is not a list/],
   ] as const) {
     t.throws(() => profileFilter(text, options), { code: 'invalid-argument', message })
