@@ -47,7 +47,7 @@ export const buildTest = 'test/build/build.test.ts'
 export const soakTests: readonly string[] = [
   'test/build/arm64.test.ts', // build/machine-code and runtime/launcher/syscall-program
   'test/e2e/api/swarm-output.test.ts', // api/conformance and api/other-clients
-  'test/e2e/api/wrong-input.test.ts', // api/errors, hosts/hostile and network/node-connections
+  'test/e2e/api/wrong-input.test.ts', // api/wrong-requests, hosts/hostile and network/node-connections
   'test/e2e/cluster/executable-trial.test.ts', // cluster/released-upgrade
   'test/e2e/cluster/join-faults.test.ts', // cluster/join-tokens and cluster/mixed-versions
   'test/e2e/cluster/killed-agents.test.ts', // cluster/power-loss and storage/start-on-full-disk

@@ -2,6 +2,7 @@
 // peers, other nodes, containers, a registry, an engine and the kernel. Invalid input may only fail
 // its own request, connection or task. The test fails if the agent exits, hits its uncaught error
 // handler, stops responding, logs a programming error, or leaks memory or file descriptors.
+// wrong-requests.test.ts covers each route with each role.
 //
 // SURFACES_SEED=N selects the seed (`make soak` picks a new one). SURFACES_ONLY=WORDS runs only the
 // parts whose names contain WORDS. SURFACES_SECONDS=S sets the duration.
