@@ -4,6 +4,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
+import { parseFilters } from '../../../core/store/query.ts'
 import { type ClusterRequestContext, isRestricted } from '../cluster-context.ts'
 import { type EngineAnswer, engineErrorOf } from './engine.ts'
 
@@ -63,8 +64,11 @@ export async function pruneEngine(
 ): Promise<readonly string[]> {
   const { engine } = call.api
   if (engine.socketPath === undefined) return []
-  const asked = (filters === '' ? {} : JSON.parse(filters)) as Record<string, unknown>
-  const spared = { ...listsOf(asked), 'label!': [...listOf(asked['label!']), helperLabel] }
+  // Lists are the form of filter values that all engine versions accept.
+  const asked = Object.fromEntries(
+    [...parseFilters(filters)].map(([name, values]) => [name, [...values]]),
+  )
+  const spared = { ...asked, 'label!': [...(asked['label!'] ?? []), helperLabel] }
   const answer = await engine.json(call, {
     method: 'POST',
     path: '/networks/prune',
@@ -74,16 +78,6 @@ export async function pruneEngine(
   const isReport = (value: unknown): value is { readonly NetworksDeleted?: string[] | null } =>
     typeof value === 'object' && value !== null
   return checked(answer, isReport).NetworksDeleted ?? []
-}
-
-/** Converts filter values to lists, which is the form that all engine versions accept. */
-function listsOf(filters: Readonly<Record<string, unknown>>): Record<string, readonly string[]> {
-  return Object.fromEntries(Object.entries(filters).map(([name, value]) => [name, listOf(value)]))
-}
-
-function listOf(value: unknown): readonly string[] {
-  if (Array.isArray(value)) return value.map(String)
-  return typeof value === 'object' && value !== null ? Object.keys(value) : []
 }
 
 /** Returns the JSON of a successful response that has the expected shape. Otherwise throws the engine's error. */

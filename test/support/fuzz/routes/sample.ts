@@ -77,13 +77,16 @@ function textOf(value: unknown): string {
 
 /**
  * Returns the corruptions that every run tries, whatever its seed. Each JSON value becomes an object
- * that cannot be converted, and each string becomes a key that all objects inherit.
+ * that cannot be converted, each string becomes a key that all objects inherit, and each whole JSON
+ * document becomes null.
  */
 export function fixedFaults(sample: Sample): readonly Builder[] {
   return placesOf(sample).flatMap((place) => {
     const value = place.reduce<unknown>((parent, key) => Object(parent)[key], sample)
     const isJson = place[0] === 'body' || place.length > 2
+    const isDocument = place.length === 1 || (!isJson && typeof value === 'object')
     return [
+      ...(isDocument ? [null] : []),
       ...(isJson ? [unconvertible] : []),
       ...(typeof value === 'string' ? ['constructor'] : []),
     ].map((wrong) => changeAt(place, (key) => [[key, wrong]]))
