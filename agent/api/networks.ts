@@ -252,7 +252,7 @@ export async function disconnectNetwork(call: ClusterRequestContext): Promise<vo
   if (found.type === 'engine') {
     return passThrough(call.api.engine, call.request, call.response, bytes)
   }
-  const isForced = (body as Readonly<Record<string, unknown>>)['Force'] === true
+  const isForced = record(body)['Force'] === true
   await call.api.backend.disconnectContainer({
     networkId: found.network.id,
     container: textOf(body, 'Container'),

@@ -416,3 +416,10 @@ t.test('a worker refuses to create a cluster network and refers to a manager', a
     '403 Cannot create a multi-host network from a worker node. Please create the network from a manager node.',
   )
 })
+
+t.test('a disconnect treats a null body like an empty object', async (t) => {
+  const { api } = await start(t)
+  await api.json('POST', '/networks/create', overlay('uber-net', { Attachable: true }))
+  const disconnect = (body: string) => api.ask('POST', '/networks/uber-net/disconnect', body)
+  t.equal((await disconnect('null')).body, (await disconnect('{}')).body)
+})
