@@ -14,11 +14,14 @@ export interface AgentCall {
 
 /**
  * Reports whether the agent is too old for a route. Such an agent passes the request to its engine,
- * or refuses it to an access key.
+ * or reserves it for administrators.
  */
 export function isUnknownRoute(error: unknown): boolean {
   if (!(error instanceof CodedError)) return false
-  return error.code === 'not-supported' || /page not found$|may not use GET /.test(error.message)
+  return (
+    error.code === 'not-supported' ||
+    /page not found$|may not use GET .* role admin$/.test(error.message)
+  )
 }
 
 /** Returns a handler for a rejection, which provides `value` if the agent is too old for the route. */
