@@ -11,6 +11,7 @@ import type { NodeId } from '../base/id.ts'
 import { noLeader } from '../base/no-leader.ts'
 import type { Random } from '../base/random.ts'
 import { estimateSize } from '../base/size.ts'
+import { isStorable } from '../base/storable.ts'
 import type { Command, CommandAnswer } from '../command/command.ts'
 import { runCommand } from '../command/run.ts'
 import { nodeOfMember } from '../object/node.ts'
@@ -182,6 +183,7 @@ export class Proposer {
       if (requestId !== undefined) reads.conclude({ type: 'answer', requestId, answer })
       return
     }
+    assert(isStorable(changes), 'a command writes only plain data')
     const isReport = command.type === 'tasks.report'
     const placed = outcomeOf(() => this.propose(changes, nowMs, { isReport }))
     if (placed instanceof CodedError) this.#refuse(requestId, command, placed)

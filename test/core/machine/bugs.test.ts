@@ -128,3 +128,14 @@ t.test('a status check that throws hides no other problem', async (t) => {
   )
   t.ok(status.uncheckedKinds?.includes('task-fails'))
 })
+
+t.test('a command whose changes cannot be encoded fails before it reaches the log', async (t) => {
+  const { cluster, subjects } = open()
+  const { entryCount } = cluster
+  for (const value of [Object, 'half \ud800', new Map(), JSON.parse('{"__proto__":1}')]) {
+    const command = { type: 'service.create', spec: spec('good'), registryAuth: value } as const
+    t.throws(() => cluster.submit(command), { code: 'internal' })
+  }
+  t.equal(cluster.entryCount, entryCount)
+  t.strictSame([...subjects], ['the command service.create'])
+})
