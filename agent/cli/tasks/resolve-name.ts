@@ -154,7 +154,7 @@ async function findInCluster(
       return [await api.get<T>(`/${kind}/${encodeURIComponent(reference)}`)]
     } catch (error) {
       // Several IDs can begin with a word that is the name of something else.
-      if (hasCode(error, 'bad-request')) failure = error
+      if (hasCode(error, 'bad-request')) failure ??= error
       else if (!hasCode(error, 'not-found')) throw error
       return []
     }
