@@ -100,12 +100,6 @@ export const writers: Subject = {
       value: true,
       reason: 'It narrows a type. The other modes have no replicas.',
     },
-    {
-      file: 'core/spec/writers.ts',
-      condition: 'gained.length === 0',
-      value: false,
-      reason: 'It saves a search of all services for no data.',
-    },
   ],
 }
 

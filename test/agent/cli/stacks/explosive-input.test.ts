@@ -48,7 +48,7 @@ const cases: readonly (readonly [name: string, error: RegExp, file: string, envF
 ]
 
 t.test('a deeply nested template is rejected', async (t) => {
-  const templates = ['{{if .Task}}'.repeat(20_000), `{{.Task.ID ${'('.repeat(20_000)}}}`]
+  const templates = ['{{if .Task}}'.repeat(1_300), `{{.Task.ID ${'('.repeat(16_000)}}}`]
   for (const template of templates) {
     const files = { '/app/a.yml': web(`hostname: "${template}"`) }
     const { err } = await run(['stack', 'config', '--rules', 'swarm', '-c', '/app/a.yml'], {
