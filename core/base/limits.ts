@@ -89,6 +89,8 @@ export const limits = {
    * bytes in base64.
    */
   requestBytesMax: 4 * 1024 * 1024,
+  /** The maximum size of a request that has only a few settings, such as a schedule or a login. */
+  settingsBytesMax: 256 * 1024,
   /** The maximum number of values in any request. 2,000 services with 150 variables each have fewer. */
   requestValuesMax: 400_000,
   /** The maximum length of a name, a path or a similar field. Linux allows 4,096 bytes for a path. */
@@ -107,6 +109,8 @@ export const limits = {
   stackBytesMax: 16 * 1024 * 1024,
   stackServicesMax: 2_000,
   stackNetworksMax: 1_000,
+  /** The labels of all networks, secrets and configs of a stack. Each is checked for typing errors. */
+  stackLabelsMax: 30_000,
   /** The limits on the sum of all tasks of a service or stack. See core/spec/workload.ts. */
   workloadBytesMax: 32 * 1024 * 1024,
   workloadValuesMax: 1_000_000,
@@ -114,7 +118,7 @@ export const limits = {
   workloadTemplateStepsMax: 250_000,
   /** These limits count each service once. */
   workloadSettingsMax: 150_000,
-  workloadWordsMax: 50_000,
+  workloadWordsMax: 80_000,
   workloadNetworksMax: 5_000,
   /**
    * The maximum number of services that one service can depend on. Each dependency is checked while
@@ -258,8 +262,8 @@ export const limits = {
   composeFilesMax: 200,
   /**
    * The maximum number of values and characters to which aliases, variables, env files or `extends`
-   * may expand a Compose file. A few lines could otherwise use all memory. A stack of 5,000 services
-   * with 100 variables each stays below both limits.
+   * may expand a Compose file. A few lines could otherwise use all memory. The largest stack that a
+   * manager accepts stays below both limits.
    */
   composeValuesMax: 2_000_000,
   composeCharactersMax: 32_000_000,

@@ -111,7 +111,7 @@ function countWords({ labels, task: { container, placement } }: ServiceSpec): nu
   const { mounts = [], hosts = [] } = container
   const values = [labels, container.labels, ...mounts.map(({ volume }) => volume?.labels)]
     .flatMap((each) => Object.entries(each ?? {}))
-    .flatMap(([label, value]) => (/^(skep\.|traefik\.|caddy)/i.test(label) ? value : []))
+    .flatMap(([label, value]) => (/^((io\.)?skep\.|traefik\.|caddy)/i.test(label) ? value : []))
   const count = (text: string): number => text.match(/[^\s,]{1,32}/g)?.length ?? 1
   return [...values, ...hosts, ...(placement?.constraints ?? [])].reduce(
     (sum, text) => sum + count(text),

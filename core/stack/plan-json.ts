@@ -72,7 +72,25 @@ export function parseDeployRequest(
   stack: string,
   networkName: (id: string) => string | undefined,
 ): DeployRequest {
+  const request = parseSentRequest(body, stack)
+  const services = request.services.map((each) => ({
+    ...each,
+    spec: writtenSpec(each.spec, networkName),
+  }))
+  return { ...request, services }
+}
+
+/** Leaves `writtenSpec` to the caller, so that a server can pause between the services. */
+export function parseSentRequest(body: unknown, stack: string): DeployRequest {
   const request = schema.parseAs(requestJson, body)
+  const labelCount = [...request.networks, ...request.files].reduce(
+    (sum, { labels }) => sum + Object.keys(labels).length,
+    0,
+  )
+  if (labelCount > limits.stackLabelsMax) {
+    const text = `the networks, secrets and configs have ${labelCount} labels, but the limit is ${limits.stackLabelsMax}: split the stack`
+    throw new CodedError('bad-request', text)
+  }
   for (const members of [request.services.map(({ spec }) => spec), request.networks]) {
     const names = new Set([''])
     for (const { name, labels } of members) {
@@ -85,10 +103,6 @@ export function parseDeployRequest(
   }
   return {
     ...request,
-    services: request.services.map((each) => ({
-      ...each,
-      spec: writtenSpec(each.spec, networkName),
-    })),
     machine: sanitizeText(request.machine, limits.reasonCharactersMax),
     directory: sanitizeText(request.directory, limits.reasonCharactersMax),
   }

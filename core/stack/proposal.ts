@@ -186,8 +186,10 @@ function isSameContent(a: StackContent, b: StackContent): boolean {
 }
 
 export function storedWarnings(warnings: readonly string[]): readonly string[] {
-  const lines = warnings.map((each) => sanitizeText(each, 2 * limits.reasonCharactersMax))
-  return [...new Set(lines)].slice(0, warningsMax)
+  const lines = new Set<string>()
+  for (const each of warnings)
+    if (lines.size < warningsMax) lines.add(sanitizeText(each, 2 * limits.reasonCharactersMax))
+  return [...lines]
 }
 
 /** Returns a line such as "updated shop_web, removed shop_cache". */

@@ -8,31 +8,34 @@ import { hasOtherImage } from './plan.ts'
 import type { StepJson } from './plan-json.ts'
 import { redactDifferences } from './redacted-differences.ts'
 
-/** Returns at most `countMax` objects, so that the comparison of a large stack ends early. */
-export function revisionDifferences(
+/** Yields at most `countMax` objects, so that the caller can pause, and a large comparison ends early. */
+export function* revisionDifferences(
   before: StackContent,
   after: StackContent,
   countMax: number,
-): readonly StepJson[] {
-  const steps: StepJson[] = []
-  const compare = <Item>(
+): Generator<StepJson> {
+  let count = 0
+  function* compare<Item>(
     Kind: StepJson['Kind'],
     itemsOf: (content: StackContent) => readonly (readonly [name: string, Item])[],
     detailsOf: (old: Item, now: Item) => readonly string[],
-  ): void => {
+  ): Generator<StepJson> {
     const [olds, news] = [new Map(itemsOf(before)), new Map(itemsOf(after))]
     for (const Name of new Set([...news.keys(), ...olds.keys()])) {
-      if (steps.length === countMax) return
+      if (count === countMax) return
       const [old, now] = [olds.get(Name), news.get(Name)]
       if (old === undefined || now === undefined) {
-        steps.push({ Action: old === undefined ? 'create' : 'remove', Kind, Name, Details: [] })
+        count++
+        yield { Action: old === undefined ? 'create' : 'remove', Kind, Name, Details: [] }
         continue
       }
       const Details = old === now ? [] : redactDifferences(detailsOf(old, now))
-      if (Details.length > 0) steps.push({ Action: 'update', Kind, Name, Details })
+      if (Details.length === 0) continue
+      count++
+      yield { Action: 'update', Kind, Name, Details }
     }
   }
-  compare(
+  yield* compare(
     'service',
     ({ services }) => services.map((each) => [each.spec.name, each]),
     (old, now) => [
@@ -40,9 +43,13 @@ export function revisionDifferences(
       ...(isSameService(old.spec, now.spec) ? [] : serviceDifferences(old.spec, now.spec)),
     ],
   )
-  compare('network', ({ networks }) => networks.map((each) => [each.name, each]), differences)
+  yield* compare(
+    'network',
+    ({ networks }) => networks.map((each) => [each.name, each]),
+    differences,
+  )
   for (const kind of ['secret', 'config'] as const) {
-    compare(
+    yield* compare(
       kind,
       ({ files }) =>
         files
@@ -51,5 +58,4 @@ export function revisionDifferences(
       () => ['new content'],
     )
   }
-  return steps
 }

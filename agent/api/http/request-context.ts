@@ -91,6 +91,11 @@ export async function readJson(call: Pick<RequestContext, 'request'>): Promise<u
   return (await readBodyJson(call)).value
 }
 
+/** Works like `readJson`, for a route that takes a few short values and has no schema to bound them. */
+export async function readSettings(call: Pick<RequestContext, 'request'>): Promise<unknown> {
+  return (await readBodyJson(call, limits.settingsBytesMax)).value
+}
+
 /**
  * Works like `readJson`, but also returns the raw bytes so that they can be forwarded to the
  * engine.

@@ -14,7 +14,7 @@ import { hostsOf } from '../../../core/store/hosts.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ControlApi } from '../backend.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { readJson, sendJson, sendWarnings } from '../http/request-context.ts'
+import { readSettings, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
 /** Handles GET /skep/acme. */
@@ -37,7 +37,7 @@ export async function inspectAcme(call: ClusterRequestContext): Promise<void> {
  * `invalid-argument`, or `failed-precondition` if a manager's version is too old.
  */
 export async function updateAcme(call: ClusterRequestContext): Promise<void> {
-  const body = record(await readJson(call))
+  const body = record(await readSettings(call))
   const server = parseServer(body)
   const options = await parseOptions(body, call.api.backend)
   const hasOptions = Object.keys(options).length > 0

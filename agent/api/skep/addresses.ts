@@ -24,7 +24,7 @@ import type { View } from '../../../core/store/view.ts'
 import { systemClock } from '../../base/clock.ts'
 import { checkAddress } from '../../floating/address-check.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { param, readSettings, sendJson, sendNothing } from '../http/request-context.ts'
 import { readKnown } from '../read-view.ts'
 
 /** The numbers of nodes that probe a new address, and that are asked for their current reports. */
@@ -49,7 +49,7 @@ export async function listAddresses(call: ClusterRequestContext): Promise<void> 
 /** Adds an address after the nodes in its subnet have found it to be free. */
 export async function createAddress(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
-  const body = record(await readJson(call))
+  const body = record(await readSettings(call))
   const constraints = body['Constraints'] ?? []
   if (!Array.isArray(constraints) || constraints.some((each) => typeof each !== 'string')) {
     throw new CodedError('bad-request', 'Constraints must be a list of strings')
@@ -74,7 +74,7 @@ export async function removeAddress(call: ClusterRequestContext): Promise<void> 
 
 /** Probes an address on this node's link. */
 export async function checkAddressHere(call: ClusterRequestContext): Promise<void> {
-  const address = formatIp(parseFloatingIp(text(record(await readJson(call))['Address'])))
+  const address = formatIp(parseFloatingIp(text(record(await readSettings(call))['Address'])))
   sendJson(call, 200, await checkHere(call, address))
 }
 

@@ -16,7 +16,7 @@ import { zoneOffset } from '../../base/time-zones.ts'
 import { formatUnlockKey, parseUnlockKey } from '../../storage/keystore.ts'
 import { auditJob } from '../access/job-audit.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { readSettings, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { readAcceptance } from './volume-backups.ts'
 
@@ -40,7 +40,7 @@ export async function showSchedule(call: ClusterRequestContext): Promise<void> {
 /** A field that the request omits keeps its value. */
 export async function setSchedule(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
-  const { Schedule, Target, Keep, Key } = record(await readJson(call))
+  const { Schedule, Target, Keep, Key } = record(await readSettings(call))
   const before = (await backend.read()).cluster()?.stateBackup
   const schedule = text(Schedule) || before?.schedule
   if (schedule === undefined) {

@@ -6,7 +6,7 @@
 import { readHostLabels } from '../../../core/command/domains/host-labels.ts'
 import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { readJson, sendJson, sendWarnings } from '../http/request-context.ts'
+import { readSettings, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { submitWithTerms } from './acme.ts'
 
@@ -43,7 +43,7 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
 }
 
 export async function updateHostLabels(call: ClusterRequestContext): Promise<void> {
-  const body = await readJson(call)
+  const body = await readSettings(call)
   const given = typeof body === 'object' && body !== null && 'Proxy' in body ? body.Proxy : ''
   const command = { type: 'host-labels.set', proxy: readHostLabels(given) } as const
   sendWarnings(call, (await submitWithTerms(call.api.backend, command)).warnings)

@@ -20,7 +20,7 @@ import {
 } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import { type ClusterRequestContext, stackOf, unscoped } from '../cluster-context.ts'
-import { param, readJson, sendJson, sendWarnings } from '../http/request-context.ts'
+import { param, readSettings, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { formatHost, formatWarnings, type HostJson, hasProblem } from './host-json.ts'
 
@@ -103,7 +103,7 @@ export async function showHostRoot(call: ClusterRequestContext): Promise<void> {
  */
 export async function rotateHostRoot(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
-  const { Step: type } = record(await readJson(call))
+  const { Step: type } = record(await readSettings(call))
   if (type === 'finish' || type === 'abort') {
     await backend.submit({ type: 'root.rotate', step: { type } })
   } else if (type === 'begin' || type === 'replace') {

@@ -19,7 +19,7 @@ import {
 } from '../../../core/spec/registry-login.ts'
 import type { ControlApi } from '../backend.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { param, readSettings, sendJson, sendNothing } from '../http/request-context.ts'
 import { pathOf, splitVersion } from '../http/version.ts'
 import type { EngineProxy } from '../proxy/engine.ts'
 import { hasBody } from '../proxy/pass-through.ts'
@@ -53,7 +53,7 @@ function formatLogin({ registry, user, createdAtMs, updatedAtMs }: Login): unkno
  */
 export async function createLogin(call: ClusterRequestContext): Promise<void> {
   const { backend, engine } = call.api
-  const body = await readJson(call)
+  const body = await readSettings(call)
   // This throws on a node that is not a manager, before the registry is contacted.
   backend.stale()
   const { serveraddress: address = '' } = loginFields(body)

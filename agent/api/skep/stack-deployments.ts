@@ -13,13 +13,14 @@ import { proposeRollback } from '../../../core/command/stack/rollback.ts'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import type { Config, Secret } from '../../../core/object/secret.ts'
 import type { RevisionService } from '../../../core/object/stack-revision.ts'
+import { writtenSpec } from '../../../core/spec/same-service.ts'
 import { isChangingStep } from '../../../core/stack/plan.ts'
 import {
   type DeployRequest,
   formatPlan,
   formatStep,
   type PlanJson,
-  parseDeployRequest,
+  parseSentRequest,
   refusalText,
   type StepJson,
   shownSteps,
@@ -125,7 +126,12 @@ async function readRequest(call: ClusterRequestContext): Promise<DeployRequest> 
   const stack = stackParam(call)
   const { value } = await readBodyJson(call, limits.stackBytesMax)
   const view = await call.api.backend.read()
-  return parseDeployRequest(value, stack, (id) => view.get('network', id)?.spec.name)
+  const request = parseSentRequest(value, stack)
+  const services = await mapPaced(call, request.services, (each) => ({
+    ...each,
+    spec: writtenSpec(each.spec, (id) => view.get('network', id)?.spec.name),
+  }))
+  return { ...request, services }
 }
 
 async function readDeployment(call: ClusterRequestContext): Promise<Propose> {

@@ -31,10 +31,11 @@ export async function showHistory(call: ClusterRequestContext): Promise<void> {
   const json = formatHistory(view, history, { shown, hasAuthors: !isRestricted(call) })
   if (!readFlag(call, 'differences')) return sendJson(call, 200, json)
   const contents = history.revisions.map((revision) => contentOf(view, revision))
-  const Revisions = await mapPaced(call, json.Revisions.entries(), ([at, revision]) => {
+  const Revisions = await mapPaced(call, json.Revisions.entries(), async ([at, revision]) => {
     const [before, after] = [contents[at - 1], contents[at]]
     if (before === undefined || after === undefined) return revision
-    const found = revisionDifferences(before, after, differencesMax + 1)
+    const compared = revisionDifferences(before, after, differencesMax + 1)
+    const found = await mapPaced(call, compared, (each) => each)
     const Differences = found.slice(0, differencesMax)
     return { ...revision, Differences, HasMoreDifferences: found.length > differencesMax }
   })

@@ -16,7 +16,7 @@ import { type MoveJson, moveJson, movingGroup } from '../../../core/status/volum
 import { findNode } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { param, readSettings, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
 const progressMsMax = 2_000
@@ -24,7 +24,7 @@ const progressMsMax = 2_000
 export async function startMove(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const name = volumeName(call)
-  const { Node, From = '', Force = false } = record(await readJson(call))
+  const { Node, From = '', Force = false } = record(await readSettings(call))
   if (text(Node) === '' || typeof From !== 'string' || typeof Force !== 'boolean') {
     const message = 'Node must name the destination, From must be a string, and Force a boolean'
     throw new CodedError('bad-request', message)

@@ -92,11 +92,16 @@ t.test('a short request for too much work is refused with the amount and the lim
       [serviceJson(0, { container: { Env: [`A={{if 0}}${'{{1}}'.repeat(99_999)}{{end}}`] } })],
       /too complex/,
     ],
-    [times(2, (at) => serviceJson(at, { labels: { caddy: 'a,'.repeat(30_000) } })), /60000 words/],
+    [times(3, (at) => serviceJson(at, { labels: { caddy: 'a,'.repeat(30_000) } })), /90000 words/],
     [[serviceJson(0, { container: { Dir: 'a'.repeat(20_000) } })], /Dir: has 20000 characters/],
   ] as const
   const site = new Site()
   for (const [Services, message] of rows) t.throws(() => propose(site, { Services }), { message })
+  const Files = times(8_000, (at) => ({
+    Name: `shop_${at}`,
+    Labels: { a: '', b: '', c: '', d: '' },
+  }))
+  t.throws(() => propose(site, { Files }), { message: /32000 labels/ })
 })
 
 t.test('a few services with many replicas are applied in several batches', async (t) => {
