@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { readdirSync, renameSync } from 'node:fs'
+import { readdirSync, readFileSync, renameSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
@@ -12,6 +12,7 @@ import { emptyTables } from '../../../agent/traffic/tables.ts'
 import { openPathSocket } from '../../../net/linux/sockets/descriptor-passing.ts'
 import { closeFd } from '../../../net/native/ffi.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
+import { waitFor } from '../../support/wait.ts'
 
 t.test('a process that exits just as the next agent attaches has not failed', async (t) => {
   const stateDirectory = scratchDirectory(t)
@@ -24,6 +25,10 @@ t.test('a process that exits just as the next agent attaches has not failed', as
   const exited = once(child, 'exit')
   closeFd(fd)
   renameSync(`${socketPath}.traffic.new`, `${socketPath}.traffic.${child.pid}`)
+  // `spawn` can return before the kernel shows the arguments, by which the supervisor knows the process.
+  await waitFor({ what: 'the arguments of the process', timeoutMs: 30_000 }, () =>
+    readFileSync(`/proc/${child.pid}/cmdline`).includes(trafficCommand),
+  )
   const events: string[] = []
   const pauses: Promise<void>[] = []
   const unused = (): never => {
