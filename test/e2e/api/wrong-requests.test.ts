@@ -48,7 +48,8 @@ const patienceMs = 3_000
 const programmingError =
   /internal error|a bug in|(Type|Range|Reference|URI|Assertion)Error|Cannot (read|set|convert|destructure) |is not (a function|iterable)|Invalid (time value|\w+ length)|Maximum call stack|URI malformed|argument .{0,20}must be /
 /** The web UI cannot tell the refusal of a preview from an older agent's refusal of a new route. */
-const roleRefusal = /("problem":|"output","text":)"[^"]*the role \w+ may not|too old to predict/
+const roleRefusal =
+  /("problem":|"refusals":\[|"output","text":)"[^"]*the role \w+ may not|too old to predict/
 
 t.comment(
   `to repeat this run: SEED=${firstSeed} make test FILES=test/e2e/api/wrong-requests.test.ts`,
