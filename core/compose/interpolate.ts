@@ -46,12 +46,19 @@ export function interpolate(
       characters += value.length
       checkExpandedLength(characters)
       if (warning !== undefined) findings.warnings.push({ place, message: `${name}: ${warning}` })
-      for (const variable of missing) if (!unset.has(variable)) unset.set(variable, place)
+      // In "pass$word", the apparent variable is probably the end of a password.
+      const inWords = new Set(isHidden ? text.match(/(?<=\w\$)\w+/g) : [])
+      const named = [...missing].filter((variable) => !inWords.has(variable))
+      if (named.length < missing.size) {
+        const message = `${name}: a $ inside the value begins a variable that is not set; using an empty string. Write $$ for a literal $`
+        findings.warnings.push({ place, message })
+      }
+      for (const variable of named) if (!unset.has(variable)) unset.set(variable, place)
       // The note omits the interpolated value, because it may be a password and errors are often
       // logged.
       const note =
-        missing.size > 0
-          ? notSet([...missing])
+        named.length > 0
+          ? notSet(named)
           : `the file has ${isHidden ? 'a variable' : shortText(text)}`
       if (value !== text) findings.variables.set(name, ` (${note})`)
       return value

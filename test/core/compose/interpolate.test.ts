@@ -66,3 +66,17 @@ t.test(
     ])
   },
 )
+
+t.test('the part of a password behind a $ is not named as a missing variable', async (t) => {
+  const findings = noFindings()
+  const document = {
+    services: { db: { environment: { PASSWORD: 'pass$hush', USER: '$MISSING' } } },
+  }
+  interpolate(document, { env, rulesAt: () => 'swarm' }, findings)
+  const messages = [
+    ...findings.warnings.map(({ message }) => message),
+    ...findings.variables.values(),
+  ]
+  t.match(messages, [/^services\.db\.environment\.PASSWORD: .* Write \$\$/, /^MISSING is not set/])
+  t.notMatch(messages.join(), 'hush')
+})
