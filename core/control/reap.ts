@@ -4,6 +4,7 @@
 
 import { holdsAddresses, tasksToInheritFrom } from '../allocate/addresses.ts'
 import type { ServiceId } from '../base/id.ts'
+import { hasLongGrace } from '../object/lease.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
@@ -72,10 +73,12 @@ function isCounted(service: Service | undefined, task: Task): boolean {
 /**
  * Reports whether it is certain that no node is running the task. This is the case if the task has
  * finished, if it was never scheduled, or if its node was removed. A task that might still run on
- * an unreachable node is kept, so that its network addresses stay reserved.
+ * an unreachable node is kept, so that its network addresses stay reserved, and so that `status` can
+ * name its container if that is slow to stop.
  */
 function isGone(view: View, task: Task): boolean {
-  if (task.networks.length > 0 && holdsAddresses(view, task)) return false
+  const isSlow = task.status.state === 'orphaned' && hasLongGrace(task)
+  if ((task.networks.length > 0 || isSlow) && holdsAddresses(view, task)) return false
   const isPlaced =
     task.status.state !== 'pending' &&
     task.nodeId !== undefined &&

@@ -17,7 +17,7 @@
 // restart's grace period (agent-restart.ts). The lease therefore lasts until that period ends or
 // the new agent asks for a session, from which point the usual grace period applies again.
 
-import { nsPerMs } from '../base/time.ts'
+import { minuteMs, nsPerMs } from '../base/time.ts'
 import { defaultStopGraceNs } from './defaults.ts'
 import type { Labels } from './meta.ts'
 import type { Task } from './task.ts'
@@ -43,6 +43,11 @@ export function isLeased(of: { readonly serviceLabels: Labels }): boolean {
 /** Returns how long the task's container may take to stop, in milliseconds. */
 export function stopGraceMsOf({ spec }: Pick<Task, 'spec'>): number {
   return (spec.container.stopGraceNs ?? defaultStopGraceNs) / nsPerMs
+}
+
+/** Reports whether the task may take so long to stop that an operator must be able to find it. */
+export function hasLongGrace(task: Pick<Task, 'spec'>): boolean {
+  return stopGraceMsOf(task) > minuteMs
 }
 
 /**

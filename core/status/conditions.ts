@@ -27,6 +27,7 @@ import { findMemberConditions } from './member-conditions.ts'
 import { findNetworkConditions } from './network-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findReachConditions } from './reach-conditions.ts'
+import { findRemovedTaskNotes } from './removed-tasks.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findSocketConditions } from './socket-conditions.ts'
 import { findSourceConditions } from './source-conditions.ts'
@@ -79,6 +80,7 @@ const finders: readonly Finder[] = [
   { area: 'volumes', kinds: ['volume'], find: findVolumeConditions },
   { area: 'mounts', kinds: ['volume'], find: findStorageConditions },
   { area: 'storage labels', kinds: ['volume'], find: findUnprotectedConditions },
+  { area: 'removed services', kinds: [], find: findRemovedTaskNotes },
   { area: 'labels', kinds: [], find: findLabelNotes },
   {
     area: 'volume copies and backups',

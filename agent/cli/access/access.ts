@@ -136,7 +136,7 @@ function describeRemains(name: string, removed: RemovedKeyJson | undefined): rea
   if (lines.length === 0) return []
   return [
     ...lines,
-    `If the key was leaked, run "agent stack rm ${Stack}", which keeps the volumes, and deploy the stack with new secrets. Read docs/security.md first.`,
+    `If the key was leaked, run "agent stack rm --detach=false ${Stack}", which keeps the volumes, and deploy the stack with new secrets. Read docs/security.md first.`,
   ]
 }
 

@@ -3,12 +3,12 @@
 
 import { startGroups } from '../../../core/stack/order.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
-import type { NetworkJson, ObjectJson, ServiceJson } from '../api-json.ts'
+import type { NetworkJson, NodeJson, ObjectJson, ServiceJson, TaskJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { attempt, type CommandContext, messageOf, throwAll } from '../command.ts'
-import { writeLine } from '../messages.ts'
+import { writeLine, writeWarning } from '../messages.ts'
 import { compareText } from '../output/natural-order.ts'
-import { waitUntilStopped } from '../tasks/stop-wait.ts'
+import { hasEnded, waitUntilStopped } from '../tasks/stop-wait.ts'
 import { shouldWait } from '../wait-limit.ts'
 import { warnOfServiceName } from './project-names.ts'
 import { checkStackName, sourcePath, sourcesByStack, stackFilter } from './stack-list.ts'
@@ -59,7 +59,13 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
       if (!flags.isSet('compose-file')) await warnOfServiceName(context, stack)
       continue
     }
+    // The removal deletes the tasks of lost nodes. It must not fail for the sake of a warning.
+    const lost = await findLostNodes(api, stack).catch(() => [])
     const isWhole = await removeAll({ api, io }, all)
+    if (lost.length > 0) {
+      const text = `Containers of stack ${stack} may keep running until these nodes reconnect: ${lost.join(', ')}.`
+      writeWarning(io, text)
+    }
     if (!isWhole) errors.push(`failed to remove some resources from stack: ${stack}`)
     else removed.push(stack)
   }
@@ -71,6 +77,18 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
   throwAll(errors.map((error) => (kept === '' ? error : `${error}.${kept}`)))
   await data?.deleteVolumes(context, volumes)
   return undefined
+}
+
+/** Returns the names of the nodes that are down and may still run tasks of the stack. */
+async function findLostNodes(api: ApiClient, stack: string): Promise<readonly string[]> {
+  const nodes = await api.get<readonly NodeJson[]>('/nodes')
+  const down = nodes.filter(({ Status }) => Status?.State === 'down')
+  if (down.length === 0) return []
+  const query = { filters: formatFilters(stackFilter(stack)) }
+  const tasks = await api.get<readonly TaskJson[]>('/tasks', { query })
+  const open = tasks.filter((task) => !hasEnded(task) || task.Status?.State === 'orphaned')
+  const ids = new Set(open.map(({ NodeID }) => NodeID))
+  return down.flatMap(({ ID, Description }) => (ids.has(ID) ? (Description?.Hostname ?? ID) : []))
 }
 
 /** A service, network, secret or config that is to be removed. */

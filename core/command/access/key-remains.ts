@@ -41,7 +41,8 @@ export function remainsOf(view: View, { rights, createdAtMs }: AccessKey): reado
   // The author of a service chooses how long its tasks may take to stop.
   const tasks = view.all('task').flatMap((task): readonly RemainJson[] => {
     const { id, nodeId, serviceName: name, serviceLabels: labels } = task
-    if (nodeId === undefined || isEnded(task.status.state)) return []
+    const { state } = task.status
+    if (nodeId === undefined || (isEnded(state) && state !== 'orphaned')) return []
     if (view.get('service', task.serviceId) || !isReached({ name, labels }, task.updatedAtMs))
       return []
     const Node = nodeName(view.get('node', nodeId) ?? { id: nodeId })

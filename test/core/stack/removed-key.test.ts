@@ -78,3 +78,28 @@ t.test('a rollback says when it may restore the work of a removed key', async (t
     [false, true, true],
   )
 })
+
+t.test('a slow container of a removed service stays listed while its node is away', async (t) => {
+  const site = new SharedSite()
+  const [container, placement] = [{ stopGraceNs: 3_600e9 }, { constraints: ['node.hostname==w1'] }]
+  const id = create(
+    site.cluster,
+    specOf('web', { image: 'busy:900000', container, task: { placement } }),
+  )
+  const seen = () => [
+    remains(site, 'shop'),
+    site.notes().filter((each) => /removed service/.test(each)),
+  ]
+  site.run(10).cluster.cut('w1')
+  site.run(600).cluster.submit({ type: 'service.remove', id })
+  site.run(60)
+  t.match(seen(), [
+    ['stopping task shop_web'],
+    [/on w1, .* after the node returns.* kill shop_web\.1\./],
+  ])
+  site.cluster.repair('w1')
+  site.run(60)
+  t.match(seen(), [['stopping task shop_web'], [/may take 1h0m0s to stop\. /]])
+  site.run(1_000)
+  t.strictSame(seen(), [[], []])
+})

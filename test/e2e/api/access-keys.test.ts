@@ -237,8 +237,9 @@ t.test('the documented response to a leak ends everything that the key has start
     { what: 'one container', timeoutMs: 60_000 },
     async () => (await containers()).length === 1,
   )
-  t.match(await cluster.must(0, 'stack', 'ps', 'wiki'), / n1 +Remove +Running/)
-  await cluster.must(0, 'container', 'kill', ...(await containers()))
+  const { stdout: status } = await cluster.cli(0, 'status')
+  const [kill = ''] = /container kill wiki_slow\S+/.exec(status) ?? []
+  await cluster.must(0, ...kill.split(' '))
   await removal
   await cluster.must(0, ...deployAgain)
   t.strictSame(

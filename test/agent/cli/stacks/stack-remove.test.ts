@@ -1,0 +1,27 @@
+// Tests what `stack rm` says about nodes that cannot stop their containers.
+
+import t from 'tap'
+import { startApiServer } from '../support/api-server.ts'
+import { run } from '../support/memory-io.ts'
+
+t.test('the removal of a stack names the lost nodes that may still run it', async (t) => {
+  const rows = [
+    ['n1', 'ready', 'running'],
+    ['n2', 'down', 'orphaned'],
+    ['n3', 'down', 'shutdown'],
+  ]
+  const server = await startApiServer({
+    'GET /nodes': () => ({ body: rows.map(([ID, State]) => ({ ID, Status: { State } })) }),
+    'GET /tasks': () => ({
+      body: rows.map(([NodeID, , State]) => ({ NodeID, Status: { State } })),
+    }),
+    'GET /services': () => ({ body: [{ ID: 'web', Spec: { Name: 'shop_web' } }] }),
+    'GET /': () => ({ body: [] }),
+    'DELETE /': () => ({ status: 204 }),
+  })
+  t.teardown(server.close)
+  t.has(await run(['-H', server.host, 'stack', 'rm', 'shop']), {
+    exitCode: 0,
+    err: 'WARNING: Containers of stack shop may keep running until these nodes reconnect: n2.\n',
+  })
+})
