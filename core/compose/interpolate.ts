@@ -27,6 +27,12 @@ export interface Interpolation {
 }
 
 /**
+ * Matches what follows a `$` in a password such as "x!$aB3" or "x$AB3". A real variable almost always has
+ * braces, or is in upper case and has an underscore or begins a word.
+ */
+const passwordEnds = /(?<=\$)[A-Z\d_]*[a-z]\w*|(?<=[^\s=:/"']\$)[A-Z\d]+\b/g
+
+/**
  * Returns the document with all variables replaced. A value that cannot be interpolated is left
  * unchanged and reported in `findings`.
  */
@@ -46,8 +52,7 @@ export function interpolate(
       characters += value.length
       checkExpandedLength(characters)
       if (warning !== undefined) findings.warnings.push({ place, message: `${name}: ${warning}` })
-      // In "pass$word", the apparent variable is probably the end of a password.
-      const inWords = new Set(isHidden ? text.match(/(?<=\w\$)\w+/g) : [])
+      const inWords = new Set(isHidden ? text.match(passwordEnds) : [])
       const named = [...missing].filter((variable) => !inWords.has(variable))
       if (named.length < missing.size) {
         const message = `${name}: a $ inside the value begins a variable that is not set; using an empty string. Write $$ for a literal $`

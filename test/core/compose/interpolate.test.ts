@@ -70,7 +70,7 @@ t.test(
 t.test('the part of a password behind a $ is not named as a missing variable', async (t) => {
   const findings = noFindings()
   const document = {
-    services: { db: { environment: { PASSWORD: 'pass$hush', USER: '$MISSING' } } },
+    services: { db: { environment: { PASSWORD: '$hush1!$hush2=$Xhush#$HUSH', USER: '$MISSING' } } },
   }
   interpolate(document, { env, rulesAt: () => 'swarm' }, findings)
   const messages = [
@@ -78,5 +78,5 @@ t.test('the part of a password behind a $ is not named as a missing variable', a
     ...findings.variables.values(),
   ]
   t.match(messages, [/^services\.db\.environment\.PASSWORD: .* Write \$\$/, /^MISSING is not set/])
-  t.notMatch(messages.join(), 'hush')
+  t.notMatch(messages.join(), /hush/i)
 })
