@@ -96,10 +96,8 @@ export type Limit = Extract<keyof typeof limits, `${string}Max`>
 
 function checkCount(path: Path, count: number, limit: Limit): void {
   if (count <= limits[limit]) return
-  throw badField(
-    path,
-    `has ${count} items, but the limit is ${limits[limit]}: remove some, or split the service or stack`,
-  )
+  const remedy = limit.startsWith('stack') ? 'split the stack' : 'remove some'
+  throw badField(path, `has ${count} items, but the limit is ${limits[limit]}: ${remedy}`)
 }
 
 /** Returns a codec for a string whose length has the given limit. */
