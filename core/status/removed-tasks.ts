@@ -11,8 +11,9 @@ import type { FoundCondition } from './condition.ts'
 export function findRemovedTaskNotes(view: View): readonly FoundCondition[] {
   return view.all('task').flatMap((task) => {
     if (!hasLongGrace(task) || view.get('service', task.serviceId) !== undefined) return []
-    const [node, isLost] = [view.get('node', task.nodeId ?? ''), task.status.state === 'orphaned']
-    if (node === undefined || !(isLost || isStarted(task))) return []
+    const node = view.get('node', task.nodeId ?? '')
+    if (node === undefined || !(task.status.state === 'orphaned' || isStarted(task))) return []
+    const isLost = node.status.state === 'down'
     const grace = formatDuration(task.spec.container.stopGraceNs ?? 0)
     return {
       id: `service:${task.id}`,

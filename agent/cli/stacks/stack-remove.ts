@@ -40,6 +40,7 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
   const volumes = (await data?.confirmVolumes(context)) ?? []
   const errors: string[] = []
   const removed: string[] = []
+  const lost = new Set<string>()
   const sources = await sourcesByStack(api)
   for (const stack of args) {
     // Otherwise the next commit would create the stack again.
@@ -47,6 +48,8 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
       await attempt(`failed to unfollow stack ${stack}`, () => api.delete(sourcePath(stack)))
       writeLine(io.stdout, `Stack ${stack} no longer follows its source`)
     }
+    // This comes first, because the removal deletes the tasks of lost nodes.
+    await warnOfLostNodes(context, stack, lost)
     const { services, networks, secrets, configs } = await stackObjects(api, stack)
     const all = [
       ...dependentsFirst(services),
@@ -59,36 +62,52 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
       if (!flags.isSet('compose-file')) await warnOfServiceName(context, stack)
       continue
     }
-    // The removal deletes the tasks of lost nodes. It must not fail for the sake of a warning.
-    const lost = await findLostNodes(api, stack).catch(() => [])
     const isWhole = await removeAll({ api, io }, all)
-    if (lost.length > 0) {
-      const text = `Containers of stack ${stack} may keep running until these nodes reconnect: ${lost.join(', ')}.`
-      writeWarning(io, text)
-    }
     if (!isWhole) errors.push(`failed to remove some resources from stack: ${stack}`)
     else removed.push(stack)
   }
   const kept = volumes.length > 0 ? ' Its volumes were not deleted.' : ''
   for (const stack of volumes.length > 0 || shouldWait(context) ? removed : []) {
     const continuing = `The removal of stack ${stack} continues in the background.${kept}`
-    await waitUntilStopped(context, { filters: stackFilter(stack), isQuiet: true, continuing })
+    await waitUntilStopped(context, {
+      filters: stackFilter(stack),
+      // A node can be lost during the wait. Volumes are deleted only after all tasks have ended.
+      onWaiting: () => warnOfLostNodes(context, stack, lost),
+      isAwaited: ({ ID }) => volumes.length > 0 || !lost.has(ID),
+      isQuiet: true,
+      continuing,
+    })
   }
   throwAll(errors.map((error) => (kept === '' ? error : `${error}.${kept}`)))
   await data?.deleteVolumes(context, volumes)
   return undefined
 }
 
-/** Returns the names of the nodes that are down and may still run tasks of the stack. */
-async function findLostNodes(api: ApiClient, stack: string): Promise<readonly string[]> {
-  const nodes = await api.get<readonly NodeJson[]>('/nodes')
-  const down = nodes.filter(({ Status }) => Status?.State === 'down')
-  if (down.length === 0) return []
+/** Names the nodes that are down and may still run tasks of the stack. Adds those tasks to `known`. */
+async function warnOfLostNodes(
+  { api, io }: CommandContext,
+  stack: string,
+  known: Set<string>,
+): Promise<void> {
+  // The removal must not fail for the sake of a warning.
+  const nodes = await api.get<readonly NodeJson[]>('/nodes').catch(() => [])
+  const down = new Map(
+    nodes
+      .filter(({ Status }) => Status?.State === 'down')
+      .map(({ ID, Description }) => [ID, Description?.Hostname ?? ID]),
+  )
+  if (down.size === 0) return
   const query = { filters: formatFilters(stackFilter(stack)) }
-  const tasks = await api.get<readonly TaskJson[]>('/tasks', { query })
-  const open = tasks.filter((task) => !hasEnded(task) || task.Status?.State === 'orphaned')
-  const ids = new Set(open.map(({ NodeID }) => NodeID))
-  return down.flatMap(({ ID, Description }) => (ids.has(ID) ? (Description?.Hostname ?? ID) : []))
+  const tasks = (await api.get<readonly TaskJson[]>('/tasks', { query }))
+    .filter(({ ID, NodeID = '' }) => down.has(NodeID) && !known.has(ID))
+    .filter((task) => !hasEnded(task) || task.Status?.State === 'orphaned')
+  for (const { ID } of tasks) known.add(ID)
+  const names = [...new Set(tasks.map(({ NodeID = '' }) => down.get(NodeID)))].join(', ')
+  if (names !== '')
+    writeWarning(
+      io,
+      `Containers of stack ${stack} may keep running until these nodes reconnect: ${names}.`,
+    )
 }
 
 /** A service, network, secret or config that is to be removed. */
