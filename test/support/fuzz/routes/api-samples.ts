@@ -209,6 +209,8 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
     ...stack,
     query: { path: `${projectData}/a`, node: '$node' },
     body: archive,
+    // The copy is flushed together with all other writes to its file system.
+    isSlow: true,
   },
   'POST /skep/stacks/{name}/files/digests': { ...stack, body: { Path: projectData, Files: ['a'] } },
   'GET /skep/stacks/{name}/recipient': { ...stack, needs: ['$recipient'], isSlow: true },
