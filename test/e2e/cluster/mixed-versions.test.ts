@@ -87,6 +87,13 @@ async function useVolumes(t: Test, name: string): Promise<void> {
   }
 }
 
+/** A manager votes as soon as it has stored a snapshot, and reads that snapshot afterwards. */
+async function awaitSnapshot(place: number): Promise<void> {
+  await waitFor({ what: `a snapshot on n${place + 1}`, timeoutMs: 60_000 }, () =>
+    cluster.agent(place).log().includes('snapshot.read'),
+  )
+}
+
 async function useReleasedLeader(t: Test): Promise<void> {
   const versions = ['released', 'present', 'present', 'released'] as const
   await Promise.all(versions.map((version, place) => cluster.put(place, version)))
@@ -101,7 +108,7 @@ async function useReleasedLeader(t: Test): Promise<void> {
   const token = await cluster.must(0, 'token', 'manager', '-q')
   for (const place of [1, 2]) {
     await cluster.must(place, 'join', token)
-    t.match(cluster.agent(place).log(), 'snapshot.read', 'the manager received a snapshot')
+    await awaitSnapshot(place)
   }
   await cluster.must(3, 'join', await cluster.must(1, 'token', 'worker', '-q'))
   await work(t, 'first', 8081)
@@ -165,7 +172,7 @@ async function useNewerLeader(t: Test): Promise<void> {
   await cluster.awaitManager('n1', undefined, 1)
   await cluster.must(1, 'node', 'promote', 'n1')
   await cluster.awaitManager('n1', 'reachable', 0)
-  t.match(cluster.agent(0).log(), 'snapshot.read', 'the manager received a snapshot')
+  await awaitSnapshot(0)
   await work(t, 'second', 8082)
 }
 
