@@ -366,19 +366,16 @@ esac; done
     [...String(execFileSync('nft', ['list', 'table', 'inet', 'firewalld'])).matchAll(/"(.+?)"/g)]
       .map(([, name = '']) => name)
       .sort()
-  const awaitNames = (wanted: readonly string[]): Promise<true> =>
-    waitFor({ what: `trusted interfaces ${wanted.join()}`, timeoutMs: 10_000 }, () => {
-      return names().join() === wanted.join() || undefined
-    })
   t.equal(firewalld.trust(['skep0']), false)
   t.equal(firewalld.trust(['sk-1', 'skep0']), true, 'a change is already in progress')
-  await awaitNames(['sk-1', 'skep0'])
-  await waitFor({ what: 'end of the change', timeoutMs: 10_000 }, () =>
-    firewalld.trust(['sk-1', 'skep0']),
-  )
+  await firewalld.settled()
+  t.same(names(), ['sk-1', 'skep0'])
+  t.equal(firewalld.trust(['sk-1', 'skep0']), true)
   // A new agent finds the leftover interfaces by their names.
-  t.equal(new Firewalld().trust([]), false)
-  await awaitNames([])
+  const restarted = new Firewalld()
+  t.equal(restarted.trust([]), false)
+  await restarted.settled()
+  t.same(names(), [])
   // The bridge of a local network is named like one of Docker's.
   const [first, next] = [new Firewalld(), new Firewalld()]
   first.trust(['br-0123456789ab'])
