@@ -171,13 +171,16 @@ t.test('both CLIs print the same output on every manager', async (t) => {
   ]
   for (const index of [0, 1, 2]) {
     for (const words of index === 1 ? questions : questions.slice(0, 1)) {
-      // The age of a task may change between the two commands, so the comparison is retried.
-      await waitFor({ what: `equal ${words.join(' ')}`, timeoutMs: 20_000 }, async () => {
-        const [ours, theirs] = [
-          await cluster.must(index, ...words),
+      // With five tasks, some age almost always changes between two slow commands. Its digits are ignored,
+      // and the comparison is retried because its width can change too.
+      let outputs: readonly string[] = []
+      const describe = (): string => outputs.join('\n\n')
+      await waitFor({ what: `equal ${words.join(' ')}`, timeoutMs: 20_000, describe }, async () => {
+        outputs = [
+          withoutAgentOnlyOutput(await cluster.must(index, ...words)),
           await dockerAt(index, ...words),
-        ]
-        return withoutAgentOnlyOutput(ours) === theirs ? true : undefined
+        ].map((text) => text.replace(/\d(?=\d* seconds ago)/g, '0'))
+        return outputs[0] === outputs[1]
       })
     }
   }
