@@ -42,14 +42,10 @@ t.jobs = cases.length
 for (const { name, port, replicas } of cases) {
   t.test(`each of ${replicas} tasks shuts down cleanly although a client is busy`, async (t) => {
     const logs = (): Promise<string> => agent.mustCli('service', 'logs', '--raw', name)
-    const client = host.run([
-      'curl',
-      '--silent',
-      '--http0.9',
-      '--output',
-      '/dev/null',
-      `http://127.0.0.1:${port}`,
-    ])
+    // Without a monitoring period, the creation can finish before the port or the program listens.
+    const curl = `curl -s --http0.9 -o /dev/null -w '%{size_download}' http://127.0.0.1:${port}`
+    const script = `for _ in $(seq 300); do [ "$(${curl})" = 0 ] || break; sleep 0.2; done`
+    const client = host.run(['sh', '-c', script])
     await waitFor({ what: 'the client', timeoutMs: 60_000 }, async () =>
       (await logs()).includes('connected'),
     )
