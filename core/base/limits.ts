@@ -106,13 +106,13 @@ export const limits = {
    * The maximum size of a stack's request, and its numbers of services and networks. The leader plans a
    * whole stack without a pause, and a manager with 512 MB must hold several of its revisions.
    */
-  stackBytesMax: 16 * 1024 * 1024,
+  stackBytesMax: 8 * 1024 * 1024,
   stackServicesMax: 2_000,
   stackNetworksMax: 1_000,
   /** The labels of all networks, secrets and configs of a stack. Each is checked for typing errors. */
   stackLabelsMax: 30_000,
   /** The limits on the sum of all tasks of a service or stack. See core/spec/workload.ts. */
-  workloadBytesMax: 32 * 1024 * 1024,
+  workloadBytesMax: 16 * 1024 * 1024,
   workloadValuesMax: 1_000_000,
   workloadAttachmentsMax: 20_000,
   workloadTemplateStepsMax: 250_000,

@@ -277,7 +277,8 @@ export function isUnschedulable(pass: ControlPass, task: Task): boolean {
 
 /** One pass creates at most this fraction of the work of the largest service. */
 const passShareMax = 0.2
-const passPauseMs = 20
+/** The time between the starts of two such passes. It must exceed the duration of a pass. */
+const passPauseMs = 1_000
 
 /** Returns how many of the wanted tasks this pass creates, and requests another pass for the others. */
 export function affordableCount(pass: ControlPass, { spec }: Service, wanted: number): number {

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Agent, agentCommand, startAgent } from '../support/agent.ts'
 import { openLab } from '../support/lab.ts'
-import { largeStacks, times } from '../support/large-stacks.ts'
+import { largeStacks, serviceJson, times } from '../support/large-stacks.ts'
 import { request } from '../support/unix-http.ts'
 import { waitFor } from '../support/wait.ts'
 import { type Measurement, printMeasurements } from './support/measurements.ts'
@@ -93,9 +93,22 @@ await withManager('requests of keys', async (agent, measure) => {
   }
   const largest = largeStacks['services with large variables']
   const send = sender(read, 'plan', JSON.stringify(largest?.build(largest.countMax, 1)))
-  await measure('10 plans of 16 MB at once', async () => [
+  await measure('10 plans of 8 MB concurrently', async () => [
     ...new Set(await Promise.all(times(10, send))),
   ])
+})
+
+await withManager('a full history of the largest revisions', async (agent, measure) => {
+  for (let version = 1; version <= 12; version++) {
+    const Services = times(100, (at) =>
+      serviceJson(at, { container: { Env: [`A=${version} ${at} ${'x'.repeat(83_000)}`] } }),
+    )
+    await measure(
+      `revision ${version}`,
+      sender(agent.socket, 'deploy', JSON.stringify({ Services })),
+    )
+    await agent.request({ path: '/services' }).catch(() => undefined)
+  }
 })
 
 for (const [name, { countMax, build }] of Object.entries(largeStacks)) {

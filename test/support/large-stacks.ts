@@ -77,10 +77,10 @@ const most = limits.stackServicesMax
 export const largeStacks: Readonly<Record<string, LargeStack>> = {
   'plain services': services(most, (_, version) => ({ container: { Image: `good:${version}` } })),
   'services with 100 variables': services(most, (at, version) => ({
-    container: { Env: times(100, (n) => `VARIABLE_${n}=value ${version} of service ${at}`) },
+    container: { Env: times(100, (n) => `VARIABLE_${n}=value ${version} of ${at}`) },
   })),
   'services with large variables': services(most, (at, version) => ({
-    container: { Env: [`A=${version} ${at} ${'x'.repeat(8_000)}`] },
+    container: { Env: [`A=${version} ${at} ${'x'.repeat(3_900)}`] },
   })),
   'services that pass on volumes': services(most, (at, version) => ({
     container: { Mounts: [volume(`v${at + version}`)] },

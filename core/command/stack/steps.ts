@@ -49,6 +49,8 @@ import { createService, removeService, serviceOf, updateService } from '../servi
 
 /** One log entry has at most this many steps, so that a large stack never keeps the leader busy. */
 const batchStepsMax = 100
+/** Each batch plans the whole stack again. Beyond this many steps, that leaves time for only half a batch. */
+const longPlanSteps = 1_200
 /** The controllers and Raft need the rest of an entry's 4 MiB. */
 const batchBytesMax = 2 * 1024 * 1024
 /** One log entry causes at most this fraction of the work of the largest stack. */
@@ -75,11 +77,12 @@ export function nextBatch(view: View, { steps: all }: StackPlan, cursor: number)
   const open = all.filter(
     (step) => step.type !== 'service' || (step.index >= cursor && step.action !== 'keep'),
   )
+  const stepsMax = all.length > longPlanSteps ? batchStepsMax / 2 : batchStepsMax
   let [sizeBytes, share] = [0, 0]
   const count = open.findIndex((step, at) => {
     sizeBytes += sizeOf(view, step)
     share += shareOf(step)
-    return at >= batchStepsMax || (at > 0 && (sizeBytes > batchBytesMax || share > batchShareMax))
+    return at >= stepsMax || (at > 0 && (sizeBytes > batchBytesMax || share > batchShareMax))
   })
   const next = open[count]
   if (next === undefined) return { steps: open }

@@ -132,7 +132,7 @@ t.test('hundreds of services can be created concurrently, listed and inspected',
 t.test('a client that sends its whole body before it reads receives the refusal', async (t) => {
   const rows = [
     [1_300_000, /^HTTP\/1\.1 400 .*"Files has more than the limit of 10000 items/s],
-    [6_000_000, /^HTTP\/1\.1 413 .*18000014 bytes, which is over the limit of 16777216/s],
+    [6_000_000, /^HTTP\/1\.1 413 .*18000014 bytes, which is over the limit of 8388608/s],
   ] as const
   for (const [count, refusal] of rows) {
     const body = `{"Files":[${'{},'.repeat(count)}{}]}`

@@ -111,6 +111,8 @@ t.test('a few services with many replicas are applied in several batches', async
     return nextBatch(site.cluster.view, plan, 0).steps.length
   }
   t.same([batchOf(50), batchOf(400), batchOf(1_000)], [10, 2, 1])
+  const { plan } = propose(site, { Services: times(limits.stackServicesMax, serviceJson) })
+  t.equal(nextBatch(site.cluster.view, plan, 0).steps.length, 50, 'a long plan has short batches')
 })
 
 t.test('the largest service gets its tasks in several passes, and can be removed', async (t) => {
@@ -121,7 +123,7 @@ t.test('the largest service gets its tasks in several passes, and can be removed
     propose(site, { Services: [serviceJson(0, { replicas: 100, container, task: nowhere })] }),
   )
   t.ok(taskCount() < 50, `${taskCount()} tasks at first`)
-  site.run(1)
+  site.run(6)
   t.equal(taskCount(), 100)
   site.cluster.submit({ type: 'service.remove', id: site.service('s0').id })
   site.run(1)
