@@ -43,8 +43,8 @@ async function withManager(
       const startMs = performance.now()
       const what = `${name} (${await work().catch(String)})`
       const seconds = (performance.now() - startMs) / 1000
-      // The controllers may still be working.
-      await sleep(1_000)
+      // The controllers may still be working. They create many replicas over several seconds.
+      await sleep(title.startsWith('replicas') ? 6_000 : 1_000)
       isDone = true
       await pings
       clearInterval(sampler)

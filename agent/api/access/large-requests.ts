@@ -1,5 +1,5 @@
 // Lets the large requests of one key take turns. Each request fits into a small manager's memory, but a
-// key could otherwise send any number of them at once. Other keys and small requests never wait.
+// key could otherwise send any number of them concurrently. Other keys and small requests never wait.
 
 import { createKeyedQueue } from '../../../net/base/keyed-queue.ts'
 import type { FoundRoute } from '../http/router.ts'

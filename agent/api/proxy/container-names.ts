@@ -38,7 +38,7 @@ export async function resolveContainerName(
   if (named.length === 0) return
   const { Id, Name } = (await inspectLocal(engine, name)) ?? {}
   const reference = text(Name).slice(1)
-  // These routes ask for a container, so a service of the same name is no rival of its real name.
+  // These routes ask for a container, so a service of the same name does not compete with its real name.
   if (reference === name) return
   const match = matchId(name, text(Id))
   const local: readonly Rival[] =

@@ -49,7 +49,7 @@ export function restorableOf(revision: Revision, scope: ContentScope): Restorabl
 function removedKeyWarnings(revision: Revision, { view, stack }: ContentScope): readonly string[] {
   const { number, origin, atMs } = revision
   const earlier = historyOf(view, stack)?.revisions.findLast((each) => each.number < number)
-  // What was found running may come from any key that could change the stack since the earlier revision.
+  // A revision of the running services may come from any key that could change the stack since the earlier revision.
   const authors =
     origin.type === 'running'
       ? keysBetween(view, earlier?.atMs ?? -Infinity, atMs).filter(({ rights }) =>
