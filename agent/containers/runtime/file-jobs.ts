@@ -47,6 +47,8 @@ export interface FileJobOptions {
   readonly onFound?: (stat: string, output: Readable) => Promise<void>
 }
 
+const pathTooLong = 'a path is too long: use at most 255 bytes for a name, and 4095 for a path'
+
 /** Runs a job to its end. Throws the job's error with its `code`, or `unavailable`. */
 export async function runFileJob(job: FileJob, options: FileJobOptions): Promise<void> {
   const { signal, rootFd, input, onFound } = options
@@ -60,6 +62,7 @@ export async function runFileJob(job: FileJob, options: FileJobOptions): Promise
       if (report.type === 'done') return
       if (report.type === 'found') await present(onFound, 'a receiver')(report.stat, child.output)
       else if (report.type === 'coded-error') throw new CodedError(report.code, report.message)
+      else if (report.code === 'ENAMETOOLONG') throw new CodedError('bad-request', pathTooLong)
       else throw Object.assign(new Error(report.message), { code: report.code })
     }
     throw new CodedError('unavailable', 'the process that copies the files was killed')
