@@ -140,7 +140,9 @@ async function runVisit(t: Test, visit: Visit): Promise<readonly Reply[]> {
     if (isValid) fail(checkSample(visit, reply))
     // The web UI may report another problem, such as an unknown name, before it checks the role.
     const isServed = isSuccess(reply) && !/"problem":"|"refusals":\["/.test(reply.text)
-    if (isServed && !isAllowed) fail('the request has succeeded without the role')
+    // An empty name selects the route of the list, which has its own role and its own visit.
+    const isList = route.endsWith('}') && /\/(\?|$)/.test(request.path)
+    if (isServed && !isAllowed && !isList) fail('the request has succeeded without the role')
     if (!isSuccess(reply) && programmingError.test(reply.text)) fail('the response reports a bug')
     if (reply.status === 502) fail('the server has sent no valid response')
     if (reply.status === 202) await awaitRestart(reply)
