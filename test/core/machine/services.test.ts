@@ -501,6 +501,8 @@ t.test('tasks that do not fit in one log entry are created in several entries', 
   const container = { image: 'good', env: [`TEXT=${'x'.repeat(30_000)}`] }
   const id = create(cluster, spec('large', 'good', 200, { task: { container } }))
   cluster.advance(100)
+  t.ok(cluster.view.tasksOfService(id).length < 200, 'the leader pauses between the entries')
+  cluster.advance(1_000)
   t.equal(cluster.view.tasksOfService(id).length, 200)
 })
 
