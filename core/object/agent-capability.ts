@@ -87,6 +87,8 @@ export const agentCapabilities = {
   'volume-copies': plugin,
   /** Only the built-in runtime announces this, because Docker has always had volume options. */
   'volume-options': plugin,
+  /** The node keeps the copy of a volume when its group is extended, merged or split. */
+  'volume-regrouping': plugin,
   /** As a manager, the node serves the web UI and keeps services from claiming its domain. */
   'web-ui': plugin,
 

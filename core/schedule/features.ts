@@ -54,6 +54,14 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'volume-regrouping',
+    label: 'copies that outlast changes to other volumes',
+    key: 'volumes',
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'data-identity',
     label: 'the identity of data',
     key: 'volumes',

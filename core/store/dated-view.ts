@@ -147,7 +147,10 @@ function groupWithTimes(group: VolumeGroup, convert: Convert): VolumeGroup {
   })
   return {
     ...converted(group, ['failoverSinceMs'], convert),
-    copies: group.copies.map((copy) => converted(copy, ['cutAtMs'], convert)),
+    copies: group.copies.map((copy) => ({
+      ...converted(copy, ['cutAtMs', 'finalAtMs', 'drainedAtMs'], convert),
+      ...defined({ cuts: copy.cuts?.map((cut) => converted(cut, ['cutAtMs'], convert)) }),
+    })),
     ...(move && { move: converted(move, ['startedAtMs'], convert) }),
     ...(lastMove && { lastMove: converted(lastMove, ['atMs'], convert) }),
     backups: group.backups.map(dated),

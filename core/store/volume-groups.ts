@@ -2,6 +2,7 @@
 
 import type { NodeId } from '../base/id.ts'
 import { nodeName } from '../object/node.ts'
+import { copiedNames, partOf } from '../object/volume/volume-copy.ts'
 import type { VolumeCopy, VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
 
@@ -45,14 +46,27 @@ export function holdersOf({ copies, dropIds = [] }: VolumeGroup): readonly NodeI
   return [...copies.map(({ nodeId }) => nodeId), ...dropIds]
 }
 
-/** Returns the copies that have had a complete round, unless their node reports that it has lost them. */
+/**
+ * Returns the copies that have a complete state of the named volumes, with the time of that state. The
+ * volumes of a copy are checked together, so a node that has lost one of them has no complete copy.
+ */
 export function completeCopies(
   view: Pick<View, 'get'>,
-  { copies, names }: VolumeGroup,
+  group: VolumeGroup,
+  names: readonly string[] = group.names,
 ): readonly VolumeCopy[] {
-  const isLost = (id: NodeId): boolean =>
-    view.get('node', id)?.data?.some(({ name, loss }) => loss && names.includes(name)) === true
-  return copies.filter(({ nodeId, cutAtMs }) => cutAtMs !== undefined && !isLost(nodeId))
+  const copies = group.copies.filter((copy) => !isCopyLost(view, group, copy))
+  return partOf({ ...group, copies }, names).copies.filter(({ cutAtMs }) => cutAtMs !== undefined)
+}
+
+/** Reports whether the node reports the loss of a volume that it has received. */
+export function isCopyLost(
+  view: Pick<View, 'get'>,
+  { names }: VolumeGroup,
+  copy: VolumeCopy,
+): boolean {
+  const { data = [] } = view.get('node', copy.nodeId) ?? {}
+  return data.some(({ name, loss }) => loss && copiedNames(copy, names).includes(name))
 }
 
 /** Reports whether the node has a volume, a complete copy, or data that was set aside. */
@@ -61,16 +75,36 @@ export function storesData(view: Pick<View, 'all' | 'get'>, id: NodeId): boolean
     ...view.all('volume').flatMap((volume) => volume.places),
     ...view
       .all('volume-group')
-      .flatMap((group) => [...completeCopies(view, group), ...group.setAside]),
+      .flatMap((group) => [
+        ...group.names.flatMap((name) => completeCopies(view, group, [name])),
+        ...group.setAside,
+      ]),
   ]
   return places.some(({ nodeId }) => nodeId === id)
 }
 
 /** Returns the complete copies on nodes that are ready, starting with the newest copy. */
-export function usableCopies(view: Pick<View, 'get'>, group: VolumeGroup): readonly VolumeCopy[] {
-  return completeCopies(view, group)
+export function usableCopies(
+  view: Pick<View, 'get'>,
+  group: VolumeGroup,
+  names: readonly string[] = group.names,
+): readonly VolumeCopy[] {
+  return completeCopies(view, group, names)
     .filter(({ nodeId }) => view.get('node', nodeId)?.status.state === 'ready')
     .sort((a, b) => (b.cutAtMs ?? 0) - (a.cutAtMs ?? 0))
+}
+
+/** A node announces its shutdown immediately after it has reported its last rounds. */
+const finalReportMsMax = 10_000
+
+/** Reports whether the primary is down, and sent its last changes to the copy when it shut down. */
+export function hasLastChanges(
+  view: Pick<View, 'get'>,
+  { primaryId }: VolumeGroup,
+  { finalAtMs = -Infinity }: VolumeCopy,
+): boolean {
+  const { downAtMs = Infinity } = view.get('node', primaryId)?.status ?? {}
+  return isNodeLost(view, primaryId) && downAtMs - finalAtMs <= finalReportMsMax
 }
 
 /** Reports whether the node is down or was removed. A node whose agent restarts is not lost. */

@@ -53,7 +53,7 @@ const job = {
 }
 
 const report = union<GroupReport>('report', {
-  copied: { ...key, nodeId: id, ageMs },
+  copied: { ...key, nodeId: id, ageMs, isFinal: optional(flag) },
   'copy-failed': { ...key, nodeId: id, error, isRefused: flag },
   'caught-up': key,
   flushed: key,

@@ -1,6 +1,7 @@
 // Produces the cluster-wide metrics of the copies and backups of volumes, and of the scheduled
 // backups of the cluster state.
 
+import { cutOf } from '../../../core/object/volume/volume-copy.ts'
 import type { BackupStatus } from '../../../core/object/volume/volume-group.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { Metric } from '../../base/metrics.ts'
@@ -14,9 +15,9 @@ export function volumeMetrics(view: View, labelOf: (id: string) => string): read
   const groups = view.all('volume-group')
   const copies = groups.flatMap(({ names, copies }) =>
     names.flatMap((volume) =>
-      copies.map(({ nodeId, cutAtMs }) => ({
-        labels: { volume, node: labelOf(nodeId) },
-        value: seconds(cutAtMs),
+      copies.map((copy) => ({
+        labels: { volume, node: labelOf(copy.nodeId) },
+        value: seconds(cutOf(copy, volume)),
       })),
     ),
   )

@@ -30,5 +30,5 @@ export interface CopiesContext extends CopiesOptions {
   /** When the latest round of each copy began. The managers learn of rounds up to a minute late. */
   readonly roundsAtMs: Map<VolumeGroupId, number>
   /** Each queue sends one round at a time. Moves do not wait for routine rounds. */
-  readonly queues: Readonly<Record<'copies' | 'moves' | 'checks', Semaphore>>
+  readonly queues: Readonly<Record<'copies' | 'moves' | 'checks' | 'regroups', Semaphore>>
 }

@@ -8,7 +8,6 @@ import { incidentMs, isBug } from '../../../core/base/bugs.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import {
-  type CopyState,
   claimObstacle,
   decideAfterRound,
   decideUpdate,
@@ -18,11 +17,13 @@ import {
   promotionObstacle,
 } from '../../../core/machine/volume/order-decisions.ts'
 import {
+  type CopyState,
   dropReportMs,
   type LocalVolume,
   needsPrimaryCheck,
   planOrder,
   planRestored,
+  recordFor,
   type StorageStep,
 } from '../../../core/machine/volume/order-steps.ts'
 import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
@@ -33,7 +34,8 @@ import type { Progress } from '../contracts.ts'
 import { finishRound } from '../sync/rounds.ts'
 import type { CopiesContext } from './copies-context.ts'
 import { askPrimary } from './primary-check.ts'
-import type { RoundHeader } from './round-header.ts'
+import { noteMembers, receivedDirectory, regroup } from './regroup.ts'
+import { type CopyExtent, copyExtents, type RoundHeader } from './round-header.ts'
 import { type IncomingRound, receiveIntoCopy, unusedSuffix } from './round-receiver.ts'
 import { RoundSender } from './round-sender.ts'
 
@@ -92,7 +94,7 @@ export class OrderRun {
     if (purpose === 'images') await this.#context.access.fetchImages(order.tasks, signal)
     await this.#mutex.run(async () => {
       if (purpose === 'round') return await this.#receive({ order, identities, mux: stream })
-      await stream.write(Uint8Array.of(this.#isComplete() ? 1 : 0))
+      await stream.write(Uint8Array.of(copyExtents.indexOf(this.#extent())))
       stream.end()
     }, signal)
   }
@@ -134,6 +136,7 @@ export class OrderRun {
   /** Plans and performs the steps, and returns the type of the last step. */
   async #carryOut(signal: AbortSignal): Promise<StorageStep['type'] | undefined> {
     const plan = this.#isRestored ? planRestored : planOrder
+    await regroup(this.#context, this.#order, signal)
     const steps = plan(this.#order, await this.#inspect(signal))
     for (const step of steps) {
       signal.throwIfAborted()
@@ -178,7 +181,7 @@ export class OrderRun {
         for (const name of step.names) await access.markMoved(name)
         return
       case 'finish-round': {
-        const stateDirectory = join(this.#directory, 'received')
+        const stateDirectory = receivedDirectory(this.#context, order.id)
         const finish = (directories: readonly string[]): Promise<CopyState> =>
           finishRound({ directories, stateDirectory, signal })
         const state = await access.open(order.names, finish, signal)
@@ -267,7 +270,8 @@ export class OrderRun {
         'the destination has not reached a manager since its start',
       )
     }
-    const stateDirectory = join(this.#directory, 'received')
+    await noteMembers(this.#context, round.order, signal)
+    const stateDirectory = receivedDirectory(this.#context, round.order.id)
     const wasComplete = this.#isComplete()
     const isReceived = await receiveIntoCopy(this.#context, { ...round, stateDirectory, signal })
     const decision = decideAfterRound({ wasComplete, isComplete: this.#isComplete(), isReceived })
@@ -279,6 +283,13 @@ export class OrderRun {
     return hasCompleteCopy(this.#order, this.#context.records.all)
   }
 
+  #extent(): CopyExtent {
+    const isHeld = (name: string): boolean =>
+      hasCompleteCopy({ ...this.#order, names: [name] }, this.#context.records.all)
+    if (this.#isComplete()) return 'all'
+    return this.#order.names.some(isHeld) ? 'some' : 'none'
+  }
+
   #inspect(signal: AbortSignal): Promise<readonly LocalVolume[]> {
     const { access, records } = this.#context
     const inspect = async (name: string): Promise<LocalVolume> => {
@@ -287,7 +298,7 @@ export class OrderRun {
       const isUnmounted = access.lossOf(name) === 'unmounted'
       const identity = access.identityOf(name)
       const isOwnData = identity && identity.nodeId === this.#context.ownId
-      const record = records.all.get(name)
+      const record = recordFor(this.#order, records.all.get(name))
       const volume = { name, content, isHostDirectory, isUnmounted, isOwnData, record }
       const order = this.#order
       if (order.type !== 'drop' || this.#isRestored || !needsPrimaryCheck(order, volume))

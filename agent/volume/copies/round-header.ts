@@ -13,14 +13,19 @@ export const roundKind = 'volume.round'
 /** A node that must drop its copy asks the primary to check its data (primary-check.ts). */
 export const checkKind = 'volume.check'
 
+/** How many of a copy's volumes are complete. Agents before 0.4.0 take `some` for `none`. */
+export const copyExtents = ['none', 'all', 'some'] as const
+
+export type CopyExtent = (typeof copyExtents)[number]
+
 export interface RoundHeader {
   readonly id: VolumeGroupId
   readonly epoch: number
   readonly names: readonly string[]
   readonly primaryId: NodeId
   /**
-   * `round` carries a round. `state` asks for one byte, which is 1 if the copy is complete. `images`
-   * does the same after the copy's node has pulled the tasks' images.
+   * `round` carries a round. `state` asks for one byte, which is an index of `copyExtents`.
+   * `images` does the same after the copy's node has pulled the tasks' images.
    */
   readonly purpose: 'round' | 'state' | 'images'
   /** The identity of each volume of a round. Released agents do not send it. */

@@ -45,15 +45,21 @@ export async function receiveIntoCopy(
         .flatMap((each) => (each.cause === 'shrunk' ? each.weightBytes : [])),
     })
   }
+  const partial = order.names.filter((name) => records.all.get(name)?.state === 'partial')
+  // Without a complete volume, the round itself decides, because it may find files that it must keep.
+  const unfilled =
+    partial.length < order.names.length ? partial.map((name) => order.names.indexOf(name)) : []
   const receive = async (directories: readonly string[]): Promise<Received> => {
     const stream = asDuplex(mux, new Uint8Array(0))
     // The round's protocol passes a failure to the primary, which logs and reports it.
-    return await receiveRound({ directories, stateDirectory, overwrites, stream, signal })
+    return await receiveRound({ directories, stateDirectory, overwrites, unfilled, stream, signal })
       .catch(() => ({ isComplete: false }))
       .finally(() => stream.end())
   }
   const { isComplete, causes = [] } = await access.open(order.names, receive, signal)
-  for (const [at, name] of order.names.entries()) {
+  // The new volumes come first, so that the others stay usable if the agent ends in between.
+  for (const name of new Set([...partial, ...order.names])) {
+    const at = order.names.indexOf(name)
     const [cause, identity] = [causes[at], identities[at]]
     if (cause !== undefined) {
       const suffix = await unusedSuffix(context, name, signal)

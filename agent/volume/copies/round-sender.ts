@@ -8,14 +8,14 @@ import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { destinationsOf, isRefusal } from '../../../core/machine/volume/order-decisions.ts'
 import type { PrimaryOrder } from '../../../core/object/volume/storage-order.ts'
-import { untilAborted } from '../../../net/base/abort.ts'
+import { untilAborted, within } from '../../../net/base/abort.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import { asDuplex } from '../../peers/stream-duplex.ts'
 import type { Progress } from '../contracts.ts'
 import { type RoundResult, sendRound } from '../sync/rounds.ts'
 import { watchForChange } from './change-watch.ts'
 import type { CopiesContext } from './copies-context.ts'
-import { type RoundHeader, roundKind } from './round-header.ts'
+import { type CopyExtent, copyExtents, type RoundHeader, roundKind } from './round-header.ts'
 
 interface SenderRun {
   readonly order: PrimaryOrder
@@ -38,6 +38,9 @@ const convergence = 0.75
  * round, and both nodes must then read all files again while the tasks are down.
  */
 const stoppingRestMs = 5 * 60_000
+
+/** A stopping node waits this long for a copy's node to answer. */
+const answerMsMax = 10_000
 
 export class RoundSender {
   readonly #context: CopiesContext
@@ -68,8 +71,25 @@ export class RoundSender {
     await this.#send(nodeId, 'last')
   }
 
-  async #keepCopying(nodeId: NodeId): Promise<never> {
+  /**
+   * Sends the changes of a node whose tasks have stopped. Returns false if another container still uses
+   * the volumes, so that the copy may miss later changes.
+   */
+  async sendFinal(nodeId: NodeId): Promise<boolean> {
     const { access, queues, clock } = this.#context
+    const { order, signal } = this.#run
+    const extent = await within({ clock, timeoutMs: answerMsMax }, this.#ask(nodeId, 'state'))
+    if (extent === undefined)
+      throw new CodedError('timeout', 'the node of the copy does not answer')
+    // A first round may take all the remaining time, so it must not delay the short rounds.
+    const queue = extent === 'all' ? queues.copies : queues.moves
+    const isUnused = (await access.users(order.names, signal)).length === 0
+    await queue.run(() => this.#send(nodeId, isUnused ? 'last' : 'routine'), signal)
+    return isUnused
+  }
+
+  async #keepCopying(nodeId: NodeId): Promise<never> {
+    const { access, queues, clock, log } = this.#context
     const { order, signal } = this.#run
     for (let failures = 0, isUrgent = true, lastRestMs = 0; ; ) {
       const changed = new AbortController()
@@ -82,6 +102,7 @@ export class RoundSender {
           return await this.#send(nodeId, 'routine')
         }, signal)
         this.#reportCopy(nodeId, ageMs, isUrgent)
+        if (isUrgent) log('info', 'volume.copied', { volumes: order.names.join(' '), node: nodeId })
         // One long round may have copied everything or met a stall, so only a second one counts.
         const waitMs = Math.max(order.intervalMs, Math.min(lastRestMs, restMs()))
         lastRestMs = restMs()
@@ -136,14 +157,15 @@ export class RoundSender {
    */
   async #precopy(nodeId: NodeId): Promise<number | undefined> {
     const { clock } = this.#context
-    if (this.#run.order.pause.type === 'stop' && (await this.#ask(nodeId, 'state')))
+    if (this.#run.order.pause.type === 'stop' && (await this.#ask(nodeId, 'state')) !== 'none')
       return undefined
     const startedAtMs = clock.steadyMs()
     try {
       const { isComplete, ageMs } = await this.#send(nodeId, 'precopy')
       if (isComplete) this.#reportCopy(nodeId, ageMs, false)
     } catch (error) {
-      if (hasCode(error, 'timeout') && (await this.#ask(nodeId, 'state'))) return undefined
+      if (hasCode(error, 'timeout') && (await this.#ask(nodeId, 'state')) !== 'none')
+        return undefined
       throw error
     }
     return clock.steadyMs() - startedAtMs
@@ -186,18 +208,17 @@ export class RoundSender {
       throw error
     })
     // The copy counts only after its node has recorded that it is complete.
-    if (result.isComplete && !(await this.#ask(nodeId, 'state'))) {
+    if (result.isComplete && (await this.#ask(nodeId, 'state')) !== 'all') {
       throw new CodedError('unavailable', 'the destination could not record the copy')
     }
     return result
   }
 
-  /** Reports whether the node has a complete copy. */
-  async #ask(nodeId: NodeId, purpose: 'state' | 'images'): Promise<boolean> {
+  async #ask(nodeId: NodeId, purpose: 'state' | 'images'): Promise<CopyExtent> {
     const stream = await this.#open(nodeId, { purpose })
     stream.end()
     const answer = await untilAborted(stream.read(), this.#run.signal).finally(() => stream.reset())
-    return answer?.[0] === 1
+    return copyExtents[answer?.[0] ?? 0] ?? 'none'
   }
 
   #open(nodeId: NodeId, request: Pick<RoundHeader, 'purpose' | 'identities'>): Promise<MuxStream> {

@@ -7,12 +7,13 @@ import { equal } from '../../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId, VolumeGroupId } from '../../../core/base/id.ts'
 import { planUnordered } from '../../../core/machine/volume/order-steps.ts'
-import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
+import type { GroupOrder, GroupReport } from '../../../core/object/volume/storage-order.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import type { Progress } from '../contracts.ts'
 import type { CopiesContext, CopiesOptions } from './copies-context.ts'
+import { sendFinalRounds } from './final-rounds.ts'
 import { OrderRun } from './order-run.ts'
 import { answerCheck } from './primary-check.ts'
 import { checkRoundSender, readRoundHeader } from './round-header.ts'
@@ -35,6 +36,7 @@ export class VolumeCopies {
       copies: createSemaphore(1),
       moves: createSemaphore(1),
       checks: createSemaphore(1),
+      regroups: createSemaphore(1),
     }
     const records = new VolumeRecords(files, recordsPath)
     this.#context = { ...options, queues, records, roundsAtMs: new Map() }
@@ -93,6 +95,14 @@ export class VolumeCopies {
   async close(): Promise<void> {
     this.#closing.abort()
     await Promise.all([this.#settled, ...[...this.#runs.values()].map((run) => run.close())])
+  }
+
+  /** Updates the copies of a node whose tasks have stopped. Call this in place of `assign`. */
+  sendFinalRounds(
+    orders: readonly GroupOrder[],
+    signal: AbortSignal,
+  ): Promise<readonly GroupReport[]> {
+    return sendFinalRounds(this.#context, orders, signal)
   }
 
   /** Lifts the reservations of all recorded volumes. */

@@ -6,7 +6,7 @@
 
 import { createReadStream, existsSync, mkdirSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { unreachable } from '../../../core/base/assert.ts'
-import type { CopyState } from '../../../core/machine/volume/order-decisions.ts'
+import type { CopyState } from '../../../core/machine/volume/order-steps.ts'
 import { createSha256 } from '../../../net/secure/crypto.ts'
 import { realDisk } from '../../storage/disk.ts'
 import { scanTree, stampOf } from '../files/tree-reader.ts'
@@ -21,6 +21,14 @@ interface SavedState {
   readonly isComplete: boolean
   readonly roundId?: string
   readonly digest?: string
+}
+
+/** Returns the state that the last round has left, without a look at the copy's files. */
+export function readSavedState(stateDirectory: string): CopyState {
+  const saved = loadJson<SavedState>(`${stateDirectory}/state`)
+  const isApplying = readdirSync(stateDirectory).some((name) => /^journal\.(?!part)/.test(name))
+  if (isApplying || saved?.isComplete === false) return 'incomplete'
+  return saved === undefined ? 'modified' : 'complete'
 }
 
 export class Copy {
@@ -111,9 +119,13 @@ export class Copy {
 
   /** Makes the applied changes durable, and records that the copy holds the round. */
   async commit({ roundId, isComplete }: Commit): Promise<void> {
-    for (const writer of this.#writers) writer.sync()
+    this.sync()
     const state: SavedState = { isComplete, roundId, digest: this.#digest() }
     await saveJson(this.#pathOf('state'), state)
+  }
+
+  sync(): void {
+    for (const writer of this.#writers) writer.sync()
   }
 
   close(): void {

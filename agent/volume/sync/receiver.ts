@@ -1,5 +1,5 @@
-// The copy's side of a round. An incomplete copy is written in place. Any other copy is changed only
-// from a journal that holds the whole round for all volumes. The stream is untrusted input.
+// The copy's side of a round. An incomplete copy or volume is written in place. The other volumes are
+// changed only from a journal that holds their whole round. The stream is untrusted input.
 
 import { closeSync, fdatasyncSync, openSync, renameSync, rmSync, statfsSync } from 'node:fs'
 import { defined } from '../../../core/base/defined.ts'
@@ -74,24 +74,22 @@ export async function receive(location: ReceiveJob, job: Job): Promise<Received>
   }
 }
 
-async function receiveInPlace({
-  copy,
-  records,
-  directories,
-  askPermission,
-}: Round): Promise<Received> {
+async function receiveInPlace(round: Round): Promise<Received> {
+  const { copy, records, askPermission } = round
   await copy.markIncomplete()
-  const commit = await copy.readChanges(records, (change) => {
-    checkSpace(directories[change.volume], growthOf(change))
-    copy.apply(change)
-  })
+  const commit = await copy.readChanges(records, (change) => applyNow(round, change))
   await askPermission()
   await copy.commit(commit)
   return { isComplete: commit.isComplete }
 }
 
+function applyNow({ copy, directories }: Round, change: Change): void {
+  checkSpace(directories[change.volume], growthOf(change))
+  copy.apply(change)
+}
+
 async function receiveJournal(round: Round, roundId: string | undefined): Promise<Received> {
-  const { copy, records, directories, stateDirectory } = round
+  const { copy, records, directories, stateDirectory, unfilled = [] } = round
   const path = `${stateDirectory}/journal.part`
   let fd: number | undefined
   const append = (record: Buffer): number => {
@@ -103,6 +101,7 @@ async function receiveJournal(round: Round, roundId: string | undefined): Promis
     const changed = new Set<string | undefined>()
     let growthBytes = 0
     const commit = await copy.readChanges(records, (change) => {
+      if (unfilled.includes(change.volume)) return applyNow(round, change)
       checkSpace(stateDirectory, growthOf(change))
       growthBytes += growthOf(change)
       changed.add(directories[change.volume])
@@ -116,6 +115,7 @@ async function receiveJournal(round: Round, roundId: string | undefined): Promis
     for (const directory of changed) checkSpace(directory, growthBytes)
     await round.askPermission()
     if (changed.size === 0 && commit.roundId === roundId) return { isComplete: true }
+    if (unfilled.length > 0) copy.sync()
     fdatasyncSync(append(encodeRecord(commit)))
     renameSync(path, copy.journalPath)
   } finally {

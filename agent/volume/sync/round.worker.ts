@@ -2,13 +2,14 @@
 
 import { weighTree } from '../files/tree-reader.ts'
 import { serveJob } from '../job-thread.ts'
-import { Copy } from './copy.ts'
+import { Copy, readSavedState } from './copy.ts'
 import { receive } from './receiver.ts'
-import type { RoundJob, WeighJob } from './rounds.ts'
+import type { QueryJob, RoundJob } from './rounds.ts'
 import { send } from './sender.ts'
 
-serveJob(async (input: RoundJob | WeighJob, job): Promise<unknown> => {
-  if (input.type === 'weigh') return weighTree(input.directory)
+serveJob(async (input: RoundJob | QueryJob, job): Promise<unknown> => {
+  if ('directory' in input)
+    return input.type === 'weigh' ? weighTree(input.directory) : readSavedState(input.directory)
   if (input.type === 'send') return await send(input, job)
   if (input.type === 'receive') return await receive(input, job)
   const copy = new Copy(input)

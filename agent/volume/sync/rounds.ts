@@ -2,7 +2,7 @@
 // a thread. README.md describes the protocol.
 
 import type { Duplex } from 'node:stream'
-import type { CopyState } from '../../../core/machine/volume/order-decisions.ts'
+import type { CopyState } from '../../../core/machine/volume/order-steps.ts'
 import type { Overwrite, SetAsideCause } from '../../../core/object/volume/destruction.ts'
 import { type JobOptions, runJob } from '../job.ts'
 
@@ -44,6 +44,8 @@ export interface ReceiveOptions extends RoundLocation, Pick<JobOptions, 'signal'
   readonly beforeApply?: () => Promise<void> | void
   /** What is known about each volume before the round. The round adds the weights. */
   readonly overwrites: readonly Overwrite[]
+  /** The positions of the volumes that have no complete state yet, and so need no journal. */
+  readonly unfilled?: readonly number[]
 }
 
 export interface Received {
@@ -55,7 +57,7 @@ export interface Received {
 export type RoundJob = RoundLocation &
   (
     | { readonly type: 'send'; readonly isRunning: boolean; readonly isPrecopy: boolean }
-    | { readonly type: 'receive'; readonly overwrites: readonly Overwrite[] }
+    | ({ readonly type: 'receive' } & Pick<ReceiveOptions, 'overwrites' | 'unfilled'>)
     | { readonly type: 'finish' }
   )
 
@@ -76,7 +78,8 @@ export function sendRound(options: SendOptions): Promise<RoundResult> {
 export function receiveRound(options: ReceiveOptions): Promise<Received> {
   const { directories, stateDirectory, stream, signal, onProgress, beforeApply, overwrites } =
     options
-  const job: RoundJob = { type: 'receive', directories, stateDirectory, overwrites }
+  const { unfilled = [] } = options
+  const job: RoundJob = { type: 'receive', directories, stateDirectory, overwrites, unfilled }
   // The thread asks for permission by requesting a pause, because no container uses a copy.
   const paused: JobOptions['paused'] = async (work) => {
     await beforeApply?.()
@@ -97,12 +100,17 @@ export function finishRound(
   return runJob(program, job, { signal })
 }
 
-/** Returns the sum of `weightOf` for the files below a directory. */
-export function weighDirectory(directory: string, signal: AbortSignal): Promise<number> {
-  return runJob(program, { type: 'weigh', directory } satisfies WeighJob, { signal })
+/** Returns the state that a copy's state directory records. Unlike `finishRound`, it checks no files. */
+export function savedState(directory: string, signal: AbortSignal): Promise<CopyState> {
+  return runJob(program, { type: 'state', directory } satisfies QueryJob, { signal })
 }
 
-export interface WeighJob {
-  readonly type: 'weigh'
+/** Returns the sum of `weightOf` for the files below a directory. */
+export function weighDirectory(directory: string, signal: AbortSignal): Promise<number> {
+  return runJob(program, { type: 'weigh', directory } satisfies QueryJob, { signal })
+}
+
+export interface QueryJob {
+  readonly type: 'weigh' | 'state'
   readonly directory: string
 }

@@ -5,7 +5,7 @@ import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
 import type { Random } from '../../base/random.ts'
 import { shellWord } from '../../base/shell-word.ts'
 import { moveObstacle } from '../../control/volume/destinations.ts'
-import { formGroup, retireGroup } from '../../control/volume/groups.ts'
+import { formGroup, isolateVolume, retireGroup } from '../../control/volume/members.ts'
 import {
   abandonMove,
   isLossy,
@@ -22,6 +22,7 @@ import {
 } from '../../control/volume/volume-uses.ts'
 import { putPlaces } from '../../control/volume/volumes.ts'
 import { describeVolume, type Volume, type VolumePlace } from '../../object/volume/volume.ts'
+import { cutOf } from '../../object/volume/volume-copy.ts'
 import type { StorageCommand, VolumeGroup, VolumeMove } from '../../object/volume/volume-group.ts'
 import type { Draft } from '../../store/draft.ts'
 import { requireCapability } from '../../store/level.ts'
@@ -43,6 +44,7 @@ import {
 } from '../../store/volume-groups.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
+import { coverGaps } from './copy-gaps.ts'
 
 type Of<Type> = Extract<StorageCommand, { readonly type: Type }>
 
@@ -64,7 +66,9 @@ export function moveVolume(
   if (primaryId === toNodeId) {
     throw refuse(old?.move ? moveAdvice(draft, name, old.move) : 'it is already on that node')
   }
-  const hasCopy = old?.copies.some((copy) => copy.nodeId === toNodeId && copy.cutAtMs !== undefined)
+  const hasCopy = old?.copies.some(
+    (copy) => copy.nodeId === toNodeId && cutOf(copy, name) !== undefined,
+  )
   const all = volumeUses(draft)
   // A former primary looks like the last writer until the nodes report again, even though it
   // has been ordered to set its data aside or to delete it.
@@ -78,12 +82,14 @@ export function moveVolume(
       giveSlots(draft, { name: each, fromNodeId: primaryId, toNodeId }, random)
     return { id: name, warnings: [] }
   }
-  const group = formGroup(draft, { primaryId, names: [name] }, { uses: all, random })
-  const others = group.names.filter((each) => each !== name)
+  const whole = formGroup(draft, { primaryId, names: [name] }, { uses: all, random })
+  const { group, emptyNames, notices } = coverGaps(draft, whole, { command, uses: all, random })
+  const others = group.names.filter((each) => each !== name && !emptyNames.includes(each))
   const warnings =
     others.length === 0
       ? []
       : [`These volumes move too, because the same tasks use them: ${others.join(', ')}.`]
+  warnings.push(...notices)
   if (isForced && predatesRestore(draft, group, toNodeId)) {
     warnings.push(
       `The copy on ${to} predates a restore or replacement of the data, so this move brings back the earlier files. Repeat the restore after the move.`,
@@ -108,7 +114,9 @@ export function moveVolume(
       places.map((place) => (place.nodeId === primaryId ? claimed(place) : place)),
     )
   }
-  draft.put<VolumeGroup>(startMove(draft, group, { toNodeId, cause: isForced ? 'forced' : 'user' }))
+  const cause = isForced ? 'forced' : 'user'
+  const empty = emptyNames.length > 0 && { emptyNames }
+  draft.put<VolumeGroup>(startMove(draft, group, { toNodeId, cause, ...empty }))
   return { id: group.id, warnings }
 }
 
@@ -154,11 +162,13 @@ function sourceOf(view: View, { name, fromNodeId }: Of<'volume.move'>): NodeId {
 function sourceFault(
   view: View,
   group: VolumeGroup,
-  { toNodeId, isForced }: Of<'volume.move'>,
+  { name, toNodeId, isForced }: Of<'volume.move'>,
 ): string | undefined {
   const from = nameOfNode(view, group.primaryId)
   const isLost = isPrimaryLost(view, group)
-  const copyIds = usableCopies(view, group).map(({ nodeId }) => nodeId)
+  // While the primary has the data, its next round completes a copy that lacks a volume.
+  const needed = isVolumeLost(view, group.primaryId, name) ? [name] : group.names
+  const copyIds = usableCopies(view, group, needed).map(({ nodeId }) => nodeId)
   const holders = copyIds.map((id) => nameOfNode(view, id)).join(' or ')
   if (!isForced) {
     const force = `, or use --force to start from the copy on ${holders}, WITHOUT THE CHANGES since that copy was updated`
@@ -224,8 +234,9 @@ function giveSlots(
   }: { readonly name: string; readonly fromNodeId: NodeId; readonly toNodeId: NodeId },
   random: Random,
 ): void {
-  const group = groupOn(draft, fromNodeId, [name])
-  if (group !== undefined) {
+  const whole = groupOn(draft, fromNodeId, [name])
+  if (whole !== undefined) {
+    const group = isolateVolume(draft, whole, { name, random })
     // A complete copy may be newer than that data, and a released agent would delete it.
     const copies = group.copies.filter(
       ({ nodeId, cutAtMs }) =>
@@ -288,7 +299,7 @@ export function checkRemoval(view: View, name: string, nodeIds: readonly NodeId[
 
 function copyAdvice(view: View, primaryId: NodeId, name: string): string | undefined {
   const group = groupOn(view, primaryId, [name])
-  const [copy] = group === undefined ? [] : usableCopies(view, group)
+  const [copy] = group === undefined ? [] : usableCopies(view, group, [name])
   if (copy === undefined) return undefined
   const holder = nameOfNode(view, copy.nodeId)
   return `${holder} has a complete copy; first run "agent volume mv --force ${shellWord(name)} ${holder}", and then try again if you still need to`

@@ -35,16 +35,22 @@ function fromPrimary(draft: Draft, group: VolumeGroup, report: GroupReport): Vol
   if (report.epoch !== group.epoch) return group
   switch (report.type) {
     case 'copied': {
-      const { nodeId, ageMs } = report
-      const copied = withCopy(withoutAhead(group, nodeId), nodeId, ({ cutAtMs = 0 }) => ({
+      const { nodeId, ageMs, isFinal } = report
+      const copied = withCopy(
+        withoutAhead(group, nodeId),
         nodeId,
-        cutAtMs: Math.max(cutAtMs, draft.nowMs - ageMs),
-      }))
+        ({ cutAtMs = 0, drainedAtMs }) => ({
+          nodeId,
+          cutAtMs: Math.max(cutAtMs, draft.nowMs - ageMs),
+          ...defined({ drainedAtMs }),
+          ...(isFinal && { finalAtMs: draft.nowMs }),
+        }),
+      )
       return group.lease === undefined ? copied : { ...copied, lease: 'confirmed' }
     }
     case 'copy-failed': {
       const { nodeId, error, isRefused } = report
-      const failed = withCopy(group, nodeId, (copy) => ({
+      const failed = withCopy(group, nodeId, ({ finalAtMs: _outdated, ...copy }) => ({
         ...copy,
         error,
         ...(isRefused && { isRefused }),

@@ -6,7 +6,8 @@ import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
 import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
-import { retireGroup } from '../../control/volume/groups.ts'
+import type { Random } from '../../base/random.ts'
+import { isolateVolume, retireGroup } from '../../control/volume/members.ts'
 import { mayMakeVolumes, putPlaces, trackVolumes } from '../../control/volume/volumes.ts'
 import { hasLeft, type Node, nodeName } from '../../object/node.ts'
 import { isEnded, isWanted, slotName, stateRank, type Task } from '../../object/task.ts'
@@ -26,6 +27,7 @@ import type { View } from '../../store/view.ts'
 import { isVolumeLost } from '../../store/volume-data.ts'
 import { holdersOf, holdsCopy } from '../../store/volume-groups.ts'
 import type { Command, CommandAnswer } from '../command.ts'
+import type { CommandContext } from '../context.ts'
 import { checkRemoval } from './move.ts'
 
 /** Starts recording the volumes that nodes report. */
@@ -172,6 +174,7 @@ function volumeNames(task: Task): readonly string[] {
 export function removeVolume(
   draft: Draft,
   command: Extract<Command, { type: 'volume.remove' }>,
+  { random }: CommandContext,
 ): CommandAnswer {
   const { name, nodeId } = command
   const volume = draft.get('volume', name)
@@ -196,7 +199,7 @@ export function removeVolume(
     name,
     gone.map((place) => place.nodeId),
   )
-  for (const place of gone) retireGroupsOf(draft, name, place.nodeId)
+  for (const place of gone) retireGroupsOf(draft, { name, nodeId: place.nodeId }, random)
   // Allow the tasks that are waiting for the volume to create an empty volume, provided that their
   // node is reachable.
   const waiting = tasks.filter((task) => isWanted(task) && !isNodeDownOrRemoved(draft, task.nodeId))
@@ -210,8 +213,12 @@ export function removeVolume(
   return { id: name, warnings: [] }
 }
 
-/** Ends the group of a removed volume, which the removal of another volume may already have retired. */
-function retireGroupsOf(draft: Draft, name: string, nodeId: NodeId): void {
+/** Ends the copies of a removed volume. The other volumes of its group keep theirs. */
+function retireGroupsOf(
+  draft: Draft,
+  { name, nodeId }: { readonly name: string; readonly nodeId: NodeId },
+  random: Random,
+): void {
   for (const group of draft.all('volume-group')) {
     const { primaryId, names, removedNames = [] } = group
     if (primaryId !== nodeId || !names.includes(name)) continue
@@ -220,7 +227,8 @@ function retireGroupsOf(draft: Draft, name: string, nodeId: NodeId): void {
       !isVolumeLost(draft, nodeId, name) &&
       holdersOf(group).every((id) => draft.get('node', id)?.status.state === 'ready')
     const removed = isKnown ? { removedNames: [...new Set([...removedNames, name])] } : {}
-    retireGroup(draft, { ...group, ...removed }, 'one of the volumes was removed')
+    const ended = isolateVolume(draft, group, { name, random })
+    retireGroup(draft, { ...ended, ...removed }, 'one of the volumes was removed')
   }
 }
 

@@ -2,10 +2,12 @@
 // when enough other copies are complete, so a replacement never reduces the number of copies.
 
 import { minuteMs } from '../../base/time.ts'
-import type { Node } from '../../object/node.ts'
+import { hasLeft, type Node } from '../../object/node.ts'
 import { compareInSlot } from '../../object/task.ts'
+import { copiedNames } from '../../object/volume/volume-copy.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
 import { isAvailable } from '../../schedule/filters.ts'
+import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { isPrimaryLost } from '../../store/volume-data.ts'
 import { holdersOf } from '../../store/volume-groups.ts'
@@ -14,15 +16,16 @@ import { copyObstacle, siblingsOf, type UsedGroup } from './destinations.ts'
 import type { GroupPolicy } from './group-policy.ts'
 import { hasWaited } from './moves.ts'
 
-/** A node that is down keeps a complete copy for this long, so that a reboot causes no full transfer. */
+/** A node that is down or drained keeps a complete copy for this long, so that a reboot causes no full transfer. */
 const downMsMax = 10 * minuteMs
 
 export function placeCopies(
   pass: ControlPass,
-  group: VolumeGroup,
+  stored: VolumeGroup,
   policy: GroupPolicy,
 ): VolumeGroup {
   const { draft } = pass
+  const group = { ...stored, copies: stored.copies.map((copy) => withDrainTime(draft, copy)) }
   if (group.move !== undefined) return group
   // Without the primary no new copy can be filled, and any existing copy may be the last one. A node
   // that has lost its copy is released, so that a backup can be restored there.
@@ -32,9 +35,11 @@ export function placeCopies(
   const used = { group, uses: policy.uses }
   const count = policy.copies - 1
   const suitable = group.copies.filter((copy) => isSuitable(pass, used, copy))
+  const canTakeOver = (copy: VolumeCopy): boolean =>
+    isReady(draft, copy) && copy.drainedAtMs === undefined
   const complete = suitable
     .filter(({ cutAtMs }) => cutAtMs !== undefined)
-    .sort((a, b) => Number(isReady(draft, b)) - Number(isReady(draft, a)))
+    .sort((a, b) => Number(canTakeOver(b)) - Number(canTakeOver(a)))
   if (complete.length < count) {
     // The volumes of a removed service get no new copies, because their options are unknown.
     const nodes =
@@ -49,7 +54,8 @@ export function placeCopies(
   return keepCopies(group, isKept)
 }
 
-function keepCopies(group: VolumeGroup, isKept: (copy: VolumeCopy) => boolean): VolumeGroup {
+/** Orders the nodes of all other copies to give them up. */
+export function keepCopies(group: VolumeGroup, isKept: (copy: VolumeCopy) => boolean): VolumeGroup {
   const dropped = group.copies.filter((copy) => !isKept(copy)).map(({ nodeId }) => nodeId)
   if (dropped.length === 0) return group
   return {
@@ -63,13 +69,31 @@ function isSuitable(pass: ControlPass, used: UsedGroup, copy: VolumeCopy): boole
   const node = pass.draft.get('node', copy.nodeId)
   if (node === undefined || copy.isRefused === true) return false
   // An incomplete copy is not worth a wait. A primary that was lost has such a copy.
-  if (node.status.state === 'down' && copy.cutAtMs === undefined) return false
+  const isFilled = copiedNames(copy, used.group.names).length > 0
+  if (node.status.state === 'down' && !isFilled) return false
   if (
     node.status.state === 'down' &&
     hasWaited(pass, node.status.downAtMs ?? node.updatedAtMs, downMsMax)
   )
     return false
-  return copyObstacle(pass.draft, used, node) === undefined
+  // A primary that is drained too needs an active destination now.
+  const isPrimaryDrained =
+    pass.draft.get('node', used.group.primaryId)?.spec.availability === 'drain'
+  const mayReturn =
+    copy.drainedAtMs !== undefined &&
+    isFilled &&
+    !isPrimaryDrained &&
+    !hasLeft(node) &&
+    !hasWaited(pass, copy.drainedAtMs, downMsMax)
+  return mayReturn || copyObstacle(pass.draft, used, node) === undefined
+}
+
+function withDrainTime(
+  draft: Draft,
+  { drainedAtMs = draft.nowMs, ...copy }: VolumeCopy,
+): VolumeCopy {
+  const isDrained = draft.get('node', copy.nodeId)?.spec.availability === 'drain'
+  return isDrained ? { ...copy, drainedAtMs } : copy
 }
 
 function isReady(view: View, { nodeId }: VolumeCopy): boolean {

@@ -8,12 +8,15 @@ import type { Service } from '../../object/service.ts'
 import { isEnded, type Task } from '../../object/task.ts'
 import { failoverLabel } from '../../object/volume/storage-labels.ts'
 import { claimsOf } from '../../object/volume/volume.ts'
+import { copiedNames } from '../../object/volume/volume-copy.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
+import { predatesRestore } from '../../store/volume-data.ts'
 import { isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { moveObstacle } from './destinations.ts'
 import type { GroupPolicy } from './group-policy.ts'
+import { splitGroup } from './members.ts'
 import { hasWaited, haveTasksStopped, startMove } from './moves.ts'
 import { tasksOfGroup } from './volume-uses.ts'
 
@@ -59,9 +62,15 @@ export function followFailover(
     : []
   const waiting = { ...group, failoverSinceMs }
   const isDue = hasWaited(pass, failoverSinceMs, Math.max(policy.failoverMs, ...leasesMs))
-  return isDue && haveTasksStopped(pass, group)
-    ? startMove(draft, waiting, { toNodeId, cause: 'failover' })
-    : waiting
+  if (!isDue || !haveTasksStopped(pass, group)) return waiting
+  // The copy may lack volumes that no service mounts. They stay with the old primary.
+  const copied = group.copies.flatMap((copy) =>
+    copy.nodeId === toNodeId ? copiedNames(copy, group.names) : [],
+  )
+  const names = group.names.filter((name) => !copied.includes(name))
+  const { random } = pass
+  const moving = names.length === 0 ? waiting : splitGroup(draft, waiting, { names, random }).rest
+  return startMove(draft, moving, { toNodeId, cause: 'failover' })
 }
 
 /** Returns the node that would replace the primary, or the reason why no node can. */
@@ -76,8 +85,14 @@ export function planFailover(
       obstacle: `service ${writer.serviceName} writes to the data and does not have the label ${failoverLabel}`,
     }
   }
-  const copies = usableCopies(view, group)
-  if (copies.length === 0) return { obstacle: 'no reachable node has a complete copy' }
+  const used = group.names.filter((name) => policy.uses.some(({ names }) => names.includes(name)))
+  const copies = usableCopies(view, group, used)
+  if (copies.length === 0) {
+    const lacking = used.filter((name) => usableCopies(view, group, [name]).length === 0)
+    const isPart = lacking.length > 0 && lacking.length < used.length
+    const which = isPart ? ` of ${lacking.join(' and ')}` : ''
+    return { obstacle: `no reachable node has a complete copy${which}` }
+  }
   const primary = nameOfNode(view, group.primaryId)
   if (group.lease !== 'confirmed') {
     return {
@@ -90,7 +105,9 @@ export function planFailover(
     return { obstacle: `${primary} is connected but cannot stop its containers` }
   }
   const plans = copies.map(({ nodeId }) => {
-    const obstacle = moveObstacle(view, { group, uses: policy.uses }, nodeId)
+    const obstacle = predatesRestore(view, group, nodeId)
+      ? `the copy on ${nameOfNode(view, nodeId)} predates a restore or replacement of the data, and would undo it`
+      : moveObstacle(view, { group, uses: policy.uses }, nodeId)
     return obstacle === undefined ? { toNodeId: nodeId } : { obstacle }
   })
   return plans.find(({ toNodeId }) => toNodeId !== undefined) ?? plans[0] ?? {}

@@ -3,24 +3,24 @@
 
 import { type Bugs, bugRetryMs, fatalBugs } from '../../base/bugs.ts'
 import { equal } from '../../base/equal.ts'
-import { makeId, type NodeId, type VolumeGroupId } from '../../base/id.ts'
-import type { Random } from '../../base/random.ts'
+import type { NodeId } from '../../base/id.ts'
 import { hourMs, minuteMs } from '../../base/time.ts'
 import { caughtUp, groupIdentity } from '../../object/volume/data-identity.ts'
 import { wantsGroup } from '../../object/volume/storage-labels.ts'
 import { isDirectoryName } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
-import { type Draft, tryWrite } from '../../store/draft.ts'
+import { tryWrite } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn, isPrimaryLost } from '../../store/volume-data.ts'
+import { dataOn, isVolumeLost } from '../../store/volume-data.ts'
 import { groupOn, holdersOf, isNodeLost } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { followSchedules } from './backup-statuses.ts'
 import { placeCopies } from './copies.ts'
 import { followFailover, followLease } from './failover.ts'
 import { groupPolicyOf } from './group-policy.ts'
+import { canSplit, formGroup, retireGroup, splitGroup } from './members.ts'
 import { abandonMove, advanceMove, followDrain, hasWaited, movePlace } from './moves.ts'
-import { linkedNames, usedPlaces, type VolumeUse, volumeUses } from './volume-uses.ts'
+import { usedPlaces, usesOfGroup, type VolumeUse, volumeUses } from './volume-uses.ts'
 
 export function reconcileGroups(pass: ControlPass, bugs: Bugs = fatalBugs): void {
   const { draft, random } = pass
@@ -33,7 +33,8 @@ export function reconcileGroups(pass: ControlPass, bugs: Bugs = fatalBugs): void
     for (const name of names) failed.add(name)
     pass.wake(draft.nowMs + bugRetryMs)
   }
-  for (const group of liveGroups(draft)) step(group.names, () => followPrimary(draft, group))
+  for (const group of liveGroups(draft)) step(group.names, () => followPrimary(pass, group))
+  for (const group of liveGroups(draft)) step(group.names, () => releaseLost(pass, group, uses))
   for (const { id, primaryId, names } of liveGroups(draft)) {
     if (!isLive(draft.get('volume-group', id))) continue
     step(names, () => formGroup(draft, { primaryId, names }, { uses, random }))
@@ -89,68 +90,27 @@ function controlGroup(
   return advanceMove(pass, { group, uses })
 }
 
-/** Stores and returns the group of these volumes, which includes all volumes that are linked to them. */
-export function formGroup(
-  draft: Draft,
-  members: Pick<VolumeGroup, 'primaryId' | 'names'>,
-  { uses, random }: { readonly uses: readonly VolumeUse[]; readonly random: Random },
-): VolumeGroup {
-  const { primaryId } = members
-  const linked = linkedNames(uses, members)
-  const groups = [...new Set(linked.flatMap((name) => groupOn(draft, primaryId, [name]) ?? []))]
-  const names = [...new Set([...linked, ...groups.flatMap((each) => each.names)])].sort()
-  if (names.length > linked.length) return formGroup(draft, { primaryId, names }, { uses, random })
-  const [group, ...others] = groups.sort((a, b) => a.createdAtMs - b.createdAtMs)
-  if (group === undefined) {
-    const id = makeId<VolumeGroupId>(random)
-    return draft.put<VolumeGroup>({
-      kind: 'volume-group',
-      id,
-      names,
-      primaryId,
-      epoch: 1,
-      copies: [],
-      backups: [],
-      setAside: [],
-    })
-  }
-  // The copies are all that is left of a lost primary, so they stay valid until it returns.
-  if (groups.some((each) => isPrimaryLost(draft, each)))
-    return groupOn(draft, primaryId, members.names) ?? group
-  if (equal(names, group.names)) return group
-  const error = 'a service has started to use these volumes together with other volumes'
-  for (const other of others) retireGroup(draft, other, error)
-  // The copies lack the new volumes. A node that must delete a merged copy starts afresh later.
-  const busy = others.flatMap(holdersOf)
-  const nodeIds = group.copies.map(({ nodeId }) => nodeId)
-  return draft.put<VolumeGroup>({
-    ...abandonMove(draft, group, { error }),
-    names,
-    epoch: group.epoch + 1,
-    copies: nodeIds.filter((id) => !busy.includes(id)).map((nodeId) => ({ nodeId })),
-    dropIds: [...(group.dropIds ?? []), ...nodeIds.filter((id) => busy.includes(id))],
-    backups: groups.flatMap(({ backups }) => backups),
-    endedBackups: groups.flatMap(({ endedBackups = [] }) => endedBackups),
-  })
-}
-
-/** Ends the group's work. The group remains until its nodes have deleted their copies. */
-export function retireGroup(draft: Draft, group: VolumeGroup, error: string): void {
-  const { wanted: _wanted, ...rest } = abandonMove(draft, group, { error })
-  draft.put<VolumeGroup>({
-    ...rest,
-    isRetired: true,
-    copies: [],
-    dropIds: holdersOf(group),
-    backups: [],
-  })
+/**
+ * A round needs all volumes of its group. The loss of a volume that no service mounts any more must
+ * not stop the rounds of the others, so that volume leaves the group, and keeps its copies.
+ */
+function releaseLost(
+  { draft, random }: ControlPass,
+  group: VolumeGroup,
+  uses: readonly VolumeUse[],
+): void {
+  const used = usesOfGroup(uses, group).flatMap(({ names }) => names)
+  const names = group.names.filter((name) => isVolumeLost(draft, group.primaryId, name))
+  if (names.length === 0 || used.length === 0 || names.some((name) => used.includes(name))) return
+  if (group.move === undefined && canSplit(draft, group))
+    splitGroup(draft, group, { names, random })
 }
 
 /**
  * Handles a group whose primary no longer has all of the volumes. `volume rm` retires a group itself,
  * so the volumes of a lost primary can only have followed a machine that has rejoined as a new node.
  */
-function followPrimary(draft: Draft, group: VolumeGroup): void {
+function followPrimary({ draft, random }: ControlPass, group: VolumeGroup): void {
   const { primaryId: fromNodeId, names } = group
   const isOn = (id: NodeId, name: string): boolean =>
     usedPlaces(draft, name).some(({ nodeId }) => nodeId === id)
@@ -164,7 +124,10 @@ function followPrimary(draft: Draft, group: VolumeGroup): void {
   if (toNodeId === undefined) {
     // The copies of a lost primary may be the only way to recover its other volumes.
     const isNeeded = isNodeLost(draft, fromNodeId) && gone.length < names.length
-    if (!isNeeded) retireGroup(draft, group, 'one of the volumes was removed')
+    if (isNeeded) return
+    const isPart = gone.length < names.length && canSplit(draft, group)
+    const ended = isPart ? splitGroup(draft, group, { names: gone, random }).part : group
+    retireGroup(draft, ended, 'one of the volumes was removed')
     return
   }
   // Nodes do not report directories, but the machine has them too.

@@ -6,12 +6,13 @@ import type { NodeId } from '../../base/id.ts'
 import { formatHumanDuration, minuteMs } from '../../base/time.ts'
 import { isLeased, replaceableAtMs } from '../../object/lease.ts'
 import { compareInSlot, isEnded, isWanted, type Task } from '../../object/task.ts'
+import { cutOf } from '../../object/volume/volume-copy.ts'
 import type { VolumeGroup, VolumeMove } from '../../object/volume/volume-group.ts'
 import { isAllowedOn } from '../../schedule/placement-check.ts'
 import { volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
-import { isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
+import { hasLastChanges, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { isActive, putShutdown, putTask } from '../slots.ts'
 import { moveObstacle, siblingsOf, type UsedGroup } from './destinations.ts'
@@ -36,10 +37,11 @@ export function hasWaited(pass: ControlPass, sinceMs: number, durationMs: number
 export function startMove(
   { nowMs }: Draft,
   group: VolumeGroup,
-  { toNodeId, cause }: Pick<VolumeMove, 'toNodeId' | 'cause'>,
+  request: Pick<VolumeMove, 'toNodeId' | 'cause' | 'emptyNames'>,
 ): VolumeGroup {
   const { copies, dropIds = [] } = group
-  const cutAtMs = copies.find(({ nodeId }) => nodeId === toNodeId)?.cutAtMs
+  const { toNodeId, cause } = request
+  const { cutAtMs, cuts, finalAtMs } = copies.find(({ nodeId }) => nodeId === toNodeId) ?? {}
   const phase = cause === 'user' || cause === 'drain' ? 'copying' : 'stopping'
   return {
     ...group,
@@ -48,9 +50,9 @@ export function startMove(
     dropIds: dropIds.filter((id) => id !== toNodeId),
     copies: [
       ...copies.filter(({ nodeId }) => nodeId !== toNodeId),
-      { nodeId: toNodeId, ...defined({ cutAtMs }) },
+      { nodeId: toNodeId, ...defined({ cutAtMs, cuts, finalAtMs }) },
     ],
-    move: { toNodeId, cause, phase, startedAtMs: nowMs },
+    move: { ...request, phase, startedAtMs: nowMs },
   }
 }
 
@@ -189,16 +191,20 @@ export function completeMove(draft: Draft, group: VolumeGroup, ageMs = Infinity)
   const { toNodeId, cause, startedAtMs } = move
   const { primaryId: fromNodeId, names } = group
   const { nowMs } = draft
-  const { cutAtMs = 0 } = group.copies.find(({ nodeId }) => nodeId === toNodeId) ?? {}
+  const chosen = group.copies.find(({ nodeId }) => nodeId === toNodeId) ?? { nodeId: toNodeId }
+  const [cutAtMs = 0] = names.flatMap((name) => cutOf(chosen, name) ?? []).sort((a, b) => a - b)
   const downAtMs = draft.get('node', fromNodeId)?.status.downAtMs ?? Infinity
   const lostAtMs = Math.min(failoverSinceMs, downAtMs, startedAtMs)
-  const copyAgeMs = isLossy(move)
-    ? Math.max(0, lostAtMs - Math.max(cutAtMs, nowMs - ageMs))
-    : undefined
+  const isLossless = isLossy(move) && hasLastChanges(draft, group, chosen)
+  const missedMs = isLossless ? 0 : Math.max(0, lostAtMs - Math.max(cutAtMs, nowMs - ageMs))
+  const copyAgeMs = isLossy(move) ? missedMs : undefined
+  releasePlanned(draft, group)
   for (const name of names) movePlace(draft, name, { fromNodeId, toNodeId })
-  if (copyAgeMs !== undefined) noteCopyAge(draft, { names, toNodeId, copyAgeMs })
+  if (copyAgeMs !== undefined && !isLossless) noteCopyAge(draft, { names, toNodeId, copyAgeMs })
   const source = { nodeId: fromNodeId, ...(isLossy(move) ? {} : { cutAtMs: nowMs }) }
-  const newer = group.copies.filter((copy) => (copy.cutAtMs ?? 0) > cutAtMs)
+  const newer = group.copies.filter((copy) =>
+    names.some((name) => (cutOf(copy, name) ?? 0) > (cutOf(chosen, name) ?? 0)),
+  )
   // After a restore of the cluster state, the source may hold a copy instead of its own writes.
   const ahead = isLossy(move) ? [source, ...newer] : []
   const aheadIds = [...new Set([...(group.aheadIds ?? []), ...ahead.map(({ nodeId }) => nodeId)])]
@@ -207,7 +213,31 @@ export function completeMove(draft: Draft, group: VolumeGroup, ageMs = Infinity)
     ...(aheadIds.length > 0 && { aheadIds }),
     primaryId: toNodeId,
     copies: [source, ...group.copies.filter(({ nodeId }) => nodeId !== toNodeId)],
-    lastMove: { toNodeId, cause, fromNodeId, atMs: nowMs, ...defined({ copyAgeMs }) },
+    lastMove: {
+      toNodeId,
+      cause,
+      fromNodeId,
+      atMs: nowMs,
+      ...defined({ copyAgeMs }),
+      ...(isLossless && { isLossless }),
+    },
+  }
+}
+
+/**
+ * A service may have gained a volume that the old primary was to create, but never reported. That
+ * planned location would keep the service's tasks from following their data.
+ */
+function releasePlanned(draft: Draft, { primaryId, names }: VolumeGroup): void {
+  const moving = names
+    .flatMap((name) => draft.get('volume', name)?.places ?? [])
+    .flatMap(({ nodeId, slots }) => (nodeId === primaryId ? slots : []))
+  for (const volume of draft.all('volume')) {
+    const places = volume.places.filter(
+      ({ nodeId, isMade, slots }) =>
+        nodeId !== primaryId || isMade || !slots.some((slot) => moving.includes(slot)),
+    )
+    if (places.length < volume.places.length) putPlaces(draft, volume, places)
   }
 }
 

@@ -23,7 +23,7 @@ import type {
   GroupReport,
   PrimaryOrder,
 } from '../../object/volume/storage-order.ts'
-import type { LocalVolume, VolumeRecord } from './order-steps.ts'
+import type { CopyState, LocalVolume, VolumeRecord } from './order-steps.ts'
 
 /** The wait after the first failure. It doubles with each further failure. */
 const retryMsMin = 500
@@ -110,7 +110,15 @@ export interface HeldOrder {
  * run. Another component makes the backups. A copy reads the other fields when it plans its next
  * round, and a primary reads the identity of its data from the disk.
  */
-const adoptedFields = { tasks: [], backups: [], identities: [], isCounted: false, isAhead: false }
+const adoptedFields = {
+  tasks: [],
+  backups: [],
+  identities: [],
+  refillIds: [],
+  countedNames: [],
+  isCounted: false,
+  isAhead: false,
+}
 
 /** Decides whether a newer order replaces the run, or the run adopts it and perhaps pulls its images. */
 export function decideUpdate(
@@ -121,8 +129,9 @@ export function decideUpdate(
   if (before.isRestored !== after.isRestored) return 'replace'
   if (!equal({ ...before.order, ...adoptedFields }, { ...after.order, ...adoptedFields }))
     return 'replace'
-  // A new run begins with a round. Until that round, a failover would undo a restore.
+  // A new run begins with a round. Until that round, no copy can take over after a restore.
   if (hasExchangedData(before.order, after.order)) return 'replace'
+  if (refillsOf(after.order).some((id) => !refillsOf(before.order).includes(id))) return 'replace'
   // A failover must not depend on a registry.
   return equal(imagesOf(before.order), imagesOf(after.order)) ? 'adopt' : 'adopt-and-pull'
 }
@@ -135,15 +144,13 @@ function hasExchangedData(before: Identities, after: Identities): boolean {
   )
 }
 
+function refillsOf(order: GroupOrder): readonly NodeId[] {
+  return order.type === 'primary' ? (order.refillIds ?? []) : []
+}
+
 function imagesOf(order: GroupOrder): readonly string[] {
   return order.type === 'copy' ? order.tasks.map(({ spec }) => spec.container.image) : []
 }
-
-/**
- * A `complete` copy holds exactly the state of one round. A `modified` copy has files that are not
- * known to come from a round: another program changed them, or the state directory was lost.
- */
-export type CopyState = 'complete' | 'incomplete' | 'modified'
 
 /** Returns the reason why no task may start with the copy, or undefined if it can be promoted. */
 export function promotionObstacle(

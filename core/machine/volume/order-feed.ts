@@ -28,7 +28,7 @@ import { directoryNodeOf } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
 import { knownIdentity } from '../../store/volume-data.ts'
-import { groupsOf, heldNames } from '../../store/volume-groups.ts'
+import { groupsOf, heldNames, isCopyLost } from '../../store/volume-groups.ts'
 
 export class OrderFeed {
   readonly #view: View
@@ -126,6 +126,10 @@ function ordersOf(
   const aheadOf = (nodeId: NodeId) => group.aheadIds?.includes(nodeId) === true && { isAhead: true }
   const { uses, intervalMs, failoverMs, pause, backups } = groupPolicyOf(view, group, all)
   const copyIds = group.copies.map(({ nodeId }) => nodeId)
+  const refillIds = group.copies.flatMap((copy) =>
+    isCopyLost(view, group, copy) ? copy.nodeId : [],
+  )
+  const related = defined({ relatedIds: group.relatedIds })
   const isPromoting = move?.phase === 'promoting'
   const tasks = [
     ...new Map(uses.map((use) => [`${use.task.serviceId} ${use.names}`, use.task])).values(),
@@ -140,23 +144,29 @@ function ordersOf(
         names: heldNames(view, group, nodeId),
         primaryId,
         ...defined({ removedNames }),
+        ...related,
         ...aheadOf(nodeId),
       },
     ]),
-    ...group.copies.map(({ nodeId, cutAtMs }): [NodeId, GroupOrder] => [
-      nodeId,
-      {
-        type: 'copy',
-        id,
-        epoch,
-        names,
-        primaryId,
-        tasks: tasks.map((task) => withLogin(view, { ...task, nodeId })),
-        isPromoting: isPromoting && move.toNodeId === nodeId,
-        ...(cutAtMs !== undefined && { isCounted: true }),
-        ...aheadOf(nodeId),
-      },
-    ]),
+    ...group.copies
+      .filter(({ nodeId }) => !mustDropFirst(view, group, nodeId))
+      .map(({ nodeId, cutAtMs, cuts }): [NodeId, GroupOrder] => [
+        nodeId,
+        {
+          type: 'copy',
+          id,
+          epoch,
+          names,
+          primaryId,
+          tasks: tasks.map((task) => withLogin(view, { ...task, nodeId })),
+          isPromoting: isPromoting && move.toNodeId === nodeId,
+          ...(cutAtMs !== undefined && { isCounted: true }),
+          ...defined({ countedNames: cuts?.map(({ name }) => name) }),
+          ...(isPromoting && move.toNodeId === nodeId && defined({ emptyNames: move.emptyNames })),
+          ...related,
+          ...aheadOf(nodeId),
+        },
+      ]),
   ]
   if (group.isRetired) return orders
   // A node discards its record of a volume that no order mentions, and would then not know whether
@@ -170,6 +180,8 @@ function ordersOf(
     intervalMs,
     pause,
     ...defined({ identities }),
+    ...related,
+    ...(refillIds.length > 0 && { refillIds }),
     ...(failoverMs !== undefined && { hasFailover: true }),
     ...(move &&
       !isLossy(move) && {
@@ -180,6 +192,14 @@ function ordersOf(
     ),
   }
   return [[primaryId, primary], ...orders]
+}
+
+/** A node that still has the copy of a removed volume must not take it for a new volume of that name. */
+function mustDropFirst(view: View, { id, names }: VolumeGroup, nodeId: NodeId): boolean {
+  return view
+    .all('volume-group')
+    .filter((other) => other.id !== id && other.dropIds?.includes(nodeId))
+    .some((other) => heldNames(view, other, nodeId).some((name) => names.includes(name)))
 }
 
 /** Returns the order for backing up a volume of the task. A global task must have its node. */

@@ -36,13 +36,22 @@ export interface VolumeRecord {
   readonly peerId?: NodeId
   /** Whether the volume had files after its latest round. A complete copy must still have them. */
   readonly hadFiles?: boolean
-  /** True for the copy of a former primary, until that copy receives its first round. */
+  /**
+   * True if the files are complete although no round of the group accounts for them: they are those of
+   * a former primary, or the group's members have changed. The next round ends this.
+   */
   readonly isOriginal?: boolean
   /** True if this node has ever been the volume's primary. `nextRecord` maintains the field. */
   readonly wasPrimary?: boolean
   /** Present while the files of a copy must be set aside, so that an interrupted step is finished. */
   readonly aside?: AsideTarget
 }
+
+/**
+ * A `complete` copy holds exactly the state of one round. A `modified` copy has files that are not
+ * known to come from a round: another program changed them, or the state directory was lost.
+ */
+export type CopyState = 'complete' | 'incomplete' | 'modified'
 
 export interface AsideTarget {
   /** The files go to the new volume NAME_SUFFIX. */
@@ -133,11 +142,27 @@ export function planOrder(
   // A disk may be mounted again. Until then, the node's report on its data excludes the copy.
   const isHeld = (volume: LocalVolume): boolean =>
     isWhole(order, volume) || volume.content === 'foreign'
-  if (order.isCounted !== true || volumes.every(isHeld)) return steps
+  const counted = volumes.filter(({ name }) => isCounted(order, name))
+  if (counted.every(isHeld)) return steps
   return [
     { type: 'report', report: { type: 'dropped', id: order.id, epoch: order.epoch } },
     ...steps,
   ]
+}
+
+/** Returns the record as the order sees it. The volume may have come from another group since. */
+export function recordFor(
+  { id, epoch, relatedIds = [] }: GroupOrder,
+  record: VolumeRecord | undefined,
+): VolumeRecord | undefined {
+  const hasJoined = record && record.epoch < epoch && relatedIds.includes(record.groupId)
+  return hasJoined ? { ...record, groupId: id } : record
+}
+
+/** Returns the record of a copy after the last round of its group's earlier members was checked. */
+export function recordAfterRegroup(record: VolumeRecord, state: CopyState): VolumeRecord {
+  if (!isCopy(record) || record.state === 'partial' || state === 'modified') return record
+  return state === 'complete' ? { ...record, isOriginal: true } : { ...record, state: 'partial' }
 }
 
 /** Returns the record of a copy that must be set aside before it is updated or dropped. */
@@ -182,7 +207,7 @@ export function planRestored(
     return [{ type: 'identify', names: order.names }, { type: 'send' }]
   }
   return order.type === 'copy' && areAll('partial', 'complete')
-    ? planOrder({ ...order, isCounted: false }, volumes)
+    ? planOrder({ ...order, isCounted: false, countedNames: [] }, volumes)
     : []
 }
 
@@ -256,48 +281,72 @@ function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
       return refuse(order, error)
     }
   }
-  if (volumes.every((volume) => isWhole(order, volume) && !hasOwnWrites(order, volume))) {
-    const saves = volumes.map(({ name, content, record }): StorageStep => {
-      const next = { ...recordAfterRound(order, content), isOriginal: isOriginal(record) }
-      return { type: 'save', names: [name], record: next }
-    })
-    return [{ type: 'reserve', names, reason: copyReason }, ...saves, { type: 'receive' }]
+  const save = ({ name, content, record }: LocalVolume): StorageStep => {
+    const next = { ...recordAfterRound(order, content), isOriginal: isOriginal(record) }
+    return { type: 'save', names: [name], record: next }
   }
-  const isKept = (volume: LocalVolume): boolean =>
-    isOf(order, volume) && volume.content !== 'absent'
+  const whole = volumes.filter((volume) => isWhole(order, volume) && !hasOwnWrites(order, volume))
+  if (whole.length === volumes.length)
+    return [{ type: 'reserve', names, reason: copyReason }, ...whole.map(save), { type: 'receive' }]
+  // These volumes stay usable while the others are filled. A journal may be half applied to them, so
+  // the state of the rounds must stay too.
+  const usable = whole.filter(({ record }) => isOriginal(record))
   const isResumed = volumes.every(
-    (volume) => isKept(volume) && volume.record?.state === 'partial' && !volume.record.aside,
+    (volume) => isKept(order, volume) && volume.record?.state === 'partial' && !volume.record.aside,
   )
   return [
-    {
-      type: 'claim',
-      names: namesOf(volumes, (volume) => !isKept(volume)),
-      reason: copyReason,
-      record: recordOf(order, 'partial'),
-    },
+    claim(order, volumes),
     { type: 'reserve', names, reason: copyReason },
     ...setAside(order, volumes),
-    { type: 'save', names, record: recordOf(order, 'partial') },
-    ...(isResumed ? [] : [{ type: 'reset-rounds' } as const]),
+    {
+      type: 'save',
+      names: namesOf(volumes, (volume) => !usable.includes(volume)),
+      record: recordOf(order, 'partial'),
+    },
+    ...usable.map(save),
+    ...(isResumed || usable.length > 0 ? [] : [{ type: 'reset-rounds' } as const]),
     { type: 'receive' },
   ]
 }
 
+function claim(order: CopyOrder, volumes: readonly LocalVolume[]): StorageStep {
+  const names = namesOf(volumes, (volume) => !isKept(order, volume))
+  return { type: 'claim', names, reason: copyReason, record: recordOf(order, 'partial') }
+}
+
+function isKept(order: CopyOrder, volume: LocalVolume): boolean {
+  return isOf(order, volume) && volume.content !== 'absent'
+}
+
 function planSeal(order: CopyOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
-  const { id, epoch, names } = order
-  const broken = volumes.find((volume) => !isWhole(order, volume))
+  const { id, epoch, names, emptyNames = [] } = order
+  const whole = volumes.filter((volume) => isWhole(order, volume))
+  const gaps = volumes.filter((volume) => !whole.includes(volume))
+  const broken = gaps.find(({ name }) => !emptyNames.includes(name))
   if (broken !== undefined) {
     return refuse(order, `the destination has no complete copy of ${broken.name}`)
   }
   // A former primary keeps its record, because its data must be set aside if the move is abandoned.
-  const saves = volumes.flatMap(({ name, record }): StorageStep[] =>
+  const saves = whole.flatMap(({ name, record }): StorageStep[] =>
     record !== undefined && isCopy(record)
       ? [{ type: 'save', names: [name], record: { ...record, epoch, state: 'sealed' } }]
       : [],
   )
+  // No task may start with a part of a first round, but those files may now exist nowhere else.
+  const emptied = gaps.flatMap(({ name }): StorageStep[] => [
+    {
+      type: 'set-aside',
+      names: [name],
+      suffix: divergedSuffix(order, epoch - 1),
+      cause: 'unconfirmed',
+    },
+    { type: 'save', names: [name], record: { ...recordOf(order, 'sealed'), isOriginal: true } },
+  ])
   return [
+    ...(gaps.length > 0 ? [claim(order, gaps)] : []),
     { type: 'reserve', names, reason: copyReason },
-    { type: 'finish-round', isOriginal: volumes.every(({ record }) => isOriginal(record)) },
+    { type: 'finish-round', isOriginal: whole.every(({ record }) => isOriginal(record)) },
+    ...emptied,
     ...saves,
     { type: 'report', report: { type: 'sealed', id, epoch } },
   ]
@@ -371,7 +420,11 @@ function setAside(order: GroupOrder, volumes: readonly LocalVolume[]): readonly 
 function asideOf(order: GroupOrder, volume: LocalVolume): AsideTarget | undefined {
   const { record } = volume
   if (!hasOwnWrites(order, volume)) return record?.aside
-  return { suffix: `diverged-${order.id.slice(0, 4)}-${record?.epoch}`, cause: 'diverged' }
+  return { suffix: divergedSuffix(order, record?.epoch), cause: 'diverged' }
+}
+
+function divergedSuffix({ id }: GroupOrder, epoch: number | undefined): string {
+  return `diverged-${id.slice(0, 4)}-${epoch}`
 }
 
 function hasData({ content }: LocalVolume): boolean {
@@ -387,14 +440,21 @@ function refuse(order: GroupOrder, error: string): readonly StorageStep[] {
  * Reports whether the volume may hold data that the new primary never received. A flush counts only
  * if the next primary is the node that received it.
  */
-function hasOwnWrites(order: GroupOrder, { record }: LocalVolume): boolean {
+function hasOwnWrites(order: GroupOrder, { name, record }: LocalVolume): boolean {
   if (record?.groupId !== order.id) return false
   if (isCopy(record)) {
     const isAhead = order.type !== 'primary' && order.isAhead === true
     return isAhead && record.state !== 'partial' && record.peerId !== order.primaryId
   }
-  if (record.state === 'writing' || order.epoch !== record.epoch + 1) return true
+  // A later change of the members raises the epoch too. The managers then vouch for the flush.
+  const isVouched =
+    order.type === 'copy' && order.epoch > record.epoch && isCounted(order, name) && !order.isAhead
+  if (record.state === 'writing' || (order.epoch !== record.epoch + 1 && !isVouched)) return true
   return order.type === 'copy' && order.primaryId !== record.peerId
+}
+
+function isCounted(order: CopyOrder, name: string): boolean {
+  return order.isCounted === true || order.countedNames?.includes(name) === true
 }
 
 /** Reports whether the volume holds a state of the group from which a task could start. */

@@ -174,7 +174,9 @@ export function identityToWrite(
     writtenBy(hadFiles || data.nodeId === ownId ? data : afterWipe(data), ownId)
   if (identity !== undefined) return takeOver(caughtUp(identity, known) ?? identity)
   if (isNew === true || order === undefined) return { id: randomId, epoch: 1, nodeId: ownId }
-  return takeOver(known ?? { id: order.id, epoch: order.epoch, nodeId: ownId })
+  // A group that has been split may already have given its ID to a removed volume of this name.
+  const id = order.relatedIds === undefined ? order.id : randomId
+  return takeOver(known ?? { id, epoch: order.epoch, nodeId: ownId })
 }
 
 /** Returns what a record contributes to the decision whether a copy may be destroyed. */

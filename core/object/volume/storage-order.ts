@@ -23,12 +23,16 @@ interface GroupKey {
   readonly id: VolumeGroupId
   readonly epoch: number
   readonly names: readonly string[]
+  /** The node's earlier records of these groups describe the same volumes. */
+  readonly relatedIds?: readonly VolumeGroupId[]
 }
 
 /** The node's tasks may write to the volumes, and the node sends the changes to other nodes. */
 export interface PrimaryOrder extends GroupKey {
   readonly type: 'primary'
   readonly copyIds: readonly NodeId[]
+  /** The nodes that have reported the loss of their copy, which needs a round even without changes. */
+  readonly refillIds?: readonly NodeId[]
   readonly intervalMs: number
   readonly pause: PausePolicy
   /** The destination of a move. While `isFlushing` is true, no container may use the volumes. */
@@ -50,6 +54,10 @@ export interface CopyOrder extends GroupKey {
   readonly isPromoting: boolean
   /** True if the managers count the copy as complete. A node that lacks it reports `dropped`. */
   readonly isCounted?: boolean
+  /** The volumes that the managers count as complete, if they do not count the whole copy. */
+  readonly countedNames?: readonly string[]
+  /** In a promotion, the volumes that start empty unless the node has a complete copy of them. */
+  readonly emptyNames?: readonly string[]
   /** True if the primary has started from an older copy than this one. */
   readonly isAhead?: boolean
 }
@@ -87,8 +95,13 @@ export interface BackupOrder {
  * node's clock. The leader ignores a report whose epoch or sender does not match the group.
  */
 export type GroupReport = { readonly id: VolumeGroupId; readonly epoch: number } & (
-  | /** From the primary: a copy holds the state of `ageMs` ago. */
-  { readonly type: 'copied'; readonly nodeId: NodeId; readonly ageMs: number }
+  | /** From the primary: a copy holds the state of `ageMs` ago, which is final if the node is stopping. */
+  {
+      readonly type: 'copied'
+      readonly nodeId: NodeId
+      readonly ageMs: number
+      readonly isFinal?: boolean
+    }
   /** From the primary. `isRefused` means that another attempt on the same node cannot succeed. */
   | {
       readonly type: 'copy-failed'

@@ -26,6 +26,8 @@ export interface VolumeGroup extends Meta<VolumeGroupId> {
   readonly primaryId: NodeId
   /** Increases whenever the primary may change. Nodes refuse rounds and orders of an older epoch. */
   readonly epoch: number
+  /** The groups to which the volumes belonged before a merge or a split. Nodes may still record them. */
+  readonly relatedIds?: readonly VolumeGroupId[]
   readonly copies: readonly VolumeCopy[]
   /** The nodes that must still delete their copies. */
   readonly dropIds?: readonly NodeId[]
@@ -55,8 +57,14 @@ export interface VolumeGroup extends Meta<VolumeGroupId> {
 
 export interface VolumeCopy {
   readonly nodeId: NodeId
-  /** The cluster time of the state that the copy holds. Absent until the first round is complete. */
+  /** The cluster time of the state that the copy holds. Absent unless it has all of the volumes. */
   readonly cutAtMs?: number
+  /** The time of each complete volume, from a change of the members until the next round. See `cutOf`. */
+  readonly cuts?: readonly { readonly name: string; readonly cutAtMs: number }[]
+  /** When a stopping primary reported that the copy has everything that its tasks wrote. */
+  readonly finalAtMs?: number
+  /** Since when the copy's node has been drained. */
+  readonly drainedAtMs?: number
   /** Why the latest round failed. */
   readonly error?: string
   /** True if the node cannot take the copy, so that another node is chosen if there is one. */
@@ -70,6 +78,8 @@ export interface VolumeMove {
   readonly cause: 'user' | 'drain' | 'forced' | 'failover'
   readonly phase: 'copying' | 'stopping' | 'flushing' | 'promoting'
   readonly startedAtMs: number
+  /** The volumes that a forced move creates empty, because no copy or backup has them. */
+  readonly emptyNames?: readonly string[]
 }
 
 export interface EndedMove extends Pick<VolumeMove, 'toNodeId' | 'cause'> {
@@ -81,6 +91,8 @@ export interface EndedMove extends Pick<VolumeMove, 'toNodeId' | 'cause'> {
   readonly isCancelled?: boolean
   /** After a failover or a forced move, the age of the copy when the old primary was lost. */
   readonly copyAgeMs?: number
+  /** True if the old primary had sent its last changes to that copy when it shut down. */
+  readonly isLossless?: boolean
 }
 
 /** The scheduled backups of one volume. The times are cluster times. */

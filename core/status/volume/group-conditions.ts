@@ -15,7 +15,7 @@ import { dataOn, predatesRestore } from '../../store/volume-data.ts'
 import { holdersOf, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import { checkEach } from '../check.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
-import { asSentence, formatAge, formatClock } from '../wording.ts'
+import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
 import { findBackupConditions } from './backup-conditions.ts'
 import {
   aboutGroup,
@@ -65,7 +65,7 @@ function copyConditions(
   const about = { ...aboutGroup(group), kind: 'volume-copy' } as const
   const subject = groupName(group)
   const primary = nameOfNode(view, group.primaryId)
-  const check = ({ nodeId, cutAtMs, error }: VolumeCopy): FoundCondition | [] => {
+  const check = ({ nodeId, cutAtMs, cuts, error }: VolumeCopy): FoundCondition | [] => {
     const node = nameOfNode(view, nodeId)
     const common = {
       ...about,
@@ -83,10 +83,13 @@ function copyConditions(
       const help = 'Unless the node joins again, Skep will make a copy on another suitable node.'
       return { ...common, message, help }
     }
-    const age = cutAtMs === undefined ? 'incomplete' : `${formatAge(nowMs - cutAtMs)} old`
+    const lacking = group.names.filter((name) => !cuts?.some((each) => each.name === name))
+    const missed = cuts === undefined ? subject : formatNames(lacking)
+    const gap = cuts === undefined ? 'incomplete' : `usable, but lacks ${missed}`
+    const age = cutAtMs === undefined ? gap : `${formatAge(nowMs - cutAtMs)} old`
     const isBeforeRestore = cutAtMs !== undefined && predatesRestore(view, group, nodeId)
     const caveat = isBeforeRestore
-      ? ' If that copy takes over, it undoes a restore or replacement of the data.'
+      ? ' That copy predates a restore or replacement of the data.'
       : ''
     if (error !== undefined && !isNodeLost(view, nodeId)) {
       // The last error of a primary that is down may no longer apply.
@@ -97,20 +100,26 @@ function copyConditions(
     const [loss] = group.names.flatMap((name) => dataOn(view, nodeId, name)?.loss ?? [])
     if (loss !== undefined && cutAtMs !== undefined) {
       const message = `${subject} has a copy on ${node} that ${lossTexts[loss]}.`
-      return { ...common, message, help: `Check the disk on ${node}.` }
+      return {
+        ...common,
+        message,
+        help: loss === 'missing' ? 'Skep is making the copy again.' : `Check the disk on ${node}.`,
+      }
     }
-    const help = `Run "agent node logs ${shellWord(primary)}" to see the attempts to update the copy.`
+    const help = isNodeLost(view, nodeId)
+      ? `Skep updates the copy when ${node} returns.`
+      : `No update has failed, but a large volume or a slow link from ${primary} can take long.`
     if (cutAtMs === undefined && isNodeLost(view, nodeId)) {
-      const message = `${subject} has no copy on ${node}, because that node is down.`
+      const message = `${missed} has no copy on ${node}, because that node is down.`
       return { ...common, message, help: 'Skep makes the copy when a suitable node is available.' }
     }
     if (cutAtMs === undefined) {
-      const message = `${subject} is being copied from ${primary} to ${node} for the first time.`
+      const message = `${missed} is being copied from ${primary} to ${node} for the first time.`
       return { ...common, message, help, expectedUntilMs: group.updatedAtMs + firstCopyMsMax }
     }
     const dueMs = cutAtMs + 2 * intervalMs + copySlackMs
     if (!isNodeLost(view, nodeId) && nowMs < dueMs) {
-      const message = `${subject} was restored or replaced on ${primary}, and its copy on ${node} still has the earlier files. They come back if that copy takes over before its update.`
+      const message = `${subject} was restored or replaced on ${primary}, and its copy on ${node} still has the earlier files. It cannot take over automatically before its update.`
       return isBeforeRestore ? { ...common, message, help, expectedUntilMs: dueMs } : []
     }
     const message = `${subject} has a copy on ${node} that is ${age} and is not being updated. Newer changes are lost if ${primary} fails.${caveat}`
@@ -138,7 +147,9 @@ function copyConditions(
 function blockedFailover(view: View, { group, policy }: GroupFacts): FoundCondition[] {
   if (policy.failoverMs === undefined || group.move !== undefined) return []
   // While the primary is up, it soon confirms the label, and other conditions report missing copies.
-  const isPreparing = group.lease === 'requested' || usableCopies(view, group).length === 0
+  const isPreparing =
+    group.lease === 'requested' ||
+    usableCopies(view, group).every(({ nodeId }) => predatesRestore(view, group, nodeId))
   if (isPreparing && !isNodeLost(view, group.primaryId)) return []
   const reason = planFailover(view, group, policy).obstacle
   if (reason === undefined) return []
@@ -189,7 +200,7 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
   const { lastMove, move } = group
   if (lastMove === undefined || lastMove.isCancelled === true) return []
   if (context.nowMs - lastMove.atMs >= recentMs) return []
-  const { atMs, cause, error, copyAgeMs = 0 } = lastMove
+  const { atMs, cause, error, copyAgeMs = 0, isLossless } = lastMove
   const about = { ...aboutGroup(group), sinceMs: atMs }
   const subject = groupName(group)
   const [from, to] = [nameOfNode(view, lastMove.fromNodeId), nameOfNode(view, lastMove.toNodeId)]
@@ -202,13 +213,16 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
     return [{ ...about, id: `volume-move:${group.id}`, kind: 'volume-move', title, message, help }]
   }
   if (error !== undefined || cause !== 'failover') return []
+  const loss = isLossless
+    ? `Nothing was lost, because ${from} sent its last changes when it shut down.`
+    : `The copy was ${formatAge(copyAgeMs)} old when ${from} was lost, so the changes of that period are missing.`
   return [
     {
       ...about,
       id: `volume-failover:${group.id}`,
       kind: 'volume-failover',
       title: `${subject} has failed over to ${to}`,
-      message: `${subject} failed over ${route}. The copy was ${formatAge(copyAgeMs)} old when ${from} was lost, so the changes of that period are missing.`,
+      message: `${subject} failed over ${route}. ${loss}`,
       help: `If ${from} returns, Skep sets its data aside in a separate volume. ${ends}`,
     },
   ]

@@ -106,7 +106,7 @@ export function protectionOf(
   { name, nodeId }: { readonly name: string; readonly nodeId: NodeId | undefined },
 ): readonly ('copy' | 'backup' | 'manual backup')[] {
   const group = groupOn(view, nodeId, [name])
-  const hasCopy = group?.wanted && completeCopies(view, group).length > 0
+  const hasCopy = group?.wanted && completeCopies(view, group, [name]).length > 0
   const copy = hasCopy ? (['copy'] as const) : []
   const scheduled = group?.backups.find((each) => each.name === name)?.backup
   if (scheduled?.succeededAtMs !== undefined) return [...copy, 'backup']

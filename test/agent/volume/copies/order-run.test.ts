@@ -3,6 +3,7 @@
 import t from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { OrderRun } from '../../../../agent/volume/copies/order-run.ts'
+import { createSemaphore } from '../../../../net/base/semaphore.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { waitFor } from '../../../support/wait.ts'
 
@@ -10,6 +11,7 @@ t.test('a drop is reported again for as long as its order lasts', async (t) => {
   const reports: unknown[] = []
   const context = {
     directory: scratchDirectory(t),
+    queues: { regroups: createSemaphore(1) },
     clock: { sleep: (_ms, signal) => systemClock.sleep(1, signal) },
     reports: { deliver: async (report) => reports.push(report) },
   }

@@ -53,6 +53,22 @@ async function checkRound(t: Test, pair: Pair, sizeBytes: number): Promise<void>
   t.equal(await finish(pair.copy), 'complete')
 }
 
+t.test('an added volume is filled in place, while the complete one stays unchanged', async (t) => {
+  const single = withFile(t)
+  await runRound(single)
+  const before = describeTrees([single.to])
+  fs.rmSync(single.copy.stateDirectory, { recursive: true })
+  const pair = makePair(`${single.from}/../..`, 2)
+  overwrite(`${pair.from}/file`, 0)
+  fs.writeFileSync(`${pair.primary.directories[1]}/file`, randomBytes(fileBytes))
+  await t.rejects(runRound(pair, { unfilled: [1], limitBytes: 0.9 * fileBytes }))
+  t.same(describeTrees([single.to]), before)
+  const { sentBytes } = await runRound(pair, { unfilled: [1] })
+  t.ok(sentBytes < fileBytes / 2, `the round resumed, and sent ${sentBytes} bytes`)
+  t.same(describeTrees(pair.copy.directories), describeTrees(pair.primary.directories))
+  t.equal(await finish(pair.copy), 'complete')
+})
+
 t.test('a round sends only the changed blocks, and the tags file stays small', async (t) => {
   const pair = withFile(t)
   await runRound(pair)

@@ -16,7 +16,7 @@ import {
 } from '../../../../agent/volume/sync/rounds.ts'
 import { send } from '../../../../agent/volume/sync/sender.ts'
 import { CodedError } from '../../../../core/base/error.ts'
-import type { CopyState } from '../../../../core/machine/volume/order-decisions.ts'
+import type { CopyState } from '../../../../core/machine/volume/order-steps.ts'
 
 export interface Pair {
   readonly primary: RoundLocation
@@ -67,11 +67,12 @@ export interface RoundOptions {
   readonly permit?: Job['paused']
   readonly isPrecopy?: boolean
   readonly limitBytes?: number
+  readonly unfilled?: readonly number[]
 }
 
 /** Runs a round, and returns when both sides have ended. Throws the sender's error. */
 export async function runRound(pair: Pair, options: RoundOptions = {}): Promise<RoundResult> {
-  const { paused, permit, isPrecopy = false, limitBytes } = options
+  const { paused, permit, isPrecopy = false, limitBytes, unfilled } = options
   const [left, right] = connect(limitBytes)
   const input = {
     ...pair.primary,
@@ -80,9 +81,10 @@ export async function runRound(pair: Pair, options: RoundOptions = {}): Promise<
     isPrecopy,
   } as const
   const sending = send(input, jobOf(left, paused)).finally(() => left.destroy())
-  const receiving = receive({ ...pair.copy, overwrites: [] }, jobOf(right, permit)).finally(() =>
-    right.destroy(),
-  )
+  const receiving = receive(
+    { ...pair.copy, overwrites: [], unfilled },
+    jobOf(right, permit),
+  ).finally(() => right.destroy())
   await Promise.allSettled([sending, receiving])
   return await sending
 }

@@ -11,7 +11,9 @@ import {
   planOrder,
   planRestored,
   planUnordered,
+  recordAfterRegroup,
   recordAfterRound,
+  recordFor,
   recordToSetAside,
   type StorageStep,
   type VolumeRecord,
@@ -68,6 +70,8 @@ export class StorageNodes {
   readonly #planted: PlantedFault | undefined
   /** The durable records, by host name and volume. */
   readonly #records = new Map<string, Map<string, VolumeRecord>>()
+  /** The group and the volumes of the last round, by host name and volume. */
+  readonly #members = new Map<string, string>()
   /** The runs end with the agent, which has a new worker object after each restart. */
   readonly #runs = new WeakMap<Worker, { readonly from: unknown; readonly all: readonly Run[] }>()
 
@@ -156,9 +160,17 @@ export class StorageNodes {
     for (const run of this.#runs.get(worker)?.all ?? []) run.steps.next()
   }
 
+  #regroup(worker: Worker, { id, names }: GroupOrder, name: string): void {
+    const record = this.#recordsOf(worker).get(name)
+    if (record && this.#members.get(`${worker.hostname} ${name}`) !== `${id} ${names}`)
+      this.#recordsOf(worker).set(name, recordAfterRegroup(record, 'complete'))
+  }
+
   #plan(worker: Worker, order: GroupOrder, isRestored: boolean): readonly StorageStep[] {
     const volumes = order.names.map((name): LocalVolume => {
-      const volume = this.#inspect(worker, name)
+      this.#regroup(worker, order, name)
+      const found = this.#inspect(worker, name)
+      const volume = { ...found, record: recordFor(order, found.record) }
       if (order.type !== 'drop') return volume
       const [copy, primary] = [this.#factsOf(worker, name), this.#askPrimary(worker, order, name)]
       return { ...volume, drop: { copy, primary, suffix: `before-${++this.#serial}` } }
@@ -334,6 +346,7 @@ export class StorageNodes {
           identity: facts[at]?.identity,
         })
         if (!isLast) continue
+        this.#members.set(`${peer.hostname} ${name}`, `${id} ${names}`)
         this.#apply(peer, {
           type: 'save',
           names: [name],

@@ -136,6 +136,13 @@ class Site extends StorageNodes {
     }
   }
 
+  get messages(): string {
+    const { view, nowMs } = this.cluster
+    return findGroupConditions(view, { nowMs })
+      .map(({ message }) => message)
+      .join('\n')
+  }
+
   get notes(): readonly string[] {
     const { view, nowMs } = this.cluster
     return findGroupConditions(view, { nowMs }).flatMap((each) => (each.isNote ? each.message : []))
@@ -363,7 +370,11 @@ t.test('a copy is no location of the volume, and a waiting task suggests the cop
 t.test('an unsuitable copy is dropped only when its replacement is complete', async (t) => {
   const causes: Readonly<Record<string, (site: Site) => void>> = {
     full: (site) => site.full.add('n3'),
-    drained: (site) => site.setNode('n3', 'drain'),
+    drained: (site) => {
+      site.setNode('n3', 'drain')
+      site.advance(590_000)
+      t.same(site.holders(), ['n2', 'n3'], 'a short drain causes no new copy')
+    },
     'long gone': (site) => {
       site.cluster.cut('n3')
       site.advance(590_000)
@@ -398,7 +409,7 @@ t.test(
       /availability active n2/,
     )
     site.advance(10_000)
-    t.same([site.state, site.holders()], ['n3 running', ['n3', 'n4']])
+    t.same([site.state, site.holders()], ['n3 running', ['n2', 'n3']])
   },
 )
 
@@ -534,6 +545,106 @@ t.test('the copies outlive their service, until the volume or the label is remov
   relabelled.update({})
   relabelled.advance(2_000)
   t.same(relabelled.holders(), ['n2'])
+})
+
+/** Returns a site whose primary n2 is lost, and whose copy on n3 lacks the added volume uploads. */
+function withGap(labels: Given['labels'], beforeLoss: (site: Site) => void = () => {}): Site {
+  const site = new Site({ labels })
+  site.cluster.cut('n3')
+  site.update({ labels, sources: ['data', 'uploads'] })
+  site.advance(30_000)
+  beforeLoss(site)
+  site.cluster.cut('n2')
+  site.cluster.repair('n3')
+  site.advance(110_000)
+  return site
+}
+
+t.test('a copy that lacks an added volume takes over only by force', async (t) => {
+  const site = withGap(failover)
+  t.match(site.messages, /cannot fail over .* complete copy of uploads/)
+  t.throws(() => site.move('n3', { isForced: true, name: 'uploads' }), /needs a complete copy/)
+  t.match(site.move('n3', { isForced: true }), [/does not include uploads, .* STARTS EMPTY/])
+  site.until(() => site.state === 'n3 running')
+  t.equal(site.cluster.worker('n3').disk.content('data')?.get('pg.1'), 1)
+})
+
+t.test('an added volume that has a backup never starts empty', async (t) => {
+  const site = withGap({ ...copies, ...schedule }, (each) => each.backUp())
+  t.match(site.move('n3', { isForced: true }), [/"agent volume restore --node n3 uploads"/])
+  site.advance(10_000)
+  t.match(site.state, /uploads/)
+  t.notOk(site.cluster.worker('n3').disk.reserved.has('uploads'), 'the restore has room')
+  site.cluster.worker('n3').disk.make(['uploads'])
+  site.cluster.lookAtDisk('n3')
+  site.cluster.submit({ type: 'volume.restored', name: 'uploads', nodeId: node('n3') })
+  site.until(() => site.state === 'n3 running')
+})
+
+t.test('a failover does not need a volume that is no longer mounted', async (t) => {
+  const site = withGap(failover, (each) => {
+    each.update({ labels: failover })
+    each.advance(5_000)
+  })
+  t.equal(site.state, 'n3 running')
+  t.match(site.cluster.view.get('volume', 'uploads')?.places, [{ nodeId: 'n2' }])
+})
+
+t.test('the removal or loss of an old volume does not affect the others', async (t) => {
+  const labels = { ...copies, ...schedule }
+  for (const isRemoved of [true, false]) {
+    const site = new Site({ labels, sources: ['data', 'old'] })
+    const [primary, copy] = ['n2', 'n3'].map((each) => site.cluster.worker(each).disk)
+    primary.content('old')?.set('pg.1', 1)
+    site.backUp()
+    site.update({ labels })
+    site.advance(10_000)
+    const files = copy.content('data')
+    if (isRemoved) site.cluster.submit({ type: 'volume.remove', name: 'old' })
+    primary[isRemoved ? 'remove' : 'replace']('old')
+    site.cluster.lookAtDisk('n2')
+    primary.content('data')?.set('pg.1', 2)
+    site.advance(10_000)
+    t.equal(files?.get('pg.1'), 2, 'the same copy is still updated')
+    t.equal(copy.content('old')?.get('pg.1'), isRemoved ? undefined : 1)
+    t.match(site.group, { names: ['data'], backups: [{ backup: { succeededAtMs: Number } }] })
+  }
+})
+
+t.test('an older agent is not trusted to keep its copy when the group changes', async (t) => {
+  const site = new Site({ labels: copies })
+  site.cluster.plugins = site.cluster.plugins.filter(({ name }) => name !== 'volume-regrouping')
+  site.cluster.restart('n3', { isReboot: false })
+  site.advance(2_000)
+  site.cluster.cut('n3')
+  site.update({ labels: copies, sources: ['data', 'uploads'] })
+  site.until(() => site.group.names.length === 2)
+  t.strictSame(site.group.copies, [{ nodeId: 'n3' }])
+})
+
+t.test('a failover does not undo a restore', async (t) => {
+  const site = new Site({ labels: failover })
+  site.cluster.cut('n3')
+  const { data } = site.cluster.worker('n2').disk
+  const { identity, ...record } = data.get('data')
+  data.set('data', { ...record, identity: { ...identity, epoch: identity.epoch + 1 } })
+  site.cluster.lookAtDisk('n2')
+  site.advance(1_000)
+  site.cluster.cut('n2')
+  site.cluster.repair('n3')
+  site.advance(110_000)
+  t.equal(site.group.primaryId, 'n2')
+  t.match(site.messages, /cannot fail over .* predates a restore/)
+})
+
+t.test('a deleted copy is made again without a wait for the next round', async (t) => {
+  const site = new Site({ labels: copies })
+  site.update({ labels: { ...copies, 'skep.volume.interval': '1h' } })
+  site.advance(5_000)
+  site.cluster.worker('n3').disk.replace('data')
+  site.cluster.lookAtDisk('n3')
+  site.advance(5_000)
+  t.equal(site.cluster.worker('n3').disk.content('data')?.get('pg.1'), 1)
 })
 
 t.test('two groups merge when a service uses the volumes of both', async (t) => {

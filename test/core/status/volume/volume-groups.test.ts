@@ -221,8 +221,8 @@ t.test('a copy that predates a restore is listed until it is updated', async (t)
     ['an overdue update', {}, copy(90)],
   ] as const) {
     const report = (epoch: number) => JSON.stringify(statusWith({ ...n3, ...at(epoch) }, group))
-    t.match(report(1), 'undoes a restore', what)
-    t.notMatch(report(2), 'undoes a restore', what)
+    t.match(report(1), 'predates a restore', what)
+    t.notMatch(report(2), 'predates a restore', what)
   }
 })
 
