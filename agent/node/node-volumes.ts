@@ -2,11 +2,12 @@
 // only when the node gets an order or has records from an earlier run.
 
 import { join } from 'node:path'
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, VolumeGroupId } from '../../core/base/id.ts'
 import type { DataAction } from '../../core/object/volume/data-report.ts'
 import { decideDestruction } from '../../core/object/volume/destruction.ts'
 import { noOrders, type StorageOrders } from '../../core/object/volume/storage-order.ts'
+import { withDeadline, within } from '../../net/base/abort.ts'
 import { Feature, type FeatureScope } from '../base/feature.ts'
 import { existsSync } from '../base/startup-files.ts'
 import type { Executor } from '../containers/executor.ts'
@@ -37,6 +38,10 @@ interface Shared {
   readonly access: VolumeAccess
   readonly reports: ReportSender
 }
+
+/** The last rounds may delay a shutdown by this long, and their report by a few seconds more. */
+const finalRoundsMsMax = 120_000
+const finalReportMsMax = 3_000
 
 const backupStream = () => import('../volume/backups/backup-stream.ts')
 
@@ -160,6 +165,24 @@ export class NodeStorage {
   async close(): Promise<void> {
     await Promise.all([this.#copies.close(), this.#backups.close()])
     await this.#shared?.then(({ reports }) => reports.close())
+  }
+
+  /** Sends the last changes to the copies. Call this after `close`, when the tasks have stopped. Never throws. */
+  async sendFinalRounds(signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#options
+    const { groups } = this.#orders
+    if (!groups.some((order) => order.type === 'primary' && order.copyIds.length > 0)) return
+    const reason = new CodedError('timeout', 'the node had to stop before the update was complete')
+    try {
+      const copies = await this.#openCopies(this.#options)
+      const reports = await withDeadline({ clock, timeoutMs: finalRoundsMsMax, reason }, (late) =>
+        copies.sendFinalRounds(groups, AbortSignal.any([signal, late])),
+      )
+      const { submit } = this.#parts.services.storageReports
+      await within({ clock, timeoutMs: finalReportMsMax }, submit(reports))
+    } catch (error) {
+      log('warn', 'volume.round-not-reported', { reason: reasonOf(error) })
+    }
   }
 
   /** Turns all copies into ordinary volumes, because the node is leaving the cluster. */

@@ -354,6 +354,7 @@ export class NodeWorker {
       .catch((error: unknown) => {
         this.#options.log('warn', 'containers.not-stopped', { error: reasonOf(error) })
       })
+    await this.storage.sendFinalRounds(signal)
   }
 
   /**
@@ -362,12 +363,14 @@ export class NodeWorker {
   async removeContainers(): Promise<void> {
     this.#floating.release()
     this.host.close()
-    await this.storage.release()
+    await this.storage.close()
     await this.#drainPorts()
     const { signal } = new AbortController()
     const containers = await this.executor.list(signal).catch(() => [])
     const remove = (id: TaskId): Promise<void> => this.executor.remove(id, signal)
     await Promise.allSettled(containers.map((container) => remove(container.taskId)))
+    await this.storage.sendFinalRounds(signal)
+    await this.storage.release()
   }
 
   /**
