@@ -2,6 +2,7 @@
 //
 //   node test/soak/volumes.soak.ts SEED
 
+import { changeFault } from '../core/machine/support/change-story.ts'
 import { copyFault } from '../core/machine/support/copy-story.ts'
 import { dataFault } from '../core/machine/support/data-story.ts'
 import { volumeFault } from '../core/machine/support/volume-story.ts'
@@ -14,7 +15,7 @@ const first = only === undefined ? freshSeed() : Number(only)
 
 let seed = first
 do {
-  const fault = volumeFault(seed) ?? copyFault(seed) ?? dataFault(seed)
+  const fault = volumeFault(seed) ?? copyFault(seed) ?? dataFault(seed) ?? changeFault(seed)
   if (fault !== undefined) {
     console.error(`${fault}\nrepeat: node test/soak/volumes.soak.ts ${seed}`)
     process.exit(1)
