@@ -38,6 +38,7 @@ export class DataKeeper {
   readonly #records: Map<string, DataRecord>
   /** The names whose data was found at the latest look. */
   readonly #intact = new Set<string>()
+  readonly #removals = new Map<string, Promise<unknown>>()
   #orders: readonly GroupOrder[] = []
   #agedAtMs: number
   #lostAtMs: number
@@ -70,6 +71,8 @@ export class DataKeeper {
   ): Promise<{ readonly record: DataRecord; readonly observed: Observation }> {
     const before = this.#records.get(name)
     const observed = await this.#options.observe(name)
+    const removal = this.#removals.get(name)
+    if (removal !== undefined) return await removal.then(() => this.check(name))
     // The observation may be older than a record that was changed in the meantime.
     if (before !== this.#records.get(name)) return await this.check(name)
     const record = checkData(before ?? { hadFiles: false }, observed, this.#intact.has(name))
@@ -78,6 +81,17 @@ export class DataKeeper {
     if (record.loss !== before?.loss) this.#lostAtMs = this.#options.clock.steadyMs()
     await this.#putIfPossible(name, record)
     return { record, observed }
+  }
+
+  /**
+   * Runs `remove`, which deletes a volume at a user's request and records that. Checks of the volume
+   * wait meanwhile, because they would take the deletion for a loss.
+   */
+  async whileRemoving<T>(name: string, remove: () => Promise<T>): Promise<T> {
+    while (this.#removals.has(name)) await this.#removals.get(name)
+    const removal = remove().finally(() => this.#removals.delete(name))
+    this.#removals.set(name, Promise.allSettled([removal]))
+    return await removal
   }
 
   /** Records which volumes have copies or backups. The effect on later checks is immediate. */

@@ -19,7 +19,7 @@ import type { StopOrder } from './shutdown-order.ts'
 import type { VolumeKeeper } from './volume-keeper.ts'
 import type { NamedVolumes } from './volume-list.ts'
 
-export type { ListedVolumes, NamedVolumes } from './volume-list.ts'
+export type { NamedVolumes } from './volume-list.ts'
 
 export interface Executor {
   readonly kind: 'docker' | 'embedded'

@@ -26,6 +26,7 @@ import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
+import type { ListedVolumes } from '../../core/machine/worker-events.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import type { Mount } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
@@ -50,7 +51,7 @@ import {
   updatedRecord,
 } from './volume-directory.ts'
 import { VolumeGate } from './volume-gate.ts'
-import type { ListedVolumes, NamedVolumes } from './volume-list.ts'
+import type { NamedVolumes } from './volume-list.ts'
 import { loadVolumeMemory, type VolumeMemory } from './volume-memory.ts'
 
 /** The volume operations of a runtime. */
@@ -145,7 +146,10 @@ export class VolumeKeeper implements NamedVolumes {
    * the managers.
    */
   readonly #removedByUser: Set<string>
-  /** Serializes operations, because two tasks may need the same volume. */
+  /**
+   * Guards every change of the records. A survey writes back what it has read earlier, so it would
+   * undo a concurrent change.
+   */
   readonly #mutex = createSemaphore(1)
   #listed: ReadonlyMap<string, FoundVolume> = new Map()
   /**
@@ -214,12 +218,16 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   async forget(names: readonly string[]): Promise<void> {
+    await this.#mutex.run(() => this.#forget(names), new AbortController().signal)
+  }
+
+  async #forget(names: readonly string[]): Promise<void> {
+    this.#listed = new Map([...this.#listed].filter(([name]) => !names.includes(name)))
     for (const name of names) {
       await this.data.end(name)
       if (isDirectoryName(name)) continue
-      this.#known.delete(name)
       // Deleting and adding the name moves it to the end of the set.
-      this.#removedByUser.delete(name)
+      for (const all of [this.#known, this.#removedByUser, this.#foreign]) all.delete(name)
       this.#removedByUser.add(name)
     }
     const excess = this.#removedByUser.size - limits.volumesPerNodeMax
@@ -499,6 +507,7 @@ export class VolumeKeeper implements NamedVolumes {
     const names = cut(all.filter((name) => !isRemote(name)))
     const reserved = this.reservations()
     const data = this.data.reports()
+    const givenUp = [...this.#removedByUser].filter((name) => !there.has(name))
     return {
       names,
       present: names.flatMap((name) => {
@@ -508,6 +517,7 @@ export class VolumeKeeper implements NamedVolumes {
       }),
       remote: cut(all.filter(isRemote)),
       missing: missing.toSorted(),
+      ...(givenUp.length === 0 ? {} : { givenUp }),
       ...(data.length === 0 ? {} : { data }),
       ...(reserved.length === 0 ? {} : { reserved }),
     }

@@ -1,9 +1,9 @@
 // Defines how a worker sees the volumes of its node. volume-keeper.ts implements the interface.
 
 import type { TaskId } from '../../core/base/id.ts'
+import type { ListedVolumes } from '../../core/machine/worker-events.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { Reservation } from '../../core/object/volume/reservation.ts'
-import type { NodeVolumes } from '../../core/object/volume/volume.ts'
 import type { DataKeeper } from './data-keeper.ts'
 import type { Freezer } from './freezer.ts'
 
@@ -12,7 +12,7 @@ import type { Freezer } from './freezer.ts'
  * them.
  */
 export interface NamedVolumes {
-  readonly data: Pick<DataKeeper, 'follow' | 'records'>
+  readonly data: Pick<DataKeeper, 'follow' | 'records' | 'whileRemoving'>
   /** Checks the data of tasks, and records data that is seen for the first time. */
   readonly notice: (tasks: readonly Task[], signal: AbortSignal) => Promise<void>
   /** Lists the current volumes. Throws `unavailable` while the engine is unreachable. */
@@ -31,10 +31,4 @@ export interface NamedVolumes {
   /** Reports whether a pause for a copy or backup may have just failed the task's health check. */
   readonly wasFrozen: (id: TaskId) => boolean
   readonly freezer: Pick<Freezer, 'takeTurn'>
-}
-
-export interface ListedVolumes extends NodeVolumes {
-  /** The volumes that tasks have used and that have since disappeared or lost their files. */
-  readonly missing: readonly string[]
-  readonly reserved?: readonly Reservation[]
 }

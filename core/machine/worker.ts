@@ -329,8 +329,9 @@ export class WorkerMachine {
     }
   }
 
-  #listVolumes({ names, present = [], remote = [], missing, data }: ListedVolumes): void {
-    const listed = { names, present, remote, missing, ...defined({ data }) }
+  #listVolumes(volumes: ListedVolumes): void {
+    const { names, present = [], remote = [], missing, givenUp, data } = volumes
+    const listed = { names, present, remote, missing, ...defined({ givenUp, data }) }
     this.#areVolumesChanged ||= !equal(listed, this.#volumes)
     this.#volumes = listed
   }

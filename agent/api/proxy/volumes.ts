@@ -134,12 +134,26 @@ export async function removeVolume(call: ClusterRequestContext): Promise<void> {
   // The engine is unreachable. Forward the request anyway, so that `passThrough` reports the usual
   // error for an unreachable engine.
   if (facts === undefined) return passThrough(engine, call.request, call.response)
-  const path = `/volumes/${encodeURIComponent(name)}?${call.query}`
-  const answer = await engine.json(call, { method: 'DELETE', path, timeoutMs: volumeTimeoutMs })
+  const answer = await deleteOwnVolume(call, name, `${call.query}`)
   if (answer.status !== 204) return relay(call, answer)
-  await releaseVolumes(call, [name])
   if (isAbandoned) await backend.localVolumes()?.unreserve(name)
   sendNothing(call, 204)
+}
+
+/** Deletes a volume of this node and records the removal, as one step. Returns the engine's answer. */
+export async function deleteOwnVolume(
+  call: ClusterRequestContext,
+  name: string,
+  query = '',
+): Promise<EngineAnswer> {
+  const { engine, backend } = call.api
+  const path = `/volumes/${encodeURIComponent(name)}?${query}`
+  const remove = async (): Promise<EngineAnswer> => {
+    const answer = await engine.json(call, { method: 'DELETE', path, timeoutMs: volumeTimeoutMs })
+    if (answer.status === 204) await releaseVolumes(call, [name])
+    return answer
+  }
+  return await (backend.localVolumes()?.data.whileRemoving(name, remove) ?? remove())
 }
 
 /** Ends the reservation and the identity of a pinned directory. No files are deleted. */
@@ -184,14 +198,15 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const isKept = (name: string): boolean =>
     isReserved(call, name) || !isPrunable(name, records?.get(name)?.protection === 'copies')
   const { json } = await ask({ method: 'GET', path: '/volumes' })
-  if (list(record(json)['Volumes']).some((volume) => isKept(text(record(volume)['Name'])))) {
+  const names = list(record(json)['Volumes']).map((volume) => text(record(volume)['Name']))
+  if (names.some((name) => isKept(name) || records?.has(name))) {
     const { isAll, isMeant } = readVolumePrune(parseFilters(given), call.version)
     const pruned = await pruneEach(
       ask,
       (volume) =>
         (isAll || isAnonymousVolume(volume)) && isMeant(volume.labels) && !isKept(volume.name),
+      (name) => deleteOwnVolume(call, name),
     )
-    await releaseVolumes(call, pruned.VolumesDeleted)
     return sendJson(call, 200, pruned)
   }
   if (!isOlder(facts.apiVersion, sparingVersion) || isOlder(call.version, sparingVersion)) {
@@ -239,7 +254,7 @@ const ownUnnamedPattern = /^[0-9a-f]{32}-(image-)?\d+$/
  * Records that the user has removed these local volumes on purpose. Tasks that used them are then
  * allowed to create new, empty volumes.
  */
-export async function releaseVolumes(
+async function releaseVolumes(
   { api }: Pick<ClusterRequestContext, 'api'>,
   names: readonly string[],
 ): Promise<void> {
@@ -259,6 +274,8 @@ export function isAnonymousVolume({ name, labels }: PrunedVolume): boolean {
 export async function pruneEach(
   ask: Ask,
   isGoing: (volume: PrunedVolume) => boolean,
+  remove = (name: string): Promise<EngineAnswer> =>
+    ask({ method: 'DELETE', path: `/volumes/${name}` }),
 ): Promise<{ readonly VolumesDeleted: readonly string[]; readonly SpaceReclaimed: number }> {
   const filters = JSON.stringify({ dangling: ['true'], driver: ['local'] })
   const timeoutMs = engineTimeoutMs
@@ -282,7 +299,7 @@ export async function pruneEach(
     // The volume may have been reserved while the sizes were measured.
     if (!isGoing(volume)) continue
     const { name } = volume
-    const { status } = await ask({ method: 'DELETE', path: `/volumes/${name}` })
+    const { status } = await remove(name)
     if (status === 204) deleted.push(name)
   }
   const SpaceReclaimed = deleted.reduce((sum, name) => sum + (sizes.get(name) ?? 0), 0)

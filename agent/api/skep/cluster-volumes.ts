@@ -45,6 +45,7 @@ import {
   engineTimeoutMs,
 } from '../proxy/engine.ts'
 import {
+  deleteOwnVolume,
   isAnonymousVolume,
   isPrunable,
   isReserved,
@@ -54,7 +55,6 @@ import {
   refuseClusterVolume,
   refuseReserved,
   releaseLocalDirectory,
-  releaseVolumes,
   sizesOf,
   volumeTimeoutMs,
 } from '../proxy/volumes.ts'
@@ -465,14 +465,11 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
     .filter((member) => isForced || !isOnlyPlanned(member))
   if (!isForced) rejectIfUnavailable(name, { here, lost, removed, missed })
   for (const member of [...here, ...lost.filter((each) => answers.has(each))]) {
-    const question = {
-      method: 'DELETE',
-      path: `${path}?${isForced ? abandoning : 'force=0'}`,
-    } as const
+    const query = isForced ? abandoning : 'force=0'
     try {
       if (member.isOwn && !isForced) refuseReserved(call, [name], 'removed')
-      await ask(call, member, question)
-      if (member.isOwn) await releaseVolumes(call, [name])
+      if (member.isOwn) resultOf(await deleteOwnVolume(call, name, query))
+      else await ask(call, member, { method: 'DELETE', path: `${path}?${query}` })
       if (member.isOwn && isForced) await call.api.backend.localVolumes()?.unreserve(name)
     } catch (error) {
       if (!(error instanceof CodedError) || all.length === 1) throw error
@@ -617,9 +614,8 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
       isPrunable(volume.name, view !== undefined && hasCopies(view, member, volume.name)) &&
       isMeant(volume.labels) &&
       (isAll ? !kept.has(volume.name) : isAnonymousVolume(volume))
-    const pruned = await pruneEach((question) => askAny(call, member, question), isGoing)
-    if (member.isOwn) await releaseVolumes(call, pruned.VolumesDeleted)
-    return pruned
+    const remove = member.isOwn ? (name: string) => deleteOwnVolume(call, name) : undefined
+    return await pruneEach((question) => askAny(call, member, question), isGoing, remove)
   })
   const reports = [...answers.values()]
   sendJson(call, 200, {

@@ -98,19 +98,24 @@ function isOfSlot(other: Task, { serviceId, slot }: Task): boolean {
 export function withVolumesOf(listed: ListedVolumes, { volumes = [] }: Task): ListedVolumes {
   const there = new Set([...listed.names, ...(listed.remote ?? [])])
   const made = volumes.map(({ name }) => name).filter((name) => !there.has(name))
-  return made.length === 0 ? listed : { ...listed, names: [...listed.names, ...made] }
+  const givenUp = listed.givenUp?.filter((name) => !volumes.some((each) => each.name === name))
+  if (made.length === 0 && givenUp === undefined) return listed
+  return { ...listed, names: [...listed.names, ...made], ...defined({ givenUp }) }
 }
 
 /**
  * Returns the volume list to report to the managers. Missing volumes are included, because they
- * still belong to this node.
+ * still belong to this node. Removed volumes are not, or the managers would keep a location that a
+ * late report has recorded again.
  */
 export function reportedVolumes({
   names,
   present = [],
   missing,
   remote = [],
+  givenUp = [],
   data,
 }: ListedVolumes): NodeVolumes {
-  return { names: [...names, ...missing], present, remote, ...defined({ data }) }
+  const existing = names.filter((name) => !givenUp.includes(name))
+  return { names: [...existing, ...missing], present, remote, ...defined({ data }) }
 }

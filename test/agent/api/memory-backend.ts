@@ -222,7 +222,7 @@ export function createMemoryBackend(): MemoryBackend {
     volumeProgress: () => undefined,
     localVolumes: () => ({
       freezer: { takeTurn: async () => () => undefined },
-      data: { records: new Map(), follow: () => {} },
+      data: { records: new Map(), follow: () => {}, whileRemoving: (_name, remove) => remove() },
       forget: async () => {},
       reservations: () => [...reserved].map(([name, reason]) => ({ name, reason })),
       unreserve: async (name) => void reserved.delete(name),

@@ -12,6 +12,7 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -20,6 +21,7 @@ import { VolumeKeeper, type VolumeSource } from '../../../agent/containers/volum
 import { Damages } from '../../../agent/storage/damage.ts'
 import { realDisk as disk } from '../../../agent/storage/disk.ts'
 import { DurableFiles } from '../../../agent/storage/durable-files.ts'
+import { reportedVolumes } from '../../../core/machine/volume/task-volumes.ts'
 import type { Task } from '../../../core/object/task.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -282,3 +284,38 @@ t.test(
     t.match(await next(), { names: ['db', 'new'], missing: { length: 0 } })
   },
 )
+
+t.test('a concurrent survey never undoes the removal of a volume', async (t) => {
+  const node = new TestNode(t)
+  const names = Array.from({ length: 10 }, (_, at) => `v${at}`)
+  for (const name of names) await node.place(taskWith(name))
+  for (const [at, name] of names.entries()) {
+    writeFileSync(join(node.at(name), 'table'), 'honey')
+    const survey = node.look()
+    // Each volume is removed at another point of the survey.
+    for (let turn = 0; turn < 4 * at; turn++) await stat(node.directory)
+    node.remove(name)
+    await Promise.all([node.keeper.forget([name]), survey])
+  }
+  const listed = await node.keeper.look(new AbortController().signal)
+  t.strictSame(listed.names, names, 'tasks may create all volumes again')
+  t.strictSame(reportedVolumes(listed).names, [], 'the managers are told of none')
+})
+
+t.test('a check during the removal of a protected volume records no loss', async (t) => {
+  const node = new TestNode(t)
+  const { data } = node.keeper
+  await node.place(taskWith('db'))
+  writeFileSync(join(node.at('db'), 'table'), 'honey')
+  await data.change('db', (record) => ({ ...record, hasBackups: true }))
+  await data.check('db')
+  const { check } = await data.whileRemoving('db', async () => {
+    node.remove('db')
+    const check = data.check('db')
+    for (let turn = 0; turn < 20; turn++) await node.look()
+    t.equal(data.records.get('db')?.loss, undefined)
+    await node.keeper.forget(['db'])
+    return { check }
+  })
+  t.equal((await check).record.loss, undefined)
+})
