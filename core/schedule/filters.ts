@@ -19,7 +19,7 @@ import { explainObstacles, listNodes } from './obstacle.ts'
 import { certainObstaclesOn } from './requirements.ts'
 import { explainOwnerPlace, isWithOwner } from './shared-network.ts'
 import { nameVolumePlaces } from './volume-waits.ts'
-import { findStoppingMove, mayHaveVolumes } from './volumes.ts'
+import { findStoppingMove, hasRemovedCopy, mayHaveVolumes } from './volumes.ts'
 
 export interface Filter {
   readonly name: string
@@ -59,6 +59,12 @@ export const filters: readonly Filter[] = [
     explain: (count) => `required volumes missing on ${nodes(count)}`,
     advise: ([first], task, view) =>
       first === undefined ? '' : nameVolumePlaces(view, first.node, task),
+  },
+  {
+    name: 'removed-copy',
+    passes: ({ node }, task, view) => !hasRemovedCopy(view, node, task),
+    explain: (count) => `the copy of a removed volume is still being deleted on ${nodes(count)}`,
+    advise: () => '',
   },
   homeFilter,
   {

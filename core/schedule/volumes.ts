@@ -45,7 +45,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import { isInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
-import { groupOn } from '../store/volume-groups.ts'
+import { groupOn, holdsCopy } from '../store/volume-groups.ts'
 import { expandMounts } from '../template/expand.ts'
 
 type Claimed = Omit<TaskVolume, 'isNew'>
@@ -209,6 +209,15 @@ export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task):
     ({ name }) => placesFor(view, task, name)?.some(({ nodeId }) => nodeId === node.id) ?? true,
   )
   return isHere && findAmbiguous(view, node, task) === undefined
+}
+
+/** Reports whether a new volume of the task would take over the copy of a removed volume of that name. */
+export function hasRemovedCopy(view: View, node: Node, task: Task): boolean {
+  const isRemoved = ({ name }: Claimed): boolean =>
+    !isDirectoryName(name) &&
+    placesFor(view, task, name) === undefined &&
+    holdsCopy(view, node.id, name)
+  return task.slot !== 0 && volumesOn(node, task).some(isRemoved)
 }
 
 /** Returns the group whose move keeps the task from using its volumes on the node. */

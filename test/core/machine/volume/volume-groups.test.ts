@@ -528,6 +528,25 @@ t.test('a group follows a machine that joins again', async (t) => {
   t.same([site.state, site.group.primaryId, site.complete], [`${id} running`, id, ['n3']])
 })
 
+t.test('a new volume does not inherit the files of a removed copy', async (t) => {
+  const site = new Site({ labels: copies })
+  site.cluster.submit({ type: 'service.remove', id: site.id })
+  site.advance(1_000)
+  site.cluster.worker('n2').disk.remove('data')
+  site.cluster.submit({ type: 'volume.remove', name: 'data' })
+  const task = { placement: { constraints: ['node.hostname==n3'] } }
+  site.cluster.submit({
+    type: 'service.create',
+    spec: spec({ name: 'next', labels: copies, task }),
+  })
+  site.cluster.worker('n3').disk.content('data')?.set('old', 1)
+  site.cluster.lookAtDisk('n3')
+  t.equal(site.cluster.view.get('volume', 'data'), undefined, 'the copy is not claimed')
+  site.advance(10_000)
+  t.has(site.cluster.view.all('task'), [{ nodeId: 'n3', status: { state: 'running' } }])
+  t.equal(site.cluster.worker('n3').disk.content('data')?.has('old'), false)
+})
+
 t.test('the copies outlive their service, until the volume or the label is removed', async (t) => {
   const site = new Site({ labels: copies })
   const other = site.create({ name: 'other' })
