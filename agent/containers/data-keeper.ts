@@ -44,6 +44,8 @@ export class DataKeeper {
   #lostAtMs: number
   #isWatching = false
   #isUnsaved = false
+  /** Volumes may also have been deleted while the agent was not running. */
+  #isReviewDue = true
   #cancelReview: (() => void) | undefined
 
   constructor(options: DataKeeperOptions) {
@@ -94,6 +96,10 @@ export class DataKeeper {
     return await removal
   }
 
+  isRemoving(name: string): boolean {
+    return this.#removals.has(name)
+  }
+
   /** Records which volumes have copies or backups. The effect on later checks is immediate. */
   follow(orders: readonly GroupOrder[], ownId: NodeId): void {
     this.#orders = orders
@@ -134,14 +140,21 @@ export class DataKeeper {
     this.#scheduleReview()
   }
 
+  /** Brings the next periodic check forward, because a volume has disappeared. */
+  reviewSoon(): void {
+    this.#isReviewDue = true
+    this.#scheduleReview()
+  }
+
   #scheduleReview(): void {
     this.#cancelReview?.()
     const watched = [...this.#records.values()].filter(isWatched)
     if (!this.#isWatching || watched.length === 0) return
     const isLost = watched.some(({ loss }) => loss !== undefined)
     const lostMs = isLost ? this.#options.clock.steadyMs() - this.#lostAtMs : Infinity
-    const waitMs = Math.min(checkMsMin + lostMs / 30, checkMsMax)
+    const waitMs = this.#isReviewDue ? checkMsMin : Math.min(checkMsMin + lostMs / 30, checkMsMax)
     this.#cancelReview = this.#options.clock.after(waitMs, async () => {
+      this.#isReviewDue = false
       const names = [...this.#records].flatMap(([name, record]) => (isWatched(record) ? name : []))
       await Promise.all(names.map((name) => this.#review(name)))
       this.#age()

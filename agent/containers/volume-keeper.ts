@@ -119,6 +119,8 @@ interface Survey {
   readonly there: ReadonlySet<string>
   /** The volumes that this node had earlier, but whose disk is not mounted now. */
   readonly missing: readonly string[]
+  /** The volumes that tasks have used, and that were removed outside Skep. */
+  readonly removed: readonly string[]
 }
 
 const retryMs = 2_000
@@ -415,7 +417,9 @@ export class VolumeKeeper implements NamedVolumes {
       return birthMs === undefined ? [] : [[name, birthMs] as const]
     })
     this.#creationTimes = new Map((await Promise.all(births)).flat())
+    const before = [...this.#listed.keys()]
     this.#listed = new Map(found.map((volume) => [volume.name, volume]))
+    if (before.some((name) => !this.#listed.has(name))) this.data.reviewSoon()
     await this.#noteUnclaimed()
     return await this.#classify()
   }
@@ -479,7 +483,7 @@ export class VolumeKeeper implements NamedVolumes {
     const mostMs = missing.length > 0 ? missingLookMsMax : emptyLookMsMax
     if (missing.length > 0 || hasEmpty) this.#scheduleCheck(Math.min(this.#lookMs, mostMs))
     this.#lookMs = Math.min(this.#lookMs * 2, mostMs)
-    return { listed, there, missing }
+    return { listed, there, missing, removed }
   }
 
   #scheduleCheck(ms: number): void {
@@ -491,7 +495,7 @@ export class VolumeKeeper implements NamedVolumes {
    * Builds the report for the managers. Volumes that tasks have used come first, because the list
    * may be truncated.
    */
-  #format({ listed, there, missing }: Survey): ListedVolumes {
+  #format({ listed, there, missing, removed }: Survey): ListedVolumes {
     const isRemote = (name: string): boolean => listed.get(name)?.isRemote === true
     const isOwn = (known: KnownVolume | undefined): boolean =>
       known !== undefined && known.unclaimed === undefined
@@ -507,6 +511,7 @@ export class VolumeKeeper implements NamedVolumes {
     const names = cut(all.filter((name) => !isRemote(name)))
     const reserved = this.reservations()
     const data = this.data.reports()
+    const deleted = cut(removed.filter((name) => !this.data.isRemoving(name)))
     const givenUp = [...this.#removedByUser].filter((name) => !there.has(name))
     return {
       names,
@@ -517,6 +522,7 @@ export class VolumeKeeper implements NamedVolumes {
       }),
       remote: cut(all.filter(isRemote)),
       missing: missing.toSorted(),
+      ...(deleted.length === 0 ? {} : { deleted }),
       ...(givenUp.length === 0 ? {} : { givenUp }),
       ...(data.length === 0 ? {} : { data }),
       ...(reserved.length === 0 ? {} : { reserved }),

@@ -194,6 +194,8 @@ export interface ListedVolumes extends NodeVolumes {
    * all volumes are missing, Skep assumes that the disk is not mounted, and creates no new volume.
    */
   readonly missing: readonly string[]
+  /** The volumes that tasks have used and that the engine has deleted, although their disk is present. */
+  readonly deleted?: readonly string[]
   /** The volumes in `names` that a user has removed. They do not exist, but any task may create them. */
   readonly givenUp?: readonly string[]
   /** The volumes and directories with which no task may start. The managers do not receive this list. */

@@ -330,8 +330,8 @@ export class WorkerMachine {
   }
 
   #listVolumes(volumes: ListedVolumes): void {
-    const { names, present = [], remote = [], missing, givenUp, data } = volumes
-    const listed = { names, present, remote, missing, ...defined({ givenUp, data }) }
+    const { names, present = [], remote = [], missing, deleted, givenUp, data } = volumes
+    const listed = { names, present, remote, missing, ...defined({ deleted, givenUp, data }) }
     this.#areVolumesChanged ||= !equal(listed, this.#volumes)
     this.#volumes = listed
   }

@@ -18,7 +18,8 @@ export function dockerVolumes(client: DockerClient): VolumeSource {
       return array(record(answer)['Volumes']).flatMap(found)
     },
     changes: async function* (signal) {
-      const filters = { type: ['volume'], event: ['create', 'destroy'] }
+      // An older engine sends no `destroy` for the volumes that it prunes.
+      const filters = { type: ['volume'], event: ['create', 'destroy', 'prune'] }
       const request = { method: 'GET', path: '/events', query: { filters } } as const
       const { body } = await client.stream(request, signal)
       yield

@@ -76,7 +76,8 @@ function putData(draft: Draft, node: Node, reported: readonly DataReport[]): voi
   const { data: before = [], ...rest } = node
   if (!equal(before, data)) draft.put<Node>(data.length === 0 ? rest : { ...rest, data })
   for (const { name } of before.filter(({ setAside }) => setAside !== undefined)) {
-    const isKept = data.length === 0 || data.some((each) => each.name === name)
+    const isKept =
+      data.length === 0 || data.some((each) => each.name === name && each.loss !== 'missing')
     if (!isKept) forgetSetAside(draft, name, node.id)
   }
 }

@@ -3,6 +3,7 @@
 // would create an empty directory, and a database would start without its data.
 
 import { defined } from '../../base/defined.ts'
+import { limits } from '../../base/limits.ts'
 import { isWanted, type Task, taskName } from '../../object/task.ts'
 import { missingVolumeWait, type TaskWait, writerWait } from '../../object/task-wait.ts'
 import { findReservation, type Reservation, sourcesOf } from '../../object/volume/reservation.ts'
@@ -113,9 +114,15 @@ export function reportedVolumes({
   present = [],
   missing,
   remote = [],
+  deleted = [],
   givenUp = [],
-  data,
+  data = [],
 }: ListedVolumes): NodeVolumes {
   const existing = names.filter((name) => !givenUp.includes(name))
-  return { names: [...existing, ...missing], present, remote, ...defined({ data }) }
+  // Only the records of volumes with copies or scheduled backups are checked without a task.
+  const reports = new Map(data.map((each) => [each.name, each]))
+  for (const name of deleted.filter((each) => !names.includes(each)))
+    reports.set(name, { name, loss: 'missing', ...reports.get(name) })
+  const all = [...reports.values()].slice(0, limits.volumesPerNodeMax)
+  return { names: [...existing, ...missing], present, remote, ...(all.length > 0 && { data: all }) }
 }

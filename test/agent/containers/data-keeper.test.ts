@@ -7,7 +7,7 @@ import { hourMs } from '../../../core/base/time.ts'
 t.test('an idle node notices a loss, and ages what it has set aside', async (t) => {
   const mark = { directoryId: '5-1', fileSystem: 'ext4', mountPoint: '/' }
   const present = new Set(['db', 'kept', 'checkout'])
-  const time = { steadyMs: 0, due: async (): Promise<void> => {} }
+  const time = { steadyMs: 0, waitMs: 0, due: async (): Promise<void> => {} }
   const keeper = new DataKeeper({
     records: Object.entries({
       db: { mark, hadFiles: true, protection: 'copies' },
@@ -24,7 +24,8 @@ t.test('an idle node notices a loss, and ages what it has set aside', async (t) 
     save: async () => {},
     clock: {
       steadyMs: () => time.steadyMs,
-      after: (_ms, run) => {
+      after: (ms, run) => {
+        time.waitMs = ms
         time.due = run
         return () => {}
       },
@@ -36,7 +37,10 @@ t.test('an idle node notices a loss, and ages what it has set aside', async (t) 
   for (; time.steadyMs <= 30 * hourMs; time.steadyMs += hourMs / 2) await time.due()
   t.equal(keeper.records.get('kept')?.ageMs, 30 * hourMs)
   t.strictSame(reported(), ['kept'])
+  t.equal(time.waitMs, 60_000)
   present.clear()
+  keeper.reviewSoon()
+  t.equal(time.waitMs, 2_000)
   await time.due()
   t.strictSame(reported(), ['missing'])
 })

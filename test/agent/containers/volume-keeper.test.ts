@@ -319,3 +319,15 @@ t.test('a check during the removal of a protected volume records no loss', async
   })
   t.equal((await check).record.loss, undefined)
 })
+
+t.test('the deletion of a volume outside Skep is reported until a user accepts it', async (t) => {
+  const node = new TestNode(t)
+  const reported = async () =>
+    reportedVolumes(await node.keeper.look(new AbortController().signal)).data
+  await node.place(taskWith('db'))
+  node.remove('db')
+  t.equal(await node.keeper.data.whileRemoving('db', reported), undefined)
+  t.strictSame(await reported(), [{ name: 'db', loss: 'missing' }])
+  await node.keeper.forget(['db'])
+  t.equal(await reported(), undefined)
+})
