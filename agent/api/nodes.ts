@@ -7,6 +7,7 @@ import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Node } from '../../core/object/node.ts'
 import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
 import { drainNotices } from '../../core/status/volume/drain-notices.ts'
+import { departureWarnings } from '../../core/status/volume/sole-data.ts'
 import { findNode, nodesOf, parseFilters } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import { type ClusterRequestContext, stackOf } from './cluster-context.ts'
@@ -16,7 +17,6 @@ import {
   readJson,
   readObjectVersion,
   sendJson,
-  sendNothing,
   sendWarnings,
 } from './http/request-context.ts'
 import { readView } from './read-view.ts'
@@ -115,7 +115,11 @@ async function submitNodeUpdate(
 /** DELETE /nodes/{id}?force=1. */
 export async function removeNode(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
-  const { id } = findNode(await backend.read(), param(call))
-  await backend.submit({ type: 'node.remove', id, force: isOn(call, 'force') })
-  sendNothing(call)
+  const view = await backend.read()
+  const node = findNode(view, param(call))
+  const warnings = departureWarnings(view, node)
+  await backend.submit({ type: 'node.remove', id: node.id, force: isOn(call, 'force') })
+  // Docker's CLI does not show the response.
+  for (const warning of warnings) call.api.log('warn', 'node.warning', { node: node.id, warning })
+  sendWarnings(call, warnings)
 }

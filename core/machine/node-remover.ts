@@ -4,6 +4,7 @@
 import { minuteMs } from '../base/time.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { nodeName } from '../object/node.ts'
+import { soleDataOn } from '../status/volume/sole-data.ts'
 import type { Applied } from '../store/change.ts'
 import { storesData } from '../store/volume-groups.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -54,6 +55,7 @@ export class NodeRemover {
       )
       this.wakeAtMs = Math.min(this.wakeAtMs, dueMs > nowMs ? dueMs : nowMs + graceMs)
       if (dueMs > nowMs || storesData(store.newest, id)) continue
+      if (soleDataOn(store.newest, node).length > 0) continue
       log('info', 'node.removed-after', { node: id, name: nodeName(node), token: joinToken.name })
       runOwn({ type: 'node.remove', id, force: false }, nowMs)
     }

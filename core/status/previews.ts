@@ -11,7 +11,7 @@ import { describeVolume, isSoleWriter, sharedVolumesLabel } from '../object/volu
 import { replicaSharingOf } from '../store/replica-sharing.ts'
 import type { View } from '../store/view.ts'
 import { nameOfNode } from '../store/volume-groups.ts'
-import { drainOutcomes } from './volume/drain-notices.ts'
+import { drainOutcomes, drainWarnings } from './volume/drain-notices.ts'
 import { asSentence, formatCount, formatNames } from './wording.ts'
 
 export interface PreviewJson {
@@ -106,7 +106,7 @@ export function previewDrain(rehearsal: Rehearsal, node: Node): PreviewJson {
       'No alert is sent if a drained node goes down.',
     ],
     Changes: [],
-    Warnings: [],
+    Warnings: drainWarnings(before, node),
     Risks: [
       ...ofData.flatMap(({ text, isStranded }) => (isStranded ? text : [])),
       ...(lost.length === 0

@@ -46,9 +46,12 @@ export function formatCount(count: number, noun: string): string {
 }
 
 /** Formats a list as "a", "a and b", or "a, b, c and 2 others". */
-export function formatNames(names: readonly string[]): string {
+export function formatNames(names: readonly string[], partsMax = 4): string {
+  const shown = partsMax - 1
   const parts =
-    names.length > 4 ? [...names.slice(0, 3), formatCount(names.length - 3, 'other')] : names
+    names.length > partsMax
+      ? [...names.slice(0, shown), formatCount(names.length - shown, 'other')]
+      : names
   return parts.length < 2 ? parts.join('') : `${parts.slice(0, -1).join(', ')} and ${parts.at(-1)}`
 }
 

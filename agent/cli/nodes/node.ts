@@ -152,7 +152,8 @@ function setRole(
 export async function removeNodes({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const query = { force: flags.isOn('force') ? '1' : undefined }
   await forEachName(args, async (name) => {
-    await api.delete(`/nodes/${encodeURIComponent(name)}`, { query })
+    const path = `/nodes/${encodeURIComponent(name)}`
+    writeWarnings(io, await api.delete<WarningsJson | undefined>(path, { query }))
     writeLine(io.stdout, name)
   })
   return undefined

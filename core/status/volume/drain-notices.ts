@@ -1,4 +1,5 @@
-// Lists the volumes that move when a node is drained, and the tasks that will wait for the node.
+// Lists the volumes that move when a node is drained, the tasks that will wait for the node, and the
+// data that stays only there.
 
 import { shellWord } from '../../base/shell-word.ts'
 import { isActive } from '../../control/slots.ts'
@@ -13,17 +14,29 @@ import { stackHomeOf } from '../../spec/project-home.ts'
 import type { View } from '../../store/view.ts'
 import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
+import { describeSoleData, soleDataOn } from './sole-data.ts'
 
 export interface DrainOutcome {
   readonly text: string
   /** The names of the slots that the text describes. */
   readonly slots: readonly string[]
+  /** The volumes and pinned directories that the text describes. */
+  readonly names?: readonly string[]
   /** True if the tasks cannot run until the node is active again. */
   readonly isStranded: boolean
 }
 
 export function drainNotices(view: View, node: Node): readonly string[] {
-  return drainOutcomes(view, node).map(({ text }) => text)
+  return [...drainOutcomes(view, node).map(({ text }) => text), ...drainWarnings(view, node)]
+}
+
+/** Names the data that only this node has, apart from the volumes that `drainOutcomes` describes. */
+export function drainWarnings(view: View, node: Node): readonly string[] {
+  const described = drainOutcomes(view, node).flatMap(({ names = [] }) => names)
+  const others = soleDataOn(view, node).filter(
+    ({ type, name }) => type === 'backups' || !described.includes(name),
+  )
+  return describeSoleData(node, others)
 }
 
 export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
@@ -42,7 +55,7 @@ export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
       toNodeId === undefined
         ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${shellWord(names[0] ?? '')} NODE".`
         : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
-    return { text, slots: [slot], isStranded: toNodeId === undefined }
+    return { text, slots: [slot], names, isStranded: toNodeId === undefined }
   }
   // A global service does not move, because it has its own data on each node.
   const uses = all.filter(({ task }) => task.slot !== 0 && active.has(slotName(task)))

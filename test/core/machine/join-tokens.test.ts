@@ -5,6 +5,7 @@ import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { asId, type CredentialId, type NodeId } from '../../../core/base/id.ts'
 import { below, numberedRandom } from '../../../core/base/random.ts'
+import { encodeText } from '../../../core/base/text.ts'
 import { minuteMs } from '../../../core/base/time.ts'
 import type { Command } from '../../../core/command/command.ts'
 import { removedTokensMax, tokensMax } from '../../../core/command/join-token.ts'
@@ -173,16 +174,18 @@ t.test('status reports an expired token only while machines present it', async (
   t.same(messages(), [], 'the machine has joined with another token')
 })
 
-t.test('--remove-after removes workers that stay down, unless they have a volume', async (t) => {
+t.test('--remove-after removes workers that stay down, unless they have data', async (t) => {
   const cluster = open()
   const id = addToken(cluster, { removeAfterMs: 10 * minuteMs })
-  const names = ['back', 'data', 'gone', 'plain']
+  const names = ['back', 'data', 'gone', 'plain', 'target']
   for (const name of names) {
     if (name !== 'plain') cluster.submit(joinOf(name, id))
     cluster.startWorker(name)
   }
   const mounts = [{ type: 'volume', source: 'db', target: '/db' }] as const
   const placement = { constraints: ['node.hostname==data'] }
+  const data = encodeText('RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=pw\nSKEP_NODE=target')
+  cluster.submit({ type: 'secret.create', spec: { name: 'backup', labels: {}, data } })
   create(cluster, spec('db', { container: { image: 'db', mounts }, placement }))
   cluster.submit({ type: 'token.remove', id })
   cluster.advance(5_000)
@@ -194,5 +197,5 @@ t.test('--remove-after removes workers that stay down, unless they have a volume
   t.same(left(), names)
   cluster.repair('back')
   cluster.advance(3 * minuteMs)
-  t.same(left(), ['back', 'data', 'plain'])
+  t.same(left(), ['back', 'data', 'plain', 'target'])
 })

@@ -7,6 +7,7 @@ import type { VolumeGroup } from '../../../../core/object/volume/volume-group.ts
 import { conditionsOf } from '../../../../core/status/conditions.ts'
 import { previewDrain } from '../../../../core/status/previews.ts'
 import { drainNotices } from '../../../../core/status/volume/drain-notices.ts'
+import { describeSoleData, soleDataOn } from '../../../../core/status/volume/sole-data.ts'
 import { moveJson, storageJson } from '../../../../core/status/volume/volume-json.ts'
 import {
   cluster,
@@ -29,10 +30,11 @@ interface Plan {
   readonly n3?: NodePlan
   /** The contents of the secret "backup". An empty text omits the secret. */
   readonly target?: string
+  readonly stateBackup?: object
 }
 
 /** Builds a cluster in which db.1 runs on n2 with the volume data. */
-function site({ labels = {}, group, n2, n3, target = validTarget }: Plan) {
+function site({ labels = {}, group, n2, n3, target = validTarget, stateBackup }: Plan) {
   const meta = { version: 1, createdAtMs: minutesAgo(30), updatedAtMs: minutesAgo(1) }
   const mounts = [{ type: 'volume', source: 'data', target: '/data' }]
   const plain = service('db', { container: { image: 'db:1', mounts } })
@@ -43,7 +45,7 @@ function site({ labels = {}, group, n2, n3, target = validTarget }: Plan) {
   const says = { engine: { version: '1', labels: {}, plugins } }
   const spec = { name: 'backup', labels: {}, data: encodeText(target) }
   return viewOf([
-    cluster({ stateLevel: 4 }),
+    cluster({ stateLevel: 4, stateBackup }),
     ...[manager('n1'), worker('n2', { says, ...n2 }), worker('n3', { says, ...n3 })],
     ...[db, task(db, {}, { nodeId: 'n2', volumes: [{ name: 'data', isNew: false }] })],
     { kind: 'volume', id: 'data', name: 'data', places, ...meta },
@@ -258,6 +260,67 @@ t.test('a drain names the tasks that move and the tasks that wait', async (t) =>
   t.match(notices({}), waits)
   t.match(notices({ labels: two, group: copy(1), n3: downFor(1) }), waits)
   t.strictSame(notices({ labels: two, group: copy(1) }, 'n3'), [])
+})
+
+const onN3 = `${validTarget}SKEP_NODE=n3`
+const backedUp = { labels: nightly, group: backups({ backup: lastNight }) }
+const copied = { labels: two, group: copy(1) }
+const stateBackup = { targetName: 'backup' }
+const soleData: readonly (readonly [string, Plan, string, ...string[]])[] = [
+  ['a volume without a copy', {}, 'n2', 'volume data'],
+  ['a primary with a copy', copied, 'n2'],
+  ['the copy of a healthy primary', copied, 'n3'],
+  ['a primary whose copy is down', { ...copied, n3: downFor(1) }, 'n2', 'volume data'],
+  [
+    'an incomplete copy',
+    { labels: two, group: { copies: [{ nodeId: 'n3' }] } },
+    'n2',
+    'volume data',
+  ],
+  ['a deleted volume', { n2: { data: [{ name: 'data', loss: 'missing' }] } }, 'n2'],
+  [
+    'the copy of a lost primary',
+    { ...copied, n2: downFor(1), n3: downFor(1) },
+    'n3',
+    'a usable copy of volume data, whose primary is unavailable',
+  ],
+  [
+    'set-aside data',
+    { group: { setAside: [{ nodeId: 'n3', name: 'data_old' }] } },
+    'n3',
+    'the data that was set aside in volume data_old',
+  ],
+  [
+    'a volume with a backup elsewhere',
+    { ...backedUp, target: onN3 },
+    'n2',
+    'the changes to volume data since the latest backup',
+  ],
+  [
+    'a target that has left',
+    { ...backedUp, target: onN3, stateBackup, n3: downFor(1, 'node left') },
+    'n3',
+    'the backups of data and the cluster state in /backups',
+  ],
+  ['a target without schedules', { target: onN3 }, 'n3', 'the backups in /backups'],
+  [
+    'a target without a node',
+    backedUp,
+    'n2',
+    'volume data',
+    'the backups of data in /backups, unless that directory is on shared storage',
+  ],
+  ['a node that writes no backups', { ...backedUp, stateBackup }, 'n3'],
+]
+
+t.test('a node is named for exactly the data that exists nowhere else', async (t) => {
+  for (const [what, plan, name, ...expected] of soleData) {
+    const view = site(plan)
+    const node = view.get('node', name)
+    const sentences = expected.map((text) => `Only ${name} has ${text}.`)
+    t.strictSame(describeSoleData(node, soleDataOn(view, node)), sentences, what)
+    if (name === 'n3') t.strictSame(drainNotices(view, node), sentences, `a drain with ${what}`)
+  }
 })
 
 t.test('a drain is risky only if no other node has a copy of the data', async (t) => {
