@@ -15,6 +15,7 @@ import type { Task } from '../../core/object/task.ts'
 import type { DataAction } from '../../core/object/volume/data-report.ts'
 import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
 import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
+import type { NodeHoldings } from '../../core/status/volume/node-holdings.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Metric } from '../base/metrics.ts'
@@ -156,9 +157,11 @@ export interface ControlApi {
    * allowed to create new, empty volumes. Throws `disk-full`.
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
+  /** Asks the managers about this node's data. Returns undefined if no manager answers. */
+  readonly holdings: () => Promise<NodeHoldings | undefined>
   /** Returns this node's reserved volumes, or undefined outside a cluster. */
   readonly localVolumes: () =>
-    | Pick<NamedVolumes, 'reservations' | 'unreserve' | 'forget' | 'data' | 'freezer'>
+    | Pick<NamedVolumes, 'reservations' | 'unreserve' | 'forget' | 'usedNames' | 'data' | 'freezer'>
     | undefined
   /** Accepts the files in the place of this node's lost data, or deletes data that was set aside. */
   readonly settleData: (action: DataAction, name: string, signal: AbortSignal) => Promise<void>

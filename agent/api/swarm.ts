@@ -12,6 +12,7 @@ import {
   parseSwarmJoin,
   parseSwarmUnlock,
 } from '../../core/spec/cluster-json.ts'
+import { formatNames } from '../../core/status/wording.ts'
 import type { View } from '../../core/store/view.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
@@ -168,8 +169,17 @@ export async function leaveSwarm(call: ClusterRequestContext): Promise<void> {
     throw new CodedError('locked', swarmTexts.leaveLocked)
   }
   if (!force && isManager) throw new CodedError('unavailable', await whyNotLeave(call))
+  const warnings = (await backend.holdings())?.warnings ?? uncheckedWarnings(call)
   await backend.leave({ force })
-  sendNothing(call)
+  sendWarnings(call, warnings)
+}
+
+function uncheckedWarnings({ api }: ClusterRequestContext): readonly string[] {
+  const names = api.backend.localVolumes()?.usedNames() ?? []
+  if (names.length === 0) return []
+  return [
+    `No manager could confirm that other nodes have ${formatNames(names)}, or any backups on this node. No files were deleted. Keep this disk until you have checked.`,
+  ]
 }
 
 const leavePrefix =

@@ -239,6 +239,12 @@ export class VolumeKeeper implements NamedVolumes {
     this.#wake(true)
   }
 
+  usedNames(): readonly string[] {
+    const claimed = [...this.#known].filter(([, { unclaimed }]) => unclaimed === undefined)
+    const filled = [...this.data.records].filter(([, { hadFiles }]) => hadFiles)
+    return [...new Set([...claimed, ...filled].map(([name]) => name))]
+  }
+
   reservations(): readonly Reservation[] {
     return this.gate.reservations
   }

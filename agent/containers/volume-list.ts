@@ -24,6 +24,8 @@ export interface NamedVolumes {
    * create them again. Throws `disk-full`.
    */
   readonly forget: (names: readonly string[]) => Promise<void>
+  /** Returns the volumes and pinned directories that tasks, copies or restores have used on this node. */
+  readonly usedNames: () => readonly string[]
   /** Returns the volumes and directories that containers must not use and users must not remove. */
   readonly reservations: () => readonly Reservation[]
   /** Ends the reservation of a copy that the user has abandoned. Throws `disk-full`. */

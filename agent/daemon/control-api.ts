@@ -357,6 +357,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.node?.volumes
   }
 
+  async holdings(): ReturnType<ControlApi['holdings']> {
+    return await this.#local.node?.storage.holdings()
+  }
+
   async giveUpVolumes(names: readonly string[]): Promise<void> {
     await this.#local.node?.giveUpVolumes(names)
   }

@@ -7,6 +7,7 @@ import type { NodeId, VolumeGroupId } from '../../core/base/id.ts'
 import type { DataAction } from '../../core/object/volume/data-report.ts'
 import { decideDestruction } from '../../core/object/volume/destruction.ts'
 import { noOrders, type StorageOrders } from '../../core/object/volume/storage-order.ts'
+import type { NodeHoldings } from '../../core/status/volume/node-holdings.ts'
 import { withDeadline, within } from '../../net/base/abort.ts'
 import { Feature, type FeatureScope } from '../base/feature.ts'
 import { existsSync } from '../base/startup-files.ts'
@@ -28,7 +29,7 @@ import type { PeerServices } from './peer-services.ts'
 export interface NodeStorageParts {
   readonly ownId: NodeId
   readonly clusterId: string
-  readonly services: Pick<PeerServices, 'streams' | 'storageReports' | 'isManager'>
+  readonly services: Pick<PeerServices, 'streams' | 'storageReports' | 'holdings' | 'isManager'>
   readonly executor: Executor
   readonly isLeaseOver: () => boolean
 }
@@ -144,6 +145,10 @@ export class NodeStorage {
         `${name} cannot be deleted, because it was replaced or its disk is not mounted`,
       )
     } else await access.remove(name, decideDestruction({ type: 'user-request' }), signal)
+  }
+
+  holdings(): Promise<NodeHoldings | undefined> {
+    return this.#parts.services.holdings.ask()
   }
 
   /** Returns the access to backup directories on other nodes. */

@@ -63,7 +63,7 @@ export interface NodeWorkerParts {
   readonly nodeKeys: NodeKeys
   readonly services: Pick<
     PeerServices,
-    'images' | 'attachments' | 'tunnels' | 'streams' | 'storageReports' | 'isManager'
+    'images' | 'attachments' | 'tunnels' | 'streams' | 'storageReports' | 'holdings' | 'isManager'
   >
   readonly usage: UsagePort
   /** Returns the port for peer connections, once the node is listening. */

@@ -16,6 +16,7 @@ import type { Trust } from '../keys/trust.ts'
 import type { Handlers } from '../manager/handler-table.ts'
 import { createImagePermits } from '../manager/image-permits.ts'
 import type { LeaderClient } from '../manager/leader-client.ts'
+import { createHoldings, type Holdings } from '../manager/node-holdings.ts'
 import { createStorageReports, type StorageReports } from '../manager/storage-reports.ts'
 import { createVolumeRemovals, type VolumeRemovals } from '../manager/volume-removals.ts'
 import { type Attachments, createAttachments } from '../network/attachments.ts'
@@ -67,6 +68,7 @@ export class PeerServices {
   readonly ports: PortReports
   /** Notifies the managers of volumes that the user has removed on this node. */
   readonly volumeRemovals: VolumeRemovals
+  readonly holdings: Holdings
   readonly storageReports: StorageReports
   readonly #options: PeerServicesOptions
   readonly #permits: ImagePermits
@@ -100,6 +102,7 @@ export class PeerServices {
       clock,
     })
     this.volumeRemovals = createVolumeRemovals({ ownId, peers, managers, leaderClient, clock })
+    this.holdings = createHoldings({ ownId, peers, managers, leaderClient, clock })
     this.storageReports = createStorageReports({ ownId, peers, managers, leaderClient, clock })
     this.ports = createPortReports({
       ownId,
@@ -135,6 +138,7 @@ export class PeerServices {
     const parts = [
       ...[this.#logs, this.streams, this.attachments, this.#permits],
       this.volumeRemovals,
+      this.holdings,
       this.storageReports,
     ]
     return parts.map(({ managerHandlers }) => managerHandlers)

@@ -173,8 +173,10 @@ async function join(
 
 export async function leaveSwarm({ api, flags, io }: CommandContext): Promise<undefined> {
   const query = { force: flags.isOn('force') ? '1' : undefined }
-  type Answer = { readonly DeferredJoinCancelled?: boolean } | undefined
-  const isCancelled = (await api.post<Answer>('/swarm/leave', { query }))?.DeferredJoinCancelled
+  type Answer = (WarningsJson & { readonly DeferredJoinCancelled?: boolean }) | undefined
+  const answer = await api.post<Answer>('/swarm/leave', { query })
+  const isCancelled = answer?.DeferredJoinCancelled
+  writeWarnings(io, answer)
   writeLine(io.stdout, isCancelled ? 'The deferred join was cancelled.' : 'Node left the swarm.')
   return undefined
 }

@@ -223,10 +223,12 @@ export function createMemoryBackend(): MemoryBackend {
     localVolumes: () => ({
       freezer: { takeTurn: async () => () => undefined },
       data: { records: new Map(), follow: () => {}, whileRemoving: (_name, remove) => remove() },
+      usedNames: () => [],
       forget: async () => {},
       reservations: () => [...reserved].map(([name, reason]) => ({ name, reason })),
       unreserve: async (name) => void reserved.delete(name),
     }),
+    holdings: async () => undefined,
     giveUpVolumes: async (names) => void givenUp.push(...names),
     openApi: async () => {
       throw new CodedError('unavailable', 'there is no other node')

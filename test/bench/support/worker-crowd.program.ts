@@ -118,6 +118,7 @@ function makeExecutor(): Executor {
       watch: async function* () {},
       forget: async () => {},
       reservations: () => [],
+      usedNames: () => [],
       unreserve: async () => {},
       notice: async () => {},
       data: { records: new Map(), follow: () => {} },
