@@ -48,6 +48,7 @@ const containers = () => import('./proxy/containers.ts')
 const containerViews = () => import('./proxy/container-views.ts')
 const volumes = () => import('./proxy/volumes.ts')
 const services = () => import('./services.ts')
+const volumePrune = () => import('./skep/volume-prune.ts')
 const clusterVolumes = () => import('./skep/cluster-volumes.ts')
 const dial = () => import('./skep/dial.ts')
 const nodeLogs = () => import('./skep/node-log.ts')
@@ -173,7 +174,8 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'DELETE /skep/addresses/{address}', lazy(addresses, 'removeAddress')),
   route('any', 'GET /skep/volumes', lazy(clusterVolumes, 'listClusterVolumes')),
   route('admin', 'POST /skep/volumes/create', lazy(clusterVolumes, 'createClusterVolume')),
-  route('admin', 'POST /skep/volumes/prune', lazy(clusterVolumes, 'pruneClusterVolumes')),
+  route('admin', 'POST /skep/volumes/prune', lazy(volumePrune, 'pruneClusterVolumes')),
+  route('admin', 'GET /skep/volume-prune', lazy(volumePrune, 'previewPrune')),
   route('admin', 'GET /skep/volumes/{name}', lazy(clusterVolumes, 'inspectClusterVolume')),
   route('admin', 'DELETE /skep/volumes/{name}', lazy(clusterVolumes, 'removeClusterVolume')),
   route('admin', 'POST /skep/volumes/{name}/move', lazy(volumeMoves, 'startMove')),

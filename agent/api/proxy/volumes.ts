@@ -21,7 +21,7 @@ import {
   texts,
 } from '../../../core/base/loose-json.ts'
 import type { Labels } from '../../../core/object/meta.ts'
-import { decideDestruction } from '../../../core/object/volume/destruction.ts'
+import { type Destruction, decideDestruction } from '../../../core/object/volume/destruction.ts'
 import { findReservation } from '../../../core/object/volume/reservation.ts'
 import {
   describeVolume,
@@ -181,11 +181,19 @@ export function isReserved({ api }: Pick<ClusterRequestContext, 'api'>, name: st
   return findReservation(api.backend.localVolumes()?.reservations() ?? [], [name]) !== undefined
 }
 
-export function isPrunable(name: string, hasCopies: boolean): boolean {
-  return decideDestruction({ type: 'prune', name, hasCopies }).type === 'destroy'
+export function isPrunable(volume: Omit<Extract<Destruction, { type: 'prune' }>, 'type'>): boolean {
+  return decideDestruction({ type: 'prune', ...volume }).type === 'destroy'
 }
 
-/** POST /volumes/prune. The agent prunes around copied and set-aside volumes, unlike an engine. */
+/** Without an answer from the managers, any volume that a task has used may belong to a service. */
+async function ownedNames({
+  api: { backend },
+}: ClusterRequestContext): Promise<ReadonlySet<string>> {
+  const owned = (await backend.holdings())?.owned.map(({ name }) => name)
+  return new Set(owned ?? backend.localVolumes()?.usedNames())
+}
+
+/** POST /volumes/prune. Unlike an engine, the agent keeps the volumes that `isPrunable` rejects. */
 export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
   const facts = await engine.facts()
@@ -195,8 +203,14 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const ask: Ask = (request) => engine.json(call, { timeoutMs: volumeTimeoutMs, ...request })
   const given = call.query.get('filters') ?? ''
   const records = call.api.backend.localVolumes()?.data.records
+  const owned = await ownedNames(call)
   const isKept = (name: string): boolean =>
-    isReserved(call, name) || !isPrunable(name, records?.get(name)?.protection === 'copies')
+    isReserved(call, name) ||
+    !isPrunable({
+      name,
+      hasCopies: records?.get(name)?.protection === 'copies',
+      hasService: owned.has(name),
+    })
   const { json } = await ask({ method: 'GET', path: '/volumes' })
   const names = list(record(json)['Volumes']).map((volume) => text(record(volume)['Name']))
   if (names.some((name) => isKept(name) || records?.has(name))) {
@@ -277,22 +291,7 @@ export async function pruneEach(
   remove = (name: string): Promise<EngineAnswer> =>
     ask({ method: 'DELETE', path: `/volumes/${name}` }),
 ): Promise<{ readonly VolumesDeleted: readonly string[]; readonly SpaceReclaimed: number }> {
-  const filters = JSON.stringify({ dangling: ['true'], driver: ['local'] })
-  const timeoutMs = engineTimeoutMs
-  const listed = await ask({ method: 'GET', path: '/volumes', filters, timeoutMs })
-  const answer = listed.json
-  if (listed.status !== 200 || !isObject(answer)) {
-    throw new CodedError(
-      'engine',
-      `the container engine failed to list its volumes: ${listed.body.trim()}`,
-    )
-  }
-  const going = list(answer['Volumes'])
-    .map(record)
-    // Like Docker, skip volumes with driver options, because their data is mounted from elsewhere.
-    .filter((volume) => Object.keys(record(volume['Options'])).length === 0)
-    .map((volume) => ({ name: text(volume['Name']), labels: texts(volume['Labels']) }))
-    .filter(isGoing)
+  const going = (await unusedVolumes(ask)).filter(isGoing)
   const sizes = going.length === 0 ? new Map<string, number>() : await sizesOf(ask)
   const deleted: string[] = []
   for (const volume of going) {
@@ -304,6 +303,27 @@ export async function pruneEach(
   }
   const SpaceReclaimed = deleted.reduce((sum, name) => sum + (sizes.get(name) ?? 0), 0)
   return { VolumesDeleted: deleted, SpaceReclaimed }
+}
+
+/** Returns the volumes that the engine's own prune would consider. */
+export async function unusedVolumes(ask: Ask): Promise<readonly PrunedVolume[]> {
+  const filters = JSON.stringify({ dangling: ['true'], driver: ['local'] })
+  const timeoutMs = engineTimeoutMs
+  const listed = await ask({ method: 'GET', path: '/volumes', filters, timeoutMs })
+  const answer = listed.json
+  if (listed.status !== 200 || !isObject(answer)) {
+    throw new CodedError(
+      'engine',
+      `the container engine failed to list its volumes: ${listed.body.trim()}`,
+    )
+  }
+  return (
+    list(answer['Volumes'])
+      .map(record)
+      // Like Docker, skip volumes with driver options, because their data is mounted from elsewhere.
+      .filter((volume) => Object.keys(record(volume['Options'])).length === 0)
+      .map((volume) => ({ name: text(volume['Name']), labels: texts(volume['Labels']) }))
+  )
 }
 
 /** Returns the size of each volume. This is slow because the engine visits every file. */

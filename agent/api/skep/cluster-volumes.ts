@@ -32,7 +32,7 @@ import { isInUse } from '../../../core/store/level.ts'
 import { checkFilters, parseFilters } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import { dataOn, setAsideOn } from '../../../core/store/volume-data.ts'
-import { groupOn, holdsCopy } from '../../../core/store/volume-groups.ts'
+import { holdsCopy } from '../../../core/store/volume-groups.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import { maySeeStorage } from '../access/stack-view.ts'
 import { type ClusterRequestContext, isRestricted, stackOf } from '../cluster-context.ts'
@@ -47,11 +47,6 @@ import {
 import {
   deleteOwnVolume,
   isAnonymousVolume,
-  isPrunable,
-  isReserved,
-  type PrunedVolume,
-  pruneEach,
-  readVolumePrune,
   refuseClusterVolume,
   refuseReserved,
   releaseLocalDirectory,
@@ -63,7 +58,7 @@ import { readView } from '../read-view.ts'
 /** The maximum number of nodes that are queried concurrently. */
 const asksMax = 32
 
-interface Member {
+export interface Member {
   readonly id: NodeId | undefined
   readonly name: string
   readonly isOwn: boolean
@@ -92,7 +87,7 @@ interface Missed {
  * Returns the nodes that the request covers. Throws `not-found` for an unknown node, and
  * `not-a-manager` on a worker.
  */
-async function membersOf(call: ClusterRequestContext): Promise<Members> {
+export async function membersOf(call: ClusterRequestContext): Promise<Members> {
   const { backend, engine, remote } = call.api
   const { state, nodeId: ownId } = backend.state()
   const asked = call.query.get('node') ?? ''
@@ -135,7 +130,7 @@ async function ask(
   return resultOf(await askAny(call, member, question))
 }
 
-async function askAny(
+export async function askAny(
   call: ClusterRequestContext,
   member: Member,
   question: EngineJsonRequest,
@@ -156,7 +151,7 @@ function resultOf(answer: EngineAnswer): JsonRecord {
  * Runs `work` for all nodes, and lists the unreachable nodes in `missed`. Throws only if the
  * request itself is invalid.
  */
-async function askAll<T>(
+export async function askAll<T>(
   { call, members }: { readonly call: ClusterRequestContext; readonly members: readonly Member[] },
   work: (member: Member) => Promise<T>,
 ): Promise<{ readonly answers: ReadonlyMap<Member, T>; readonly missed: readonly Missed[] }> {
@@ -357,7 +352,7 @@ function recordedVolume(
   }
 }
 
-// Create, remove, prune
+// Create and remove
 
 /**
  * Handles POST /skep/volumes/create. The volume is created on the node that `?node=` selects. If no
@@ -597,51 +592,4 @@ function notFound(name: string, missed: readonly Missed[]): CodedError {
   const names = missed.map(({ Hostname }) => Hostname).join(', ')
   const but = names === '' ? '' : ` on the reachable nodes (unreachable: ${names})`
   return new CodedError('not-found', `get ${name}: no such volume${but}`)
-}
-
-/**
- * Handles POST /skep/volumes/prune. It works like Docker's prune, but keeps the volumes of existing
- * services even if no task uses them now.
- */
-export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<void> {
-  const given = call.query.get('filters') ?? ''
-  const { isAll, isMeant } = readVolumePrune(parseFilters(given), call.version)
-  const { all, view } = await membersOf(call)
-  const { answers, missed } = await askAll({ call, members: all }, async (member) => {
-    const kept = keptVolumes(view, member)
-    const isGoing = (volume: PrunedVolume): boolean =>
-      !(member.isOwn && isReserved(call, volume.name)) &&
-      isPrunable(volume.name, view !== undefined && hasCopies(view, member, volume.name)) &&
-      isMeant(volume.labels) &&
-      (isAll ? !kept.has(volume.name) : isAnonymousVolume(volume))
-    const remove = member.isOwn ? (name: string) => deleteOwnVolume(call, name) : undefined
-    return await pruneEach((question) => askAny(call, member, question), isGoing, remove)
-  })
-  const reports = [...answers.values()]
-  sendJson(call, 200, {
-    VolumesDeleted: reports.flatMap(({ VolumesDeleted }) => VolumesDeleted),
-    SpaceReclaimed: reports.reduce((sum, { SpaceReclaimed }) => sum + SpaceReclaimed, 0),
-    Missed: missed,
-    UnavailableNodes: missed,
-  })
-}
-
-function hasCopies(view: View, { id }: Member, name: string): boolean {
-  return (groupOn(view, id, [name])?.copies.length ?? 0) > 0
-}
-
-/**
- * Returns the volumes that belong to replicas of existing services. Such a volume may be unused
- * after its node is drained or its service is scaled down, but the service will need it again.
- */
-function keptVolumes(view: View | undefined, { id }: Member): ReadonlySet<string> {
-  if (view === undefined) return new Set()
-  const services = new Set(view.all('service').map(({ spec }) => spec.name))
-  const isOfService = (slot: string): boolean => services.has(slot.slice(0, slot.lastIndexOf('.')))
-  const kept = view
-    .all('volume')
-    .filter(({ places }) =>
-      places.some((each) => each.nodeId === id && each.slots.some(isOfService)),
-    )
-  return new Set(kept.map(({ name }) => name))
 }

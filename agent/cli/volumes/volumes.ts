@@ -225,18 +225,28 @@ export async function pruneVolumes(context: CommandContext): Promise<undefined> 
   const what = isAll ? 'all local volumes' : 'anonymous local volumes'
   const where = flags.text('node') === '' ? 'all nodes' : `node ${flags.text('node')}`
   const warning = `WARNING! This will remove ${what} on ${where} not used by at least one container.`
-  if (!flags.isOn('force') && !(await confirm(io, warning))) return undefined
   const filters = { ...filtersOf(flags.all('filter')), ...(isAll ? { all: ['true'] } : {}) }
+  const query = { ...(await nodeQuery(context)), filters: formatFilters(filters) }
+  if (isAll) await warnOfSoleData(context, query)
+  if (!flags.isOn('force') && !(await confirm(io, warning))) return undefined
   const report = await api.post<
     MissedJson & {
       readonly VolumesDeleted?: readonly string[]
       readonly SpaceReclaimed?: number
     }
-  >('/skep/volumes/prune', {
-    query: { ...(await nodeQuery(context)), filters: formatFilters(filters) },
-  })
+  >('/skep/volumes/prune', { query })
   const names = report.VolumesDeleted ?? []
   writePruned(io, { what: 'Volumes', names, bytes: report.SpaceReclaimed })
   warnOfUnreachableNodes(context, report)
   return undefined
+}
+
+async function warnOfSoleData({ api, io }: CommandContext, query: Query): Promise<void> {
+  try {
+    const { Warnings } = await api.get<WarningsJson>('/skep/volume-prune', { query })
+    for (const text of Warnings ?? []) writeWarning(io, `${text} The prune DELETES this data.`)
+  } catch (error) {
+    // A released agent has no preview.
+    if (!hasCode(error, 'not-found', 'not-supported')) throw error
+  }
 }

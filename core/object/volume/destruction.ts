@@ -50,7 +50,13 @@ export type Destruction =
       readonly hasReplicaData: boolean
     }
   /** A user prunes volumes without naming them. */
-  | { readonly type: 'prune'; readonly name: string; readonly hasCopies: boolean }
+  | {
+      readonly type: 'prune'
+      readonly name: string
+      readonly hasCopies: boolean
+      /** True if the volume belongs to an existing service, even a stopped one. */
+      readonly hasService: boolean
+    }
   /** A user has named the volume, the backups or the set-aside data in a command that deletes them. */
   | { readonly type: 'user-request' }
   /** The volume is empty, or Skep has filled it temporarily with data that exists elsewhere. */
@@ -115,6 +121,7 @@ export function decideDestruction(step: Destruction): Verdict {
       return step.hasReplicaData ? keep : permit
     case 'prune':
       return step.hasCopies ||
+        step.hasService ||
         isSetAsideName(step.name) ||
         /_restoring-[0-9a-f]{8}$/.test(step.name)
         ? keep

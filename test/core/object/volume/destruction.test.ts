@@ -160,3 +160,9 @@ t.test('a group is set aside as a whole if one of its volumes was replaced', asy
 t.test('a file weighs its size, but at least one block', async (t) => {
   t.strictSame([weightOf('app.db', megabytes), weightOf('empty', 0)], [megabytes, 4096])
 })
+
+t.test('a prune keeps the volume of an existing service', async (t) => {
+  const verdictWith = (hasService: boolean): string =>
+    decideDestruction({ type: 'prune', name: 'db', hasCopies: false, hasService }).type
+  t.strictSame([true, false].map(verdictWith), ['keep', 'destroy'])
+})

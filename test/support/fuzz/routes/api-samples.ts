@@ -308,6 +308,7 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
     query: { node: '$node' },
   },
   'POST /skep/volumes/prune': filtered({ label: ['a=b'], all: ['true'] }, { node: '$node' }),
+  'GET /skep/volume-prune': filtered({ label: ['a=b'], all: ['true'] }, { node: '$node' }),
   'GET /skep/volumes/{name}': volume,
   'DELETE /skep/volumes/{name}': { ...on('$volume'), query: { node: '$node', force: false } },
   'POST /skep/volumes/{name}/move': {
