@@ -157,6 +157,8 @@ export interface ControlApi {
    * allowed to create new, empty volumes. Throws `disk-full`.
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
+  /** Removes the finished tasks' containers that mount a volume. Throws `conflict` if it has other users. */
+  readonly freeVolume: (name: string, signal: AbortSignal) => Promise<void>
   /** Asks the managers about this node's data. Returns undefined if no manager answers. */
   readonly holdings: () => Promise<NodeHoldings | undefined>
   /** Returns this node's reserved volumes, or undefined outside a cluster. */

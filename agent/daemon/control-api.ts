@@ -361,6 +361,10 @@ export class LocalControlApi implements ControlApi {
     return await this.#local.node?.storage.holdings()
   }
 
+  async freeVolume(name: string, signal: AbortSignal): Promise<void> {
+    await this.#local.node?.freeVolume(name, signal)
+  }
+
   async giveUpVolumes(names: readonly string[]): Promise<void> {
     await this.#local.node?.giveUpVolumes(names)
   }

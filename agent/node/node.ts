@@ -60,6 +60,7 @@ import { AddressFollower } from './address-follower.ts'
 import type { BackupParts } from './backup.ts'
 import { CloneWatch } from './clone-watch.ts'
 import { EpochExchange } from './epoch-exchange.ts'
+import { freeVolume } from './free-volume.ts'
 import { createLeaderJobs, type LeaderJobs } from './leader-jobs.ts'
 import { createLostNodeCaller, isMissingNode, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
@@ -484,6 +485,10 @@ export class ClusterNode {
         return
       }
     }
+  }
+
+  async freeVolume(name: string, signal: AbortSignal): Promise<void> {
+    await freeVolume(this.#worker, name, signal)
   }
 
   /** Calls all nodes now, because they do not know this manager's address after a restore. */

@@ -134,10 +134,22 @@ export async function removeVolume(call: ClusterRequestContext): Promise<void> {
   // The engine is unreachable. Forward the request anyway, so that `passThrough` reports the usual
   // error for an unreachable engine.
   if (facts === undefined) return passThrough(engine, call.request, call.response)
-  const answer = await deleteOwnVolume(call, name, `${call.query}`)
+  const answer = await removeOwnVolume(call, name, `${call.query}`)
   if (answer.status !== 204) return relay(call, answer)
   if (isAbandoned) await backend.localVolumes()?.unreserve(name)
   sendNothing(call, 204)
+}
+
+/** Deletes a volume that the user has named, even if the containers of finished tasks mount it. */
+export async function removeOwnVolume(
+  call: ClusterRequestContext,
+  name: string,
+  query: string,
+): Promise<EngineAnswer> {
+  const answer = await deleteOwnVolume(call, name, query)
+  if (answer.status !== 409) return answer
+  await call.api.backend.freeVolume(name, call.signal)
+  return await deleteOwnVolume(call, name, query)
 }
 
 /** Deletes a volume of this node and records the removal, as one step. Returns the engine's answer. */

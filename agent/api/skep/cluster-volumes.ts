@@ -45,11 +45,11 @@ import {
   engineTimeoutMs,
 } from '../proxy/engine.ts'
 import {
-  deleteOwnVolume,
   isAnonymousVolume,
   refuseClusterVolume,
   refuseReserved,
   releaseLocalDirectory,
+  removeOwnVolume,
   sizesOf,
   volumeTimeoutMs,
 } from '../proxy/volumes.ts'
@@ -463,7 +463,7 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
     const query = isForced ? abandoning : 'force=0'
     try {
       if (member.isOwn && !isForced) refuseReserved(call, [name], 'removed')
-      if (member.isOwn) resultOf(await deleteOwnVolume(call, name, query))
+      if (member.isOwn) resultOf(await removeOwnVolume(call, name, query))
       else await ask(call, member, { method: 'DELETE', path: `${path}?${query}` })
       if (member.isOwn && isForced) await call.api.backend.localVolumes()?.unreserve(name)
     } catch (error) {

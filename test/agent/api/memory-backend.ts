@@ -229,6 +229,7 @@ export function createMemoryBackend(): MemoryBackend {
       unreserve: async (name) => void reserved.delete(name),
     }),
     holdings: async () => undefined,
+    freeVolume: async () => {},
     giveUpVolumes: async (names) => void givenUp.push(...names),
     openApi: async () => {
       throw new CodedError('unavailable', 'there is no other node')

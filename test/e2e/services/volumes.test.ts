@@ -159,7 +159,9 @@ t.test('agent volume prints the same output as docker volume', async (t) => {
     t.equal(ours.code, theirs.code, words.join(' '))
     t.equal(ours.stdout, named(theirs.stdout), words.join(' '))
     if (!matchesRecordedWording(theirs)) continue
-    t.equal(sorted(ours.stderr), sorted(named(theirs.stderr)), words.join(' '))
+    // Skep adds the service that uses a volume to Docker's message.
+    const stderr = ours.stderr.replace(/: service .* mounts the volume;.*/, '')
+    t.equal(sorted(stderr), sorted(named(theirs.stderr)), words.join(' '))
   }
   const list = await cluster.must(0, 'volume', 'ls', '--size')
   t.match(
