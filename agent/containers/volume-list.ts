@@ -1,8 +1,8 @@
 // Defines how a worker sees the volumes of its node. volume-keeper.ts implements the interface.
 
 import type { TaskId } from '../../core/base/id.ts'
-import type { ListedVolumes } from '../../core/machine/worker-events.ts'
 import type { Task } from '../../core/object/task.ts'
+import type { ListedVolumes } from '../../core/object/volume/listed-volumes.ts'
 import type { Reservation } from '../../core/object/volume/reservation.ts'
 import type { DataKeeper } from './data-keeper.ts'
 import type { Freezer } from './freezer.ts'
