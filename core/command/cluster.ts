@@ -8,6 +8,7 @@ import { type Cluster, nameLabel } from '../object/cluster.ts'
 import type { Node } from '../object/node.ts'
 import { labelWarnings } from '../spec/ignored-labels.ts'
 import { validateCluster } from '../spec/validate.ts'
+import { keepClusterName } from '../store/cluster-name.ts'
 import type { Draft } from '../store/draft.ts'
 import { allManagersSupport } from '../store/level.ts'
 import { settingsVersionOf } from './alerts.ts'
@@ -129,7 +130,9 @@ export function recoverCluster(
   draft.put<Cluster>({ ...cluster, epoch: command.epoch })
   for (const node of draft.all('node')) {
     if (node.spec.role !== 'manager' || node.memberId === command.memberId) continue
-    draft.put<Node>({ ...demoted(node), spec: { ...node.spec, role: 'worker' } })
+    keepClusterName(draft, () =>
+      draft.put<Node>({ ...demoted(node), spec: { ...node.spec, role: 'worker' } }),
+    )
   }
   return { id: cluster.id, warnings: [] }
 }

@@ -21,6 +21,7 @@ import {
 } from '../object/node.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateNode } from '../spec/validate.ts'
+import { keepClusterName } from '../store/cluster-name.ts'
 import type { Draft } from '../store/draft.ts'
 import { epochOf, succeedsKey } from '../store/key-order.ts'
 import { agentOf, checkLevel, levelFault } from '../store/level.ts'
@@ -107,7 +108,9 @@ export function updateNode(
   if (isDemoted) checkDemotion(draft, node, context)
   const isPromoted = node.spec.role === 'worker' && command.spec.role === 'manager'
   if (isPromoted) checkLevel(draft, agentOf(node))
-  draft.put<Node>({ ...node, spec: command.spec })
+  const put = (): Node => draft.put<Node>({ ...node, spec: command.spec })
+  if (isDemoted || isPromoted) keepClusterName(draft, put)
+  else put()
   const domain = draft.cluster()?.webUi?.domain
   return {
     id: node.id,

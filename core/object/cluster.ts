@@ -193,6 +193,8 @@ export type HostLabels = 'traefik' | 'caddy'
 export interface Cluster extends Meta<ClusterId> {
   readonly kind: 'cluster'
   readonly spec: ClusterSpec
+  /** The cluster's name without the label skep.name. Absent while it is that of the oldest manager. */
+  readonly defaultName?: string
   readonly joinSecrets: JoinSecrets
   readonly key: ClusterKey
   /** The previous cluster keys, oldest first. Absent if the key has never been rotated. */

@@ -10,6 +10,7 @@ import { tableOf } from '../../../core/dispatch/table.ts'
 import type { Cluster } from '../../../core/object/cluster.ts'
 import { defaultClusterSpec } from '../../../core/object/defaults.ts'
 import type { Node, NodeRole } from '../../../core/object/node.ts'
+import { clusterName } from '../../../core/store/cluster-name.ts'
 import type { Draft } from '../../../core/store/draft.ts'
 import { requireLevel } from '../../../core/store/level.ts'
 import { Store } from '../../../core/store/store.ts'
@@ -94,6 +95,10 @@ class TestCluster {
       },
       manager: { key: key(manager), address: `10.0.0.${number}:2377` },
     })
+  }
+
+  get name(): string {
+    return clusterName(this.#store.newest)
   }
 
   setRole(number: number, role: NodeRole): CommandAnswer {
@@ -339,3 +344,13 @@ t.test(
     t.same(desk.cluster().formerKeys, [], 'no former key is kept after a compromise')
   },
 )
+
+t.test('the cluster keeps its name when its first node is removed', async (t) => {
+  const desk = new TestCluster()
+  const name = desk.name
+  for (const number of [2, 3]) desk.join(number, 'manager')
+  desk.setRole(1, 'worker')
+  desk.run({ type: 'node.remove', id: nodeIdOf(1), force: true })
+  desk.setRole(2, 'worker')
+  t.equal(desk.name, name)
+})
