@@ -3,7 +3,6 @@
 
 import { hasCode } from '../../../core/base/error.ts'
 import { isId } from '../../../core/base/id.ts'
-import { sanitizeText } from '../../../core/base/text.ts'
 import type { DataAction } from '../../../core/object/volume/data-report.ts'
 import { formatFilters, type Query } from '../api.ts'
 import type { NodeJson, VolumeJson } from '../api-json.ts'
@@ -20,17 +19,27 @@ import {
 } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
 import { type InspectedObject, inspectAll } from '../output/inspect.ts'
-import { formatLabels, type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
+import {
+  formatLabels,
+  formatList,
+  type ListForm,
+  type ListRow,
+  listFormat,
+  writeList,
+} from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
+import { listShape } from '../output/table.ts'
 import { formatDecimalBytes } from '../output/units.ts'
+import { formatStatus } from './volume-status.ts'
 
 interface MissedJson {
   readonly Missed?: readonly { readonly Hostname?: string; readonly Reason?: string }[]
 }
 
 const unknown = 'N/A'
-/** The number of tasks that the STATUS column lists by name. Further tasks are only counted. */
-const tasksShown = 3
+/** The default table shortens its STATUS column to fit, unless very long names leave too little room. */
+const tableWidthMax = 120
+const statusWidthMin = 30
 
 const volumeForm: ListForm = {
   typeName: '*formatter.volumeContext',
@@ -101,19 +110,29 @@ export async function listVolumes(context: CommandContext): Promise<undefined> {
   const isQuiet = flags.isOn('quiet') && flags.text('format') === ''
   const format = listFormat(volumeForm, { format: flags.text('format'), isQuiet: false })
   const usual = format === volumeForm.table && hasSizes ? sizesTable : format
+  const width = flags.text('format') === '' ? statusWidth(volumes, usual) : Infinity
+  const rows = volumes.map((volume) => rowOf(volume, formatStatus(volume, width)))
   // With --quiet, a volume name that exists on several nodes is printed only once, because the
   // output is used as the input of other commands.
   if (isQuiet) writeLines(io.stdout, [...new Set(volumes.map(({ Name }) => Name))])
-  else writeList(io.stdout, { form: volumeForm, format: usual, rows: volumes.map(rowOf) })
+  else writeList(io.stdout, { form: volumeForm, format: usual, rows })
   warnOfUnreachableNodes(context, answer)
   return undefined
+}
+
+/** Returns the width that the other columns of the table leave. */
+function statusWidth(volumes: readonly VolumeJson[], table: string): number {
+  const rows = volumes.map((volume) => rowOf(volume, ''))
+  const lines = formatList({ form: volumeForm, format: table.replace('{{.Status}}\t', ''), rows })
+  const used = lines.split('\n').reduce((most, { length }) => Math.max(most, length), 0)
+  return Math.max(statusWidthMin, tableWidthMax - used - listShape.padding)
 }
 
 function nodeOf({ Node }: VolumeJson): string {
   return Node?.Hostname ?? ''
 }
 
-function rowOf(volume: VolumeJson): ListRow {
+function rowOf(volume: VolumeJson, Status: string): ListRow {
   const { Name, Driver = '', Scope = '', Mountpoint = '', Labels, UsageData } = volume
   const size = UsageData?.Size
   return {
@@ -126,33 +145,13 @@ function rowOf(volume: VolumeJson): ListRow {
       Links: unknown,
       Size: size === undefined ? unknown : formatDecimalBytes(size, 4),
       Node: nodeOf(volume),
-      Status: formatStatus(volume),
+      Status,
       Protection: volume.Protection === undefined ? '' : volume.Protection.join(', ') || 'none',
       Availability: unknown,
       Group: unknown,
     },
     methods: { Label: (name: string) => Labels?.[name] ?? '' },
   }
-}
-
-/** Formats the STATUS column, such as "In use by shop_pg.1, backup 9 hours ago". */
-function formatStatus(volume: VolumeJson): string {
-  const notes = (volume.Notes ?? []).map(({ Text }) => sanitizeText(Text, Text.length))
-  const text = [formatUse(volume), ...notes].filter((part) => part !== '').join(', ')
-  return text.charAt(0).toUpperCase() + text.slice(1)
-}
-
-/** Returns a text such as "In use by shop_pg.1" or "Missing, shop_pg.1 waits". */
-function formatUse({ State, Role, Tasks = [] }: VolumeJson): string {
-  // The engine counts a copy as used while the containers of finished tasks refer to it.
-  if (State === 'used' && Role === 'copy' && Tasks.length === 0) return ''
-  const others = Tasks.length - tasksShown
-  const names = Tasks.slice(0, tasksShown).join(', ') + (others > 0 ? ` and ${others} others` : '')
-  const waiting = names === '' ? '' : `, ${names} ${Tasks.length === 1 ? 'waits' : 'wait'}`
-  if (State === 'used') return names === '' ? 'In use' : `In use by ${names}`
-  if (State === 'missing') return `Missing${waiting}`
-  if (State === 'unreachable') return `Node unreachable${waiting}`
-  return ''
 }
 
 export async function createVolume(context: CommandContext): Promise<undefined> {

@@ -30,3 +30,34 @@ t.test('the list shows copies and backups, and never calls a copy used', async (
   const { out } = await run(['-H', server.host, 'volume', 'ls', '--format', '{{.Status}}'])
   t.equal(out, 'In use by db.1, backup 9 hours ago\nCopy from n1\n')
 })
+
+t.test('the default table fits 120 columns, and keeps the problems visible', async (t) => {
+  const texts = ['copy on n3 (about a minute old)', 'backup 9 hours ago', 'test restore 3 days ago']
+  const notes = texts.map((Text) => ({ Text, IsProblem: false }))
+  const common = {
+    Driver: 'local',
+    State: 'used',
+    Node: { Hostname: 'n1' },
+    Tasks: ['shop_db.1'],
+    Protection: ['copy', 'backup'],
+  }
+  const Volumes = [
+    { ...common, Name: 'a', Notes: notes.slice(1, 2) },
+    { ...common, Name: 'b', Notes: notes },
+    { ...common, Name: 'c', Notes: [...notes, { Text: 'latest backup failed', IsProblem: true }] },
+    { ...common, Name: 'shop_data_before-20270102-030000', Notes: [{ Text: 'long '.repeat(30) }] },
+  ]
+  const server = await startApiServer({ 'GET /skep/volumes': () => ({ body: { Volumes } }) })
+  t.teardown(server.close)
+  const list = async (...flags: string[]) =>
+    (await run(['-H', server.host, 'volume', 'ls', ...flags])).out.split('\n')
+  for (const lines of [await list(), await list('--size')])
+    t.equal(Math.max(...lines.map(({ length }) => length)), 120)
+  t.match((await list()).slice(1), [
+    'In use by shop_db.1, backup 9 hours ago',
+    'In use, copy on n3 (1m old), backup 9h ago, …',
+    'In use, latest backup failed, …',
+  ])
+  for (const format of ['table', 'json'])
+    t.match((await list('--format', format)).join(), texts.join(', '))
+})
