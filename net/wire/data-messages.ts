@@ -1,23 +1,28 @@
 // Validates the identity of data, and what nodes report about their data.
 
-import type { DataIdentity } from '../../core/object/volume/data-identity.ts'
+import {
+  type DataIdentity,
+  type Predecessor,
+  predecessorsMax,
+} from '../../core/object/volume/data-identity.ts'
 import {
   type DataReport,
   dataLosses,
   type SetAsideData,
 } from '../../core/object/volume/data-report.ts'
 import { setAsideCauses } from '../../core/object/volume/destruction.ts'
-import { count, flag, id, oneOf, optional, type Shape, shown, struct, text } from './check.ts'
+import { count, flag, id, list, oneOf, optional, type Shape, shown, struct, text } from './check.ts'
 
 /** The name of a volume, or the path of a directory. */
 export const dataName = text(4_096)
 
+const writerFields: Shape<Predecessor> = { id: shown(64), epoch: count(), nodeId: id }
+
 export const readDataIdentity = struct<DataIdentity>('identity', {
-  id: shown(64),
-  epoch: count(),
-  nodeId: id,
+  ...writerFields,
   restoredEpoch: optional(count()),
   wipeCount: optional(count()),
+  predecessors: optional(list(struct<Predecessor>('predecessor', writerFields), predecessorsMax)),
 })
 
 export const dataFields: Shape<Omit<DataReport, 'name'>> = {

@@ -5,6 +5,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { withPredecessor } from '../../../core/object/volume/data-identity.ts'
 import { factsOf } from '../../../core/object/volume/data-record.ts'
 import { isSourceOf } from '../../../core/object/volume/reservation.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
@@ -94,10 +95,17 @@ class NodeVolumeAccess implements VolumeAccess {
     const work = async (): Promise<void> => {
       // A restore may have brought the data back while this call was waiting for its turn.
       if (await isIntact()) return
+      const former = this.identityOf(name)
       // The next task creates a volume that the engine has lost, because only the task has its options.
       if (isDirectoryName(name) || keeper.isListed(name)) await this.create(name, [], signal)
       else await keeper.forget([name])
-      if (await isIntact()) await this.identify(name, signal)
+      if (!(await isIntact())) return
+      const identity = await this.identify(name, signal)
+      if (former === undefined || (await this.inspect(name, signal)) !== 'filled') return
+      await keeper.data.change(name, (record) => ({
+        ...record,
+        identity: withPredecessor(identity, former),
+      }))
     }
     if (await isIntact()) {
       throw new CodedError(

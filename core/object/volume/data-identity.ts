@@ -14,16 +14,33 @@ export interface DataIdentity {
   readonly restoredEpoch?: number
   /** How often the directory was found emptied. A database may refill it before any round sees that. */
   readonly wipeCount?: number
+  /** The earlier data in whose place a user has accepted these files, as after rsync. Oldest first. */
+  readonly predecessors?: readonly Predecessor[]
 }
 
+export type Predecessor = Pick<DataIdentity, 'id' | 'epoch' | 'nodeId'>
+
+/** Identities are part of the cluster state. The backups of a forgotten predecessor stop expiring. */
+export const predecessorsMax = 4
+
 /** The data from which a backup was made. */
-export interface BackupOrigin extends Pick<DataIdentity, 'id' | 'epoch' | 'nodeId' | 'wipeCount'> {
+export interface BackupOrigin
+  extends Pick<DataIdentity, 'id' | 'epoch' | 'nodeId' | 'wipeCount' | 'predecessors'> {
   readonly clusterId: string
 }
 
 export interface NamedIdentity {
   readonly name: string
   readonly identity: DataIdentity
+}
+
+/** Returns the identity of files that a user has accepted in the place of the `former` data. */
+export function withPredecessor(identity: DataIdentity, former: DataIdentity): DataIdentity {
+  const { id, epoch, nodeId, predecessors = [] } = former
+  return {
+    ...identity,
+    predecessors: [...predecessors, { id, epoch, nodeId }].slice(-predecessorsMax),
+  }
 }
 
 /** Returns the identity that a group or its order lists for the volume. */

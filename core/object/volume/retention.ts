@@ -73,26 +73,66 @@ export function expiredOf<T extends Backup>(
   if (periods.every(([kind]) => keep[kind] === 0)) return []
   const history = historyOf(backups, own, isConfirmed)
   const shrinks = shrinksOf(backups, history.at(-1))
-  const kinds = [...Map.groupBy(history, ({ isStream }) => isStream).values()]
+  const kinds = kindsOf(history)
+  const inherited = isConfirmed ? inheritedOf(backups, own) : []
+  const all = [...inherited.flatMap((each) => each.history), ...history]
   const kept = new Set([
-    ...kinds.flatMap((kind) => countedOf(kind, keep)),
+    ...kindsOf(all).flatMap((kind) => countedOf(kind, keep)),
+    ...inherited.flatMap((each) => lastGoodOf(each.history)),
     // The counts identify the default, because the orders of a released leader hold nothing else.
     ...(equal(keep, parseRetention(defaultRetention)) ? recentOf(history) : []),
     // The stamp of the smaller backup is the only record of a shrink.
     ...shrinks.map(({ after }) => after),
     ...kinds.flatMap((kind) => divergedOf(kind, history.at(-1)?.stamp.elapsedMs ?? 0)),
   ])
-  return history.flatMap((backup) => {
+  return all.flatMap((backup) => {
     if (kept.has(backup)) return []
     const verdict = decideDestruction({
       type: 'expire-backup',
       origin: backup.stamp.origin,
-      own,
+      own: inherited.find((each) => each.history.includes(backup))?.origin ?? own,
       isConfirmed,
       shrankAgoMs: shrinks.find(({ before }) => before === backup)?.agoMs,
     })
     return verdict.type === 'destroy' ? { backup, permit: verdict } : []
   })
+}
+
+/**
+ * Returns the histories of the predecessors that the retention covers. Accepted files that are
+ * drastically smaller than a predecessor are evidently not its data, so all its backups stay.
+ */
+function inheritedOf<T extends Backup>(
+  backups: readonly T[],
+  own: BackupOrigin,
+): { readonly origin: BackupOrigin; readonly history: Stamped<T>[] }[] {
+  const latest = historyOf(backups, own).at(-1)
+  return (own.predecessors ?? []).flatMap((predecessor) => {
+    const origin = { ...predecessor, clusterId: own.clusterId }
+    const history = historyOf(backups, origin)
+    const last = history.findLast(({ isStream }) => isStream === latest?.isStream)
+    if (last === undefined || latest === undefined) return []
+    return hasShrunk(last.stamp.weightBytes, latest.stamp.weightBytes) ? [] : { origin, history }
+  })
+}
+
+/**
+ * Returns the backups of a predecessor that never expire. Nothing proves that the accepted files are
+ * the right ones, so these are its last backups, and those that were protected when its history ended.
+ */
+function lastGoodOf<T extends Backup>(history: readonly Stamped<T>[]): Stamped<T>[] {
+  const last = history.at(-1)
+  return [
+    ...kindsOf(history).flatMap((kind) => [
+      ...kind.slice(-1),
+      ...divergedOf(kind, last?.stamp.elapsedMs ?? 0),
+    ]),
+    ...shrinksOf(history, last).flatMap(({ before, after }) => [before, after]),
+  ]
+}
+
+function kindsOf<T extends Backup>(backups: readonly T[]): T[][] {
+  return [...Map.groupBy(backups, ({ isStream }) => isStream).values()]
 }
 
 /** Returns the stamp for a new backup in a repository that has these backups. */

@@ -3,6 +3,7 @@
 import t from 'tap'
 import { asId, type NodeId } from '../../../../core/base/id.ts'
 import { dayMs, hourMs, minuteMs } from '../../../../core/base/time.ts'
+import { withPredecessor } from '../../../../core/object/volume/data-identity.ts'
 import {
   type Backup,
   backupBeforeShrink,
@@ -252,4 +253,23 @@ t.test('larger data that was replaced is offered for a week', async (t) => {
 t.test('backups without a stamp are ordered by their dates', async (t) => {
   const { backups } = repositoryOf(undefined, undefined)
   t.strictSame(backups.toReversed().sort(compareBackups), backups)
+})
+
+t.test('accepted files let earlier backups expire, but never the last good one', async (t) => {
+  const origin = { ...replaced, ...withPredecessor(replaced, own) }
+  const after = (earlier: readonly Fields[], fields: Fields = {}, isConfirmed = true): number[] => {
+    const { add, expire } = repositoryOf(...earlier)
+    for (let at = 0; at < 3; at++) {
+      add({ origin, ...fields }, 30 * dayMs)
+      expire('2', origin, isConfirmed)
+    }
+    return expire('2', origin, isConfirmed).filter((id) => id < earlier.length)
+  }
+  t.same(after([{}, {}, {}]), [2])
+  t.same(after([{}, {}, {}], small), [0, 1, 2], 'much smaller files')
+  t.same(after([{}, {}, {}], {}, false), [0, 1, 2], 'without a manager')
+  t.same(after([{}, {}, small, small, small]), [1, 2, 4], 'the data had shrunk before')
+  t.same(after([{}, {}, { origin: moved }, { origin: moved }]), [1, 2, 3], 'a later writer')
+  const recent = repositoryOf({}, {}, {}, { origin })
+  t.same(recent.expire('3', origin), [1, 2, 3], 'the counts cover both histories')
 })
