@@ -96,6 +96,12 @@ export class DataKeeper {
     return await removal
   }
 
+  /** Reports whether this node must drop its copy because a user has removed the volume. */
+  isRemovedElsewhere(name: string): boolean {
+    const order = this.#orderOf(name)
+    return order?.type === 'drop' && order.removedNames?.includes(name) === true
+  }
+
   isRemoving(name: string): boolean {
     return this.#removals.has(name)
   }

@@ -276,9 +276,12 @@ export class VolumeKeeper implements NamedVolumes {
     })
   }
 
-  /** Removes a volume. Unlike `forget`, this method does not allow tasks to create it again. */
+  /** Removes a volume. Tasks may create it again only if a user has removed its primary. */
   async discard(name: string, signal: AbortSignal): Promise<void> {
+    const isGivenUp = this.data.isRemovedElsewhere(name)
     await this.#changing(name, signal, () => this.#options.source.remove(name, signal))
+    // A late report can make the managers send a task that expects the volume to exist here.
+    if (isGivenUp) await this.forget([name])
   }
 
   async #changing<T>(name: string, signal: AbortSignal, change: () => Promise<T>): Promise<T> {

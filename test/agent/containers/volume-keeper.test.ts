@@ -331,3 +331,18 @@ t.test('the deletion of a volume outside Skep is reported until a user accepts i
   await node.keeper.forget(['db'])
   t.equal(await reported(), undefined)
 })
+
+t.test('a dropped copy may be created again only if a user has removed its volume', async (t) => {
+  const node = new TestNode(t)
+  const names = ['removed', 'moved']
+  node.keeper.data.follow(
+    [{ type: 'drop', id: 'g', epoch: 1, names, removedNames: ['removed'] }],
+    'n1',
+  )
+  for (const name of names) {
+    node.make(name)
+    await node.keeper.discard(name, new AbortController().signal)
+  }
+  await node.place(taskWith('removed', false))
+  await t.rejects(node.place(taskWith('moved', false)), missing)
+})
