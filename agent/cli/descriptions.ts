@@ -134,7 +134,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   upgrade:
     'Installs a new executable on all nodes, one node at a time and workers first. Run this command on a manager, with one executable or .deb package for each platform. Containers keep running. A node whose new agent fails returns to its old executable, and the upgrade pauses. Nodes that are down or join later are upgraded when they connect. Without a file, the command shows the progress.',
   'volume accept':
-    'Starts the tasks with whatever is in the place of a missing or replaced volume, WITHOUT THE EXISTING DATA. Copies of that data are set aside, and its backups are kept. "agent status" lists the safer choices.',
+    'Starts the tasks with the files that are now in the place of a volume, for example after you have moved them with rsync. If there are none, the tasks start WITHOUT THE EXISTING DATA. Earlier copies are set aside, and the last earlier backup is kept. "agent status" lists the other choices.',
   'volume backup':
     "Stores a snapshot in a restic repository, together with snapshots of the task's other volumes. The containers are paused briefly, so that all files are from the same moment.",
   'volume discard':

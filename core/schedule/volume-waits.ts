@@ -12,7 +12,13 @@ import type { VolumeMove } from '../object/volume/volume-group.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { homeOf, writtenConstraints } from '../spec/project-home.ts'
 import type { View } from '../store/view.ts'
-import { groupOn, isNodeLost, nameOfNode, usableCopies } from '../store/volume-groups.ts'
+import {
+  completeCopies,
+  groupOn,
+  isNodeLost,
+  nameOfNode,
+  usableCopies,
+} from '../store/volume-groups.ts'
 import {
   choosePlaces,
   findAmbiguous,
@@ -52,7 +58,12 @@ export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): stri
  * Explains that the task's volumes are on a node that is unavailable or excluded. Returns undefined
  * if the task is pending for another reason.
  */
-export function explainVolumes(view: NodeLookup, node: Node, task: Task): string | undefined {
+export function explainVolumes(view: View, node: Node, task: Task): string | undefined {
+  return explainVolumesInLines(view, node, task)?.replaceAll('\n', ' ')
+}
+
+/** Works like `explainVolumes`, but puts each of several remedies on its own line. */
+export function explainVolumesInLines(view: View, node: Node, task: Task): string | undefined {
   if (task.slot === 0) return undefined
   const ambiguous = findAmbiguous(view, node, task)
   if (ambiguous !== undefined) return explainChoice(view, task, ambiguous)
@@ -107,7 +118,7 @@ function explainPlace(
     const rejoin = names.every(isDirectoryName)
       ? 'To keep the data, bring it to the same path on a node of the cluster, and constrain the service to that node before you release the old location.'
       : 'To keep the data, join that machine to the cluster again.'
-    return `waits for node ${place.nodeId} (removed), ${which}. ${explain(rejoin, 'If the machine is permanently lost')}`
+    return `waits for node ${place.nodeId} (removed), ${which}.\n${explain(rejoin, 'If the machine is permanently lost')}`
   }
   const name = nodeName(node)
   const move = `agent volume mv ${shellWord(names[0] ?? '')} NODE`
@@ -118,7 +129,7 @@ function explainPlace(
       return `waits for ${name}, ${which}, but its other files are on ${home}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${home}".`
     }
     const allow = `To keep the data, change the constraints to allow ${name}, or run "${move}".`
-    return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}. ${explain(allow, `If you no longer need the data on ${name}`)}`
+    return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}.\n${explain(allow, `If you no longer need the data on ${name}`)}`
   }
   if (isRestarting(node)) {
     return `waits for ${name} (restarting), ${which}. The task starts automatically when the agent of ${name} is running again.`
@@ -126,7 +137,7 @@ function explainPlace(
   const { state } = node.status
   if (state !== 'ready') {
     const wait = `The task starts automatically when ${name} rejoins.`
-    return `waits for ${name} (${state}), ${which}. ${explain(wait, `If ${name} is permanently lost`)}`
+    return `waits for ${name} (${state}), ${which}.\n${explain(wait, `If ${name} is permanently lost`)}`
   }
   const { availability } = node.spec
   return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${name}", or move the data with "${move}".`
@@ -164,10 +175,15 @@ function explainRemedies(
   if (copy !== undefined && view.get('node', place.nodeId)?.status.state !== 'ready') {
     const holder = nameOfNode(view, copy.nodeId)
     if (group?.failoverSinceMs !== undefined) {
-      return `${safeAdvice} Otherwise it starts from a copy after the time in the label ${failoverLabel}.`
+      return `${safeAdvice}\nOtherwise it starts from a copy after the time in the label ${failoverLabel}.`
     }
-    return `${safeAdvice} ${precondition}, you can start the task from the copy on ${holder}, WITHOUT THE CHANGES since that copy was updated, by running "agent volume mv --force ${shellWord(volumes[0]?.name ?? '')} ${holder}".`
+    return `${safeAdvice}\n${precondition}, you can start the task from the copy on ${holder}, WITHOUT THE CHANGES since that copy was updated, by running "agent volume mv --force ${shellWord(volumes[0]?.name ?? '')} ${holder}".`
   }
+  const [away] = group === undefined ? [] : completeCopies(view, group)
+  const awayAdvice =
+    away !== undefined && isNodeLost(view, away.nodeId)
+      ? `Otherwise, bring back ${nameOfNode(view, away.nodeId)}, which has a copy.\n`
+      : ''
   const [other] = volumes.flatMap(({ places }) => {
     const others = places.filter(({ nodeId }) => nodeId !== place.nodeId)
     const chosen = choosePlaces(view, task, others) ?? []
@@ -175,9 +191,9 @@ function explainRemedies(
   })
   const backup = group?.backups.find((each) => each.backup?.succeededAtMs !== undefined)
   if (backup !== undefined && isNodeLost(view, place.nodeId)) {
-    return `${safeAdvice} ${precondition}, you can restore the backup on another node, WITHOUT THE CHANGES since that backup, by running "agent volume restore --node NODE ${shellWord(backup.name)}".`
+    return `${safeAdvice}\n${awayAdvice}${precondition}, you can restore the backup on another node, WITHOUT THE CHANGES since that backup, by running "agent volume restore --node NODE ${shellWord(backup.name)}".`
   }
-  const lead = `${safeAdvice} ${precondition}, you can start the task WITHOUT THE EXISTING DATA`
+  const lead = `${safeAdvice}\n${awayAdvice}${precondition}, you can start the task WITHOUT THE EXISTING DATA`
   if (other === undefined) return `${lead} by running "agent volume rm -f ${names}".`
   const its = nameOfNode(view, other.nodeId)
   return `${lead}, using the separate ${volumes.every(({ name }) => isDirectoryName(name)) ? 'directory' : 'volume'} on ${its}, by running "agent volume rm -f --node ${place.nodeId} ${names}".`

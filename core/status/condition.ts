@@ -30,7 +30,10 @@ export interface Condition extends Consequence {
   readonly isUrgent: boolean
   /** The consequences of this problem. They are listed only here, and not as separate problems. */
   readonly follows: readonly Consequence[]
-  /** The advice in complete sentences. It ends with a colon if it introduces `command`. */
+  /**
+   * The advice in complete sentences. It ends with a colon if it introduces `command`. Use
+   * `formatChoices` for several choices.
+   */
   readonly help?: string
   /**
    * A suggested shell command, with names quoted as necessary. Users might run the command without
@@ -59,6 +62,8 @@ export interface Consequence {
    * object, the message starts with that name.
    */
   readonly message: string
+  /** A message that contains several choices, as the lines that people see instead. */
+  readonly lines?: readonly string[]
   /**
    * A sentence that follows the message and quotes the output of a user's program. It is shown only
    * to clients of the API. Alerts omit it, because they go to third parties.

@@ -110,7 +110,9 @@ export function conditionsOf(view: View, circumstances: StatusContext): Status {
   const notes = facts
     .filter(({ isNote }) => isNote === true)
     .map(({ message, help, command, serviceId, kind, subject }) => ({
-      text: [asSentence(message), help, command].filter(Boolean).join(' '),
+      text: [asSentence(message), help, command]
+        .filter(Boolean)
+        .join(help?.startsWith('- ') ? '\n' : ' '),
       ...defined({ serviceId, stack: kind === 'stack' ? subject : undefined }),
     }))
     .sort((a, b) => (a.text < b.text ? -1 : 1))
@@ -211,7 +213,7 @@ function consequenceOf(found: FoundCondition): Consequence {
     kind,
     subject,
     message: asConsequence,
-    ...defined({ quote, nodeId, serviceId }),
+    ...defined({ lines: found.lines, quote, nodeId, serviceId }),
   }
 }
 

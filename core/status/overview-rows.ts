@@ -199,6 +199,7 @@ function consequenceRow({
   kind,
   subject,
   message,
+  lines,
   quote,
   nodeId,
   serviceId,
@@ -208,6 +209,7 @@ function consequenceRow({
     Kind: kind,
     Subject: subject,
     Message: quote === undefined ? message : `${message} ${quote}`,
+    ...defined({ Lines: lines }),
     ...(nodeId === undefined ? {} : { NodeID: shortId(nodeId) }),
     ...(serviceId === undefined ? {} : { ServiceID: shortId(serviceId) }),
   }

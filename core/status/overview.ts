@@ -224,6 +224,8 @@ export interface ConsequenceRow {
    * with that name.
    */
   readonly Message: string
+  /** A message that contains several choices, as the lines to show instead. */
+  readonly Lines?: readonly string[]
   readonly NodeID?: string
   readonly ServiceID?: string
 }

@@ -18,13 +18,14 @@ import { blockingNetworks } from '../schedule/networks.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { decideRestart, stableMs } from '../schedule/restart-policy.ts'
-import { explainVolumes } from '../schedule/volume-waits.ts'
+import { explainVolumesInLines } from '../schedule/volume-waits.ts'
 import { slotOf } from '../schedule/volumes.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isFailureRetried, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import { isNodeLost } from '../store/volume-groups.ts'
 import { checkEach, describeService } from './check.ts'
+import { formatChoices, splitChoices } from './choices.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
 import { pauseCauseOf } from './pause-cause.ts'
@@ -302,15 +303,16 @@ function waitIn({ active }: TaskSlot): string | undefined {
 }
 
 /**
- * Returns the reason why a task is waiting. If the task waits for a volume, the explanation is
+ * Returns the reason why a task is waiting, and any remedies.
+ * If the task waits for a volume, the explanation is
  * recomputed, because the stored explanation may contain unsafe advice. An older leader stores an
  * explanation whose first suggestion would abandon the volume's data.
  */
-function currentWait(view: View, task: Task): string {
+function currentWait(view: View, task: Task): readonly string[] {
   const stored = waitOf(task) ?? ''
-  if (task.status.state !== 'pending' || !isClusterWait(parseTaskWait(stored))) return stored
+  if (task.status.state !== 'pending' || !isClusterWait(parseTaskWait(stored))) return [stored]
   const [node] = view.all('node')
-  return (node && explainVolumes(view, node, task)) ?? stored
+  return (node && explainVolumesInLines(view, node, task))?.split('\n') ?? [stored]
 }
 
 function tasksWait(
@@ -333,7 +335,8 @@ function tasksWait(
   const ages = volumes.flatMap((each) =>
     isNodeLost(view, each.nodeId) ? sourceAges(view, { ...each, nowMs }) : [],
   )
-  const current = currentWait(view, task)
+  const [cause = '', ...choices] = currentWait(view, task)
+  const current = [cause, ...choices].join(' ')
   const reason = parseTaskWait(current)
   const wait = [oneLine(current), ...ages].join(' ')
   const subject = shortName(task)
@@ -358,6 +361,9 @@ function tasksWait(
       subject,
       title: `${name} is pending`,
       message: `${name} ${formatWait(wait)}`,
+      ...(choices.length > 1 && {
+        lines: [`${name} ${formatWait(cause)}`, ...splitChoices(formatChoices(choices)), ...ages],
+      }),
       ...missingVolumeHelp(view, task, nowMs),
       sinceMs,
       ...(isExpected ? { expectedUntilMs: sinceMs + minuteMs } : {}),

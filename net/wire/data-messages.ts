@@ -28,6 +28,7 @@ export const readDataIdentity = struct<DataIdentity>('identity', {
 export const dataFields: Shape<Omit<DataReport, 'name'>> = {
   identity: optional(readDataIdentity),
   loss: optional(oneOf(...dataLosses)),
+  hasOtherFiles: optional(flag),
   hasBackups: optional(flag),
   wasReplaced: optional(flag),
   setAside: optional(

@@ -3,6 +3,7 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { blockedPortsOf } from '../../../core/object/blocked-ports.ts'
+import { joinChoices, splitChoices } from '../../../core/status/choices.ts'
 import {
   applyChange,
   type ConditionRow,
@@ -102,9 +103,9 @@ function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
     Since: new Date(SinceMs).toISOString().replace(/\.\d+/, ''),
     Urgent,
     Follows: Follows.map((each) => each.Message),
-    Help,
+    Help: joinChoices(Help),
     Consequences: Follows.map((each) => each.Message),
-    Advice: Help,
+    Advice: joinChoices(Help),
     Command,
   }
 }
@@ -121,11 +122,11 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
     ? changes
     : formatHeadline(Conditions.length + MoreConditions).toLowerCase()
   const changing = Transitions.flatMap((row) => [
-    row.Message,
+    headOf(row),
     ...below(row).map((line) => `  ${line}`),
   ])
   const wrong = Conditions.flatMap((row) => [
-    paint(io, io.stdout, { text: row.Message, colour: row.Urgent ? 'red' : 'yellow' }),
+    paint(io, io.stdout, { text: headOf(row), colour: row.Urgent ? 'red' : 'yellow' }),
     ...below(row).map((line) => `  ${line}`),
   ])
   const blocks = [
@@ -136,7 +137,7 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
     isOnlyChanging || changing.length === 0
       ? changing
       : [`There ${Transitions.length === 1 ? 'is' : 'are'} also ${changes}:`, ...changing],
-    Cluster.Notes ?? [],
+    (Cluster.Notes ?? []).flatMap((note) => hanging(splitChoices(note))),
     warningLines(Nodes),
     Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [Cluster.Notice] : [],
   ]
@@ -147,15 +148,27 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
  * Returns the lines that are printed below a problem: its consequences, the advice and the
  * suggested command.
  */
-function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[] {
-  const consequences = Follows.map(({ Message }) => Message)
+function below({ Kind, Lines = [], Follows, Help, Command }: ConditionRow): readonly string[] {
+  const consequences = Follows.flatMap((each) => hanging(each.Lines ?? [each.Message]))
+  const help = Help === undefined ? [] : splitChoices(Help)
   // For a node problem, the advice is printed before the consequences. The advice says that the
   // node rejoins automatically. The user should know this first, because the consequences may
   // mention a command that abandons the node's volumes. Advice that introduces the command stays with it.
   const isIntroduced = Help?.endsWith(':') === true
-  const ofNode = isIntroduced ? [Help, Command, ...consequences] : [Help, ...consequences, Command]
-  const lines = Kind === 'node' ? ofNode : [...consequences, Help, Command]
-  return lines.filter((line) => line !== undefined)
+  const ofNode = isIntroduced
+    ? [...help, Command, ...consequences]
+    : [...help, ...consequences, Command]
+  const lines = Kind === 'node' ? ofNode : [...consequences, ...help, Command]
+  return [...Lines.slice(1), ...lines.filter((line) => line !== undefined)]
+}
+
+function headOf({ Message, Lines }: ConditionRow): string {
+  return Lines?.[0] ?? Message
+}
+
+/** Indents all lines but the first. */
+function hanging(lines: readonly string[]): readonly string[] {
+  return lines.map((line, at) => (at === 0 ? line : `  ${line}`))
 }
 
 /**
@@ -198,7 +211,7 @@ export async function warnOfTasks(
     const Follows = row.Follows.filter(isAsked)
     if (!isAsked(row) && Follows.length === 0) continue
     const details = below({ ...row, Follows }).map((line) => `  ${line}`)
-    writeLines(io.stderr, [`WARNING: ${row.Message}`, ...details])
+    writeLines(io.stderr, [`WARNING: ${headOf(row)}`, ...details])
     messages.push(...[row, ...Follows].map(({ Message }) => Message))
   }
   return messages

@@ -25,7 +25,8 @@ export function problemList(view: View): Content {
     const href = hrefOf(view.statuses, part)
     return href === here || href === '#/' ? undefined : href
   }
-  const said = (part: ConsequenceRow): Content => sentence(part.Subject, part.Message, linkOf(part))
+  const said = (part: ConsequenceRow): Content =>
+    sentence(part.Subject, part.Lines?.join('\n') ?? part.Message, linkOf(part))
   const logged = problems.map((each) => loggedServiceOf(view, each))
   const item = (condition: ConditionRow, index: number): Tree => {
     const { ID, Urgent, SinceMs, Follows, Help, Command } = condition

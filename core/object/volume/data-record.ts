@@ -60,7 +60,7 @@ export function checkData(
   observed: Observation,
   wasIntact: boolean,
 ): DataRecord {
-  const { loss: previous, ...record } = before
+  const { loss: previous, hasOtherFiles: _before, ...record } = before
   if (previous === 'moved') return before
   if (observed.type === 'unreadable') return { ...record, loss: 'unreadable' }
   if (observed.type === 'seen' && isSameDirectory(record, observed, wasIntact)) {
@@ -69,7 +69,8 @@ export function checkData(
     return { ...record, mark: observed.mark, hadFiles: observed.hasFiles, ...defined({ identity }) }
   }
   const loss = lossOf(record, observed)
-  if (loss !== undefined) return { ...record, loss }
+  const hasOtherFiles = loss === 'unmounted' && observed.type === 'seen' && observed.hasFiles
+  if (loss !== undefined) return { ...record, loss, ...(hasOtherFiles && { hasOtherFiles }) }
   if (observed.type !== 'seen') return record
   const note = record.hadFiles ? { wasReplaced: true, ageMs: 0 } : {}
   return { ...withoutData(record), mark: observed.mark, hadFiles: observed.hasFiles, ...note }
@@ -187,8 +188,8 @@ export function factsOf(record: DataRecord | undefined): DataFacts {
 
 /** Returns what the managers need to know about a record, if anything. */
 export function reportOf(name: string, record: DataRecord): DataReport | undefined {
-  const { loss, hasBackups, wasReplaced, setAside } = record
+  const { loss, hasOtherFiles, hasBackups, wasReplaced, setAside } = record
   const identity = record.hadFiles ? record.identity : undefined
-  const facts = defined({ identity, loss, hasBackups, wasReplaced, setAside })
+  const facts = defined({ identity, loss, hasOtherFiles, hasBackups, wasReplaced, setAside })
   return Object.keys(facts).length === 0 ? undefined : { name, ...facts }
 }

@@ -23,6 +23,8 @@ export interface DataReport {
   /** Absent until data with files has been copied or backed up. */
   readonly identity?: DataIdentity
   readonly loss?: DataLoss
+  /** True if there are files in the place of an unmounted disk, to which a user may have moved the data. */
+  readonly hasOtherFiles?: boolean
   /** True if a backup has ever been made from this data on this node. */
   readonly hasBackups?: boolean
   /** True for a day after the node has accepted a replacement of data without copies or backups. */

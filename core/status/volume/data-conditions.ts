@@ -8,6 +8,7 @@ import type { SetAsideCause } from '../../object/volume/destruction.ts'
 import type { View } from '../../store/view.ts'
 import { dataOn, newerHolder, type SetAsideVolume, setAsideOn } from '../../store/volume-data.ts'
 import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
+import { formatChoices } from '../choices.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { formatBytes } from '../wording.ts'
 import { lossId } from './group-facts.ts'
@@ -97,7 +98,10 @@ function awaitedDisks(view: View, node: Node): readonly FoundCondition[] {
       subject: name,
       title: `${name} has old data on a missing disk`,
       message: `${name} has old data on a disk of ${nodeName(node)} that is not mounted, so that node cannot hold the volume.`,
-      help: `Mount the disk. If the disk is permanently lost, run "agent volume accept --node ${shellWord(nodeName(node))} ${shellWord(name)}".`,
+      help: formatChoices([
+        'Mount the disk.',
+        `If the disk is permanently lost, run "agent volume accept --node ${shellWord(nodeName(node))} ${shellWord(name)}".`,
+      ]),
       sinceMs: node.updatedAtMs,
       isUrgent: false,
       follows: [],
@@ -117,7 +121,10 @@ function setAsideData(
     subject: name,
     title: `${name} holds data that was set aside`,
     message: `${name} on ${node} ${causeTexts[cause](from)}${size}`,
-    help: `Copy the data that you need from it. If you no longer need the rest, DELETE it by running "agent volume discard --node ${shellWord(node)} ${shellWord(name)}".`,
+    help: formatChoices([
+      `To use these files again, run "agent volume restore --from ${shellWord(name)} ${shellWord(from)}". The current files are then set aside.`,
+      `If you no longer need these files, DELETE them: "agent volume discard --node ${shellWord(node)} ${shellWord(name)}".`,
+    ]),
     sinceMs,
     isUrgent: false,
     follows: [],

@@ -2,6 +2,7 @@
 
 import type { NodeId } from '../../base/id.ts'
 import { shellWord } from '../../base/shell-word.ts'
+import { minuteMs } from '../../base/time.ts'
 import { nodeName } from '../../object/node.ts'
 import type { View } from '../../store/view.ts'
 import { dataOn, newerHolder, predatesRestore } from '../../store/volume-data.ts'
@@ -12,7 +13,9 @@ import {
   nameOfNode,
   usableCopies,
 } from '../../store/volume-groups.ts'
+import { formatChoices } from '../choices.ts'
 import { formatAge } from '../wording.ts'
+import { protectionOf } from './volume-json.ts'
 
 interface LostVolume {
   readonly nodeId: NodeId
@@ -24,47 +27,61 @@ interface LostVolume {
 export function recoveryAdvice(view: View, volume: LostVolume): string {
   const { nodeId, name } = volume
   const [node, word] = [nameOfNode(view, nodeId), shellWord(name)]
-  const data = dataOn(view, nodeId, name)
-  const { copy, backupAge } = sourcesOf(view, volume)
+  const { loss, hasOtherFiles } = dataOn(view, nodeId, name) ?? {}
   const newer = newerHolder(view, volume)
+  const accept = `"agent volume accept --node ${shellWord(node)} ${word}"`
   const repair =
-    data?.loss === 'replaced'
-      ? `put the original directory back on ${node}, or unmount a disk that hides it`
-      : `mount or repair the disk on ${node}, or put the original directory back`
-  const choices = [
+    loss === 'replaced'
+      ? `If the files are wrong, put the original directory back on ${node}, or unmount a disk that hides it.`
+      : `If you can, mount or repair the disk on ${node}, or put the original directory back.`
+  const first =
     newer === undefined
-      ? `If you can, ${repair}. Nothing is lost, and the tasks start automatically.`
-      : `${nodeName(newer)} has the newer data. To use it, run "agent volume mv --force ${word} ${shellWord(nodeName(newer))}".`,
-  ]
-  if (copy !== undefined && copy.nodeId !== newer?.id) {
-    const wait = isNodeLost(view, copy.nodeId) ? ` when ${copy.node} is up again` : ''
-    choices.push(
-      `Otherwise, start from the copy on ${copy.node}, which ${copy.state}, WITHOUT THE CHANGES since then, by running "agent volume mv --force ${word} ${shellWord(copy.node)}"${wait}.`,
-    )
+      ? `${repair} The tasks then start automatically.`
+      : `${nodeName(newer)} has the newer data. To use it, run "agent volume mv --force ${word} ${shellWord(nodeName(newer))}".`
+  const older = olderStates(view, volume, newer?.id)
+  if (newer === undefined && (loss === 'replaced' || (loss === 'unmounted' && hasOtherFiles))) {
+    const moved = `If you moved the data to this place yourself, as with rsync, run ${accept}. This deletes nothing.`
+    return formatChoices([first, moved, ...older])
   }
-  const restore = `WITHOUT THE CHANGES since then, by running "agent volume restore --node ${shellWord(node)} ${word}".`
-  choices.push(
-    backupAge === undefined
-      ? `If "agent volume backups ${word}" lists a backup, you can restore it, ${restore}`
-      : `You can also restore the backup, which is ${backupAge} old, ${restore}`,
-  )
   // A released agent reports no data, and does not know the command that accepts files.
-  choices.push(
-    data?.loss === undefined
-      ? `If the data is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f --node ${nodeId} ${word}".`
-      : `If you replaced the files on purpose, or if the data is permanently lost, you can continue with what is there now, WITHOUT THE EXISTING DATA, by running "agent volume accept --node ${shellWord(node)} ${word}". Copies and backups are kept.`,
-  )
-  return choices.join(' ')
+  const last =
+    loss === undefined
+      ? `If the data is permanently lost, start WITHOUT THE EXISTING DATA: "agent volume rm -f --node ${nodeId} ${word}".`
+      : loss === 'moved'
+        ? `If the newer data is permanently lost, use the files on ${node}, WITHOUT THE CHANGES made elsewhere: ${accept}.`
+        : `If the data is permanently lost, start WITHOUT THE EXISTING DATA: ${accept}.`
+  return formatChoices([first, ...older, last])
+}
+
+/** Returns the choices of the copy and of the backup, starting with the newer state. */
+function olderStates(
+  view: View,
+  volume: LostVolume,
+  offeredId: NodeId | undefined,
+): readonly string[] {
+  const { copy, backupAgeMs } = sourcesOf(view, volume)
+  const word = shellWord(volume.name)
+  const restore = `WITHOUT THE CHANGES since then: "agent volume restore --node ${shellWord(nameOfNode(view, volume.nodeId))} ${word}".`
+  const fromBackup =
+    backupAgeMs === undefined
+      ? `If the volume has a backup, restore it, ${restore}`
+      : `Restore the backup, which is ${formatAge(backupAgeMs)} old, ${restore}`
+  if (copy === undefined || copy.nodeId === offeredId) return [fromBackup]
+  const start = isNodeLost(view, copy.nodeId) ? `When ${copy.node} is up, start` : 'Start'
+  const fromCopy = `${start} from the copy on ${copy.node}, which ${copy.state}, WITHOUT THE CHANGES since then: "agent volume mv --force ${word} ${shellWord(copy.node)}".`
+  // An unchanged copy is confirmed only this often, so a slightly newer backup proves nothing.
+  const isOutdated = copy.ageMs > (backupAgeMs ?? Infinity) + 15 * minuteMs
+  return isOutdated ? [fromBackup, fromCopy] : [fromCopy, fromBackup]
 }
 
 /** Returns sentences with the ages of the volume's copy and backup, for a node that is lost. */
 export function sourceAges(view: View, volume: LostVolume): readonly string[] {
-  const { copy, backupAge } = sourcesOf(view, volume)
+  const { copy, backupAgeMs } = sourcesOf(view, volume)
   return [
     ...(copy === undefined ? [] : [`The copy of ${volume.name} on ${copy.node} ${copy.state}.`]),
-    ...(backupAge === undefined
+    ...(backupAgeMs === undefined
       ? []
-      : [`The latest backup of ${volume.name} is ${backupAge} old.`]),
+      : [`The latest backup of ${volume.name} is ${formatAge(backupAgeMs)} old.`]),
   ]
 }
 
@@ -73,13 +90,19 @@ function sourcesOf(
   { nodeId, name, nowMs }: LostVolume,
 ): {
   readonly copy:
-    | { readonly nodeId: NodeId; readonly node: string; readonly state: string }
+    | {
+        readonly nodeId: NodeId
+        readonly node: string
+        readonly ageMs: number
+        readonly state: string
+      }
     | undefined
-  readonly backupAge: string | undefined
+  readonly backupAgeMs: number | undefined
 } {
   const group = groupOn(view, nodeId, [name])
   const copy = group && [...usableCopies(view, group), ...completeCopies(view, group)][0]
   const backupAtMs = group?.backups.find((each) => each.name === name)?.backup?.succeededAtMs
+  const hasBackup = protectionOf(view, { name, nodeId }).includes('backup')
   const caveat = predatesRestore(view, { primaryId: nodeId, names: [name] }, copy?.nodeId)
     ? ' and predates a restore or replacement of the data'
     : ''
@@ -87,8 +110,9 @@ function sourcesOf(
     copy: copy && {
       nodeId: copy.nodeId,
       node: nameOfNode(view, copy.nodeId),
+      ageMs: nowMs - (copy.cutAtMs ?? 0),
       state: `is ${formatAge(nowMs - (copy.cutAtMs ?? 0))} old${caveat}`,
     },
-    backupAge: backupAtMs === undefined ? undefined : formatAge(nowMs - backupAtMs),
+    backupAgeMs: hasBackup && backupAtMs !== undefined ? nowMs - backupAtMs : undefined,
   }
 }

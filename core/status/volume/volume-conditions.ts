@@ -8,6 +8,7 @@ import type { Volume, VolumePlace } from '../../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import type { View } from '../../store/view.ts'
 import { checkEach } from '../check.ts'
+import { formatChoices } from '../choices.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 
 export function findVolumeConditions(
@@ -51,7 +52,10 @@ function otherCopy(
       sinceMs: volume.createdAtMs,
       isUrgent: false,
       follows: [],
-      help: `Check which copy holds the data that you need. To use the copy on ${there}, run ${choose(other)}. To keep using the copy on ${here}, run ${choose(used)}. Neither command deletes a copy.`,
+      help: formatChoices([
+        `If ${here} has the data that you need, run ${choose(used)}. Both copies are kept.`,
+        `If ${there} has that data, run ${choose(other)}. Both copies are kept.`,
+      ]),
     },
   ]
 }

@@ -161,7 +161,7 @@ t.test('a volume that is missing from its node is a problem at once', async (t) 
     '! db.1 is waiting for volume data: the volume is missing from its node.',
   ])
   const [condition] = conditionsOf(view, { nowMs }).conditions
-  t.match(condition?.help, `EXISTING DATA by running "agent volume rm -f --node ${n1.id} data".`)
+  t.match(condition?.help, `EXISTING DATA: "agent volume rm -f --node ${n1.id} data".`)
 })
 
 t.test('a reserved volume is a problem only if the wait lasts, and is not abandoned', async (t) => {
