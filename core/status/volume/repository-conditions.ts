@@ -4,6 +4,7 @@
 import { backupCommand, forgetCommand, volumeCommand } from '../../object/volume/backup-commands.ts'
 import type { BackupSurvey } from '../../object/volume/backup-survey.ts'
 import { stateRepository } from '../../object/volume/state-backup.ts'
+import { formatChoices } from '../choices.ts'
 import type { FoundCondition } from '../condition.ts'
 import { asSentence, formatBytes, formatCount, formatNames } from '../wording.ts'
 
@@ -41,7 +42,10 @@ const checks: Readonly<Record<string, Check>> = {
     return {
       title: `${subject} has shrunk drastically`,
       message: `${subject} was emptied or has shrunk drastically since backup ${id}, which is kept for a week.`,
-      help: `If data was lost, get it back with "${restore} ${id}". If the change was intended, dismiss this problem with "${backupCommand(name, '--accept-shrink', node)}".`,
+      help: formatChoices([
+        `If data was lost, get it back with "${restore} ${id}".`,
+        `If the change was intended, dismiss this problem with "${backupCommand(name, '--accept-shrink', node)}".`,
+      ]),
     }
   },
   origins: ({ name, node, survey }, subject) => {
@@ -52,8 +56,11 @@ const checks: Readonly<Record<string, Check>> = {
     if (origins.length === 0) return undefined
     return {
       title: `${subject} has backups of other origins`,
-      message: `${subject} has backups of other origins, which its retention does not remove: ${formatNames(origins)}.`,
-      help: `They come from earlier data, an older agent or another cluster. To keep the data, do nothing. If no site needs an origin any more, DELETE its backups with "${forgetCommand(name, 'ORIGIN', node)}".`,
+      message: `${subject} has backups of other origins, which its retention does not remove: ${formatNames(origins)}. They come from earlier data, an older agent or another cluster.`,
+      help: formatChoices([
+        'To keep the data, do nothing.',
+        `If no site needs an origin any more, DELETE its backups with "${forgetCommand(name, 'ORIGIN', node)}".`,
+      ]),
       isNote: true,
     }
   },

@@ -18,6 +18,7 @@ import {
 } from '../../spec/image-volumes.ts'
 import type { View } from '../../store/view.ts'
 import { checkEach, describeService } from '../check.ts'
+import { formatChoices } from '../choices.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { watchedServices } from '../watched-services.ts'
 import { formatCount } from '../wording.ts'
@@ -117,11 +118,14 @@ function adviseMoved(
 ): string {
   const here = nameOf(view, task.nodeId)
   const update = (flags: string): string => `"agent service update ${flags} ${name}"`
-  const stay = `To stay on ${here}, copy the data that you need from ${namesOf(view, left)} and run ${update(`--label-add ${pinLabel}=true`)}. If the data does not have to follow the task, set that label to false. Each of these steps ends this report.`
+  const stay = [
+    `To stay on ${here}, copy the data that you need from ${namesOf(view, left)} and run ${update(`--label-add ${pinLabel}=true`)}.`,
+    'If the data does not have to follow the task, set that label to false.',
+  ]
   const oldest = view.get('node', left.nodeIds[0] ?? '')
   // A constraint applies to all replicas, so it cannot move one of several replicas back.
   const isSingle = mode.type === 'replicated' && mode.replicas === 1
-  if (!isSingle || left.hasReturned || oldest === undefined) return stay
+  if (!isSingle || left.hasReturned || oldest === undefined) return formatChoices(stay)
   const excluding = (task.spec.placement?.constraints ?? []).filter(
     (each) => !matchesNode(parseConstraints([each]), oldest),
   )
@@ -129,7 +133,10 @@ function adviseMoved(
     ...excluding.map((each) => `--constraint-rm ${shellWord(each)}`),
     `--constraint-add ${shellWord(`node.hostname==${nodeName(oldest)}`)}`,
   ]
-  return `To return to the data on ${nodeName(oldest)} once that node is available, run ${update(flags.join(' '))}; newer data stays on ${here}. ${stay}`
+  return formatChoices([
+    `To return to the data on ${nodeName(oldest)} once that node is available, run ${update(flags.join(' '))}; newer data stays on ${here}.`,
+    ...stay,
+  ])
 }
 
 function namesOf(view: View, { nodeIds }: LeftData): string {
