@@ -8,13 +8,15 @@ import type { Task } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
 import { failoverLabel } from '../object/volume/storage-labels.ts'
 import { describeVolume, isDirectoryName, type VolumePlace } from '../object/volume/volume.ts'
-import type { VolumeMove } from '../object/volume/volume-group.ts'
+import { copiedNames } from '../object/volume/volume-copy.ts'
+import type { VolumeGroup, VolumeMove } from '../object/volume/volume-group.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { homeOf, writtenConstraints } from '../spec/project-home.ts'
 import type { View } from '../store/view.ts'
 import {
   completeCopies,
   groupOn,
+  hasLastChanges,
   isNodeLost,
   nameOfNode,
   usableCopies,
@@ -171,15 +173,10 @@ function explainRemedies(
     place.nodeId,
     volumes.map(({ name }) => name),
   )
-  const [copy] = group === undefined ? [] : usableCopies(view, group)
-  if (copy !== undefined && view.get('node', place.nodeId)?.status.state !== 'ready') {
-    const holder = nameOfNode(view, copy.nodeId)
-    if (group?.failoverSinceMs !== undefined) {
-      return `${safeAdvice}\nOtherwise it starts from a copy after the time in the label ${failoverLabel}.`
-    }
-    return `${safeAdvice}\n${precondition}, you can start the task from the copy on ${holder}, WITHOUT THE CHANGES since that copy was updated, by running "agent volume mv --force ${shellWord(volumes[0]?.name ?? '')} ${holder}".`
-  }
-  const [away] = group === undefined ? [] : completeCopies(view, group)
+  const isAway = view.get('node', place.nodeId)?.status.state !== 'ready'
+  const fromCopy = group && isAway ? explainCopy(view, group, wait) : undefined
+  if (fromCopy !== undefined) return `${safeAdvice}\n${fromCopy}`
+  const [away] = volumes.flatMap(({ name }) => (group ? completeCopies(view, group, [name]) : []))
   const awayAdvice =
     away !== undefined && isNodeLost(view, away.nodeId)
       ? `Otherwise, bring back ${nameOfNode(view, away.nodeId)}, which has a copy.\n`
@@ -197,6 +194,31 @@ function explainRemedies(
   if (other === undefined) return `${lead} by running "agent volume rm -f ${names}".`
   const its = nameOfNode(view, other.nodeId)
   return `${lead}, using the separate ${volumes.every(({ name }) => isDirectoryName(name)) ? 'directory' : 'volume'} on ${its}, by running "agent volume rm -f --node ${place.nodeId} ${names}".`
+}
+
+/** Offers a copy of all volumes, or else of some, and says exactly what that copy lacks. */
+function explainCopy(
+  view: NodeLookup,
+  group: VolumeGroup,
+  wait: { readonly volumes: readonly PlacedVolume[]; readonly precondition: string },
+): string | undefined {
+  const names = wait.volumes.map(({ name }) => name)
+  const grouped = names.filter((name) => group.names.includes(name))
+  const [best] = [grouped, ...grouped.map((name) => [name])].flatMap((some) =>
+    usableCopies(view, group, some),
+  )
+  const copy = group.copies.find(({ nodeId }) => nodeId === best?.nodeId)
+  if (copy === undefined) return undefined
+  if (group.failoverSinceMs !== undefined)
+    return `Otherwise it starts from a copy after the time in the label ${failoverLabel}.`
+  const copied = copiedNames(copy, grouped)
+  const lacking = names.filter((name) => !copied.includes(name))
+  const changes = hasLastChanges(view, group, copy)
+    ? 'which has the last changes'
+    : 'WITHOUT THE CHANGES since that copy was updated'
+  const gap = lacking.length === 0 ? '' : `, and WITHOUT THE DATA of its ${listVolumes(lacking)}`
+  const holder = nameOfNode(view, copy.nodeId)
+  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${holder}".`
 }
 
 /** Returns a text such as "volumes a, b" or "volume a and its directory /srv/b". */

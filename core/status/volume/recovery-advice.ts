@@ -100,7 +100,8 @@ function sourcesOf(
   readonly backupAgeMs: number | undefined
 } {
   const group = groupOn(view, nodeId, [name])
-  const copy = group && [...usableCopies(view, group), ...completeCopies(view, group)][0]
+  const copy =
+    group && [...usableCopies(view, group, [name]), ...completeCopies(view, group, [name])][0]
   const backupAtMs = group?.backups.find((each) => each.name === name)?.backup?.succeededAtMs
   const hasBackup = protectionOf(view, { name, nodeId }).includes('backup')
   const caveat = predatesRestore(view, { primaryId: nodeId, names: [name] }, copy?.nodeId)

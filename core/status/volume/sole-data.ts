@@ -94,7 +94,7 @@ function uncopiedVolumes(view: View, { id }: Node): readonly string[] {
     const { loss } = dataOn(view, id, name) ?? {}
     if (loss === 'missing' || loss === 'moved') return []
     const group = groupOn(view, id, [name])
-    return group !== undefined && usableCopies(view, group).length > 0 ? [] : name
+    return group !== undefined && usableCopies(view, group, [name]).length > 0 ? [] : name
   })
 }
 
@@ -104,8 +104,8 @@ function lastCopies(view: View, { id }: Node): readonly string[] {
     .flatMap((group) =>
       group.names.filter(
         (name) =>
-          completeCopies(view, group).some(({ nodeId }) => nodeId === id) &&
-          usableCopies(view, group).every(({ nodeId }) => nodeId === id) &&
+          completeCopies(view, group, [name]).some(({ nodeId }) => nodeId === id) &&
+          usableCopies(view, group, [name]).every(({ nodeId }) => nodeId === id) &&
           isVolumeLost(view, group.primaryId, name),
       ),
     )

@@ -28,15 +28,20 @@ function isLong(line: string): boolean {
 }
 
 /** Returns the output of `agent status` while db.1 waits for n2. Its volume has a copy and a backup. */
-function statusWith(n2: NodePlan, n3: NodePlan = {}, copyMinutes = 1): readonly string[] {
+function statusWith(
+  n2: NodePlan,
+  n3: NodePlan = {},
+  copy: object = { cutAtMs: minutesAgo(1) },
+  names = ['data'],
+): readonly string[] {
   const meta = { version: 1, createdAtMs: minutesAgo(900), updatedAtMs: minutesAgo(1) }
-  const mounts = [{ type: 'volume', source: 'data', target: '/data' }]
+  const mounts = names.map((source) => ({ type: 'volume', source, target: `/${source}` }))
   const plain = service('db', { container: { image: 'db:1', mounts } })
   const db = { ...plain, spec: { ...plain.spec, labels: { 'skep.backup.schedule': '0 3 * * *' } } }
   const places = [{ nodeId: 'n2', slots: ['db.1'], isMade: true }]
-  const copies = [{ nodeId: 'n3', cutAtMs: minutesAgo(copyMinutes) }]
+  const copies = [{ nodeId: 'n3', ...copy }]
   const backups = [{ name: 'data', sinceMs: 0, backup: { succeededAtMs: minutesAgo(10) } }]
-  const group = { names: ['data'], primaryId: 'n2', epoch: 1, copies, backups, setAside: [] }
+  const group = { names, primaryId: 'n2', epoch: 1, copies, backups, setAside: [] }
   const data = encodeText('RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=pw\nSKEP_NODE=n1')
   const waiting = task(db, {
     state: 'pending',
@@ -45,7 +50,7 @@ function statusWith(n2: NodePlan, n3: NodePlan = {}, copyMinutes = 1): readonly 
   const view = viewOf([
     ...[cluster({ stateLevel: 4 }), manager('n1'), worker('n2', n2), worker('n3', n3), db],
     n2.data === undefined ? waiting : task(db, {}, { nodeId: 'n2' }),
-    { kind: 'volume', id: 'data', name: 'data', places, ...meta },
+    ...names.map((name) => ({ kind: 'volume', id: name, name, places, ...meta })),
     { kind: 'volume-group', id: 'g', ...group, ...meta },
     { kind: 'secret', id: 's', spec: { name: 'backup', labels: {}, data }, ...meta },
   ])
@@ -101,9 +106,24 @@ t.test('a copy on a node that is down is offered before any lossy choice', async
   t.match(statusWith(downFor(2), downFor(2)).join(), /bring back n3, which has a copy.*WITHOUT/)
 })
 
+t.test('the offer of a copy says exactly what the copy lacks', async (t) => {
+  const cutAtMs = minutesAgo(2)
+  const partial = statusWith(downFor(2), {}, { cuts: [{ name: 'data', cutAtMs }] }, [
+    'added',
+    'data',
+  ])
+  t.match(partial.join(), /WITHOUT THE DATA of its volume added, .*mv --force data n3/)
+  const final = statusWith(downFor(2), {}, { cutAtMs, finalAtMs: cutAtMs }).join()
+  t.match(final, 'which has the last changes')
+  t.notMatch(final, 'WITHOUT')
+})
+
 t.test('a backup comes before a much older copy', async (t) => {
   t.equal(commandsOf(statusWith(lost('missing'))), 'mv restore accept')
-  t.equal(commandsOf(statusWith(lost('missing'), {}, 600)), 'restore mv accept')
+  t.equal(
+    commandsOf(statusWith(lost('missing'), {}, { cutAtMs: minutesAgo(600) })),
+    'restore mv accept',
+  )
 })
 
 t.test('no text about volumes in the status is a long paragraph', async (t) => {
