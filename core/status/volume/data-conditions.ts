@@ -1,7 +1,7 @@
 // Reports data that has lost its identity, directories that were replaced, and data that was set aside.
 
 import { shellWord } from '../../base/shell-word.ts'
-import { volumeUses } from '../../control/volume/volume-uses.ts'
+import { usedPlaces, volumeUses } from '../../control/volume/volume-uses.ts'
 import { type Node, nodeName } from '../../object/node.ts'
 import { lossTexts } from '../../object/volume/data-report.ts'
 import type { SetAsideCause } from '../../object/volume/destruction.ts'
@@ -114,6 +114,7 @@ function setAsideData(
   { nodeId, name, from, cause, weightBytes, sinceMs }: SetAsideVolume,
 ): FoundCondition {
   const node = nameOfNode(view, nodeId)
+  const restore = `agent volume restore --from ${shellWord(name)}`
   const size = weightBytes === undefined ? '' : ` Its size is about ${formatBytes(weightBytes)}.`
   return {
     id: `volume-set-aside:${nodeId}:${name}`,
@@ -122,7 +123,9 @@ function setAsideData(
     title: `${name} holds data that was set aside`,
     message: `${name} on ${node} ${causeTexts[cause](from)}${size}`,
     help: formatChoices([
-      `To use these files again, run "agent volume restore --from ${shellWord(name)} ${shellWord(from)}". The current files are then set aside.`,
+      usedPlaces(view, from).some((place) => place.nodeId === nodeId)
+        ? `To use these files again, run "${restore} ${shellWord(from)}". The current files are then set aside.`
+        : `To get these files as an ordinary volume on ${node}, run "${restore} NEW_VOLUME".`,
       `If you no longer need these files, DELETE them: "agent volume discard --node ${shellWord(node)} ${shellWord(name)}".`,
     ]),
     sinceMs,

@@ -118,6 +118,14 @@ t.test('the offer of a copy says exactly what the copy lacks', async (t) => {
   t.notMatch(final, 'WITHOUT')
 })
 
+t.test('set-aside data is offered for its volume only on the same node', async (t) => {
+  const kept = {
+    data: [{ name: 'old', setAside: { from: 'data', cause: 'shrunk', weightBytes: 1 } }],
+  }
+  t.match(statusWith(kept).join(), '--from old data')
+  t.match(statusWith({}, kept).join(), '--from old NEW_VOLUME')
+})
+
 t.test('a backup comes before a much older copy', async (t) => {
   t.equal(commandsOf(statusWith(lost('missing'))), 'mv restore accept')
   t.equal(
