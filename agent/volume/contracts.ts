@@ -2,6 +2,7 @@
 
 import type { AsideTarget } from '../../core/machine/volume/order-steps.ts'
 import type { Task } from '../../core/object/task.ts'
+import type { SeenRepository } from '../../core/object/volume/backup-survey.ts'
 import type { DataIdentity } from '../../core/object/volume/data-identity.ts'
 import type { VolumeContent } from '../../core/object/volume/data-record.ts'
 import type { DataLoss, SetAsideData } from '../../core/object/volume/data-report.ts'
@@ -35,6 +36,8 @@ export interface VolumeAccess {
   ) => Promise<void>
   /** Records that the data has a backup, so that a replacement is no longer accepted silently. */
   readonly markBackedUp: (name: string) => Promise<void>
+  /** Records what a job has found in a repository of the volume. */
+  readonly noteRepository: (name: string, seen: SeenRepository) => Promise<void>
   /** Records that the files of a host directory are outdated, so that no task starts with them. */
   readonly markMoved: (name: string) => Promise<void>
   /** Gives a new identity to the files that are in the place of lost data, and restarts their users. */

@@ -21,6 +21,7 @@ import {
   nameOfNode,
   usableCopies,
 } from '../store/volume-groups.ts'
+import { judgeBackup } from './usable-backup.ts'
 import {
   choosePlaces,
   findAmbiguous,
@@ -88,7 +89,7 @@ export function explainVolumesInLines(view: View, node: Node, task: Task): strin
 }
 
 function explainChoice(
-  view: NodeLookup,
+  view: View,
   task: Task,
   { name, nodeIds }: { readonly name: string; readonly nodeIds: readonly NodeId[] },
 ): string {
@@ -100,7 +101,7 @@ function explainChoice(
 }
 
 function explainPlace(
-  view: NodeLookup,
+  view: View,
   task: Task,
   wait: {
     readonly place: VolumePlace
@@ -152,7 +153,7 @@ function explainPlace(
  * warning. The command must not delete a volume of the same name on another node.
  */
 function explainRemedies(
-  view: NodeLookup,
+  view: View,
   task: Task,
   wait: {
     readonly place: VolumePlace
@@ -186,7 +187,9 @@ function explainRemedies(
     const chosen = choosePlaces(view, task, others) ?? []
     return chosen.length > 0 ? chosen : others
   })
-  const backup = group?.backups.find((each) => each.backup?.succeededAtMs !== undefined)
+  const backup = group?.backups.find(
+    ({ name }) => judgeBackup(view, { name, nodeId: place.nodeId }).type === 'usable',
+  )
   if (backup !== undefined && isNodeLost(view, place.nodeId)) {
     return `${safeAdvice}\n${awayAdvice}${precondition}, you can restore the backup on another node, WITHOUT THE CHANGES since that backup, by running "agent volume restore --node NODE ${shellWord(backup.name)}".`
   }

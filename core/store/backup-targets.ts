@@ -3,6 +3,7 @@
 import { CodedError, reasonOf } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { hasLeft } from '../object/node.ts'
+import type { Secret } from '../object/secret.ts'
 import { type BackupTarget, parseTarget } from '../object/volume/backup-target.ts'
 import type { View } from './view.ts'
 
@@ -39,4 +40,40 @@ export function directoryNodeOf(
   const problem = node === undefined ? 'no node' : 'more than one node'
   const text = `the backup target has SKEP_NODE=${location.node}, but ${problem} has that name: see "agent node ls"`
   throw new CodedError('not-found', text)
+}
+
+export interface UsableTarget extends Pick<BackupTarget, 'location'> {
+  readonly type: 'usable'
+  readonly secret: Secret
+  /** The node that SKEP_NODE names. */
+  readonly nodeId: NodeId | undefined
+}
+
+export interface UnusableTarget {
+  readonly type: 'unusable'
+  readonly cause: 'secret' | 'node'
+  /** A clause that follows the word "because". */
+  readonly reason: string
+}
+
+/** Finds out whether a job could open the target, as far as the cluster state can tell. */
+export function checkTarget(view: View, name: string): UsableTarget | UnusableTarget {
+  const secret = view.named('secret', name)
+  if (secret === undefined)
+    return { type: 'unusable', cause: 'secret', reason: `the secret ${name} does not exist` }
+  let target: BackupTarget | undefined
+  try {
+    target = parseTarget(secret.spec.data)
+    return {
+      type: 'usable',
+      secret,
+      location: target.location,
+      nodeId: directoryNodeOf(view, target),
+    }
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    if (target !== undefined) return { type: 'unusable', cause: 'node', reason: error.message }
+    const reason = `the secret ${name} is not a valid backup target: ${error.message}`
+    return { type: 'unusable', cause: 'secret', reason }
+  }
 }

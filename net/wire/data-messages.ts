@@ -1,5 +1,6 @@
 // Validates the identity of data, and what nodes report about their data.
 
+import { type SeenRepository, seenRepositoriesMax } from '../../core/object/volume/backup-survey.ts'
 import {
   type DataIdentity,
   type Predecessor,
@@ -12,6 +13,7 @@ import {
 } from '../../core/object/volume/data-report.ts'
 import { setAsideCauses } from '../../core/object/volume/destruction.ts'
 import { count, flag, id, list, oneOf, optional, type Shape, shown, struct, text } from './check.ts'
+import { repositoryFields } from './storage-messages.ts'
 
 /** The name of a volume, or the path of a directory. */
 export const dataName = text(4_096)
@@ -30,6 +32,9 @@ export const dataFields: Shape<Omit<DataReport, 'name'>> = {
   loss: optional(oneOf(...dataLosses)),
   hasOtherFiles: optional(flag),
   hasBackups: optional(flag),
+  repositories: optional(
+    list(struct<SeenRepository>('repository', repositoryFields), seenRepositoriesMax),
+  ),
   wasReplaced: optional(flag),
   setAside: optional(
     struct<SetAsideData>('setAside', {

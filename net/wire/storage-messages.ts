@@ -1,9 +1,13 @@
 // Validates the reports that a node sends about its volume groups.
 
+import type { NodeId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import {
+  type BackupEvidence,
   type BackupSurvey,
+  backupContents,
   originsMax,
+  type SeenRepository,
   warningsMax,
 } from '../../core/object/volume/backup-survey.ts'
 import type { GroupReport } from '../../core/object/volume/storage-order.ts'
@@ -13,8 +17,10 @@ import {
   flag,
   id,
   list,
+  oneOf,
   optional,
   refine,
+  type Shape,
   shown,
   struct,
   text,
@@ -28,8 +34,21 @@ const error = shown(1_024)
 const name = text(4_096)
 const ageMs = refine(timeMs, (ms) => Math.max(0, Math.round(ms)))
 
-export const readSurvey = struct<BackupSurvey>('survey', {
+export const repositoryFields: Shape<SeenRepository> = {
   location: text(16_384),
+  evidence: optional(
+    struct<BackupEvidence>('evidence', {
+      secretId: id,
+      holderId: optional(id<NodeId>),
+      dataId: text(64),
+      epoch: count(),
+      content: oneOf(...backupContents),
+    }),
+  ),
+}
+
+export const readSurvey = struct<BackupSurvey>('survey', {
+  ...repositoryFields,
   beforeShrink: optional(shown(64)),
   others: list(
     struct<BackupSurvey['others'][number]>('origin', {

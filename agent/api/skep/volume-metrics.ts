@@ -3,6 +3,9 @@
 
 import { cutOf } from '../../../core/object/volume/volume-copy.ts'
 import type { BackupStatus } from '../../../core/object/volume/volume-group.ts'
+import { isBypassed } from '../../../core/schedule/outside-data.ts'
+import { judgeBackup, judgeStateBackup } from '../../../core/schedule/usable-backup.ts'
+import { shownStatus } from '../../../core/status/volume/volume-json.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { Metric } from '../../base/metrics.ts'
 
@@ -13,22 +16,27 @@ function seconds(atMs = 0): number {
 
 export function volumeMetrics(view: View, labelOf: (id: string) => string): readonly Metric[] {
   const groups = view.all('volume-group')
-  const copies = groups.flatMap(({ names, copies }) =>
+  const copies = groups.flatMap(({ names, copies, primaryId }) =>
     names.flatMap((volume) =>
       copies.map((copy) => ({
         labels: { volume, node: labelOf(copy.nodeId) },
-        value: seconds(cutOf(copy, volume)),
+        value: isBypassed(view, { name: volume, nodeId: primaryId })
+          ? 0
+          : seconds(cutOf(copy, volume)),
       })),
     ),
   )
+  const statuses = groups.flatMap(({ primaryId: nodeId, backups }) =>
+    backups.map((status) => ({
+      labels: { volume: status.name, node: labelOf(nodeId) },
+      status: shownStatus(status, judgeBackup(view, { name: status.name, nodeId })),
+    })),
+  )
   const backups = (value: (status: BackupStatus) => number | undefined) =>
-    groups.flatMap(({ primaryId, backups }) =>
-      backups.flatMap((status) => {
-        const found = value(status)
-        const labels = { volume: status.name, node: labelOf(primaryId) }
-        return found === undefined ? [] : { labels, value: found }
-      }),
-    )
+    statuses.flatMap(({ labels, status }) => {
+      const found = value(status)
+      return found === undefined ? [] : { labels, value: found }
+    })
   const gauge = (name: string, help: string, samples: Metric['samples']): Metric[] =>
     samples.length === 0 ? [] : [{ name: `skep_volume_${name}`, type: 'gauge', help, samples }]
   return [
@@ -40,7 +48,7 @@ export function volumeMetrics(view: View, labelOf: (id: string) => string): read
     ),
     ...gauge(
       'backup_timestamp_seconds',
-      'Unix time of the last successful backup of the volume, or 0 if there is none.',
+      'Unix time of the last successful backup of the volume, or 0 if none is usable.',
       backups(({ backup }) => seconds(backup?.succeededAtMs)),
     ),
     ...gauge(
@@ -70,9 +78,9 @@ function stateBackupMetrics(view: View): readonly Metric[] {
     help,
     samples: [{ labels: {}, value }],
   })
-  const help = 'Unix time of the last stored backup of the cluster state, or 0 if there is none.'
+  const help = 'Unix time of the last stored backup of the cluster state, or 0 if none is usable.'
   return [
-    gauge('timestamp_seconds', help, seconds(backup.succeededAtMs)),
+    gauge('timestamp_seconds', help, seconds(judgeStateBackup(view, backup).atMs)),
     gauge(
       'failed',
       '1 if the latest backup of the cluster state failed.',

@@ -5,6 +5,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { withSeenRepository } from '../../../core/object/volume/backup-evidence.ts'
 import { withPredecessor } from '../../../core/object/volume/data-identity.ts'
 import { factsOf } from '../../../core/object/volume/data-record.ts'
 import { isSourceOf } from '../../../core/object/volume/reservation.ts'
@@ -83,6 +84,11 @@ class NodeVolumeAccess implements VolumeAccess {
   readonly markBackedUp: VolumeAccess['markBackedUp'] = (name) =>
     this.#keeper.data
       .change(name, (record) => ({ ...record, hasBackups: true }))
+      .catch(() => undefined)
+
+  readonly noteRepository: VolumeAccess['noteRepository'] = (name, seen) =>
+    this.#keeper.data
+      .change(name, (record) => withSeenRepository(record, seen))
       .catch(() => undefined)
 
   readonly markMoved: VolumeAccess['markMoved'] = (name) =>

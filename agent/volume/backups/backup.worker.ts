@@ -4,6 +4,7 @@ import { hostname } from 'node:os'
 import { assert, present } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { backupCommand } from '../../../core/object/volume/backup-commands.ts'
+import { missingRepositoryText } from '../../../core/object/volume/backup-survey.ts'
 import { type BackupTarget, describeTarget } from '../../../core/object/volume/backup-target.ts'
 import type { BackupOrigin } from '../../../core/object/volume/data-identity.ts'
 import { expiredOf } from '../../../core/object/volume/retention.ts'
@@ -170,7 +171,11 @@ async function checkPresent(source: Source, input: JobInput, place: Place): Prom
     if (await hasRepository(place, await locateRepository(place, other))) return
   }
   const lost = isExpected ? `the backups of ${describeSubject(name)}` : 'any of its earlier backups'
-  const text = `the target ${describeTarget(target)} no longer has ${lost}; check that its disk is mounted, or accept the empty target with "${backupCommand(name, '--new-repository')}"`
+  const text = missingRepositoryText(
+    describeTarget(target),
+    lost,
+    backupCommand(name, '--new-repository'),
+  )
   throw new CodedError('failed-precondition', text)
 }
 

@@ -7,6 +7,10 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { minuteMs } from '../../../core/base/time.ts'
+import {
+  isMissingRepository,
+  type SeenRepository,
+} from '../../../core/object/volume/backup-survey.ts'
 import { locationOf } from '../../../core/object/volume/backup-target.ts'
 import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
@@ -15,8 +19,14 @@ import { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { ReportSender } from '../report-sender.ts'
 import { KnownRepositories } from './known-repositories.ts'
-import type { BackupClient, BackupRequest } from './messages.ts'
-import { type OperationParts, type Outcome, runOperation, targetOf } from './operations.ts'
+import type { BackupClient, BackupRequest, SendMessage } from './messages.ts'
+import {
+  type OperationClient,
+  type OperationParts,
+  type Outcome,
+  runOperation,
+  targetOf,
+} from './operations.ts'
 import { BackupSchedule } from './schedule.ts'
 import { Staging } from './staging.ts'
 import { removeTestContainer } from './test-container.ts'
@@ -101,7 +111,7 @@ export class NodeBackups {
   async serve(request: BackupRequest, { send, signal: caller }: BackupClient): Promise<void> {
     const signal = AbortSignal.any([caller, this.#closing.signal])
     if (request.type === 'list') {
-      await runOperation(this.#parts, request, { send, signal, isConfirmed: () => false })
+      await this.#operate(request, { send, signal, isConfirmed: () => false })
       return
     }
     if (this.#running !== undefined) await send({ Status: 'Waiting for another job on the node' })
@@ -175,7 +185,7 @@ export class NodeBackups {
         const isAffected = request.backups.some(({ name }) => this.#parts.staging.isChanging(name))
         if (request.type !== 'backup' || isAffected) throw error
       })
-      outcome = await runOperation(this.#parts, request, { send, signal, isConfirmed })
+      outcome = await this.#operate(request, { send, signal, isConfirmed })
       if (outcome.error !== undefined) throw new CodedError('unavailable', outcome.error)
       this.#report(request, outcome)
     } catch (error) {
@@ -185,6 +195,27 @@ export class NodeBackups {
     } finally {
       await this.#settle().catch(() => undefined)
       this.#running = undefined
+    }
+  }
+
+  /** Runs the operation, and records with the data what it has found in the repositories. */
+  async #operate(request: BackupRequest, client: OperationClient): Promise<Outcome> {
+    const { access, ownId } = this.#parts
+    const note = async (seen: SeenRepository, at = 0): Promise<void> =>
+      access.noteRepository(request.backups[at]?.name ?? '', seen)
+    const send: SendMessage = async (message) => {
+      if (message.Survey !== undefined) await note(message.Survey)
+      await client.send(message)
+    }
+    try {
+      const outcome = await runOperation(this.#parts, request, { ...client, send })
+      for (const [at, survey] of outcome.surveys?.entries() ?? []) await note(survey, at)
+      return outcome
+    } catch (error) {
+      if (!isMissingRepository(reasonOf(error))) throw error
+      for (const [at, order] of request.backups.entries())
+        await note({ location: locationOf(targetOf(order), ownId, order.repository) }, at)
+      throw error
     }
   }
 

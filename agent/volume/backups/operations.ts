@@ -5,6 +5,7 @@ import { present } from '../../../core/base/assert.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
+import { isEmptyBackup } from '../../../core/object/volume/backup-evidence.ts'
 import {
   type BackupTarget,
   describeTarget,
@@ -137,6 +138,7 @@ class Operation {
     this.#target = target
     this.#repositories = new Repositories({
       input: { target, nodeId, subjects, known, isShrinkAccepted },
+      source: first,
       connect: (limit) => directories.connect(target, first.targetNodeId, limit),
       onSlow: () => this.#noteSlowTarget(),
       send,
@@ -163,6 +165,7 @@ class Operation {
       for (const [at, { created }] of results.entries()) {
         const volume = describeVolume(this.#names[at] ?? '')
         await this.#send({ Message: `Created backup ${created?.id.slice(0, 8)} of ${volume}.` })
+        if (created && isEmptyBackup(created)) await this.#warnOfEmpty(at)
       }
       return results
     }
@@ -220,6 +223,10 @@ class Operation {
   async #list(): Promise<void> {
     const [catalog] = await this.#repositories.list()
     for (const Backup of listedBackups(catalog)) await this.#send({ Backup })
+    // A listing proves that a new secret opens the backups. It may be older than a concurrent backup.
+    const survey = this.#repositories.survey(catalog)
+    if (survey.evidence?.content === 'files')
+      await this.#parts.access.noteRepository(catalog.name, survey)
   }
 
   async #download(): Promise<void> {
@@ -305,8 +312,15 @@ class Operation {
     const current = catalog.snapshots.filter((each) => isCurrent(each, catalog.asker))
     const snapshots = backupId === undefined && current.length > 0 ? current : catalog.snapshots
     const snapshot = await this.#repositories.choose({ ...catalog, snapshots }, backupId)
+    const chosen = [snapshot, ...others.map((each) => chooseCompanion(each, snapshot))]
+    // A database initializes an empty directory and becomes healthy, which would prove nothing.
+    if (chosen.every(isEmptyBackup)) {
+      const text = `${describeBackup(snapshot)} has no files, so it cannot restore any data; check that ${describeVolume(catalog.name)} is mounted where the program writes its data`
+      throw new CodedError('failed-precondition', text)
+    }
+    for (const [at, each] of chosen.entries()) if (isEmptyBackup(each)) await this.#warnOfEmpty(at)
     const staged = await staging.create(this.#names, this.#signal)
-    await this.#fetch([snapshot, ...others.map((each) => chooseCompanion(each, snapshot))], staged)
+    await this.#fetch(chosen, staged)
     await this.#send({ Message: `The data of ${describeBackup(snapshot)} is intact.` })
     if (snapshot.isStream) return
     const originalId = await this.#findContainer()
@@ -332,6 +346,12 @@ class Operation {
   #findContainer(): Promise<string | undefined> {
     const { client, ownId } = this.#parts
     return findContainer(client, { nodeId: ownId, backup: this.#first }, this.#signal)
+  }
+
+  /** The managers decide from the evidence whether `agent status` reports an empty backup. */
+  #warnOfEmpty(at: number): Promise<void> {
+    const Warning = `The backup of ${describeVolume(this.#names[at] ?? '')} has no files. If it should have data, check that it is mounted where the program writes.`
+    return this.#send({ Warning })
   }
 
   #noteSlowTarget(): void {

@@ -3,8 +3,11 @@
 
 import type { Duplex } from 'node:stream'
 import { present } from '../../../core/base/assert.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { asId, type NodeId, type SecretId } from '../../../core/base/id.ts'
 import { forgetCommand } from '../../../core/object/volume/backup-commands.ts'
+import { evidenceOf } from '../../../core/object/volume/backup-evidence.ts'
 import {
   type BackupSurvey,
   retentionFailure,
@@ -24,6 +27,11 @@ import type { BackupClient } from './messages.ts'
 
 export interface RepositoriesOptions extends BackupClient {
   readonly input: Omit<JobInput, 'step' | 'isRemote'>
+  /** The secret of the target, and the node that its SKEP_NODE names. */
+  readonly source?: {
+    readonly secretId?: SecretId | undefined
+    readonly targetNodeId?: NodeId | undefined
+  }
   /** Opens a stream to the node that has the target's directory, if that is another node. */
   readonly connect?: (signal: AbortSignal) => Promise<Duplex | undefined>
   /** Is called when a request to the target has waited for several seconds. */
@@ -142,7 +150,10 @@ export class Repositories {
   survey(catalog: Catalog, restored?: Snapshot): BackupSurvey {
     const { target, nodeId } = this.#options.input
     const location = locationOf(target, nodeId, catalog.repository)
-    return { location, ...surveyOf(catalog, restored) }
+    const { secretId, targetNodeId = asId<NodeId>(nodeId) } = this.#options.source ?? {}
+    const holderId = target.location.type === 'directory' ? targetNodeId : undefined
+    const evidence = evidenceOf({ ...catalog, secretId, holderId, restored })
+    return { location, ...surveyOf(catalog, restored), ...defined({ evidence }) }
   }
 
   async run(

@@ -1,6 +1,7 @@
 // Decides when this node runs its scheduled backups and test restores. The node needs no manager for
 // this. Runs that were missed, for example while the machine was off, are replaced by a single run.
-// A failed run is repeated after a growing delay, or immediately if its orders have changed.
+// A failed run is repeated after a growing delay, or immediately if its orders have changed. A backup
+// is also due immediately if the managers have none at the current target.
 //
 // If the date is stepped back, scheduled times can occur twice, because an extra backup is harmless.
 // Nothing runs until the date has been set, because retention counts periods by their dates.
@@ -47,6 +48,8 @@ export class BackupSchedule {
   readonly #files: DurableFiles
   readonly #path: string
   readonly #failures = new Map<string, Failure>()
+  /** The target of each job's latest success, until the managers have learned of that success. */
+  readonly #servedTargets = new Map<string, string>()
   #marks: Map<string, Mark>
   #jobs: readonly ScheduledJob[] = []
 
@@ -61,6 +64,9 @@ export class BackupSchedule {
 
   setOrders(groups: readonly GroupOrder[]): void {
     this.#jobs = groups.flatMap(jobsOf)
+    const urgent = this.#jobs.filter(hasNewTarget).map(keyOf)
+    for (const key of this.#servedTargets.keys())
+      if (!urgent.includes(key)) this.#servedTargets.delete(key)
   }
 
   /**
@@ -112,6 +118,7 @@ export class BackupSchedule {
     const steadyMs = this.#clock.steadyMs()
     if (hasSucceeded) {
       this.#failures.delete(key)
+      this.#servedTargets.set(key, targetKeyOf(job))
       this.#save(new Map(this.#marks).set(key, { servedMs: dateMs, hasSucceeded }))
     } else
       this.#failures.set(key, { count, backups: job.backups, dateMs, steadyMs, retentionError })
@@ -120,12 +127,19 @@ export class BackupSchedule {
   #waitMs(job: ScheduledJob, dateMs: number): number {
     // A locked manager has no secrets yet. The managers report a secret that does not exist.
     if (job.backups.some(({ target }) => target === undefined)) return Infinity
-    // A test restore waits for the first scheduled backup.
-    const backup = this.#marks.get(keyOf({ type: 'backup', backups: job.backups }))
-    if (job.type === 'verify' && backup?.hasSucceeded === false) return Infinity
+    // A test restore waits for the first scheduled backup at its target.
+    const backupKey = keyOf({ type: 'backup', backups: job.backups })
+    const isTargetEmpty =
+      hasNewTarget(job) && this.#servedTargets.get(backupKey) !== targetKeyOf(job)
+    if (
+      job.type === 'verify' &&
+      (isTargetEmpty || this.#marks.get(backupKey)?.hasSucceeded === false)
+    )
+      return Infinity
     const untilNextMs = (afterMs: number): number =>
       (nextTime(parseCron(job.cron), Math.min(afterMs, dateMs), zoneOffset) ?? Infinity) - dateMs
     const failure = this.#failures.get(keyOf(job))
+    if (failure === undefined && isTargetEmpty) return 0
     if (failure === undefined) return untilNextMs(this.#marks.get(keyOf(job))?.servedMs ?? dateMs)
     if (!equal(failure.backups, job.backups)) return 0
     const delayMs = Math.min(retryMsMin * 2 ** (failure.count - 1), retryMsMax)
@@ -154,6 +168,14 @@ function jobsOf(order: GroupOrder): readonly ScheduledJob[] {
 
 function keyOf({ type, backups }: Pick<ScheduledJob, 'type' | 'backups'>): string {
   return `${type} ${backups.map(({ name }) => name).sort()[0]}`
+}
+
+function hasNewTarget({ backups }: ScheduledJob): boolean {
+  return backups.some(({ isTargetNew }) => isTargetNew)
+}
+
+function targetKeyOf({ backups: [first] }: Pick<ScheduledJob, 'backups'>): string {
+  return `${first?.secretId} ${first?.targetNodeId}`
 }
 
 function parseMarks(json: string): readonly (readonly [string, Mark])[] {

@@ -24,6 +24,7 @@ import {
 } from '../../object/volume/storage-order.ts'
 import { staysWithData } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
+import { judgeBackup } from '../../schedule/usable-backup.ts'
 import { directoryNodeOf } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
@@ -230,6 +231,10 @@ export function backupOrderOf(
     policy,
     ...defined({ identity: knownIdentity(view, task.nodeId, name) }),
     ...defined({ storedAt, target, targetNodeId: directoryOf(view, target)?.nodeId }),
+    ...defined({ secretId: secret?.id }),
+    ...(judgeBackup(view, { name, nodeId: task.nodeId }).type === 'new-target' && {
+      isTargetNew: true,
+    }),
     ...(secret && !isOffline(view, secret) && { isMemoryOnly: true }),
   }
 }

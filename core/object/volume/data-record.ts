@@ -188,8 +188,16 @@ export function factsOf(record: DataRecord | undefined): DataFacts {
 
 /** Returns what the managers need to know about a record, if anything. */
 export function reportOf(name: string, record: DataRecord): DataReport | undefined {
-  const { loss, hasOtherFiles, hasBackups, wasReplaced, setAside } = record
+  const { loss, hasOtherFiles, hasBackups, repositories, wasReplaced, setAside } = record
   const identity = record.hadFiles ? record.identity : undefined
-  const facts = defined({ identity, loss, hasOtherFiles, hasBackups, wasReplaced, setAside })
+  const facts = defined({
+    identity,
+    loss,
+    hasOtherFiles,
+    hasBackups,
+    repositories,
+    wasReplaced,
+    setAside,
+  })
   return Object.keys(facts).length === 0 ? undefined : { name, ...facts }
 }

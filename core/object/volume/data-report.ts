@@ -1,6 +1,7 @@
 // What a node tells the managers about the data of its volumes and pinned directories. The node's own
 // records decide (core/object/volume/data-record.ts), so a released manager may drop these reports.
 
+import type { SeenRepository } from './backup-survey.ts'
 import type { DataIdentity } from './data-identity.ts'
 import type { SetAsideCause } from './destruction.ts'
 
@@ -27,6 +28,8 @@ export interface DataReport {
   readonly hasOtherFiles?: boolean
   /** True if a backup has ever been made from this data on this node. */
   readonly hasBackups?: boolean
+  /** What this node's jobs have found of those backups, starting with the latest job. */
+  readonly repositories?: readonly SeenRepository[]
   /** True for a day after the node has accepted a replacement of data without copies or backups. */
   readonly wasReplaced?: boolean
   readonly setAside?: SetAsideData

@@ -1,7 +1,7 @@
 // The orders that specify what a node does with its volume groups, and the reports about them.
 // An order describes a desired state, so a node can receive or carry out an order more than once.
 
-import type { NodeId, VolumeGroupId } from '../../base/id.ts'
+import type { NodeId, SecretId, VolumeGroupId } from '../../base/id.ts'
 import type { Task } from '../task.ts'
 import type { BackupSurvey } from './backup-survey.ts'
 import type { DataIdentity, NamedIdentity } from './data-identity.ts'
@@ -82,6 +82,9 @@ export interface BackupOrder {
   readonly policy: BackupPolicy
   /** The contents of the target's secret. Absent if the secret is missing or must be withheld. */
   readonly target?: Uint8Array
+  readonly secretId?: SecretId
+  /** True if the target has changed since the latest backup, so the next backup is due now. */
+  readonly isTargetNew?: boolean
   /** The node that has the target's directory (SKEP_NODE), if that node exists. */
   readonly targetNodeId?: NodeId
   /** Where the latest scheduled backup was stored (`locationOf`). */

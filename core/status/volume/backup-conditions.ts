@@ -1,20 +1,21 @@
 // Finds the volumes whose scheduled backups or test restores have failed, are overdue or have ended,
-// and the target secrets that are missing or invalid.
+// the volumes whose backups no longer protect them, and the targets that are unusable.
 
 import { nextTime, parseCron } from '../../base/cron.ts'
-import { CodedError } from '../../base/error.ts'
 import { hourMs } from '../../base/time.ts'
 import { endedBackupDays } from '../../control/volume/backup-statuses.ts'
+import type { Service } from '../../object/service.ts'
 import { volumeCommand } from '../../object/volume/backup-commands.ts'
 import { retentionFailure } from '../../object/volume/backup-survey.ts'
-import { parseTarget } from '../../object/volume/backup-target.ts'
 import {
   type BackupPolicy,
   backupPolicyOf,
   backupScheduleLabel,
 } from '../../object/volume/storage-labels.ts'
 import type { BackupStatus, VolumeGroup } from '../../object/volume/volume-group.ts'
+import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
 import { isStopped } from '../../spec/stopped.ts'
+import { checkTarget } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
 import { endedBackupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
@@ -31,10 +32,21 @@ const jobs = [
   { key: 'verify', schedule: 'verify', noun: 'test restore', command: 'restore --verify' },
 ] as const
 
+/** Other conditions report the remaining faults. Each text follows the word "because". */
+const faultReasons: Readonly<Partial<Record<BackupVerdict['type'], string>>> = {
+  'new-target':
+    'its backup target or the secret of that target has changed since the latest backup',
+  'new-data': 'its data has been replaced since the latest backup',
+  deleted: 'its backups have been deleted',
+  empty: 'its latest backup has no files',
+}
+
 interface ScheduledVolume {
   readonly group: VolumeGroup
   readonly status: BackupStatus
   readonly policy: BackupPolicy
+  readonly service: Service | undefined
+  readonly verdict: BackupVerdict
   /** True if the backup command has no container, because the service was stopped on purpose. */
   readonly isSuspended: boolean
 }
@@ -51,13 +63,15 @@ export function findBackupConditions(
       const service = view.get('service', use.task.serviceId)
       const isSuspended =
         policy.command !== undefined && service !== undefined && isStopped(service.spec)
-      return status === undefined ? [] : { group, status, policy, isSuspended }
+      const verdict = judgeBackup(view, { name, nodeId: group.primaryId })
+      return status === undefined ? [] : { group, status, policy, service, verdict, isSuspended }
     }),
   )
   const byTarget = Map.groupBy(volumes, ({ policy }) => policy.targetName)
   return [
     ...[...byTarget].flatMap(([name, users]) => unusableTarget(view, name, users)),
     ...groups.flatMap(({ group }) => endedSchedules(view, group, context)),
+    ...volumes.flatMap((volume) => uselessBackup(view, volume, volumes)),
     ...volumes.flatMap((volume) => jobs.flatMap((job) => failedJob(view, volume, job, context))),
     ...volumes.flatMap(({ group, status: { name, survey, backup, verify, sinceMs }, policy }) => {
       // A later backup repeats the warnings of a test restore that still apply.
@@ -107,37 +121,67 @@ function unusableTarget(
   name: string,
   users: readonly ScheduledVolume[],
 ): FoundCondition | [] {
-  const fault = targetFault(view, name)
-  if (fault === undefined) return []
+  const target = checkTarget(view, name)
+  if (target.type === 'usable') return []
   const names = formatNames([...new Set(users.map(({ status }) => status.name))])
   return {
     id: `volume-backup:target:${name}`,
     kind: 'volume-backup',
     subject: name,
     title: `The backup target ${name} is unusable`,
-    message: `${names} cannot be backed up, because the secret ${name} ${fault}`,
+    message: `${names} cannot be backed up, because ${target.reason}`,
     sinceMs: Math.min(...users.map(({ status }) => status.sinceMs)),
     isUrgent: false,
     follows: [],
-    help: 'Create a secret with the lines RESTIC_REPOSITORY=... and RESTIC_PASSWORD=..., and name it in the service label skep.backup.target. The default name is "backup".',
+    help:
+      target.cause === 'node'
+        ? 'No backup at this target can be restored either. Keep its directory if you still have it, and deploy a target whose SKEP_NODE is in the cluster.'
+        : 'Create a secret with the lines RESTIC_REPOSITORY=... and RESTIC_PASSWORD=..., and name it in the service label skep.backup.target. The default name is "backup".',
   }
 }
 
-function targetFault(view: View, name: string): string | undefined {
-  const secret = view.named('secret', name)
-  if (secret === undefined) return 'does not exist'
-  try {
-    parseTarget(secret.spec.data)
-    return undefined
-  } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-    return `is not a valid backup target: ${error.message}`
+/** Reports a volume whose latest backup has succeeded, but does not protect its data. */
+function uselessBackup(
+  view: View,
+  { group, status, service, verdict: { type }, isSuspended }: ScheduledVolume,
+  all: readonly ScheduledVolume[],
+): FoundCondition | [] {
+  const { name, backup, survey } = status
+  const reason = faultReasons[type]
+  if (reason === undefined || backup === undefined || backup.error !== undefined) return []
+  // A program may have no use yet for one of its volumes. An emptied volume is reported as a shrink.
+  const isFilled = (other: ScheduledVolume): boolean =>
+    other.group === group && other.service === service && other.verdict.type === 'usable'
+  if (type === 'empty' && (survey?.beforeShrink !== undefined || all.some(isFilled))) return []
+  const sinceMs = Math.max(
+    backup.succeededAtMs ?? 0,
+    service?.updatedAtMs ?? 0,
+    group.lastMove?.atMs ?? 0,
+  )
+  const command = volumeCommand('backup', name, selectorOf(view, group, name))
+  // After the user's own command, the volume waits for its schedule like a new volume.
+  const isNote = type === 'new-data' || type === 'deleted' || isSuspended
+  return {
+    id: `volume-backup:${type}:${group.primaryId}:${name}`,
+    kind: 'volume-backup',
+    subject: name,
+    title: `${name} has no usable backup`,
+    message: `${name} has no usable backup, because ${reason}.`,
+    sinceMs,
+    isUrgent: false,
+    follows: [],
+    help:
+      type === 'empty'
+        ? `Check that it is mounted where the program writes its data, and then run "${command}".`
+        : `To make a backup now, run "${command}".`,
+    ...(isNote ? { isNote } : type === 'new-target' && { expectedUntilMs: sinceMs + graceMsMin }),
+    causeIds: nodeCauses(group.primaryId),
   }
 }
 
 function failedJob(
   view: View,
-  { group, status, policy, isSuspended }: ScheduledVolume,
+  { group, status, policy, verdict, isSuspended }: ScheduledVolume,
   job: (typeof jobs)[number],
   context: StatusContext,
 ): FoundCondition | [] {
@@ -148,7 +192,10 @@ function failedJob(
   const lastMs = Math.max(succeededAtMs ?? 0, status.sinceMs)
   const dueMs = missedRunMs(schedule, lastMs, context)
   if (error === undefined && dueMs === undefined) return []
-  const last = describeLast(job.noun, succeededAtMs, context)
+  const last =
+    verdict.type === 'usable' || verdict.type === 'never'
+      ? describeLast(job.noun, succeededAtMs, context)
+      : `The volume has no usable backup (${backupFaults[verdict.type]}).`
   const node = nameOfNode(view, group.primaryId)
   const outcome = error === undefined ? 'an overdue' : 'a failed'
   const due = error === undefined ? ` that was due at ${formatClock(dueMs ?? 0, context)}` : ''
@@ -175,6 +222,7 @@ function failedJob(
     ...remedy,
     causeIds: [
       `volume-backup:target:${policy.targetName}`,
+      `volume-backup:empty:${group.primaryId}:${name}`,
       ...nodeCauses(group.primaryId),
       ...group.names.map((each) => lossId(group.primaryId, each)),
     ],

@@ -12,8 +12,10 @@ import type {
   VolumeCopy,
   VolumeGroup,
 } from '../../object/volume/volume-group.ts'
+import { isBypassed } from '../../schedule/outside-data.ts'
+import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn, setAsideOn } from '../../store/volume-data.ts'
+import { setAsideOn } from '../../store/volume-data.ts'
 import {
   completeCopies,
   endedBackupsOf,
@@ -62,10 +64,6 @@ export function storageJson(
     Text: `${words} (${cutAtMs === undefined ? 'incomplete' : `${age(cutAtMs)} old`}${error === undefined ? '' : ', failing'})`,
     IsProblem: error !== undefined,
   })
-  const jobNotes = (noun: string, { succeededAtMs, error }: JobOutcome = {}): Note[] => [
-    ...(succeededAtMs === undefined ? [] : [note(`${noun} ${age(succeededAtMs)} ago`)]),
-    ...(error === undefined ? [] : [{ Text: `latest ${noun} failed`, IsProblem: true }]),
-  ]
   const aside = setAsideOn(view, nodeId).find((each) => each.name === name)
   if (aside !== undefined) {
     return {
@@ -76,21 +74,24 @@ export function storageJson(
   for (const group of view.all('volume-group')) {
     if (group.isRetired === true || !group.names.includes(name)) continue
     const { primaryId, copies, move } = group
-    const status = group.backups.find((each) => each.name === name)
     const own = copies.find((each) => each.nodeId === nodeId)
+    if (own === undefined && primaryId !== nodeId) continue
+    const verdict = judgeBackup(view, { name, nodeId: primaryId })
+    const stored = group.backups.find((each) => each.name === name)
+    const status = stored && shownStatus(stored, verdict)
     if (own !== undefined) {
       const Notes = [copyNote(`copy from ${nameOfNode(view, primaryId)}`, own)]
       return { Role: 'copy', Notes, Group: groupJson(view, group, status) }
     }
-    if (primaryId !== nodeId) continue
     const Notes = [
       ...(move === undefined ? [] : [note(`moving to ${nameOfNode(view, move.toNodeId)}`)]),
       ...copies
         .filter((each) => each.nodeId !== move?.toNodeId)
         .map((each) => copyNote(`copy on ${nameOfNode(view, each.nodeId)}`, each)),
-      ...(status !== undefined && status.backup === undefined ? [note('no backup yet')] : []),
-      ...jobNotes('backup', status?.backup),
-      ...jobNotes('test restore', status?.verify),
+      ...(isBypassed(view, { name, nodeId })
+        ? [{ Text: backupFaults.bypassed, IsProblem: true }]
+        : []),
+      ...(status === undefined ? [] : backupNotes(status, verdict, age)),
       ...endedBackupsOf(group)
         .filter((each) => each.name === name)
         .map(({ sinceMs }) => note(`scheduled backups ended ${age(sinceMs)} ago`)),
@@ -105,12 +106,35 @@ export function protectionOf(
   view: View,
   { name, nodeId }: { readonly name: string; readonly nodeId: NodeId | undefined },
 ): readonly ('copy' | 'backup' | 'manual backup')[] {
+  if (isBypassed(view, { name, nodeId })) return []
   const group = groupOn(view, nodeId, [name])
   const hasCopy = group?.wanted && completeCopies(view, group, [name]).length > 0
   const copy = hasCopy ? (['copy'] as const) : []
-  const scheduled = group?.backups.find((each) => each.name === name)?.backup
-  if (scheduled?.succeededAtMs !== undefined) return [...copy, 'backup']
-  return dataOn(view, nodeId, name)?.hasBackups ? [...copy, 'manual backup'] : copy
+  const { type, atMs } = judgeBackup(view, { name, nodeId })
+  return type === 'usable' ? [...copy, atMs === undefined ? 'manual backup' : 'backup'] : copy
+}
+
+/** Returns the status without the successes that no longer protect the volume. */
+export function shownStatus(status: BackupStatus, verdict: BackupVerdict): BackupStatus {
+  if (verdict.type === 'usable') return status
+  const [backup, verify] = [status.backup, status.verify].map(
+    (outcome) => outcome && defined({ error: outcome.error }),
+  )
+  return { ...status, ...defined({ backup, verify }) }
+}
+
+function backupNotes(
+  { backup, verify }: BackupStatus,
+  { type }: BackupVerdict,
+  age: (atMs: number) => string,
+): readonly Note[] {
+  const jobNotes = (noun: string, { succeededAtMs, error }: JobOutcome = {}): Note[] => [
+    ...(succeededAtMs === undefined ? [] : [note(`${noun} ${age(succeededAtMs)} ago`)]),
+    ...(error === undefined ? [] : [{ Text: `latest ${noun} failed`, IsProblem: true }]),
+  ]
+  const jobs = [...jobNotes('backup', backup), ...jobNotes('test restore', verify)]
+  if (type === 'usable' || type === 'bypassed' || (type === 'never' && backup)) return jobs
+  return [{ Text: backupFaults[type], IsProblem: type === 'unusable-target' }, ...jobs]
 }
 
 function note(Text: string): Note {

@@ -110,7 +110,7 @@ t.test('only a leader that is confirmed by a quorum exports the cluster metrics'
  * Returns a sample of every metric, including two nodes with the same name, two conditions with
  * the same subject, a floating address, an upgrade and a volume with a copy and a backup.
  */
-function allMetrics(): string {
+function allMetrics(target = 'RESTIC_REPOSITORY=sftp:nas:/b\nRESTIC_PASSWORD=pw'): string {
   const [node] = view().all('node')
   const address = '10.99.0.200'
   const description = { ...node.description, floating: [{ address, state: 'holding' }] }
@@ -125,6 +125,7 @@ function allMetrics(): string {
   const extended = {
     ...view(),
     all,
+    named: () => ({ createdAtMs: 0, spec: { data: Buffer.from(target) } }),
     get: (kind, id) => (kind === 'upgrade' ? upgrade : view().get(kind, id)),
     cluster: () => ({ ...view().cluster(), floatingAddresses, stateBackup: backup }),
   }
@@ -173,4 +174,10 @@ t.test('promtool accepts all metrics', { skip: !hasPromtool && 'no promtool' }, 
     /_total/,
     'promtool does detect an invalid metric',
   )
+})
+
+t.test('a backup at an unusable target has no time', async (t) => {
+  const times = (text: string) => text.match(/(?<=^skep_\w+_backup_timestamp_seconds.* )\d+$/gm)
+  t.strictSame(times(allMetrics()), ['5', '5'])
+  t.strictSame(times(allMetrics('invalid')), ['0', '0'])
 })

@@ -41,6 +41,7 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
       open: (_, work) => work([`${root}/volume`]),
       paused: (_, work, signal) => work(signal).finally(state.onPause),
       markBackedUp: async () => undefined,
+      noteRepository: async () => undefined,
     },
     directories: new BackupDirectories({}),
     clock: { ...systemClock, nowMs: () => state.nowMs },

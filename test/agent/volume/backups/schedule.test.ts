@@ -111,3 +111,24 @@ t.test('a node that a failover may have replaced makes no backups', async (t) =>
   t.equal(schedule.next(true)?.waitMs, Infinity)
   t.equal(schedule.next(false)?.waitMs, 3 * hourMs)
 })
+
+t.test('each change of the target causes one immediate backup', async (t) => {
+  const { schedule } = setUp(t)
+  const assign = (secretId: string, isTargetNew: boolean) => {
+    const backups = orderOf().backups.map((each) => ({ ...each, secretId, isTargetNew }))
+    schedule.setOrders([{ ...orderOf(), backups }])
+    return { type: 'backup', backups } as const
+  }
+  for (const secretId of ['b', 'c']) {
+    const job = assign(secretId, true)
+    t.equal(schedule.next()?.waitMs, 0)
+    schedule.finish(job, false)
+    t.equal(schedule.next()?.waitMs, minuteMs, 'a failure has its usual delay')
+    schedule.finish(job, true)
+    assign(secretId, true)
+    t.equal(schedule.next()?.waitMs, 3 * hourMs, 'the managers may learn of the backup much later')
+  }
+  assign('c', false)
+  assign('c', true)
+  t.equal(schedule.next()?.waitMs, 0)
+})

@@ -828,7 +828,7 @@ function startedFacts(task: Task): {
   const { image, mounts = [] } = task.spec.container
   const target = '/var/my-db'
   const anonymous =
-    image === 'volume' && !mounts.some((each) => each.target === target)
+    /^volume(:|$)/.test(image) && !mounts.some((each) => each.target === target)
       ? [{ name: task.id, target }]
       : []
   return {

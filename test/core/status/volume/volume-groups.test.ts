@@ -50,11 +50,11 @@ function site({ labels = {}, group, n2, n3, target = validTarget, stateBackup }:
     ...[db, task(db, {}, { nodeId: 'n2', volumes: [{ name: 'data', isNew: false }] })],
     { kind: 'volume', id: 'data', name: 'data', places, ...meta },
     { kind: 'volume-group', id: 'g', ...base, ...meta, ...group },
-    ...(target === '' ? [] : [{ kind: 'secret', id: 's', spec, ...meta }]),
+    ...(target === '' ? [] : [{ kind: 'secret', id: 's', spec, ...meta, createdAtMs: 0 }]),
   ])
 }
 
-const validTarget = 'RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=hunter2\n'
+const validTarget = 'RESTIC_REPOSITORY=sftp:nas:/backups\nRESTIC_PASSWORD=hunter2\n'
 const two = { 'skep.volume.copies': '2' }
 const failover = { ...two, 'skep.volume.failover': '5m' }
 const nightly = { 'skep.backup.schedule': '0 3 * * *' }

@@ -1,0 +1,49 @@
+// Records what a job has seen of the backups of one volume's data, and with which secret. A backup
+// counts as a protection only while these facts still match the cluster
+// (core/schedule/usable-backup.ts).
+
+import { defined } from '../../base/defined.ts'
+import type { NodeId, SecretId } from '../../base/id.ts'
+import { type BackupEvidence, type SeenRepository, seenRepositoriesMax } from './backup-survey.ts'
+import type { DataRecord } from './data-record.ts'
+import { type Asker, type Backup, historyOf, stampedOf } from './retention.ts'
+
+type SizedBackup = Backup & { readonly sizeBytes?: number }
+
+/** A released leader names no secret, so its jobs leave no evidence. */
+export function evidenceOf(job: {
+  readonly snapshots: readonly SizedBackup[]
+  readonly asker: Asker
+  readonly secretId: SecretId | undefined
+  readonly holderId: NodeId | undefined
+  /** The backup whose data the volume has just received. */
+  readonly restored?: SizedBackup | undefined
+}): BackupEvidence | undefined {
+  const { snapshots, asker, secretId, holderId, restored } = job
+  if (secretId === undefined || asker.id === undefined) return undefined
+  // After a rebuild, the backups of the data come from the former cluster.
+  const latest =
+    historyOf(snapshots, asker).at(-1) ??
+    restored ??
+    stampedOf(snapshots).findLast(({ stamp }) => stamp.origin.id === asker.id)
+  const content = latest === undefined ? 'none' : isEmptyBackup(latest) ? 'empty' : 'files'
+  return { secretId, ...defined({ holderId }), dataId: asker.id, epoch: asker.epoch, content }
+}
+
+/** Reports whether a backup has no files. A file without contents has a weight, and so it counts. */
+export function isEmptyBackup({ sizeBytes, stamp }: SizedBackup): boolean {
+  return sizeBytes === 0 && (stamp?.weightBytes ?? 0) === 0
+}
+
+/** Returns the record of a volume after a job has looked at one of its repositories. */
+export function withSeenRepository(
+  record: DataRecord,
+  { location, evidence }: SeenRepository,
+): DataRecord {
+  // Any node can open a repository, even if it has other data of that name, or none.
+  if (evidence === undefined ? !record.repositories : evidence.dataId !== record.identity?.id)
+    return record
+  const others = (record.repositories ?? []).filter((each) => each.location !== location)
+  const all = [{ location, ...defined({ evidence }) }, ...others]
+  return { ...record, repositories: all.slice(0, seenRepositoriesMax) }
+}
