@@ -35,7 +35,7 @@ import { dataOn, setAsideOn } from '../../../core/store/volume-data.ts'
 import { holdsCopy } from '../../../core/store/volume-groups.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import { maySeeStorage } from '../access/stack-view.ts'
-import { type ClusterRequestContext, isRestricted, stackOf } from '../cluster-context.ts'
+import { type ClusterRequestContext, isRestricted, stackOf, unscoped } from '../cluster-context.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import {
   type EngineAnswer,
@@ -260,14 +260,19 @@ function factsOf(view: View | undefined, member: Member, volume: JsonRecord): Js
 
 /** Adds the volume's role on its node, and the state of its copies and backups. */
 function withStorage(
-  { api }: ClusterRequestContext,
+  call: ClusterRequestContext,
   { view, member }: { readonly view: View | undefined; readonly member: Member },
   volume: JsonRecord,
 ): JsonRecord {
   if (view === undefined) return volume
+  const { api } = call
   const { nowMs } = api.backend.leaderTime()
   const name = text(volume['Name'])
-  const storage = storageJson(view, { name, nodeId: member.id, nowMs })
+  // The view of a deploy key lacks the secret of a target outside its stack.
+  const whole = stackOf(call) === undefined ? view : unscoped(api).backend.stale().view
+  const place = { name, nodeId: member.id, nowMs }
+  const visible = storageJson(view, place)
+  const storage = whole !== view && visible.Group ? storageJson(whole, place) : visible
   const isLost =
     volume['State'] !== 'unreachable' && dataOn(view, member.id, name)?.loss !== undefined
   const isRunning = tasksWith(view, member, name).some(({ status }) => status.state === 'running')
@@ -277,7 +282,7 @@ function withStorage(
     ...volume,
     ...storage,
     ...(isLost && (isRunning ? { Notes } : { State: 'missing' })),
-    ...(isPrimary && { Protection: protectionOf(view, { name, nodeId: member.id }) }),
+    ...(isPrimary && { Protection: protectionOf(whole, { name, nodeId: member.id }) }),
   }
 }
 
