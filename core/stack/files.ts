@@ -62,6 +62,26 @@ export function passwordWarnings(
   })
 }
 
+/** Names the secrets whose contents a rollback changes for running services. */
+export function secretWarnings(
+  { files }: StackState,
+  steps: readonly ServiceStep[],
+): readonly string[] {
+  const families = new Map(files.map((file) => [file.id, familyOf(file)]))
+  const changes = steps.flatMap(({ before, wanted: { spec } }) => {
+    const running = before?.spec.task.container.secrets ?? []
+    return (spec.task.container.secrets ?? [])
+      .filter(({ file, secretId }) =>
+        running.some((each) => each.file?.name === file?.name && each.secretId !== secretId),
+      )
+      .map(({ secretId, secretName }) => families.get(secretId) ?? `secret ${secretName}`)
+  })
+  return [...new Set(changes)].map(
+    (secret) =>
+      `The content of ${secret} goes back to an earlier value. Stored data is not rolled back, so a database keeps a password that you have changed since, and logins with the earlier password fail.`,
+  )
+}
+
 /** Refuses the services whose secrets or configs no longer exist. */
 export function lostFiles(
   { files }: StackState,

@@ -28,7 +28,7 @@ import {
 import { isSameService, withContainer } from '../spec/same-service.ts'
 import { isStopped } from '../spec/stopped.ts'
 import { projectSources } from '../spec/writers.ts'
-import { lostFiles, passwordWarnings, planFiles } from './files.ts'
+import { lostFiles, passwordWarnings, planFiles, secretWarnings } from './files.ts'
 import { planNetworks } from './networks.ts'
 import type { RunningService, StackState } from './state.ts'
 import type { PlanStep, ServiceStep, StackPlan } from './steps.ts'
@@ -84,6 +84,7 @@ export function planStack(
   if (isBackward(intent))
     warnings.push(
       ...passwordWarnings(state, content, intent),
+      ...secretWarnings(state, services),
       ...services.flatMap(rollbackWarnings),
     )
   const networks = planNetworks(state, content.networks)

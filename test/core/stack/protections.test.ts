@@ -156,3 +156,17 @@ t.test('a changed value is shown, unless it may contain password hashes', async 
     `Service shop_web changes the label ${foreign}, which may control who can reach it.`,
   ])
 })
+
+t.test('a rollback says that a secret goes back, and that stored data does not', async (t) => {
+  const site = new Site()
+  for (const [image, secret] of [
+    ['good:1', 1],
+    ['good:1', 2],
+    ['good:2', 2],
+  ] as const)
+    site.settle({ db: { image, hasSecret: true } }, { secret })
+  t.strictSame(site.rollBack(2), [])
+  t.strictSame(site.run(30).rollBack(1), [
+    'The content of secret shop_users goes back to an earlier value. Stored data is not rolled back, so a database keeps a password that you have changed since, and logins with the earlier password fail.',
+  ])
+})
