@@ -3,8 +3,10 @@
 import { CodedError, reasonOf } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { hasLeft } from '../object/node.ts'
-import type { Secret } from '../object/secret.ts'
+import { type Secret, versionLabel } from '../object/secret.ts'
 import { type BackupTarget, parseTarget } from '../object/volume/backup-target.ts'
+import type { StateBackup } from '../object/volume/state-backup.ts'
+import { hostSecret } from './hosts.ts'
 import type { View } from './view.ts'
 
 /** Returns the target in the secret of this name. Throws `not-found` or `invalid-argument`. */
@@ -76,4 +78,31 @@ export function checkTarget(view: View, name: string): UsableTarget | UnusableTa
     const reason = `the secret ${name} is not a valid backup target: ${error.message}`
     return { type: 'unusable', cause: 'secret', reason }
   }
+}
+
+/** Returns the name that all versions of the secret share, which is the name in a stack's file. */
+export function familyNameOf(view: View, name: string): string {
+  return view.named('secret', name)?.spec.labels[versionLabel] || name
+}
+
+/** Returns the version that a stack has deployed in the place of the secret, if that version is newer. */
+export function newerVersionOf(view: View, name: string): Secret | undefined {
+  const latest = hostSecret(view, familyNameOf(view, name))
+  const createdAtMs = view.named('secret', name)?.createdAtMs ?? Infinity
+  return latest !== undefined && latest.createdAtMs > createdAtMs ? latest : undefined
+}
+
+/**
+ * Returns the version that a schedule has missed because a released leader has deployed it. Such a
+ * leader keeps deploy keys from adding versions only while the schedule names the first version.
+ */
+export function missedVersionOf(
+  view: View,
+  { targetName, sinceMs }: StateBackup,
+): string | undefined {
+  const newer = newerVersionOf(view, targetName)
+  const isTrusted = newer?.spec.labels[versionLabel] === targetName && newer.createdAtMs > sinceMs
+  return isTrusted && checkTarget(view, newer.spec.name).type === 'usable'
+    ? newer.spec.name
+    : undefined
 }

@@ -12,6 +12,8 @@ import {
   defaultTargetName,
   withShortMonths,
 } from '../../../core/object/volume/storage-labels.ts'
+import { judgeStateBackup } from '../../../core/schedule/usable-backup.ts'
+import { hostSecret } from '../../../core/store/hosts.ts'
 import { zoneOffset } from '../../base/time-zones.ts'
 import { formatUnlockKey, parseUnlockKey } from '../../storage/keystore.ts'
 import { auditJob } from '../access/job-audit.ts'
@@ -21,7 +23,8 @@ import { readView } from '../read-view.ts'
 import { readAcceptance } from './volume-backups.ts'
 
 export async function showSchedule(call: ClusterRequestContext): Promise<void> {
-  const backup = (await readView(call)).cluster()?.stateBackup
+  const view = await readView(call)
+  const backup = view.cluster()?.stateBackup
   if (backup === undefined) return sendJson(call, 200, {})
   const timeOf = (ms: number | undefined): string | undefined =>
     ms === undefined ? undefined : formatTime(ms)
@@ -30,27 +33,30 @@ export async function showSchedule(call: ClusterRequestContext): Promise<void> {
     Target: backup.targetName,
     Keep: backup.keep,
     ...defined({
-      SucceededAt: timeOf(backup.succeededAtMs),
+      SucceededAt: timeOf(judgeStateBackup(view, backup).atMs),
       DueAt: timeOf(stateBackupDueMs(backup, zoneOffset)),
       Error: backup.error,
     }),
   })
 }
 
-/** A field that the request omits keeps its value. */
+/** A field that the request omits keeps its value. The name of a stack's secret means its current version. */
 export async function setSchedule(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const { Schedule, Target, Keep, Key } = record(await readSettings(call))
-  const before = (await backend.read()).cluster()?.stateBackup
+  const view = await backend.read()
+  const before = view.cluster()?.stateBackup
   const schedule = text(Schedule) || before?.schedule
   if (schedule === undefined) {
     const message = 'the cluster state has no backup schedule yet: add --schedule CRON'
     throw new CodedError('failed-precondition', message)
   }
   const known = text(Key) === '' ? before?.key : parseUnlockKey(text(Key))
+  const asked = text(Target) || defaultTargetName
+  const kept = text(Target) === '' ? before?.targetName : undefined
   const settings = {
     schedule,
-    targetName: text(Target) || (before?.targetName ?? defaultTargetName),
+    targetName: kept ?? hostSecret(view, asked)?.spec.name ?? asked,
     keep: withShortMonths(text(Keep)) || (before?.keep ?? defaultRetention),
     key: known ?? backend.makeUnlockKey(),
   }

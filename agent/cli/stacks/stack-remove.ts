@@ -53,12 +53,13 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
     const { services, networks, secrets, configs } = await stackObjects(api, stack)
     const all = [
       ...dependentsFirst(services),
-      ...named('secret', secrets),
+      ...named('secret', await withoutStateTarget(context, secrets)),
       ...named('config', configs),
       ...networks.map(({ Id: id, Name: name = '' }) => ({ kind: 'network', id, name })),
     ]
     if (all.length === 0) {
-      if (volumes.length === 0) writeLine(io.stderr, `Nothing found in stack: ${stack}`)
+      if (volumes.length + secrets.length === 0)
+        writeLine(io.stderr, `Nothing found in stack: ${stack}`)
       if (!flags.isSet('compose-file')) await warnOfServiceName(context, stack)
       continue
     }
@@ -81,6 +82,27 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
   throwAll(errors.map((error) => (kept === '' ? error : `${error}.${kept}`)))
   await data?.deleteVolumes(context, volumes)
   return undefined
+}
+
+/** Leaves out the secret that the backups of the cluster state use, because they outlive the stack. */
+async function withoutStateTarget(
+  { api, io }: CommandContext,
+  secrets: readonly ObjectJson[],
+): Promise<readonly ObjectJson[]> {
+  if (secrets.length === 0) return secrets
+  // A client that may not read the schedule gets the leader's refusal instead.
+  const schedule = await api
+    .get<{ readonly Target?: string }>('/skep/backup/schedule')
+    .catch(() => undefined)
+  const kept = secrets.find(
+    ({ Spec }) => schedule?.Target !== undefined && Spec?.Name === schedule.Target,
+  )
+  if (kept !== undefined)
+    writeLine(
+      io.stdout,
+      `Keeping secret ${schedule?.Target}, because the backups of the cluster state use it`,
+    )
+  return secrets.filter((each) => each !== kept)
 }
 
 /** Names the nodes that are down and may still run tasks of the stack. Adds those tasks to `known`. */

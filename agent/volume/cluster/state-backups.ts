@@ -17,7 +17,8 @@ import {
   stateRepository,
 } from '../../../core/object/volume/state-backup.ts'
 import { parseRetention } from '../../../core/object/volume/storage-labels.ts'
-import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
+import { judgeStateBackup } from '../../../core/schedule/usable-backup.ts'
+import { directoryNodeOf, missedVersionOf, targetOf } from '../../../core/store/backup-targets.ts'
 import type { View } from '../../../core/store/view.ts'
 import { withDeadline } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
@@ -122,10 +123,15 @@ export class StateBackups {
 
   #waitMs(): number {
     const { isLeader, leaderClient, clock } = this.#options
-    const backup = isLeader() ? leaderClient().stale().view.cluster()?.stateBackup : undefined
-    if (backup === undefined) return minuteMs
+    const view = isLeader() ? leaderClient().stale().view : undefined
+    const backup = view?.cluster()?.stateBackup
+    if (view === undefined || backup === undefined) return minuteMs
     const { nowMs } = leaderClient().leaderTime()
-    const dueMs = backup.error === undefined ? stateBackupDueMs(backup, zoneOffset) : nowMs
+    const isUrgent =
+      backup.error !== undefined ||
+      missedVersionOf(view, backup) !== undefined ||
+      judgeStateBackup(view, backup).type === 'new-target'
+    const dueMs = isUrgent ? nowMs : stateBackupDueMs(backup, zoneOffset)
     // Another manager's backup, or new settings, may have cleared this manager's failure.
     const isCleared = this.#isResultRecorded && backup.error === undefined
     const retryInMs = isCleared ? 0 : this.#failedAtMs + retryMs - clock.steadyMs()
@@ -134,7 +140,7 @@ export class StateBackups {
 
   async #run(acceptance: Acceptance = {}): Promise<StateBackupJson> {
     const { leaderClient, makeFile, clock, log, signal } = this.#options
-    const settings = await this.#read()
+    const settings = await this.#catchUp(await this.#read())
     const { backup } = settings
     const json: StateBackupJson = { Messages: [], Warnings: [] }
     let warnings: readonly string[] = []
@@ -169,6 +175,17 @@ export class StateBackups {
     return { ...json, ID: id }
   }
 
+  /** Moves the schedule to a version of its secret that a released leader has not followed. */
+  async #catchUp(settings: Settings): Promise<Settings> {
+    const targetName = missedVersionOf(settings.view, settings.backup)
+    if (targetName === undefined) return settings
+    const { schedule, keep, key } = settings.backup
+    await this.#options
+      .leaderClient()
+      .submit({ type: 'state-backup.set', settings: { schedule, targetName, keep, key } })
+    return await this.#read()
+  }
+
   async #read(): Promise<Settings> {
     const view = await this.#options.leaderClient().read()
     const cluster = view.cluster()
@@ -187,6 +204,7 @@ export class StateBackups {
   ): Promise<T> {
     const { nodeId, directories, clock } = this.#options
     const target = targetOf(view, backup.targetName)
+    const targetNodeId = directoryNodeOf(view, target)
     // A released leader records no location, but a change of the target resets `succeededAtMs`.
     const isKnown =
       backup.survey === undefined
@@ -208,8 +226,8 @@ export class StateBackups {
       const signal = AbortSignal.any([this.#options.signal, deadline])
       const repositories = new Repositories({
         input: { target, nodeId, subjects: [subject], isShrinkAccepted },
-        connect: async (limit) =>
-          (await directories()).connect(target, directoryNodeOf(view, target), limit),
+        source: { secretId: view.named('secret', backup.targetName)?.id, targetNodeId },
+        connect: async (limit) => (await directories()).connect(target, targetNodeId, limit),
         send: async ({ Message, Warning }) => {
           if (Message !== undefined) json.Messages.push(Message)
           if (Warning !== undefined) json.Warnings.push(Warning)

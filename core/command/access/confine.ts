@@ -209,7 +209,7 @@ export function checkOwner(kind: NamedKind, spec: Annotations, scope: Scope): vo
   const names = [spec.name, spec.labels[versionLabel] || spec.name]
   const foreign = names.find((name) => !isOwnName(scope, kind, name))
   if (foreign === undefined) return
-  const text = `${subject} cannot be changed by stack ${stack}, because the name ${sanitizeText(foreign, 80)} is reserved for use outside the stack: choose another name`
+  const text = `${subject} cannot be changed by stack ${stack}, because the name ${sanitizeText(foreign, 80)} is reserved for use outside the stack: choose another name, or let an administrator make the change`
   throw new CodedError('forbidden', text)
 }
 

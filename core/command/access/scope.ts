@@ -6,6 +6,7 @@ import type { Annotations } from '../../object/meta.ts'
 import { type Secret, versionLabel } from '../../object/secret.ts'
 import type { ServiceSpec } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
+import { familyNameOf } from '../../store/backup-targets.ts'
 import type { NamedKind, View } from '../../store/view.ts'
 import type { Grant } from './grants.ts'
 
@@ -37,9 +38,11 @@ export function lookupsOf({ view, stack, lookups }: Scope): Lookups {
     }),
     reservedSecrets: once(() => {
       const others = view.all('stack').filter(({ name }) => name !== stack)
+      const target = view.cluster()?.stateBackup?.targetName
       return new Set([
         acmeOf(view.cluster()).dnsSecret,
-        view.cluster()?.stateBackup?.targetName,
+        target,
+        target && familyNameOf(view, target),
         ...others.map(({ source }) => source?.spec.authSecret),
       ])
     }),

@@ -77,6 +77,7 @@ import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { scheduleNotes } from '../service.ts'
 import { stopAwaiting } from '../volume/second-writers.ts'
+import { followTargetVersion } from '../volume/state-backup.ts'
 import { restorableOf } from './restorable.ts'
 import { executeStep, nextBatch, removeOldFiles, sealReleases } from './steps.ts'
 
@@ -200,6 +201,9 @@ function applyBatch(scope: RolloutScope, history: StackHistory, done: number): r
   const { steps, cursor } = nextBatch(draft, plan, done)
   const warnings = steps.flatMap((step) => executeStep(draft, step, context))
   sealReleases(draft, steps)
+  // A rollback keeps the target of the cluster's backups, as it keeps the targets of the volumes.
+  if (cursor === undefined && rollout.intent === 'deploy' && actor.rights.role === 'admin')
+    warnings.push(...followTargetVersion(draft, content.files))
   const unlisted = new Set(
     content.services.flatMap((each) => (each.isUnlisted ? each.spec.name : [])),
   )

@@ -7,10 +7,12 @@ import { CodedError } from '../../base/error.ts'
 import { sanitizeText } from '../../base/text.ts'
 import type { Cluster } from '../../object/cluster.ts'
 import type { Secret } from '../../object/secret.ts'
+import type { RevisionFile } from '../../object/stack-revision.ts'
 import type { StateBackupCommand } from '../../object/volume/state-backup.ts'
 import { parseRetention } from '../../object/volume/storage-labels.ts'
 import { cronFault } from '../../spec/storage-rules.ts'
-import { directoryNodeOf, targetOf } from '../../store/backup-targets.ts'
+import { familyOf } from '../../stack/files.ts'
+import { directoryNodeOf, familyNameOf, targetOf } from '../../store/backup-targets.ts'
 import type { Draft } from '../../store/draft.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
@@ -48,6 +50,35 @@ export function setStateBackup(
   return { id: cluster.id, warnings: [] }
 }
 
+/**
+ * Moves the schedule to the version of its secret among a deployment's files, and returns a warning if
+ * it did. Only an administrator may choose where the cluster's keys are stored, and the caller checks that.
+ */
+export function followTargetVersion(
+  draft: Draft,
+  files: readonly RevisionFile[],
+): readonly string[] {
+  const cluster = draft.cluster()
+  if (cluster?.stateBackup === undefined) return []
+  const { schedule, targetName, keep, key, survey } = cluster.stateBackup
+  const family = familyNameOf(draft, targetName)
+  const file = files.find((each) => familyOf(each) === `secret ${family}`)
+  if (file === undefined || file.name === targetName) return []
+  const stateBackup = {
+    schedule,
+    targetName: file.name,
+    keep,
+    key,
+    sinceMs: draft.nowMs,
+    hasFollowed: true,
+    ...defined({ survey }),
+  }
+  draft.put<Cluster>({ ...cluster, stateBackup })
+  return [
+    `The backups of the cluster state now use the new contents of secret ${family}. Keep the former contents for as long as you need the earlier backups.`,
+  ]
+}
+
 /** A backup can be stored and still have an error, if the old backups could not be removed. */
 export function endStateBackup(
   draft: Draft,
@@ -59,7 +90,10 @@ export function endStateBackup(
   }: Extract<StateBackupCommand, { type: 'state-backup.ended' }>,
 ): CommandAnswer {
   const cluster = present(draft.cluster(), 'the cluster')
-  if (cluster.stateBackup !== undefined) {
+  // The target may have changed while the job ran.
+  const secretId = draft.named('secret', cluster.stateBackup?.targetName ?? '')?.id
+  const isCurrent = (survey?.evidence?.secretId ?? secretId) === secretId
+  if (cluster.stateBackup !== undefined && isCurrent) {
     const { error: _error, warnings: _warnings, ...rest } = cluster.stateBackup
     const atMs = isStored ? draft.nowMs : undefined
     const outcome = { succeededAtMs: atMs, error: error && sanitizeText(error, errorCharactersMax) }

@@ -24,6 +24,8 @@ export interface StateBackupSettings {
 export interface StateBackup extends StateBackupSettings, JobOutcome {
   /** When the settings were last changed. */
   readonly sinceMs: number
+  /** True if a deployment has changed the target. No client makes the first backup in that case. */
+  readonly hasFollowed?: boolean
   readonly survey?: BackupSurvey
 }
 
@@ -40,5 +42,6 @@ export type StateBackupCommand =
 
 /** Returns when the next backup is due. The times of `backup` must be times of day. */
 export function stateBackupDueMs(backup: StateBackup, zoneOffset?: ZoneOffset): number | undefined {
+  if (backup.hasFollowed && backup.succeededAtMs === undefined) return backup.sinceMs
   return nextTime(parseCron(backup.schedule), backup.succeededAtMs ?? backup.sinceMs, zoneOffset)
 }

@@ -299,12 +299,12 @@ const table: readonly {
   },
   {
     name: 'a scheduled backup is not reported in the hour after its time',
-    given: [cluster({ stateBackup: { schedule: '* * * * *', sinceMs: minutesAgo(55) } })],
+    given: scheduledBackup({ sinceMs: minutesAgo(55) }),
     want: [],
   },
   {
     name: 'a scheduled backup that is an hour late is reported',
-    given: [cluster({ stateBackup: { schedule: '* * * * *', succeededAtMs: minutesAgo(65) } })],
+    given: scheduledBackup({ succeededAtMs: minutesAgo(65) }),
     want: [
       '- The last backup of the cluster state was due at 02:08. The newest stored backup is 65 min old.',
       '  $ agent backup --now',
@@ -579,3 +579,17 @@ t.test('without a leader, the first advice for an autolocked cluster is to unloc
   t.match(helpOf(autolocked), /^A locked manager .* run "agent unlock"/)
   t.notMatch(helpOf(), /agent unlock/)
 })
+
+function scheduledBackup(times: object) {
+  const data = Buffer.from('RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=pw')
+  return [
+    cluster({ stateBackup: { schedule: '* * * * *', targetName: 'backup', ...times } }),
+    {
+      kind: 'secret',
+      id: 's',
+      version: 1,
+      createdAtMs: 0,
+      spec: { name: 'backup', labels: {}, data },
+    },
+  ]
+}

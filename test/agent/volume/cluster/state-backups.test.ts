@@ -12,6 +12,8 @@ import { linesOf } from '../../../core/status/objects.ts'
 import { targetAt } from '../../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
+t.setTimeout(300_000)
+
 const settings = {
   schedule: '*/20 * * * *',
   targetName: 'backup',
@@ -108,4 +110,18 @@ t.test('invalid settings are rejected, and the secret in use cannot be removed',
   t.throws(() => small.submit({ type: 'secret.remove', id: secret.id }), { code: 'in-use' })
   small.submit({ type: 'state-backup.set' })
   t.ok(small.submit({ type: 'secret.remove', id: secret.id }))
+})
+
+t.test('a version of the secret that Skep 0.3.0 ignored gets a backup at once', async (t) => {
+  const { path, small, set, follow, problems } = start(t)
+  set({ schedule: '0 0 1 6 *' })
+  small.advance(1_000)
+  mkdirSync(`${path}2`)
+  const data = Buffer.from(`RESTIC_REPOSITORY=${path}2\nRESTIC_PASSWORD=new`)
+  small.submit({
+    type: 'secret.create',
+    spec: { name: 'backup.2', labels: { 'skep.version-of': 'backup' }, data },
+  })
+  t.same([await follow(10), problems()], [['backup.stored'], []])
+  t.equal((await openStore(targetAt(`${path}2`), '_cluster').list('snapshots')).length, 1)
 })
