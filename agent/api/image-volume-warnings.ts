@@ -1,6 +1,7 @@
 // Warns about the VOLUME paths of a service's image whose data will not be kept. The warning is
 // possible only if this node has the image. In any case, `service ps` reports such a path as soon as
-// a task runs (core/status/volume/storage-conditions.ts).
+// a task runs (core/status/volume/storage-conditions.ts), and the deployment of a service with copies or
+// backups then fails (core/schedule/outside-data.ts).
 
 import { type JsonRecord, record } from '../../core/base/loose-json.ts'
 import { nodeName } from '../../core/object/node.ts'

@@ -2,6 +2,7 @@
 
 import { isDirty } from '../../core/control/slots.ts'
 import type { Task } from '../../core/object/task.ts'
+import { outsideDataFailure } from '../../core/schedule/outside-data.ts'
 import { formatTask } from '../../core/spec/task-json.ts'
 import { type NodeReports, nodeReportsOf, portWarnings } from '../../core/status/port-faults.ts'
 import { shownDownload } from '../../core/status/task-download.ts'
@@ -36,8 +37,11 @@ export async function inspectTask(call: ClusterRequestContext): Promise<void> {
 function format(view: View, task: Task, reports: NodeReports): unknown {
   const error = shownError(view, task)
   const shown = error === undefined ? task : { ...task, status: { ...task.status, error } }
+  const service = view.get('service', task.serviceId)
+  const dataError = service && outsideDataFailure(service, task)
   return formatTask(shown, (id) => view.get('network', id), {
     download: shownDownload(view, task),
     portWarnings: portWarnings(view, task, reports),
+    dataError: dataError && isUpToDate(view, task) ? dataError : undefined,
   })
 }

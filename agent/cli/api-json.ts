@@ -318,6 +318,7 @@ export interface TaskJson {
     readonly FailedHealthCheck?: { readonly ExitCode: number; readonly Output: string }
     readonly ImageDownload?: { readonly Message: string }
     readonly PortWarnings?: readonly string[]
+    readonly DataError?: string
     readonly PortStatus?: { readonly Ports?: readonly PortJson[] }
     readonly ContainerStatus?: {
       readonly ContainerID?: string

@@ -12,6 +12,7 @@ import { describeCheck } from '../object/failed-check.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
 import { isEnded, isExcused, isUp, slotKey, type Task } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
+import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
@@ -106,7 +107,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
   const progress = progressOf(pass, { service, slots, config })
   if (isUnderWay(status) && config.failureAction !== 'continue' && isOverRatio(progress, config)) {
-    stopUpdate(pass, service, { cause: causeOf(progress), failed: progress.failed })
+    stopUpdate(pass, service, { cause: causeOf(service, progress), failed: progress.failed })
     return
   }
   if (progress.waiting.length === 0 && progress.moving.length === 0) {
@@ -206,6 +207,8 @@ function progressOf(
         !isDirty(service, task) &&
         (hasFailed(task, monitorMsOf(config)) ||
           hasFailedTrial(service, slot, task) ||
+          (service.updateStatus?.state === 'updating' &&
+            outsideDataFailure(service, task) !== undefined) ||
           (task.status.state === 'complete' && isDirty(service, newest))),
     )
     if (failure !== undefined) {
@@ -417,7 +420,9 @@ function isMonitoringInterrupted(pass: ControlPass, service: Service, task: Task
   return tries.length > 0 && !isProved && fitsAbsentNode(pass, task)
 }
 
-function causeOf({ failed: [first] }: Progress): string {
+function causeOf(service: Service, { failed: [first] }: Progress): string {
+  const outside = first && outsideDataFailure(service, first)
+  if (outside !== undefined) return `because ${outside}`
   const { state, error = '', failedCheck } = first?.status ?? {}
   if (first !== undefined && isUnhealthy(first)) {
     return `because the health check of task ${first.id} ${failedCheck ? describeCheck(failedCheck) : 'failed'}`
@@ -458,7 +463,10 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
       {
         target: spec,
         isRejected: failed.some(
-          (task) => isUnhealthy(task) || ['failed', 'complete'].includes(task.status.state),
+          (task) =>
+            isUnhealthy(task) ||
+            outsideDataFailure(service, task) !== undefined ||
+            ['failed', 'complete'].includes(task.status.state),
         ),
         failure: { atMs: pass.draft.nowMs, reason: cause },
       },

@@ -2,12 +2,31 @@
 // (core/spec/image-volumes.ts). No copy or backup contains that data.
 
 import type { NodeId } from '../base/id.ts'
-import { isEnded, type Task } from '../object/task.ts'
+import type { Service } from '../object/service.ts'
+import { isEnded, isUp, type Task } from '../object/task.ts'
 import { wantsGroup } from '../object/volume/storage-labels.ts'
 import { claimsOf } from '../object/volume/volume.ts'
-import { unkeptVolumesOf } from '../spec/image-volumes.ts'
+import { adviseUnkept, describeUnkept, unkeptVolumesOf } from '../spec/image-volumes.ts'
 import type { View } from '../store/view.ts'
 import { volumesOn } from './volumes.ts'
+
+/** Returns a task's data that lacks the copies or backups that its service asks for. */
+export function outsideDataOf(
+  { spec }: Service,
+  task: Task,
+): ReturnType<typeof unkeptVolumesOf>[number] | undefined {
+  return wantsGroup(spec.labels) ? unkeptVolumesOf(task)[0] : undefined
+}
+
+/** Returns why such data fails the deployment of a running task, as a clause with the remedy. */
+export function outsideDataFailure(service: Service, task: Task): string | undefined {
+  const unkept = isUp(task) ? outsideDataOf(service, task) : undefined
+  if (unkept === undefined) return undefined
+  return `its data is not copied or backed up: ${describeUnkept(unkept)}. ${adviseUnkept(unkept)}`.replace(
+    /\.$/,
+    '',
+  )
+}
 
 /** Reports whether a task on the node writes elsewhere what was meant for the volume. */
 export function isBypassed(

@@ -21,6 +21,7 @@ import { taskSpecJson } from './task-spec-json.ts'
 interface Explanations {
   readonly download?: (ImageDownload & { readonly message: string }) | undefined
   readonly portWarnings?: readonly string[]
+  readonly dataError?: string | undefined
 }
 
 /**
@@ -54,7 +55,10 @@ export function formatTask(
   })
 }
 
-function formatStatus({ status, note }: Task, { download, portWarnings }: Explanations): unknown {
+function formatStatus(
+  { status, note }: Task,
+  { download, portWarnings, dataError }: Explanations,
+): unknown {
   const { container, ports, failedCheck } = status
   return compact({
     Timestamp: formatTime(status.atMs),
@@ -67,6 +71,7 @@ function formatStatus({ status, note }: Task, { download, portWarnings }: Explan
       Output: failedCheck.output,
     },
     PortWarnings: portWarnings?.length ? portWarnings : undefined,
+    DataError: dataError,
     ImageDownload:
       download &&
       compact({

@@ -8,6 +8,7 @@ import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isExcused, isUp, type Task } from '../object/task.ts'
 import { withoutTaskPrefix } from '../object/task-failure.ts'
+import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isStopped } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
@@ -32,6 +33,14 @@ export function judgeService(
   const slots = slotsOf(
     view.tasksOfService(id).filter((task) => task.jobIteration === job?.iteration),
   )
+  // No failure ratio excuses a task that would lose its data.
+  const [outside] = slots.flatMap(({ active }) =>
+    active.flatMap((task) => {
+      const failure = outsideDataFailure(service, task)
+      return failure === undefined || isDirty(service, task) ? [] : failure
+    }),
+  )
+  if (outside !== undefined) return { type: 'failed', reason: `${spec.name}: ${outside}` }
   const isProved = (task: Task): boolean =>
     job === undefined &&
     isUp(task) &&

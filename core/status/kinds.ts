@@ -202,6 +202,15 @@ export const conditionKinds = {
     summary: 'a task may be separated from its data',
     alert: undefined,
   },
+  /** A service with copies or backups writes its data outside its volumes. */
+  'volume-outside': {
+    summary: 'a service writes its data outside its volumes',
+    alert: {
+      delayMs: 0,
+      over: 'no longer writes outside its volumes',
+      was: 'wrote outside its volumes',
+    },
+  },
   /** The files of a volume are missing, or are not the data that its tasks have used. */
   'volume-data': {
     summary: 'the data of a volume is missing or was replaced',

@@ -5,14 +5,14 @@
 //   starting --all tasks run--> verifying --monitoring period over--> converged
 //    | |  ^----- a task fails ------'                                     ^
 //    | '---------------- unchanged and healthy ---------------------------'
-//    '--> failed: paused, rolled back, rollback paused, unhealthy, or job failed
+//    '--> failed: paused, rolled back, rollback paused, unhealthy, data outside its volumes, or job failed
 
 import { CodedError } from '../../../core/base/error.ts'
 import { minuteMs, nsPerMs } from '../../../core/base/time.ts'
 import { delayMsMax, stableMs } from '../../../core/schedule/restart-policy.ts'
 import { isAwaitingHealth } from '../../../core/spec/lifecycle-labels.ts'
 import type { ServiceJson } from '../api-json.ts'
-import { messageOf } from '../command.ts'
+import { exitError, messageOf } from '../command.ts'
 import type { ProgressLine, ProgressWriter } from '../output/progress-lines.ts'
 import { checkStuck, jobError, pauseError, retryError } from './deployment-errors.ts'
 import {
@@ -109,6 +109,7 @@ function judge(watch: Watch, snapshot: ServiceSnapshot, nowMs: number): Verdict 
   readUpdateStatus(watch, service)
   if (isRolledBack(watch) && state === 'rollback_completed') return { type: 'rolled-back' }
   checkRetry(watch, snapshot)
+  checkData(watch, snapshot)
   if (service.JobStatus === undefined) checkStuck(service, tasks)
   const isUntouched = watch.view === undefined && !isChanged && !isUpdating(service)
   if (!draw(watch, snapshot)) {
@@ -211,6 +212,13 @@ function checkRetry({ change, earlierFailures }: Watch, { service, tasks }: Serv
   if (!wasPaused || service.UpdateStatus?.State !== undefined) return
   const again = tasks.find((task) => isFailure(task) && !earlierFailures?.has(task.ID))
   if (again !== undefined) throw retryError(service, again)
+}
+
+/** Throws if a task keeps data outside the volumes that have its service's copies or backups. */
+function checkData(watch: Watch, { tasks }: ServiceSnapshot): void {
+  const error = tasks.find(({ Status }) => Status?.DataError)?.Status?.DataError
+  if (error === undefined || isRolledBack(watch) || watch.change.isRollback === true) return
+  throw exitError(`service ${watch.change.name} is running, but ${error}`, 1)
 }
 
 /** Draws the progress, and reports whether all tasks are settled. Throws if a job has failed. */

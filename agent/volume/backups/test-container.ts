@@ -8,6 +8,7 @@ import { array, parseAs } from '../../../core/base/schema.ts'
 import { minuteMs } from '../../../core/base/time.ts'
 import { cleanPath, isSystemPath, isWithin } from '../../../core/object/volume/task-storage.ts'
 import { mountJson } from '../../../core/spec/container-json.ts'
+import { describeUnkept, findUnkeptVolumes } from '../../../core/spec/image-volumes.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import type { Clock } from '../../base/clock.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
@@ -48,7 +49,9 @@ export async function runTestContainer(
   const original = await inspect(originalId)
   const path = `/images/${text(original['Image'])}/json`
   const image = record(record(await client.call({ method: 'GET', path }, signal))['Config'])
-  const body = await cloneRequest(original, restored, Object.keys(record(image['Volumes'])))
+  const imageVolumes = Object.keys(record(image['Volumes']))
+  checkUsed(original, restored, imageVolumes)
+  const body = await cloneRequest(original, restored, imageVolumes)
   // An aborted request could still create the container after the caller has tried to remove it.
   const create = { method: 'POST', path: '/containers/create', query: { name }, body } as const
   await client.slowCall(create, new AbortController().signal)
@@ -68,6 +71,24 @@ export async function runTestContainer(
       return `A container without a health check ran for ${survivalMs / 1000} seconds with the restored data.`
     }
   }
+}
+
+/** Throws if the program would ignore the restored data, and become healthy with an empty directory. */
+function checkUsed(
+  original: JsonRecord,
+  restored: TestContainer['restored'],
+  imageVolumes: readonly string[],
+): void {
+  const { Env, Cmd, Entrypoint } = record(original['Config'])
+  const json = list(record(original['HostConfig'])['Mounts'])
+  const mounts = parseAs(array(mountJson, 'listItemsMax'), json, { name: 'Mounts' })
+  const args = [Env, Cmd, Entrypoint].flatMap((each) => list(each)).map(text)
+  const unkept = findUnkeptVolumes({ image: '', mounts, args }, imageVolumes).find(
+    (each) => each.type === 'misplaced' && restored.has(each.mount.source ?? ''),
+  )
+  if (unkept === undefined) return
+  const problem = `a container would not use the restored data: ${describeUnkept(unkept)}; see "agent status"`
+  throw new CodedError('failed-precondition', problem)
 }
 
 /** Removes the container and its anonymous volumes, if it exists. */

@@ -8,6 +8,7 @@ import { nodeName } from '../../object/node.ts'
 import type { Service } from '../../object/service.ts'
 import { isEnded, isWanted, slotName, type Task } from '../../object/task.ts'
 import { pinLabel } from '../../object/volume/volume.ts'
+import { outsideDataOf } from '../../schedule/outside-data.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import {
   adviseUnkept,
@@ -23,6 +24,9 @@ import type { FoundCondition, StatusContext } from '../condition.ts'
 import { watchedServices } from '../watched-services.ts'
 import { formatCount } from '../wording.ts'
 
+/** A problem that ends while its alert is still being gathered (core/alert/rules.ts) is never sent. */
+const reportedMsMin = 20_000
+
 export function findStorageConditions(
   view: View,
   context: StatusContext,
@@ -33,7 +37,10 @@ export function findStorageConditions(
       .tasksOfService(service.id)
       .filter(isCurrent)
       .sort((a, b) => a.slot - b.slot || (a.id < b.id ? -1 : 1))
-    return [...movedTasks(view, service, tasks), ...anonymousData(view, service, tasks)]
+    return [
+      ...movedTasks(view, service, tasks),
+      ...anonymousData(view, service, [...tasks, ...undoneTasks(view, service, context)]),
+    ]
   })
 }
 
@@ -163,29 +170,42 @@ function explainUnkept(
   }
 }
 
-/** A database without any volume may be a deliberate choice, so only `service ps` mentions it. */
+/**
+ * A database without any volume may be a deliberate choice, so only `service ps` mentions it, unless the
+ * service asks for copies or backups.
+ */
 function anonymousData(view: View, service: Service, tasks: readonly Task[]): FoundCondition[] {
   for (const task of tasks) {
-    const unkept = unkeptVolumesOf(task).find(({ type }) => type !== 'unmounted')
+    const outside = outsideDataOf(service, task)
+    const unkept = outside ?? unkeptVolumesOf(task).find(({ type }) => type !== 'unmounted')
     if (unkept === undefined) continue
     const subject = service.spec.name
     const { problem, help } = explainUnkept(view, task, unkept)
     return [
       {
         id: `volume:anonymous:${service.id}`,
-        kind: 'volume',
+        kind: outside === undefined ? 'volume' : 'volume-outside',
         subject,
         serviceId: service.id,
         title: `${subject} does not keep its data in ${unkept.path}`,
-        message: `${subject} does not keep its data: ${problem}.`,
+        message: `${subject} does not keep its data: ${problem}.${outside ? ' No copy or backup has that data.' : ''}`,
         sinceMs: task.createdAtMs,
         isUrgent: false,
         follows: [],
-        help,
+        help: isCurrent(task) ? help : `That version has been rolled back. ${adviseUnkept(unkept)}`,
       },
     ]
   }
   return []
+}
+
+/** Returns the tasks with data outside their volumes that a rollback has stopped right after their start. */
+function undoneTasks(view: View, service: Service, { nowMs }: StatusContext): readonly Task[] {
+  if (service.updateStatus?.state.startsWith('rollback_') !== true) return []
+  return view
+    .tasksOfService(service.id)
+    .filter(({ status }) => nowMs < (status.runningSinceMs ?? -Infinity) + reportedMsMin)
+    .filter((task) => outsideDataOf(service, task) !== undefined)
 }
 
 function nameOf(view: View, nodeId: NodeId | undefined): string {
