@@ -94,9 +94,14 @@ export function judgeStateBackup(view: View, backup: StateBackup): BackupVerdict
 function judgeScheduled(
   view: View,
   place: Place,
-  { survey, backup, sizeBytes }: BackupStatus,
+  { survey, backup, sizeBytes, sinceMs }: BackupStatus,
   atMs: number,
 ): BackupVerdict {
+  // Only the node knows of the jobs that ran while the volume had no schedule.
+  if (survey?.evidence !== undefined && atMs < sinceMs) {
+    const verdict = judgeManual(view, place)
+    return verdict.type === 'usable' ? { ...verdict, atMs } : verdict
+  }
   const content = survey?.evidence?.content ?? (sizeBytes === 0 ? 'empty' : 'files')
   return judgeAt(view, place, {
     targetName: targetNameOf(view, place) ?? defaultTargetName,

@@ -123,3 +123,18 @@ t.test('a copy does not protect data that is written elsewhere', async (t) => {
   site.settle()
   t.strictSame(site.protection(), [])
 })
+
+t.test(
+  'a schedule that returns does not bring back a backup that was deleted meanwhile',
+  async (t) => {
+    for (const isDeleted of [false, true]) {
+      const site = backedUp()
+      site.update({ 'skep.backup.schedule': '' })
+      site.settle()
+      if (isDeleted) site.run('forget')
+      site.update({ 'skep.backup.schedule': '@daily' })
+      site.settle()
+      t.strictSame(site.protection(), isDeleted ? [] : ['backup'])
+    }
+  },
+)
