@@ -22,7 +22,7 @@ export function conditionFragment(condition: LinkedCondition): string {
   )
     return '#/volumes'
   if (kind === 'backup') return '#/volumes'
-  if (kind.startsWith('volume-') || kind === 'backup-repository')
+  if ((kind.startsWith('volume-') && kind !== 'volume-outside') || kind === 'backup-repository')
     return fragmentOf('volume', subject)
   if (/^(host|certificate|route|blocked):/.test(id)) return fragmentOf('domain', domainOf(subject))
   if (kind === 'authority') return '#/domains'

@@ -78,7 +78,7 @@ const finders: readonly Finder[] = [
   { area: 'stacks', kinds: ['stack'], find: findStackConditions },
   { area: 'followed stacks', kinds: ['stack-source'], find: findSourceConditions },
   { area: 'volumes', kinds: ['volume'], find: findVolumeConditions },
-  { area: 'mounts', kinds: ['volume'], find: findStorageConditions },
+  { area: 'mounts', kinds: ['volume', 'volume-outside'], find: findStorageConditions },
   { area: 'storage labels', kinds: ['volume'], find: findUnprotectedConditions },
   { area: 'removed services', kinds: [], find: findRemovedTaskNotes },
   { area: 'labels', kinds: [], find: findLabelNotes },

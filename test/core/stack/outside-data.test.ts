@@ -28,7 +28,7 @@ t.test('a guarded deployment returns and sends an alert, whatever its settings',
     site.settle(database('good:1', copies, rest))
     site.settle(database('volume:2', copies, rest), { isGuarded: true }).run(30)
     t.strictSame(site.images(), { db: 'good:1' }, failureAction)
-    t.match(site.history.revisions[1], { verdict: 'failed', failure: reason })
+    t.match(site.history.revisions[1], { verdict: /^failed$/, failure: reason })
     t.match(alerts(), /shop_db does not keep its data/)
     t.notMatch(site.problems().join(), /does not keep/)
   }

@@ -30,3 +30,13 @@ const cases: readonly (readonly [LinkedCondition, string])[] = [
 t.test('a problem links to the screen of its object', async (t) => {
   for (const [condition, fragment] of cases) t.equal(conditionFragment(condition), fragment)
 })
+
+t.test('data outside the volumes leads to the service', async (t) => {
+  const condition = {
+    id: 'volume:anonymous:s',
+    kind: 'volume-outside',
+    subject: 'db',
+    service: 'db',
+  } as const
+  t.equal(conditionFragment(condition), '#/service/db')
+})
