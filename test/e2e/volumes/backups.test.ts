@@ -70,6 +70,7 @@ await createIdle(
   ...['--mount', 'source=notes,target=/a', '--mount', 'source=notes-log,target=/b'],
   ...[...everyMinute, '--label', 'skep.backup.keep=1'],
 )
+await manager.mustCli('exec', 'notes.1', 'touch', '/a/note', '/b/log')
 await createIdle(
   'broken',
   ...['--mount', 'source=broken,target=/a', ...everyMinute],
