@@ -56,3 +56,8 @@ export interface ScannedEntry extends TreeEntry {
 export function showPath(path: string): string {
   return JSON.stringify(Buffer.from(path, 'latin1').toString())
 }
+
+/** Returns the UTF-8 encoding of a string, with one character for each byte. */
+export function bytesOf(value: string): string {
+  return Buffer.from(value).toString('latin1')
+}

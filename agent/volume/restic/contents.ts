@@ -2,10 +2,12 @@
 // volume through one node for each part of its name, which preserves the volume's own owner and mode.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { isNeeded } from '../../../core/object/volume/selected-paths.ts'
 import { partsOf } from '../../base/confined-path.ts'
+import { bytesOf, showPath } from '../files/tree-entry.ts'
 import type { Packs } from './packs.ts'
 import type { Snapshot } from './snapshots.ts'
-import { bytesOf, encodeTree, parseTree, type TreeNode } from './tree.ts'
+import { encodeTree, parseTree, type TreeNode } from './tree.ts'
 
 /** An entry with its path below the volume, and the rows of its blobs. */
 export interface Item {
@@ -81,19 +83,43 @@ export async function writeContents(
  * directory has the empty path, and is absent if the snapshot holds a single file or was made with
  * "restic backup .". Throws `damaged-data` if a blob is missing.
  */
-export async function readContents(packs: Packs, snapshot: Snapshot): Promise<Item[]> {
-  const { index } = packs
+export async function readContents(
+  packs: Packs,
+  snapshot: Snapshot,
+  paths?: readonly string[],
+): Promise<Item[]> {
   const items: Item[] = []
+  for await (const batch of walkContents(packs, snapshot, paths)) {
+    for (const item of batch) items.push(item)
+  }
+  return items.sort(byPath)
+}
+
+/**
+ * Yields the items of each directory. With `paths`, it reads only the trees that lead to them or lie
+ * below them, and throws `not-found` if the snapshot lacks one.
+ */
+export async function* walkContents(
+  packs: Packs,
+  snapshot: Snapshot,
+  paths?: readonly string[],
+): AsyncGenerator<readonly Item[]> {
+  const { index } = packs
+  const missing = new Set(paths)
+  let count = 0
   let directories: { readonly prefix: string; readonly row: number }[] = []
-  const add = ({ entry, content, subtree }: TreeNode, path: string): void => {
-    const rows = content.map((id) => index.rowOf('data', id))
-    if (items.push({ entry: { ...entry, path }, rows }) > itemsMax) throw tooManyItems()
-    if (subtree === undefined) return
-    directories.push({ prefix: path === '' ? '' : `${path}/`, row: index.rowOf('tree', subtree) })
+  const visit = ({ entry, content, subtree }: TreeNode, path: string): Item[] => {
+    if (!isNeeded(path, paths)) return []
+    if (++count > itemsMax) throw tooManyItems()
+    missing.delete(path)
+    if (subtree !== undefined) {
+      directories.push({ prefix: path === '' ? '' : `${path}/`, row: index.rowOf('tree', subtree) })
+    }
+    return [{ entry: { ...entry, path }, rows: content.map((id) => index.rowOf('data', id)) }]
   }
   const top = await findTop(packs, snapshot)
   if (top === undefined) directories.push({ prefix: '', row: index.rowOf('tree', snapshot.tree) })
-  else add(top, top.subtree === undefined ? top.entry.path : '')
+  else yield visit(top, top.subtree === undefined ? top.entry.path : '')
   // Reading level by level needs few requests.
   while (directories.length > 0) {
     const level = directories
@@ -101,10 +127,14 @@ export async function readContents(packs: Packs, snapshot: Snapshot): Promise<It
     let next = 0
     for await (const tree of packs.read(level.map(({ row }) => row))) {
       const prefix = level[next++]?.prefix ?? ''
-      for (const node of parseTree(tree)) add(node, prefix + node.entry.path)
+      yield parseTree(tree).flatMap((node) => visit(node, prefix + node.entry.path))
     }
   }
-  return items.sort(byPath)
+  const [absent] = missing
+  if (absent === undefined) return
+  const id = snapshot.id.slice(0, 8)
+  const text = `backup ${id} does not contain ${showPath(absent)}; paths start at the volume's root, and "agent volume backups --files VOLUME ${id}" lists them`
+  throw new CodedError('not-found', text)
 }
 
 /**

@@ -2,22 +2,26 @@
 
 import { readdirSync, statfsSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
+import { isSelected } from '../../../core/object/volume/selected-paths.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { paddingOf } from '../../containers/images/tar/tar-reader.ts'
 import { tarEnd, tarHeader } from '../../containers/images/tar/tar-writer.ts'
 import type { Progress } from '../contracts.ts'
+import { bytesOf } from '../files/tree-entry.ts'
 import { TreeWriter } from '../files/tree-writer.ts'
 import { spaceOf } from '../sync/free-space.ts'
-import { type Item, readContents } from './contents.ts'
+import { type Item, readContents, walkContents } from './contents.ts'
 import { reportDamage } from './damage.ts'
 import { withLock } from './lock.ts'
 import { Packs } from './packs.ts'
 import { openRepository, type RepositoryAccess } from './repository.ts'
-import { findSnapshot, readListing } from './snapshots.ts'
+import { findSnapshot, readListing, type Snapshot } from './snapshots.ts'
 
 interface ReadOptions {
   readonly access: RepositoryAccess
   readonly snapshotId: string
+  /** The result of `selectPaths`. Only these paths and their parent directories are read. */
+  readonly paths?: readonly string[] | undefined
   readonly onProgress?: (progress: Progress) => void
 }
 
@@ -79,14 +83,17 @@ export async function restore(
 }
 
 /**
- * Writes the content of a snapshot that holds a single file, such as a command's output. Any other
- * snapshot is written as a tar archive, without extended attributes and devices.
+ * Writes the content of a snapshot that holds a single file, such as a command's output, or of the
+ * only selected file. Anything else is written as a tar archive, without extended attributes and devices.
  */
 export function dump(
   options: ReadOptions & { readonly write: (bytes: Uint8Array) => Promise<void> | void },
 ): Promise<void> {
   const { write } = options
-  return readSnapshot(options, async (members, nextBlob, isFile) => {
+  return readSnapshot(options, async (members, nextBlob) => {
+    const paths = options.paths?.map(bytesOf)
+    const selected = members.filter(({ entry }) => isSelected(entry.path, paths))
+    const isFile = selected.length === 1 && selected[0]?.entry.type === 'file'
     for (const { entry, rows, linkedPath } of members) {
       const { type, mode, uid, gid } = entry
       if (type === 'socket' || type === 'block' || type === 'character') continue
@@ -103,6 +110,19 @@ export function dump(
   })
 }
 
+/** Passes the entries of each directory to `write`, without reading the contents of any file. */
+export function listEntries(
+  options: ReadOptions & { readonly write: (entries: readonly Item['entry'][]) => Promise<void> },
+): Promise<void> {
+  const paths = options.paths?.map(bytesOf)
+  return withSnapshot(options, async (packs, snapshot) => {
+    for await (const items of walkContents(packs, snapshot, paths)) {
+      const entries = items.map(({ entry }) => entry)
+      await options.write(entries.filter(({ path }) => path !== '' && isSelected(path, paths)))
+    }
+  })
+}
+
 /** Throws `disk-full`, or returns how much may be written before the next check. */
 function checkSpace(directory: string, neededBytes: number): number {
   const { freeBytes, reserveBytes } = spaceOf(statfsSync(directory))
@@ -114,25 +134,34 @@ function checkSpace(directory: string, neededBytes: number): number {
   throw new CodedError('disk-full', text)
 }
 
-async function readSnapshot(
-  { access, snapshotId, onProgress }: ReadOptions,
-  work: (members: readonly Member[], nextBlob: NextBlob, isFile: boolean) => Promise<void>,
+async function withSnapshot(
+  { access, snapshotId }: ReadOptions,
+  work: (packs: Packs, snapshot: Snapshot) => Promise<void>,
 ): Promise<void> {
   const repository = await openRepository(access)
   await withLock(repository, 'read', async (lock) => {
     const snapshot = findSnapshot((await readListing(repository)).snapshots, snapshotId)
-    const packs = await Packs.open(lock)
-    const members = membersOf(packs, await readContents(packs, snapshot))
+    await work(await Packs.open(lock), snapshot)
+  })
+}
+
+function readSnapshot(
+  options: ReadOptions,
+  work: (members: readonly Member[], nextBlob: NextBlob) => Promise<void>,
+): Promise<void> {
+  return withSnapshot(options, async (packs, snapshot) => {
+    const paths = options.paths?.map(bytesOf)
+    const members = membersOf(packs, await readContents(packs, snapshot, paths))
     const totalBytes = members.reduce((sum, { entry }) => sum + entry.size, 0)
     const blobs = packs.read(members.flatMap(({ rows }) => rows))
     let readBytes = 0
     const nextBlob = async (): Promise<Buffer> => {
       const bytes = (await blobs.next()).value ?? Buffer.alloc(0)
       readBytes += bytes.length
-      onProgress?.({ readBytes, totalBytes, sentBytes: 0 })
+      options.onProgress?.({ readBytes, totalBytes, sentBytes: 0 })
       return bytes
     }
-    await work(members, nextBlob, members.length === 1 && members[0]?.entry.type === 'file')
+    await work(members, nextBlob)
     reportDamage(packs, 'This backup is intact, but other backups may be affected')
   })
 }

@@ -6,7 +6,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { formatTime, parseTime } from '../../../core/base/time.ts'
 import type { Xattr } from '../../../net/linux/file-metadata.ts'
 import { count, invalid, list, readFields, text } from '../../../net/wire/check.ts'
-import { type EntryType, entryTypes, type ScannedEntry } from '../files/tree-entry.ts'
+import { bytesOf, type EntryType, entryTypes, type ScannedEntry } from '../files/tree-entry.ts'
 import { base64 } from './keys.ts'
 import { parsing, plainBytesMax, readId } from './repository.ts'
 
@@ -132,11 +132,6 @@ function parseNode(value: unknown): TreeNode {
   const content = type === 'file' ? readIds(fields['content'] ?? [], 'content') : []
   const subtree = type === 'directory' ? readId(fields['subtree'], 'subtree') : undefined
   return { entry, content, ...defined({ subtree }) }
-}
-
-/** Returns the UTF-8 encoding of a string, with one character for each byte. */
-export function bytesOf(value: string): string {
-  return Buffer.from(value).toString('latin1')
 }
 
 /** Restic stores a name as the inside of a Go string literal. */
