@@ -14,6 +14,7 @@ import {
 import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { weightOf } from '../../../core/object/volume/destruction.ts'
+import { isNeeded } from '../../../core/object/volume/selected-paths.ts'
 import {
   findData,
   isPortableXattr,
@@ -34,17 +35,20 @@ const racyMs = 2_000
 /**
  * Yields the root and everything below it. A directory precedes its entries, which are sorted by
  * their bytes. Entries that disappear during the scan are left out. `isSkipped` is called for all
- * entries except directories, and can save the cost of describing an unchanged file.
+ * entries except directories, and can save the cost of describing an unchanged file. With `paths`,
+ * the scan covers only them and their parents.
  */
 export function* scanTree(
   root: string,
   isSkipped?: (path: string, stats: BigIntStats) => boolean,
+  paths?: readonly string[],
 ): Generator<ScannedEntry> {
   const cursor = new TreeCursor(root)
   const settledNs = BigInt(Math.floor(systemClock.nowMs()) - racyMs) * 1_000_000n
   try {
     const ahead = ['']
     for (let path = ahead.pop(); path !== undefined; path = ahead.pop()) {
+      if (!isNeeded(path, paths)) continue
       const place = cursor.locate(path)
       const stats = place && lstatSync(place, { bigint: true, throwIfNoEntry: false })
       if (place === undefined || stats === undefined) continue
@@ -67,7 +71,7 @@ export function* scanTree(
 }
 
 /** Returns the sum of `weightOf` for the files of a tree. A file with several names counts once. */
-export function weighTree(root: string): number {
+export function weighTree(root: string, paths?: readonly string[]): number {
   const linked = new Set<bigint>()
   let weightBytes = 0
   const add = (path: string, stats: BigIntStats): true => {
@@ -76,7 +80,7 @@ export function weighTree(root: string): number {
     if (stats.nlink > 1n) linked.add(stats.ino)
     return true
   }
-  for (const _directory of scanTree(root, add));
+  for (const _directory of scanTree(root, add, paths));
   return weightBytes
 }
 

@@ -13,6 +13,7 @@ import {
   lstatSync,
   mkdirSync,
   openSync,
+  renameSync,
   type Stats,
   symlinkSync,
   writeSync,
@@ -99,6 +100,16 @@ export class TreeWriter {
     try {
       // link(2) does not follow a symbolic link, and refuses a directory.
       linkSync(sources.locate(existing) ?? refuse(existing, noParent), this.#locate(path))
+    } finally {
+      sources.close()
+    }
+  }
+
+  /** Moves an entry of this or another tree to `path`. Fails with EXDEV between file systems. */
+  take(path: string, source: { readonly root: string; readonly path: string }): void {
+    const sources = new TreeCursor(source.root)
+    try {
+      renameSync(sources.locate(source.path) ?? refuse(source.path, noParent), this.#locate(path))
     } finally {
       sources.close()
     }
