@@ -80,7 +80,7 @@ export async function receiveIntoCopy(
 
 /** Returns a suffix with the date. A clock that was set back may repeat a date. */
 export async function unusedSuffix(
-  { access, clock }: CopiesContext,
+  { access, clock }: Pick<CopiesContext, 'access' | 'clock'>,
   name: string,
   signal: AbortSignal,
 ): Promise<string> {

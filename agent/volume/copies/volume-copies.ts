@@ -42,7 +42,12 @@ export class VolumeCopies {
     this.#context = { ...options, queues, records, roundsAtMs: new Map() }
   }
 
-  assign(all: readonly GroupOrder[], { isRestored }: { readonly isRestored: boolean }): void {
+  /** The primary's run for the volume `changed` is replaced in any case, and so begins a round. */
+  assign(
+    all: readonly GroupOrder[],
+    { isRestored }: { readonly isRestored: boolean },
+    changed = '',
+  ): void {
     if (this.#closing.signal.aborted) return
     // A volume that has passed to another group must not be deleted together with its old group.
     const kept = new Set(all.flatMap(({ type, names }) => (type === 'drop' ? [] : names)))
@@ -54,7 +59,8 @@ export class VolumeCopies {
     const ending = [this.#settled]
     for (const [id, run] of this.#runs) {
       const order = orders.find((each) => each.id === id)
-      if (order !== undefined && run.update(order, isRestored)) continue
+      const isChanged = order?.type === 'primary' && order.names.includes(changed)
+      if (order !== undefined && !isChanged && run.update(order, isRestored)) continue
       if (order?.type !== 'copy') this.#context.roundsAtMs.delete(id)
       ending.push(run.close())
       this.#runs.delete(id)

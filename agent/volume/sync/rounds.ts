@@ -105,12 +105,17 @@ export function savedState(directory: string, signal: AbortSignal): Promise<Copy
   return runJob(program, { type: 'state', directory } satisfies QueryJob, { signal })
 }
 
-/** Returns the sum of `weightOf` for the files below a directory. */
-export function weighDirectory(directory: string, signal: AbortSignal): Promise<number> {
-  return runJob(program, { type: 'weigh', directory } satisfies QueryJob, { signal })
+/** Returns the sum of `weightOf` for the files below a directory, or below some of its paths. */
+export function weighDirectory(
+  directory: string,
+  signal: AbortSignal,
+  paths?: readonly string[],
+): Promise<number> {
+  return runJob(program, { type: 'weigh', directory, paths } satisfies QueryJob, { signal })
 }
 
 export interface QueryJob {
   readonly type: 'weigh' | 'state'
   readonly directory: string
+  readonly paths?: readonly string[] | undefined
 }

@@ -220,6 +220,12 @@ export function adoptRestored(
   if (volume?.places.some((place) => place.nodeId === nodeId) !== true) {
     const places = [...(volume?.places ?? []), { nodeId, slots: [], isMade: true }]
     draft.put<Volume>({ kind: 'volume', id: asId<VolumeId>(name), name, places })
+  } else if (command.isClaimed === true) {
+    const places = volume.places.map((place) => {
+      const { isUnclaimed: _before, ...claimed } = place
+      return place.nodeId === nodeId ? claimed : place
+    })
+    draft.put<Volume>({ ...volume, places })
   }
   return { id: name, warnings: [] }
 }

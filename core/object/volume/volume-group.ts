@@ -126,7 +126,13 @@ export type StorageCommand =
     }
   | { readonly type: 'volume.move-cancel'; readonly name: string }
   /** A backup of a volume whose node is lost, or has lost the volume, was restored on this node. */
-  | { readonly type: 'volume.restored'; readonly name: string; readonly nodeId: NodeId }
+  | {
+      readonly type: 'volume.restored'
+      readonly name: string
+      readonly nodeId: NodeId
+      /** Later tasks must use this data, even if no task has used the volume yet. */
+      readonly isClaimed?: boolean
+    }
   | {
       readonly type: 'storage.report'
       readonly nodeId: NodeId
