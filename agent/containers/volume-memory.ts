@@ -5,9 +5,14 @@
 
 import { dirname, join } from 'node:path'
 import { list, number, record, text } from '../../core/base/loose-json.ts'
-import type { DataRecord, DirectoryMark } from '../../core/object/volume/data-record.ts'
+import type { DataRecord, DirectoryMark, UndoFacts } from '../../core/object/volume/data-record.ts'
 import { count, flag, oneOf, optional, struct } from '../../net/wire/check.ts'
-import { dataFields, dataName } from '../../net/wire/data-messages.ts'
+import {
+  dataFields,
+  dataName,
+  readDataIdentity,
+  readSelectedPaths,
+} from '../../net/wire/data-messages.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
 import type { KnownVolume } from './volume-directory.ts'
 
@@ -42,6 +47,13 @@ const readDataRecord = struct<DataRecord>('data', {
   protection: optional(oneOf('copies', 'backups')),
   isNew: optional(flag),
   ageMs: optional(count()),
+  undo: optional(
+    struct<UndoFacts>('undo', {
+      identity: optional(readDataIdentity),
+      paths: optional(readSelectedPaths),
+      isSuperseded: optional(flag),
+    }),
+  ),
 })
 
 export function loadVolumeMemory(memory: VolumeMemory | undefined): Remembered {

@@ -101,7 +101,7 @@ export function isPrimaryLost(view: View, { primaryId, names }: VolumeGroup): bo
   return names.some((name) => isVolumeLost(view, primaryId, name))
 }
 
-export interface SetAsideVolume extends Pick<SetAsideData, 'from' | 'cause'> {
+export interface SetAsideVolume extends Pick<SetAsideData, 'from' | 'cause' | 'isPartial'> {
   readonly nodeId: NodeId
   readonly name: string
   readonly sinceMs: number

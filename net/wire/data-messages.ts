@@ -12,11 +12,14 @@ import {
   type SetAsideData,
 } from '../../core/object/volume/data-report.ts'
 import { setAsideCauses } from '../../core/object/volume/destruction.ts'
+import { pathCharactersMax, selectedPathsMax } from '../../core/object/volume/selected-paths.ts'
 import { count, flag, id, list, oneOf, optional, type Shape, shown, struct, text } from './check.ts'
 import { repositoryFields } from './storage-messages.ts'
 
 /** The name of a volume, or the path of a directory. */
 export const dataName = text(4_096)
+
+export const readSelectedPaths = list(text(pathCharactersMax), selectedPathsMax)
 
 const writerFields: Shape<Predecessor> = { id: shown(64), epoch: count(), nodeId: id }
 
@@ -41,6 +44,7 @@ export const dataFields: Shape<Omit<DataReport, 'name'>> = {
       from: dataName,
       cause: oneOf(...setAsideCauses),
       weightBytes: count(),
+      isPartial: optional(flag),
     }),
   ),
 }

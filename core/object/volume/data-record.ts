@@ -21,6 +21,17 @@ export interface DataRecord extends Omit<DataReport, 'name'> {
   readonly isNew?: boolean
   /** How long the agent has run since `setAside` or `wasReplaced` was set. No date affects this. */
   readonly ageMs?: number
+  readonly undo?: UndoFacts
+}
+
+/** What a node needs to put back the files that a restore has set aside. Released agents record none. */
+export interface UndoFacts {
+  /** The identity that the files had in their volume. */
+  readonly identity?: DataIdentity
+  /** The paths that the restore has replaced, including those that did not exist. The default is all. */
+  readonly paths?: readonly string[]
+  /** True once the volume has been restored again. */
+  readonly isSuperseded?: boolean
 }
 
 export interface DirectoryMark {

@@ -41,6 +41,8 @@ export interface SetAsideData {
   readonly cause: SetAsideCause
   /** The sum of `weightOf`, which approximates the size. */
   readonly weightBytes: number
+  /** True if a restore of single paths has set only those paths aside. */
+  readonly isPartial?: boolean
 }
 
 /** What a user can decide about lost data, and about data that was set aside. */
