@@ -4,7 +4,7 @@ import type { AsideTarget } from '../../core/machine/volume/order-steps.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { SeenRepository } from '../../core/object/volume/backup-survey.ts'
 import type { DataIdentity } from '../../core/object/volume/data-identity.ts'
-import type { VolumeContent } from '../../core/object/volume/data-record.ts'
+import type { UndoFacts, VolumeContent } from '../../core/object/volume/data-record.ts'
 import type { DataLoss, SetAsideData } from '../../core/object/volume/data-report.ts'
 import type { DataFacts, Permit } from '../../core/object/volume/destruction.ts'
 import type { PausePolicy } from '../../core/object/volume/storage-labels.ts'
@@ -45,9 +45,9 @@ export interface VolumeAccess {
   /** Returns the sum of `weightOf` for the volume's files. */
   readonly weigh: (name: string, signal: AbortSignal) => Promise<number>
   /** Lists the data that was set aside from the volume. */
-  readonly keptOf: (
-    name: string,
-  ) => readonly (SetAsideData & { readonly name: string; readonly ageMs: number })[]
+  readonly keptOf: (name: string) => readonly KeptData[]
+  /** Records that only `aside`, which need not exist, undoes the volume's last restore. */
+  readonly markRestored: (name: string, aside: string) => Promise<void>
   /** Returns the path of a pinned directory, or of the directory to which an inspected volume is bound. */
   readonly hostPathOf: (name: string) => string | undefined
   /**
@@ -57,13 +57,23 @@ export interface VolumeAccess {
   readonly create: (name: string, tasks: readonly Task[], signal: AbortSignal) => Promise<void>
   /** Deletes the volume and the stopped task containers that refer to it. Throws `conflict`. */
   readonly remove: (name: string, permit: Permit, signal: AbortSignal) => Promise<void>
-  /** Moves all files to the new volume NAME_SUFFIX, and returns its name. It can be repeated. */
-  readonly setAside: (name: string, to: AsideTarget, signal: AbortSignal) => Promise<string>
+  /** Moves all files or `paths` to the new volume NAME_SUFFIX, and returns its name. It can be repeated. */
+  readonly setAside: (
+    name: string,
+    to: AsideTarget & Pick<UndoFacts, 'paths'>,
+    signal: AbortSignal,
+  ) => Promise<string>
   /**
    * Moves all files, and the owner, mode and attributes of the top directory, into another existing
    * volume. It can be repeated after a crash. Throws `conflict` while a container writes to either.
+   * With `paths`, it moves only those of them that exist.
    */
-  readonly moveFiles: (from: string, to: string, signal: AbortSignal) => Promise<void>
+  readonly moveFiles: (
+    from: string,
+    to: string,
+    signal: AbortSignal,
+    paths?: readonly string[],
+  ) => Promise<void>
   /** Returns the names of the running containers that use any of the volumes. */
   readonly users: (names: readonly string[], signal: AbortSignal) => Promise<readonly string[]>
   /**
@@ -88,6 +98,11 @@ export interface VolumeAccess {
   ) => Promise<void>
   /** Pulls the images of the tasks, unless this node has them. */
   readonly fetchImages: (tasks: readonly Task[], signal: AbortSignal) => Promise<void>
+}
+
+export interface KeptData extends SetAsideData, UndoFacts {
+  readonly name: string
+  readonly ageMs: number
 }
 
 /** A flat store of named files, such as "config" or "data/3f/3f2a…". It holds one repository. */

@@ -15,6 +15,7 @@ import { accessPath } from '../../base/path-process.ts'
 import type { Executor, MountingContainer, VolumeHost } from '../../containers/executor.ts'
 import { mountOf, type VolumeKeeper } from '../../containers/volume-keeper.ts'
 import type { VolumeAccess } from '../contracts.ts'
+import { runTransfer } from '../files/transfers.ts'
 import { weighDirectory } from '../sync/rounds.ts'
 import { moveEntries, removeEntries } from './directory-moves.ts'
 import { locate, requireDirectory } from './locations.ts'
@@ -126,9 +127,19 @@ class NodeVolumeAccess implements VolumeAccess {
     this.open([name], ([directory = '']) => weighDirectory(directory, signal), signal)
 
   readonly keptOf: VolumeAccess['keptOf'] = (from) =>
-    [...this.#keeper.data.records].flatMap(([name, { setAside, ageMs = 0 }]) =>
-      setAside?.from === from ? { ...setAside, name, ageMs } : [],
+    [...this.#keeper.data.records].flatMap(([name, { setAside, undo, ageMs = 0 }]) =>
+      setAside?.from === from ? { ...setAside, ...undo, name, ageMs } : [],
     )
+
+  readonly markRestored: VolumeAccess['markRestored'] = async (from, aside) => {
+    for (const { name, cause } of this.keptOf(from)) {
+      if (name === aside || cause !== 'restored') continue
+      await this.#keeper.data.change(name, (record) => ({
+        ...record,
+        undo: { ...record.undo, isSuperseded: true },
+      }))
+    }
+  }
 
   readonly hostPathOf: VolumeAccess['hostPathOf'] = (name) => this.#keeper.hostPathOf(name)
 
@@ -170,20 +181,31 @@ class NodeVolumeAccess implements VolumeAccess {
     await this.#keeper.data.end(name)
   }
 
-  readonly setAside: VolumeAccess['setAside'] = async (name, { suffix, cause }, signal) => {
+  readonly setAside: VolumeAccess['setAside'] = async (name, { suffix, cause, paths }, signal) => {
     const aside = `${name}_${suffix}`
-    const weightBytes = await this.weigh(name, signal)
+    const weightBytes = await this.open(
+      [name],
+      ([directory = '']) => weighDirectory(directory, signal, paths),
+      signal,
+    )
     await this.create(aside, [], signal)
     // A repetition keeps the first record, because some files have already left the volume.
-    const setAside = { from: name, cause, weightBytes }
-    await this.#keeper.data.change(aside, (record) => ({ setAside, ageMs: 0, ...record }))
-    await this.moveFiles(name, aside, signal)
+    const setAside = { from: name, cause, weightBytes, ...(paths && { isPartial: true }) }
+    const undo = cause === 'restored' && {
+      undo: defined({ identity: this.identityOf(name), paths }),
+    }
+    await this.#keeper.data.change(aside, (record) => ({ setAside, ageMs: 0, ...undo, ...record }))
+    await this.moveFiles(name, aside, signal, paths)
     return aside
   }
 
-  readonly moveFiles: VolumeAccess['moveFiles'] = async (from, to, signal) => {
+  readonly moveFiles: VolumeAccess['moveFiles'] = async (from, to, signal, paths) => {
     for (const name of [from, to]) refuseUsers(name, await this.#writersOf([name], signal))
-    await this.open([from, to], ([source = '', target = '']) => moveEntries(source, target), signal)
+    const move = ([source = '', target = '']: readonly string[]): Promise<void> =>
+      paths === undefined
+        ? moveEntries(source, target)
+        : runTransfer({ type: 'move', from: source, to: target, paths }, signal)
+    await this.open([from, to], move, signal)
   }
 
   readonly users: VolumeAccess['users'] = async (names, signal) =>

@@ -5,42 +5,52 @@
 //   temporary volumes         They are removed. The real volume has not been touched.
 //   + swap                    The volume is reserved, so no task starts. Its old files are set aside,
 //   + swap.isSetAside         and the restored files are moved in and get their identity.
+//
+// An undo swaps in the volume that was set aside. That volume is recorded as temporary only together
+// with its swap, so it is never removed before its files have left it.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
-import { datedSuffix, decideDestruction } from '../../../core/object/volume/destruction.ts'
+import { decideDestruction } from '../../../core/object/volume/destruction.ts'
 import { isDirectoryName } from '../../../core/object/volume/volume.ts'
 import { optional } from '../../../net/wire/check.ts'
-import { readDataIdentity } from '../../../net/wire/data-messages.ts'
+import { readDataIdentity, readSelectedPaths } from '../../../net/wire/data-messages.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { VolumeAccess } from '../contracts.ts'
+import { unusedSuffix } from '../copies/round-receiver.ts'
+import { runTransfer } from '../files/transfers.ts'
 import { checkSwapRoom, isMountPoint, yieldLostAndFound } from './swap-room.ts'
 
 export interface StagingOptions {
   readonly access: VolumeAccess
   readonly files: DurableFiles
   readonly path: string
-  readonly clock: Pick<Clock, 'nowMs' | 'randomBytes'>
+  readonly clock: Clock
   /** Removes the containers that may use the temporary volumes. */
   readonly removeUsers: (signal: AbortSignal) => Promise<void>
   /** Aborts when the agent stops. A client that disconnects must not interrupt a swap. */
   readonly closing: AbortSignal
 }
 
-export interface Replacement {
+export interface Exchange {
   /** Returns the identity of the new files. Runs while the tasks are stopped, before the swap. */
   readonly identify: () => Promise<DataIdentity>
   /** False if the volume is absent or has lost its data. */
   readonly isIntact: boolean
   readonly tasks: readonly Task[]
-  /** Writes the new files into the temporary volume. Throws `disk-full`. */
-  readonly fill: (staged: string) => Promise<void>
+  /** Only these paths are exchanged, which requires an intact volume. */
+  readonly paths?: readonly string[] | undefined
   /** Has no effect once the swap has begun. */
   readonly signal: AbortSignal
+}
+
+export interface Replacement extends Exchange {
+  /** Writes the new files into the temporary volume. Throws `disk-full`. */
+  readonly fill: (staged: string) => Promise<void>
 }
 
 interface StagingRecord {
@@ -56,6 +66,7 @@ interface Swap {
   readonly isSetAside: boolean
   /** Absent if a released agent began the swap. */
   readonly identity?: DataIdentity
+  readonly paths?: readonly string[]
 }
 
 const owner = 'restore'
@@ -98,29 +109,36 @@ export class Staging {
    * were any. Call `settle` before and afterwards.
    */
   async replace(name: string, replacement: Replacement): Promise<string | undefined> {
-    const { access, closing } = this.#options
-    const { isIntact, fill, signal } = replacement
+    const { access } = this.#options
+    const { fill, paths, signal } = replacement
     const path = access.hostPathOf(name) ?? name
-    const whileStopped = (work: () => Promise<string | undefined>): Promise<string | undefined> =>
-      access.paused({ names: [name], policy: stop }, work, closing)
     const [staged = ''] = await this.create([name], signal)
     try {
       await fill(staged)
     } catch (error) {
-      if (!hasCode(error, 'disk-full') || !isMountPoint(path)) throw error
+      if (!hasCode(error, 'disk-full') || !isMountPoint(path) || paths !== undefined) throw error
       await this.settle()
       await this.#requireEmpty(name, error)
-      return await whileStopped(async () => {
+      return await this.#whileStopped(name, async () => {
         await this.#requireEmpty(name, error)
         return await this.#fillWithin({ name, path }, replacement)
       })
     }
+    return await this.swapIn(name, staged, replacement)
+  }
+
+  /** Works like `replace` with the files of an existing volume, which `settle` then removes. */
+  async swapIn(name: string, source: string, exchange: Exchange): Promise<string | undefined> {
+    const { access } = this.#options
+    const { isIntact, paths, signal } = exchange
+    const path = access.hostPathOf(name) ?? name
     if (isIntact || isDirectoryName(path)) {
       const check = ([from = '', to = path]: readonly string[]): Promise<void> =>
-        checkSwapRoom(to, from, signal)
-      await access.open(isIntact ? [staged, name] : [staged], check, signal)
+        checkSwapRoom(to, from, signal, paths)
+      await access.open(isIntact ? [source, name] : [source], check, signal)
     }
-    return await whileStopped(() => this.#swap(name, replacement))
+    await this.#checkPaths(name, exchange)
+    return await this.#whileStopped(name, () => this.#swap(name, source, exchange))
   }
 
   /** Finishes an interrupted swap, and removes the temporary volumes. */
@@ -129,8 +147,9 @@ export class Staging {
     if (this.#record === undefined) return
     const { names, within, swap } = this.#record
     if (swap !== undefined) {
-      const request = { names: [swap.name], policy: stop }
-      await access.paused(request, () => this.#exchange(swap, []), closing)
+      await this.#whileStopped(swap.name, () =>
+        this.#exchange({ ...this.#record, names, swap }, []),
+      )
     }
     await removeUsers(closing)
     const permit = decideDestruction({ type: 'temporary' })
@@ -138,6 +157,18 @@ export class Staging {
     if (within !== undefined) await access.reserve([within], undefined, owner)
     await files.remove(path)
     this.#record = undefined
+  }
+
+  #whileStopped<T>(name: string, work: () => Promise<T>): Promise<T> {
+    const { access, closing } = this.#options
+    return access.paused({ names: [name], policy: stop }, work, closing)
+  }
+
+  async #checkPaths(name: string, { paths, signal }: Exchange): Promise<void> {
+    if (paths === undefined) return
+    const check = ([root = '']: readonly string[]): Promise<void> =>
+      runTransfer({ type: 'check', root, paths }, signal)
+    await this.#options.access.open([name], check, signal)
   }
 
   async #requireEmpty(name: string, cause: unknown): Promise<void> {
@@ -158,46 +189,57 @@ export class Staging {
     const [staged = ''] = await this.create([`${path}/.skep`], signal)
     await fill(staged)
     await yieldLostAndFound(path, staged)
-    await this.#exchange({ name, suffix: '', isSetAside: true, identity }, tasks)
+    const swap = { name, suffix: '', isSetAside: true, identity }
+    await this.#exchange({ names: [staged], within: name, swap }, tasks)
     await this.settle()
   }
 
-  async #swap(
-    name: string,
-    { identify, isIntact, tasks, signal }: Replacement,
-  ): Promise<string | undefined> {
-    const { access, clock, closing } = this.#options
-    const suffix = datedSuffix(clock.nowMs())
-    if ((await access.inspect(`${name}_${suffix}`, closing)) !== 'absent') {
-      throw new CodedError('conflict', `${name}_${suffix} already exists; try again`)
+  async #swap(name: string, source: string, exchange: Exchange): Promise<string | undefined> {
+    const { access, closing } = this.#options
+    const { identify, isIntact, paths, tasks, signal } = exchange
+    const temporary = this.#record?.names ?? []
+    const suffix = await unusedSuffix(this.#options, name, closing)
+    // The tasks may have changed the volume since the first check.
+    await this.#checkPaths(name, exchange)
+    const swap = {
+      name,
+      suffix,
+      isSetAside: false,
+      identity: await identify(),
+      ...defined({ paths }),
     }
-    const identity = await identify()
     signal.throwIfAborted()
     try {
-      return await this.#exchange({ name, suffix, isSetAside: false, identity }, tasks)
+      return await this.#exchange({ names: [source], swap }, tasks)
     } catch (error) {
       // With these codes, no file has left the volume, so its tasks can continue with intact data.
       const isRefused = isIntact && hasCode(error, 'conflict', 'failed-precondition')
       if (!isRefused || this.#record?.swap?.isSetAside !== false) throw error
       await access.reserve([name], undefined, owner)
-      await this.#save({ names: [...this.#record.names, `${name}_${suffix}`] })
+      await this.#save({ names: [...temporary, `${name}_${suffix}`] })
       throw error
     }
   }
 
-  async #exchange(swap: Swap, tasks: readonly Task[]): Promise<string | undefined> {
+  async #exchange(
+    { swap, ...rest }: StagingRecord & { readonly swap: Swap },
+    tasks: readonly Task[],
+  ): Promise<string | undefined> {
     const { access, closing } = this.#options
-    const { name, suffix, identity } = swap
-    const { swap: _before, ...rest }: StagingRecord = this.#record ?? { names: [] }
+    const { name, suffix, identity, paths } = swap
     await this.#save({ ...rest, swap })
     await access.reserve([name], reason, owner)
     await access.create(name, tasks, closing)
-    const hasOld = !swap.isSetAside && (await access.inspect(name, closing)) === 'filled'
+    // The undo of single paths needs their record even if none of them existed.
+    const hasOld =
+      !swap.isSetAside &&
+      (paths !== undefined || (await access.inspect(name, closing)) === 'filled')
     const aside = hasOld
-      ? await access.setAside(name, { suffix, cause: 'restored' }, closing)
+      ? await access.setAside(name, { suffix, cause: 'restored', ...defined({ paths }) }, closing)
       : undefined
     await this.#save({ ...rest, swap: { ...swap, isSetAside: true } })
-    for (const staged of rest.names) await access.moveFiles(staged, name, closing)
+    for (const staged of rest.names) await access.moveFiles(staged, name, closing, paths)
+    await access.markRestored(name, `${name}_${suffix}`)
     if (identity !== undefined) await access.adopt(name, identity, closing)
     if (rest.within === undefined) await access.reserve([name], undefined, owner)
     await this.#save(rest)
@@ -214,8 +256,11 @@ function parse(json: string): StagingRecord {
   const { names, within, swap } = record(JSON.parse(json))
   const rest = { names: list(names).map(text), ...defined({ within: text(within) || undefined }) }
   if (swap === undefined) return rest
-  const { name, suffix, isSetAside, identity } = record(swap)
-  const adopted = defined({ identity: optional(readDataIdentity)(identity, 'identity') })
+  const { name, suffix, isSetAside, identity, paths } = record(swap)
+  const adopted = defined({
+    identity: optional(readDataIdentity)(identity, 'identity'),
+    paths: optional(readSelectedPaths)(paths, 'paths'),
+  })
   return {
     ...rest,
     swap: { name: text(name), suffix: text(suffix), isSetAside: isSetAside === true, ...adopted },

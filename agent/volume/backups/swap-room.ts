@@ -17,13 +17,14 @@ export async function checkSwapRoom(
   directory: string,
   staged: string,
   signal: AbortSignal,
+  paths?: readonly string[],
 ): Promise<void> {
   const [own, other] = [
     await accessPath('describe', [directory]),
     await accessPath('describe', [staged]),
   ]
   if (own === undefined || (own.dev === other?.dev && !isMountPoint(directory))) return
-  const oldBytes = await weighDirectory(directory, signal)
+  const oldBytes = await weighDirectory(directory, signal, paths)
   const needs = [
     [staged, oldBytes, 'previous'],
     [directory, (await weighDirectory(staged, signal)) - oldBytes, 'restored'],

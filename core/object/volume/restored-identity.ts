@@ -38,3 +38,24 @@ export function restoredIdentity(restore: {
   // The next wipe is noticed only if it raises the count above that of the latest backup.
   return { id, epoch, nodeId, restoredEpoch: epoch, ...defined({ wipeCount: latest?.wipeCount }) }
 }
+
+/**
+ * Returns the identity after an exchange that does not bring back a whole backup of the volume itself.
+ * The epoch exceeds every earlier one, so that a later undo never goes back behind a copy or a backup.
+ */
+export function exchangedIdentity(exchange: {
+  /** The data that the files continue. Only the ID is given for the files of another volume. */
+  readonly data: Pick<DataIdentity, 'id'> & Partial<DataIdentity>
+  readonly known: DataIdentity | undefined
+  readonly current: DataIdentity | undefined
+  readonly incomingBytes: number
+  /** Absent if the data is lost. */
+  readonly currentBytes: number | undefined
+  readonly nodeId: NodeId
+}): DataIdentity {
+  const { data, known, current, incomingBytes, currentBytes, nodeId } = exchange
+  const epoch = Math.max(...[data, known, current].map((each) => each?.epoch ?? 0)) + 1
+  const identity = { ...(current?.id === data.id ? current : data), epoch, nodeId }
+  const isIntact = currentBytes !== undefined && !hasShrunk(incomingBytes, currentBytes)
+  return isIntact ? identity : { ...identity, restoredEpoch: epoch }
+}

@@ -9,11 +9,14 @@ import { realDisk as disk } from '../../../../agent/storage/disk.ts'
 import { DurableFiles } from '../../../../agent/storage/durable-files.ts'
 import { moveEntries } from '../../../../agent/volume/access/directory-moves.ts'
 import { Staging, type StagingOptions } from '../../../../agent/volume/backups/staging.ts'
+import { movePaths } from '../../../../agent/volume/files/tree-transfer.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
+t.setTimeout(300_000)
 const { signal } = new AbortController()
 const identity = { id: 'data', epoch: 2, nodeId: 'n'.repeat(25) }
+const common = { identify: async () => identity, isIntact: true, tasks: [], signal }
 const [oldFiles, newFiles] = [
   { both: 'old', old: 'old' },
   { both: 'new', new: 'new' },
@@ -29,6 +32,11 @@ function read(directory: string): Readonly<Record<string, string>> {
   return Object.fromEntries(
     names.map((name) => [name, readFileSync(join(directory, name), 'utf8')]),
   )
+}
+
+async function move(from: string, to: string, paths?: readonly string[]): Promise<void> {
+  if (paths === undefined) await moveEntries(from, to)
+  else movePaths({ from, to, paths })
 }
 
 function setUp(t: Test) {
@@ -52,14 +60,15 @@ function setUp(t: Test) {
       create: (name) => step('create', () => fill(name, {})),
       inspect: async (name) =>
         !existsSync(name) ? 'absent' : readdirSync(name).length === 0 ? 'empty' : 'filled',
-      moveFiles: (from, to) => step('moveFiles', () => moveEntries(from, to)),
+      moveFiles: (from, to, _, paths) => step('moveFiles', () => move(from, to, paths)),
+      markRestored: async () => undefined,
       paused: (_, work) => step('paused', () => work(signal)),
       remove: (name) => step('remove', () => rmSync(name, { recursive: true, force: true })),
       reserve: ([name = ''], reason) =>
         step('reserve', () => void (reason ? reserved.add(name) : reserved.delete(name))),
-      setAside: async (name, { suffix }) => {
+      setAside: async (name, { suffix, paths }) => {
         fill(`${name}_${suffix}`, {})
-        await step('setAside', () => moveEntries(name, `${name}_${suffix}`))
+        await step('setAside', () => move(name, `${name}_${suffix}`, paths))
         return `${name}_${suffix}`
       },
     }
@@ -69,7 +78,6 @@ function setUp(t: Test) {
     return new Staging({ access, files, path, clock: systemClock, removeUsers, closing: signal })
   }
   const restore = async (staging: Staging): Promise<void> => {
-    const common = { identify: async () => identity, isIntact: true, tasks: [], signal }
     await staging.replace(volume, { ...common, fill: async (staged) => fill(staged, newFiles) })
     await staging.settle()
   }
@@ -126,3 +134,36 @@ t.test('if the old files cannot be set aside, the tasks continue with them', asy
   await staging.settle()
   t.same({ all: all(), reserved: [...reserved] }, { all: [oldFiles], reserved: [] })
 })
+
+for (const [kind, paths, after] of [
+  ['all files', undefined, [newFiles, oldFiles]],
+  ['single paths', ['both', 'new'], [{ ...newFiles, old: 'old' }, { both: 'old' }]],
+] as const) {
+  t.test(`an undo of ${kind} loses no file, whichever step crashes or is refused`, async (t) => {
+    t.setTimeout(300_000)
+    const outcomes = new Set<boolean>()
+    for (let crashAt = -1, isDone = false; !isDone; crashAt++) {
+      const { volume, reserved, start, all } = setUp(t)
+      fill(`${volume}_kept`, newFiles)
+      let steps = 0
+      const staging = start((name) => {
+        if (crashAt < 0 && name === 'setAside') throw new CodedError('conflict', 'refused')
+        if (crashAt >= 0 && steps++ >= crashAt) throw new Error('crash')
+      })
+      isDone = await staging.swapIn(volume, `${volume}_kept`, { ...common, paths }).then(
+        () => true,
+        () => false,
+      )
+      if (!reserved.has(volume)) t.same(read(volume), 'new' in read(volume) ? after[0] : oldFiles)
+      await start().settle()
+      const isUndone = 'new' in read(volume)
+      t.same(
+        [all(), reserved.size],
+        [isUndone ? after : [oldFiles, newFiles], 0],
+        `step ${crashAt}`,
+      )
+      outcomes.add(isUndone)
+    }
+    t.same([...outcomes], [false, true])
+  })
+}
