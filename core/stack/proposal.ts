@@ -31,6 +31,7 @@ import {
 import { familyOf } from './files.ts'
 import { createPacker } from './parts.ts'
 import { hasOtherImage, isChangingStep } from './plan.ts'
+import { renameWarnings } from './renamed-volumes.ts'
 import { runningRevision } from './running-revision.ts'
 import type { StackState } from './state.ts'
 import type { StackPlan } from './steps.ts'
@@ -99,7 +100,13 @@ export function proposeDeployment(
       ? options.warningsOf(step.before.stored)
       : [],
   )
-  const plan = { ...full, warnings: [...full.warnings, ...ofKept, ...options.imageWarnings] }
+  const specs = content.services.map(({ spec }) => spec)
+  // The role `deploy` must not learn the names of other stacks' volumes.
+  const ofRename = state.isConfined ? [] : renameWarnings(view, stack, specs)
+  const plan = {
+    ...full,
+    warnings: [...full.warnings, ...ofRename, ...ofKept, ...options.imageWarnings],
+  }
   const packer = createPacker(view, stack, options.token)
   const revisions: ProposedRevision[] = [
     ...(found === undefined

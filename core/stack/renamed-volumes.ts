@@ -1,0 +1,62 @@
+// Notices a stack that was removed and is deployed again under another name. The names of its volumes
+// begin with the stack's name, so its services would start without their data.
+
+import { indexBy } from '../base/maps.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import { isNodeVolume, type Volume } from '../object/volume/volume.ts'
+import type { View } from '../store/view.ts'
+
+/** Warns about each new volume if the same service of a removed stack has written to its counterpart. */
+export function renameWarnings(
+  view: View,
+  stack: string,
+  specs: readonly ServiceSpec[],
+): readonly string[] {
+  const created = specs.flatMap((spec) =>
+    volumesOf(spec)
+      .filter((name) => name.startsWith(`${stack}_`) && view.get('volume', name) === undefined)
+      .map((name) => ({ name, key: keyOf(stack, spec.name, name) })),
+  )
+  if (created.length === 0) return []
+  const running = view.all('service').map(({ spec }) => spec)
+  const stacks = new Set(running.map(({ labels }) => labels[namespaceLabel]))
+  const mounted = new Set([...running, ...specs].flatMap(volumesOf))
+  const left = view
+    .all('volume')
+    .filter(({ name }) => !mounted.has(name))
+    .sort((a, b) => b.createdAtMs - a.createdAtMs)
+  const byKey = indexBy(left, (volume) =>
+    writersOf(volume).flatMap((each) => (stacks.has(each.stack) ? [] : each.key)),
+  )
+  const warnings = created.flatMap(({ name, key }) => {
+    const old = byKey.get(key)?.[0]?.name
+    if (old === undefined) return []
+    return `Volume ${name} starts empty, but volume ${old} of a removed stack still exists. To use that data, declare the volume with "name: ${old}" and deploy again. To use its latest backup, run "agent volume restore --from ${old} ${name}".`
+  })
+  return [...new Set(warnings)]
+}
+
+/** The volume of the first replica stands for those of the others. */
+function volumesOf({ task }: ServiceSpec): readonly string[] {
+  const mounts = (task.container.mounts ?? []).filter(isNodeVolume)
+  return mounts.map(({ source = '' }) => source.replaceAll('{{.Task.Slot}}', '1'))
+}
+
+/** A stack's name may contain underscores, so every prefix that a slot shares with the volume counts. */
+function writersOf({
+  name,
+  places,
+}: Volume): readonly { readonly stack: string; readonly key: string }[] {
+  const slots = places.flatMap((place) => (place.isMade === true ? place.slots : []))
+  return [...name.matchAll(/_/g)].flatMap(({ index }) => {
+    const stack = name.slice(0, index)
+    return slots
+      .filter((slot) => slot.startsWith(`${stack}_`))
+      .map((slot) => ({ stack, key: keyOf(stack, slot.slice(0, slot.lastIndexOf('.')), name) }))
+  })
+}
+
+function keyOf(stack: string, service: string, volume: string): string {
+  return `${service.slice(stack.length)} ${volume.slice(stack.length)}`
+}
