@@ -240,6 +240,8 @@ export class NodeStorage {
       repositoriesPath,
       schedulePath,
       isLeaseOver: this.#parts.isLeaseOver,
+      updateCopies: (changed) =>
+        this.#copies.ifOpen((copies) => copies.assign(this.#orders.groups, this.#from, changed)),
       stagingPath: this.#stagingPath,
       spool: join(stateDirectory, 'worker', 'volume-spool'),
       access,

@@ -82,6 +82,8 @@ export const agentCapabilities = {
   'namespace-modes': plugin,
   'port-addresses': plugin,
   'reported-health': plugin,
+  /** The node lists and restores single paths, restores from other volumes, and undoes restores. */
+  'selective-restore': plugin,
   'sent-files': plugin,
   'shared-network': plugin,
   'volume-copies': plugin,

@@ -71,6 +71,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'selective-restore',
+    label: 'restores of single paths and from other volumes',
+    key: 'volumes',
+    // No task needs it.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'copied-files',
     label: "copies of the project's writable files",
     key: 'volumes',

@@ -20,7 +20,7 @@ import { auditJob } from '../access/job-audit.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readSettings, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
-import { readAcceptance } from './volume-backups.ts'
+import { readAcceptance } from './backup-plan.ts'
 
 export async function showSchedule(call: ClusterRequestContext): Promise<void> {
   const view = await readView(call)

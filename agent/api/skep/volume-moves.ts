@@ -79,7 +79,7 @@ function ownProgress(
 }
 
 /** Returns undefined between rounds, and if the primary does not respond. */
-async function askProgress(
+export async function askProgress(
   call: ClusterRequestContext,
   { id, primaryId }: VolumeGroup,
   toNodeId: NodeId,

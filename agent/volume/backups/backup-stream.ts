@@ -1,7 +1,6 @@
 // Sends a backup request from a manager to another node, and serves it there.
 // messages.ts describes the messages.
 
-import { assert } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { parseJson } from '../../../core/base/loose-json.ts'
@@ -17,6 +16,7 @@ import {
   messageCharactersMax,
   readBackupMessage,
   readBackupRequest,
+  repositoryOrders,
   type SendMessage,
 } from './messages.ts'
 import type { NodeBackups } from './node-backups.ts'
@@ -35,13 +35,13 @@ export async function askNode(
   request: BackupRequest,
   { send, signal }: BackupClient,
 ): Promise<void> {
-  const [first] = request.backups
-  assert(first !== undefined, 'a request names a volume')
-  const access = { target: targetOf(first), nodeId: first.targetNodeId, userId: node.id }
   const ask = async (): Promise<void> => {
     const stream = await node.streams.open(node.id, { kind: backupKind, header: {}, signal })
     await untilAborted(exchange(stream, request, send), signal).finally(() => stream.reset())
   }
+  const [first] = repositoryOrders(request)
+  if (first === undefined) return await ask()
+  const access = { target: targetOf(first), nodeId: first.targetNodeId, userId: node.id }
   await node.directories.withAccess(access, ask, signal)
 }
 

@@ -3,6 +3,7 @@
 import { hostname } from 'node:os'
 import { assert, present } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { formatTime } from '../../../core/base/time.ts'
 import { backupCommand } from '../../../core/object/volume/backup-commands.ts'
 import { missingRepositoryText } from '../../../core/object/volume/backup-survey.ts'
 import { type BackupTarget, describeTarget } from '../../../core/object/volume/backup-target.ts'
@@ -11,16 +12,18 @@ import { expiredOf } from '../../../core/object/volume/retention.ts'
 import type { Retention } from '../../../core/object/volume/storage-labels.ts'
 import { systemClock as clock } from '../../base/clock.ts'
 import { DockerClient } from '../../containers/docker/docker-client.ts'
+import type { TreeEntry } from '../files/tree-entry.ts'
 import { type Job, serveJob } from '../job-thread.ts'
 import { backUp, backUpStream } from '../restic/backup.ts'
 import { forget, type Removal } from '../restic/forget.ts'
 import { Lock } from '../restic/lock.ts'
 import { findRepository, type RepositoryAccess } from '../restic/repository.ts'
-import { dump, restore } from '../restic/restore.ts'
+import { dump, listEntries, restore } from '../restic/restore.ts'
 import { type Listing, listBackups, type Snapshot } from '../restic/snapshots.ts'
 import { openStore } from '../stores/open-store.ts'
 import { describeSubject, type Subject } from './catalog.ts'
 import { hasKeys, hasRepository, locateRepository, type Place } from './locate-repository.ts'
+import type { BackupMessage } from './messages.ts'
 import { commandOutput } from './task-containers.ts'
 
 /** Directories and snapshots are in the order of the subjects. */
@@ -37,11 +40,16 @@ export type JobStep =
       readonly containerId: string
       readonly socketPath: string
     }
-  | { readonly type: 'download'; readonly snapshotId: string }
+  | {
+      readonly type: 'download' | 'entries'
+      readonly snapshotId: string
+      readonly paths?: readonly string[] | undefined
+    }
   /** The output of a command is only read and checked. */
   | {
       readonly type: 'restore'
       readonly snapshots: readonly Snapshot[]
+      readonly paths?: readonly string[] | undefined
       readonly directories: readonly string[]
     }
 
@@ -147,19 +155,44 @@ async function runStep(
       }
       return store('output', output()).finally(() => client.close())
     }
-    case 'download': {
-      const write = (bytes: Uint8Array): Promise<void> =>
-        new Promise((resolve) => process.stdout.write(new Uint8Array(bytes), () => resolve()))
-      await dump({ access, snapshotId: step.snapshotId, onProgress, write })
+    case 'download':
+      await dump({ ...step, access, onProgress, write: writeOutput })
       return {}
-    }
+    case 'entries':
+      await listEntries({ ...step, access, write: writeEntries })
+      return {}
     case 'restore': {
       const { id: snapshotId, isStream } = present(step.snapshots[at], 'the chosen snapshot')
       if (isStream) await dump({ access, snapshotId, onProgress, write: () => undefined })
-      else await restore({ access, snapshotId, onProgress, directory: step.directories[at] ?? '' })
+      else
+        await restore({
+          access,
+          snapshotId,
+          onProgress,
+          paths: step.paths,
+          directory: step.directories[at] ?? '',
+        })
       return {}
     }
   }
+}
+
+function writeOutput(bytes: Uint8Array): Promise<void> {
+  return new Promise((resolve) => process.stdout.write(new Uint8Array(bytes), () => resolve()))
+}
+
+/** Writes a message for each entry, as a line of JSON. */
+async function writeEntries(entries: readonly TreeEntry[]): Promise<void> {
+  const lines = entries.map(({ path, type, size, mtimeNs }) => {
+    const File = {
+      Path: Buffer.from(path, 'latin1').toString(),
+      Type: type,
+      Size: size,
+      ModifiedAt: formatTime(Number(mtimeNs / 1_000_000n)),
+    }
+    return `${JSON.stringify({ File } satisfies BackupMessage)}\n`
+  })
+  if (lines.length > 0) await writeOutput(Buffer.from(lines.join('')))
 }
 
 /** An empty mount point or an emptied bucket must not pass for a new target. */

@@ -3,6 +3,7 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { shellWord } from '../../../core/base/shell-word.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import { type BackupSurvey, originsMax } from '../../../core/object/volume/backup-survey.ts'
 import {
@@ -33,9 +34,14 @@ export function chooseBackup(
   catalog: Catalog,
   backupId = 'latest',
 ): { readonly snapshot: Snapshot; readonly remarks: readonly string[] } {
-  const { snapshots, damagedIds, asker } = catalog
+  const { name, snapshots, damagedIds, asker } = catalog
   if (damagedIds.some((id) => id.startsWith(backupId))) {
     throw new CodedError('damaged-data', `backup ${backupId} is damaged; choose another backup`)
+  }
+  const isAbsent = backupId !== 'latest' && !snapshots.some(({ id }) => id.startsWith(backupId))
+  if (isAbsent && name !== stateRepository) {
+    const text = `no such backup: ${backupId}; "agent volume backups ${shellWord(name)}" lists the IDs, and "agent volume restore --from SOURCE VOLUME ${backupId}" restores a backup of another volume`
+    throw new CodedError('not-found', text)
   }
   if (backupId !== 'latest') return { snapshot: findSnapshot(snapshots, backupId), remarks: [] }
   const snapshot = findLatest(catalog)

@@ -5,6 +5,7 @@
 import { limits } from '../../../core/base/limits.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { BackupSurvey } from '../../../core/object/volume/backup-survey.ts'
+import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
 import type { PausePolicy } from '../../../core/object/volume/storage-labels.ts'
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import {
@@ -19,6 +20,7 @@ import {
   text,
   trusted,
 } from '../../../net/wire/check.ts'
+import { readDataIdentity, readSelectedPaths } from '../../../net/wire/data-messages.ts'
 import { readSurvey } from '../../../net/wire/storage-messages.ts'
 
 /** What a user has confirmed with the flags of a backup command. */
@@ -28,8 +30,28 @@ export interface Acceptance {
   readonly isRepositoryNew?: boolean
 }
 
+/**
+ * Released agents ignore `paths` and `source`, and would replace the whole volume with its own backup.
+ * These fields therefore occur only in the following types, which such agents reject.
+ */
+export const selectiveTypes = ['files', 'download-selection', 'restore-selection', 'undo'] as const
+export const requestTypes = [
+  'backup',
+  'list',
+  'download',
+  'restore',
+  'verify',
+  'forget',
+  ...selectiveTypes,
+] as const
+
+export type RestoreSource =
+  | { readonly type: 'backups'; readonly order: BackupOrder }
+  /** `from` is the volume that held the files. */
+  | { readonly type: 'set-aside'; readonly name: string; readonly from: string }
+
 export interface BackupRequest extends Acceptance {
-  readonly type: 'backup' | 'list' | 'download' | 'restore' | 'verify' | 'forget'
+  readonly type: (typeof requestTypes)[number]
   /** The requested volume, followed by the volumes that its service uses together with it. */
   readonly backups: readonly BackupOrder[]
   readonly pause: PausePolicy
@@ -39,6 +61,35 @@ export interface BackupRequest extends Acceptance {
   readonly isPruning: boolean
   /** Tasks whose mounts have the options with which a restore creates a missing volume. */
   readonly tasks: readonly Task[]
+  /** The result of `selectPaths`. */
+  readonly paths?: readonly string[]
+  /** Where a restore takes the files from. The default is the volume's own backups. */
+  readonly source?: RestoreSource
+}
+
+/** Reports whether the request changes the files of its volume. */
+export function isRestore(type: BackupRequest['type']): boolean {
+  return type === 'restore' || type === 'restore-selection' || type === 'undo'
+}
+
+/** Returns the orders whose repositories the request uses. Data that was set aside needs no target. */
+export function repositoryOrders({ type, backups, source }: BackupRequest): readonly BackupOrder[] {
+  if (type === 'undo' || source?.type === 'set-aside') return []
+  return source === undefined ? backups : [source.order]
+}
+
+export interface Restored {
+  /** Absent if the volume is now empty, because nodes do not report the identity of such a volume. */
+  readonly identity?: DataIdentity
+  /** The date of the backup, if a whole backup was restored. */
+  readonly backupAt?: string
+}
+
+export interface FileJson {
+  readonly Path: string
+  readonly Type: string
+  readonly Size: number
+  readonly ModifiedAt: string
 }
 
 export interface BackupMessage {
@@ -54,6 +105,10 @@ export interface BackupMessage {
   readonly SetAside?: string
   /** The manager records this, and does not pass it on. */
   readonly Survey?: BackupSurvey
+  /** The manager waits for this data to reach the copies, and does not pass the field on. */
+  readonly Restored?: Restored
+  /** One entry of a backup. */
+  readonly File?: FileJson
   /** One entry of a list. */
   readonly Backup?: BackupJson
   /** A part of a download, in base64. */
@@ -81,10 +136,11 @@ export interface BackupClient {
 
 export const dataBytesMax = 48 * 1024
 export const messageCharactersMax = 4 * dataBytesMax
+const wordCharactersMax = 64
 
 /** Only managers may send a request, so its orders and tasks are trusted like assignments. */
 export const readBackupRequest = struct<BackupRequest>('request', {
-  type: oneOf('backup', 'list', 'download', 'restore', 'verify', 'forget'),
+  type: oneOf(...requestTypes),
   backups: list(trusted(readFields), limits.volumesPerNodeMax),
   pause: trusted(readFields),
   backupId: optional(text(64)),
@@ -92,6 +148,8 @@ export const readBackupRequest = struct<BackupRequest>('request', {
   isShrinkAccepted: optional(flag),
   isRepositoryNew: optional(flag),
   tasks: list(trusted(readFields), 1),
+  paths: optional(readSelectedPaths),
+  source: optional(trusted(readFields)),
 })
 
 export const readBackupMessage = struct<BackupMessage>('message', {
@@ -102,6 +160,20 @@ export const readBackupMessage = struct<BackupMessage>('message', {
   Warning: optional(shown(16_384)),
   SetAside: optional(shown(16_384)),
   Survey: optional(readSurvey),
+  Restored: optional(
+    struct<Restored>('restored', {
+      identity: optional(readDataIdentity),
+      backupAt: optional(shown(wordCharactersMax)),
+    }),
+  ),
+  File: optional(
+    struct<FileJson>('file', {
+      Path: text(messageCharactersMax),
+      Type: shown(wordCharactersMax),
+      Size: count(),
+      ModifiedAt: shown(wordCharactersMax),
+    }),
+  ),
   Backup: optional(
     struct<BackupJson>('backup', {
       ID: shown(64),

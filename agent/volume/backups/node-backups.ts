@@ -19,7 +19,7 @@ import { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { ReportSender } from '../report-sender.ts'
 import { KnownRepositories } from './known-repositories.ts'
-import type { BackupClient, BackupRequest, SendMessage } from './messages.ts'
+import { type BackupClient, type BackupRequest, isRestore, type SendMessage } from './messages.ts'
 import {
   type OperationClient,
   type OperationParts,
@@ -32,7 +32,10 @@ import { Staging } from './staging.ts'
 import { removeTestContainer } from './test-container.ts'
 
 export interface NodeBackupsOptions
-  extends Pick<OperationParts, 'ownId' | 'clusterId' | 'access' | 'directories' | 'clock'> {
+  extends Pick<
+    OperationParts,
+    'ownId' | 'clusterId' | 'access' | 'directories' | 'clock' | 'updateCopies'
+  > {
   readonly schedulePath: string
   readonly repositoriesPath: string
   readonly stagingPath: string
@@ -92,6 +95,7 @@ export class NodeBackups {
       spool,
       testName,
       clock,
+      updateCopies: options.updateCopies,
     }
     this.#schedule = new BackupSchedule(clock, files, options.schedulePath)
     this.#checkAfter(0)
@@ -239,10 +243,10 @@ export class NodeBackups {
     const taken = this.#groups
       .filter((order) => order.type !== 'primary' || order.move?.isFlushing === true)
       // The manager allows such a restore only if the primary is lost and this copy is unusable.
-      .filter((order) => !(type === 'restore' && order.type === 'copy' && !order.isPromoting))
+      .filter((order) => !(isRestore(type) && order.type === 'copy' && !order.isPromoting))
       .flatMap(({ names }) => names)
     const found = backups.find(({ name }) => taken.includes(name))
-    if (found === undefined || type === 'download' || type === 'forget') return undefined
+    if (found === undefined || !(isJob || isRestore(type))) return undefined
     const text = `${describeVolume(found.name)} is being moved or is a copy on this node; see "agent status", or choose another node with --node`
     return new CodedError('conflict', text)
   }

@@ -3,8 +3,9 @@
 
 import { present } from '../../../core/base/assert.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
-import type { NodeId } from '../../../core/base/id.ts'
+import { parseJson } from '../../../core/base/loose-json.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
+import { formatTime } from '../../../core/base/time.ts'
 import { isEmptyBackup } from '../../../core/object/volume/backup-evidence.ts'
 import {
   type BackupTarget,
@@ -17,10 +18,9 @@ import { restoredIdentity } from '../../../core/object/volume/restored-identity.
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { isWithin } from '../../../core/object/volume/task-storage.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
-import type { Clock } from '../../base/clock.ts'
+import { readLines } from '../../../net/base/streams.ts'
 import { accessPath } from '../../base/path-process.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
-import type { VolumeAccess } from '../contracts.ts'
 import type { Snapshot } from '../restic/snapshots.ts'
 import type { BackupDirectories } from '../stores/directory-streams.ts'
 import { watchRequest } from '../stores/slow-target.ts'
@@ -34,30 +34,37 @@ import {
   type Subject,
   surveyOf,
 } from './catalog.ts'
+import {
+  announceRestore,
+  type Destination,
+  identifyExchange,
+  inspectDestination,
+  type RestoreParts,
+  weighCurrent,
+} from './destination.ts'
 import type { KnownRepositories } from './known-repositories.ts'
 import {
   type BackupClient,
   type BackupRequest,
   dataBytesMax,
+  isRestore,
+  readBackupMessage,
+  repositoryOrders,
   type SendMessage,
 } from './messages.ts'
+import { putBack } from './put-back.ts'
 import { Repositories, type StoredBackups } from './repositories.ts'
-import type { Staging } from './staging.ts'
 import { findContainer } from './task-containers.ts'
 import { runTestContainer } from './test-container.ts'
 
-export interface OperationParts {
-  readonly ownId: NodeId
+export interface OperationParts extends RestoreParts {
   readonly clusterId: string
   readonly known: KnownRepositories
-  readonly access: VolumeAccess
   readonly directories: BackupDirectories
-  readonly staging: Staging
   readonly client: DockerClient
   /** The directory that holds the changes of a pause until they are uploaded. */
   readonly spool: string
   readonly testName: string
-  readonly clock: Clock
 }
 
 export interface OperationClient extends BackupClient {
@@ -76,14 +83,20 @@ export async function runOperation(
   client: OperationClient,
 ): Promise<Outcome> {
   const { ownId, clusterId, access, known } = parts
+  const orders = repositoryOrders(request)
+  if (orders.length === 0) {
+    await putBack(parts, request, client)
+    return {}
+  }
+  const hasTask = request.source === undefined && request.tasks[0]?.nodeId === ownId
   const subjects: Subject[] = []
-  for (const order of request.backups) {
+  for (const order of orders) {
     const { name, repository, storedAt } = order
     const target = targetOf(order)
     const identity =
       request.type === 'backup'
         ? await access.identify(name, client.signal)
-        : identityInUse(access.identityOf(name), order.identity, request.tasks[0]?.nodeId === ownId)
+        : identityInUse(access.identityOf(name), order.identity, hasTask)
     const isKnown =
       storedAt === locationOf(target, ownId, repository) ||
       known.at(locationOf(target, ownId)).includes(repository)
@@ -122,7 +135,8 @@ class Operation {
     { send, signal, isConfirmed }: OperationClient,
   ) {
     const { ownId: nodeId, directories } = parts
-    const { type, backups, isShrinkAccepted, isRepositoryNew } = request
+    const { type, isShrinkAccepted, isRepositoryNew } = request
+    const backups = repositoryOrders(request)
     const first = present(backups[0], 'the volume of a request')
     const target = targetOf(first)
     const known =
@@ -150,8 +164,9 @@ class Operation {
     const { type, backupId = '' } = this.#request
     const stored = type === 'backup' ? await this.#backUp() : {}
     if (type === 'list') await this.#list()
-    else if (type === 'download') await this.#download()
-    else if (type === 'restore') await this.#restore()
+    else if (type === 'files') await this.#listFiles()
+    else if (type === 'download' || type === 'download-selection') await this.#download()
+    else if (isRestore(type)) await this.#restore()
     else if (type === 'verify') await this.#verify()
     else if (type === 'forget')
       await this.#send({ Survey: await this.#repositories.forget(backupId) })
@@ -229,6 +244,17 @@ class Operation {
       await this.#parts.access.noteRepository(catalog.name, survey)
   }
 
+  async #listFiles(): Promise<void> {
+    const { backupId, paths } = this.#request
+    const [catalog] = await this.#repositories.list()
+    const { id: snapshotId } = await this.#repositories.choose(catalog, backupId)
+    const readOutput = async (output: AsyncIterable<Uint8Array>): Promise<void> => {
+      for await (const line of readLines(output))
+        await this.#send(readBackupMessage(parseJson(line)))
+    }
+    await this.#repositories.run({ type: 'entries', snapshotId, paths }, { readOutput })
+  }
+
   async #download(): Promise<void> {
     const [catalog] = await this.#repositories.list()
     const { id: snapshotId } = await this.#repositories.choose(catalog, this.#request.backupId)
@@ -240,39 +266,56 @@ class Operation {
         }
       }
     }
-    await this.#repositories.run({ type: 'download', snapshotId }, { readOutput })
+    await this.#repositories.run(
+      { type: 'download', snapshotId, paths: this.#request.paths },
+      { readOutput },
+    )
     const volume = describeVolume(this.#first.name)
     await this.#send({ Message: `Downloaded backup ${snapshotId.slice(0, 8)} of ${volume}.` })
   }
 
   async #restore(): Promise<void> {
-    const { access, staging, clusterId } = this.#parts
-    const { backupId, tasks } = this.#request
-    const [{ name }, signal] = [this.#first, this.#signal]
-    const isIntact = ['empty', 'filled'].includes(await access.inspect(name, signal))
+    const { access, staging } = this.#parts
+    const { backupId, paths, source } = this.#request
+    const client = { send: this.#send, signal: this.#signal }
+    const destination = await inspectDestination(this.#parts, this.#request, client)
+    const { name, isIntact, signal } = destination
     if (isIntact) await access.open([name], (found) => this.#checkOutside(found), signal)
     else if (isDirectoryName(name)) await this.#checkOutside([name])
     const [catalog] = await this.#repositories.list()
     const snapshot = await this.#repositories.choose(catalog, backupId)
     if (snapshot.isStream) {
-      const text = `backup ${snapshot.id.slice(0, 8)} holds the output of a command, not the files of ${describeVolume(name)}; save it with --output FILE and load it with the application's own tools`
+      const text = `backup ${snapshot.id.slice(0, 8)} holds the output of a command, not the files of ${describeVolume(catalog.name)}; save it with --output FILE and load it with the application's own tools`
       const remedy = `, after "agent volume accept ${shellWord(name)}" has started the task without its data`
-      throw new CodedError('invalid-argument', isIntact ? text : text + remedy)
+      throw new CodedError('invalid-argument', isIntact || source ? text : text + remedy)
     }
-    if (access.lossOf(name) === 'unmounted') {
-      const Warning = `The disk of ${describeVolume(name)} is not mounted, so the files go to the file system that contains its mount point. A disk that is mounted there later hides them.`
-      await this.#send({ Warning })
-    }
-    const identify = (): Promise<DataIdentity> => this.#identityAfter(catalog, snapshot, isIntact)
+    const isPlain = source === undefined && paths === undefined
+    const incoming = {
+      origin: source ? 'foreign' : 'current',
+      incomingBytes: snapshot.stamp?.weightBytes ?? 0,
+    } as const
+    const identify = (): Promise<DataIdentity> =>
+      isPlain
+        ? this.#identityAfter(catalog, snapshot, destination)
+        : identifyExchange(destination, incoming)
     const fill = async (staged: string): Promise<void> => {
       await this.#fetch([snapshot], [staged])
       await this.#send({ Status: 'Replacing the files' })
     }
-    const aside = await staging.replace(name, { identify, isIntact, tasks, fill, signal })
-    await this.#remember()
-    await this.#send({
-      Message: `Restored ${describeBackup(snapshot)} into ${describeVolume(name)}.`,
+    const aside = await staging.replace(name, { ...destination, identify, fill })
+    if (isPlain) await this.#remember()
+    await announceRestore(destination, {
+      source: describeBackup(snapshot) + (source ? ` of ${describeVolume(catalog.name)}` : ''),
+      paths,
+      aside,
+      backupAt: paths === undefined ? formatTime(snapshot.timeMs) : undefined,
     })
+    if (isPlain) await this.#surveyRestored(catalog, snapshot)
+  }
+
+  async #surveyRestored(catalog: Catalog, snapshot: Snapshot): Promise<void> {
+    const { access, clusterId } = this.#parts
+    const { name } = catalog
     const asker = { ...present(access.identityOf(name), 'the restored identity'), clusterId }
     const Survey = this.#repositories.survey({ ...catalog, asker }, snapshot)
     await this.#send({ Survey })
@@ -280,25 +323,17 @@ class Operation {
       const Warning = `The latest backup was made after the data shrank, and a restore without an ID would use that backup. Check the restored data, and then run "agent volume backup ${shellWord(name)}".`
       await this.#send({ Warning })
     }
-    if (aside === undefined) return
-    await this.#send({
-      Message: `The previous files are now in ${describeVolume(aside)}.`,
-      SetAside: aside,
-    })
   }
 
   /** A backup without a stamp counts as an earlier state of the volume's data. */
   async #identityAfter(
     { name, snapshots: backups, asker }: Catalog,
     { id: backupId, stamp }: Snapshot,
-    isIntact: boolean,
+    destination: Destination,
   ): Promise<DataIdentity> {
     const { access, ownId: nodeId } = this.#parts
     const id = stamp?.origin.id ?? asker.id ?? backupId.slice(0, 25)
-    // Files that cannot be read must not prevent their replacement.
-    const currentBytes = isIntact
-      ? await access.weigh(name, this.#signal).catch(() => undefined)
-      : undefined
+    const currentBytes = await weighCurrent(destination)
     const [known, current] = [this.#first.identity, access.identityOf(name)]
     const isStamped = stamp !== undefined
     return restoredIdentity({ id, isStamped, backups, known, current, currentBytes, nodeId })
@@ -338,7 +373,13 @@ class Operation {
   async #fetch(snapshots: readonly Snapshot[], staged: readonly string[]): Promise<void> {
     await this.#parts.access.open(
       staged,
-      (directories) => this.#repositories.run({ type: 'restore', snapshots, directories }),
+      (directories) =>
+        this.#repositories.run({
+          type: 'restore',
+          snapshots,
+          directories,
+          paths: this.#request.paths,
+        }),
       this.#signal,
     )
   }
@@ -371,7 +412,7 @@ class Operation {
     const resolved = await Promise.all(directories.map((each) => resolve(each, this.#signal)))
     const at = resolved.findIndex((each) => isWithin(target, each))
     if (at < 0) return
-    const text = `the backup target ${location.path} is inside ${describeVolume(this.#names[at] ?? '')}, so it would be lost together with that data; move the target to another disk`
+    const text = `the backup target ${location.path} is inside ${describeVolume(this.#request.backups[at]?.name ?? '')}, so it would be lost together with that data; move the target to another disk`
     throw new CodedError('invalid-argument', text)
   }
 }

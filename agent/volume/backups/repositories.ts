@@ -55,6 +55,7 @@ const statuses: Readonly<Record<ShownStep['type'], string>> = {
   files: 'Backing up',
   state: 'Backing up',
   command: 'Backing up',
+  entries: 'Listing',
   download: 'Downloading',
   restore: 'Restoring',
 }
