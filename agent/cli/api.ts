@@ -15,7 +15,7 @@ import { HttpClient, type HttpResponse, type HttpTarget } from './client/unix-ht
 import { connectFailure, parseHost } from './daemon-host.ts'
 
 /** The query parameters of a request. Undefined values are not sent. */
-export type Query = Readonly<Record<string, string | undefined>>
+export type Query = Readonly<Record<string, string | readonly string[] | undefined>>
 
 /** Maps each filter name to its values. */
 export type FilterValues = Readonly<Record<string, readonly string[]>>
@@ -246,9 +246,10 @@ export function formatFilters(filters: FilterValues): string | undefined {
 }
 
 function formatQuery(query: Query): string {
-  const pairs = Object.entries(query).filter(([, value]) => value !== undefined)
-  if (pairs.length === 0) return ''
-  return `?${pairs.map(([name, value]) => `${name}=${encodeURIComponent(value ?? '')}`).join('&')}`
+  const pairs = Object.entries(query).flatMap(([name, values = []]) =>
+    [values].flat().map((value) => `${name}=${encodeURIComponent(value)}`),
+  )
+  return pairs.length === 0 ? '' : `?${pairs.join('&')}`
 }
 
 function decode<T>(text: string, path: string): RawResponse<T> {

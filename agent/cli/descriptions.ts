@@ -146,7 +146,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'volume prune':
     'DELETES THE DATA in unused anonymous volumes on all nodes. With --all, it also deletes unused named volumes, such as those of a removed stack.',
   'volume restore':
-    'Restores the latest backup, or the backup with the given ID. The tasks that write to the volume are stopped only after the backup has been downloaded and checked. The previous files are kept in a new volume, VOLUME_before-DATE. If the node of the volume is lost, choose another node with --node.',
+    'Restores the latest backup, or the backup with the given ID. The tasks that write to the volume are stopped only after the backup has been downloaded and checked. The previous files are kept in a new volume, VOLUME_before-DATE, and --undo puts them back. The command ends when the reachable copies have the restored data. If the node of the volume is lost, choose another node with --node.',
   'volume rm':
     'DELETES THE DATA in the volumes, on all nodes unless you pass --node. With --force, the cluster also gives up a volume on an unreachable node, and a task that was waiting for that volume starts with a new, empty one. The path of a pinned directory only releases its tasks, and deletes no files.',
 }

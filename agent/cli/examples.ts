@@ -254,7 +254,10 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   version: ['version', "version --format '{{.Server.Version}}'"],
   'volume accept': ['volume accept shop_pgdata', 'volume accept --node n2 /srv/uploads'],
   'volume backup': ['volume backup shop_pgdata', 'volume backup --target offsite /srv/photos'],
-  'volume backups': ['volume backups shop_pgdata'],
+  'volume backups': [
+    'volume backups shop_pgdata',
+    'volume backups --files --path 2026 shop_uploads 4f2a9c1e',
+  ],
   'volume create': ['volume create --node n2 --label app=shop shop_pgdata'],
   'volume discard': ['volume discard shop_pgdata_before-20260301-120000'],
   'volume forget': ['volume forget shop_pgdata c3e4c775', 'volume forget shop_pgdata untagged'],
@@ -264,6 +267,9 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'volume prune': ['volume prune', 'volume prune --all --force'],
   'volume restore': [
     'volume restore shop_pgdata 4f2a9c1e',
+    'volume restore --undo shop_pgdata',
+    'volume restore --from shop_pgdata staging_pgdata',
+    'volume restore --path 2026/logo.png shop_uploads',
     'volume restore --verify shop_pgdata',
     'volume restore --node n3 shop_pgdata',
     'volume restore --output pgdata.tar shop_pgdata',

@@ -248,6 +248,7 @@ export const longestTests: readonly string[] = [
   'test/e2e/volumes/identity.test.ts',
   'test/e2e/volumes/moves.test.ts',
   'test/e2e/volumes/rebuild.test.ts',
+  'test/e2e/volumes/restores.test.ts',
 ]
 
 /** Returns the suite that runs the test file. */

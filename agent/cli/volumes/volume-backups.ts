@@ -1,5 +1,7 @@
 // Implements `volume backup`, `volume backups`, `volume forget` and `volume restore`.
 
+import { hasCode, reasonOf } from '../../../core/base/error.ts'
+import { printableJson, sanitizeText } from '../../../core/base/text.ts'
 import { formatHumanDuration, minuteMs, parseTime } from '../../../core/base/time.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import type { Query } from '../api.ts'
@@ -8,7 +10,13 @@ import { copyBytes } from '../containers/conversation.ts'
 import { acceptanceQuery } from '../flags/acceptance-flags.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { writeWarning } from '../messages.ts'
-import { type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
+import {
+  type ListForm,
+  type ListRow,
+  listFormat,
+  writeFormatted,
+  writeList,
+} from '../output/list.ts'
 import { progressWriter } from '../output/progress-lines.ts'
 import { formatDecimalBytes } from '../output/units.ts'
 import { nodeQuery } from './volumes.ts'
@@ -21,7 +29,15 @@ interface MessageJson {
   readonly Message?: string
   readonly Warning?: string
   readonly Data?: string
+  readonly File?: FileJson
   readonly Error?: string
+}
+
+interface FileJson {
+  readonly Path: string
+  readonly Type: string
+  readonly Size: number
+  readonly ModifiedAt: string
 }
 
 export interface BackupJson {
@@ -50,6 +66,19 @@ const backupForm: ListForm = {
     'table {{.ID}}\t{{.CreatedAt}}\t{{.CreatedSince}}\t{{.Node}}\t{{.Type}}\t{{.Size}}\t{{.Origin}}',
 }
 
+const fileForm: ListForm = {
+  typeName: '*formatter.backupFileContext',
+  headings: { Type: 'TYPE', Size: 'SIZE', ModifiedAt: 'MODIFIED AT', Path: 'PATH' },
+  table: 'table {{.Type}}\t{{.Size}}\t{{.ModifiedAt}}\t{{.Path}}',
+}
+
+/** The flags of `volume restore` that exclude each other. */
+const exclusions = {
+  undo: ['from', 'output', 'path', 'target', 'verify'],
+  verify: ['output', 'from', 'path'],
+  from: ['output'],
+}
+
 export async function backUpVolume(context: CommandContext): Promise<undefined> {
   for await (const _ of follow(context, 'backup', acceptanceQuery(context)));
   return undefined
@@ -61,7 +90,11 @@ export async function forgetBackups(context: CommandContext): Promise<undefined>
 }
 
 export async function listBackups(context: CommandContext): Promise<undefined> {
-  const { api, io } = context
+  const { api, args, flags, io } = context
+  if (flags.isOn('files')) return await listFiles(context)
+  if (args.length > 1 || flags.isSet('path')) {
+    throw exitError('a backup ID and --path select the files to list; add --files', 1)
+  }
   const query = await queryOf(context)
   const { headers, body } = await api.stream('GET', pathOf(context, 'backups'), { query })
   const backups: readonly BackupJson[] = JSON.parse(Buffer.from(await readBytes(body)).toString())
@@ -70,6 +103,31 @@ export async function listBackups(context: CommandContext): Promise<undefined> {
   }
   writeBackups(context, backups)
   return undefined
+}
+
+async function listFiles(context: CommandContext): Promise<undefined> {
+  const { flags, io } = context
+  const files: FileJson[] = []
+  for await (const { File } of follow(context, 'files', { path: flags.all('path') })) {
+    if (File !== undefined) files.push(File)
+  }
+  const rowOf = ({ Path, Type, Size, ModifiedAt }: FileJson): ListRow => ({
+    fields: {
+      // A container chooses the names, and --quiet and templates print their fields unchanged.
+      Path: sanitizeText(Path) === Path ? Path : printableJson(Path),
+      Type,
+      Size: Type === 'file' ? formatDecimalBytes(Size) : '',
+      ModifiedAt: formatDate(ModifiedAt),
+    },
+  })
+  const rows = files.sort((a, b) => (a.Path < b.Path ? -1 : 1)).map(rowOf)
+  const format = flags.text('format') || (flags.isOn('quiet') ? '{{.Path}}' : '')
+  writeFormatted(io.stdout, { form: fileForm, format, rows })
+  return undefined
+}
+
+function formatDate(time: string): string {
+  return `${time.slice(0, 19).replace('T', ' ')} UTC`
 }
 
 /** Lists backups of a volume or of the cluster state, in reverse order. */
@@ -87,7 +145,7 @@ export function writeBackups({ flags, io }: CommandContext, backups: readonly Ba
   }: BackupJson): ListRow => ({
     fields: {
       ID: ID.slice(0, 8),
-      CreatedAt: `${CreatedAt.slice(0, 19).replace('T', ' ')} UTC`,
+      CreatedAt: formatDate(CreatedAt),
       Time: CreatedAt,
       CreatedSince: ageOf(io.now() - (parseTime(CreatedAt) ?? 0)),
       Node: Hostname,
@@ -103,33 +161,62 @@ export function writeBackups({ flags, io }: CommandContext, backups: readonly Ba
 
 export async function restoreVolume(context: CommandContext): Promise<undefined> {
   const { flags, io } = context
+  checkRestoreFlags(context)
   const file = flags.text('output')
+  const selection = { from: flags.all('from').at(-1), path: flags.all('path') }
+  const suffix = flags.isSet('from', 'path') ? '-selection' : ''
+  const download = async function* (): AsyncGenerator<Uint8Array> {
+    for await (const { Data } of follow(context, `download${suffix}`, selection)) {
+      if (Data !== undefined) yield Buffer.from(Data, 'base64')
+    }
+  }
   if (!flags.isSet('output')) {
-    for await (const _ of follow(context, flags.isOn('verify') ? 'verify' : 'restore'));
-  } else if (flags.isOn('verify')) {
-    throw exitError('--verify and --output cannot be used together', 1)
+    const action = ['undo', 'verify'].find(flags.isOn) ?? `restore${suffix}`
+    for await (const _ of follow(context, action, selection));
   } else if (file === '' || (file === '-' && io.stdout.isTty)) {
     throw exitError('--output needs a file name, or "-" with a redirected standard output', 1)
-  } else if (file !== '-') await io.saveFile(file, follow(context, 'download'))
-  else await copyBytes(follow(context, 'download'), io.stdout)
+  } else if (file !== '-') await io.saveFile(file, download())
+  else await copyBytes(download(), io.stdout)
   return undefined
 }
 
-/** Starts a job, prints its messages, and yields its data. Progress is shown only on a terminal. */
+function checkRestoreFlags({ args, flags }: CommandContext): void {
+  const given = flags
+    .given()
+    .flatMap(({ name, kind }) => (kind !== 'bool' || flags.isOn(name) ? name : []))
+  for (const [name, others] of Object.entries(exclusions)) {
+    const other = others.find((each) => given.includes(each))
+    if (other === undefined || !given.includes(name)) continue
+    throw exitError(`--${name} and --${other} cannot be used together`, 1)
+  }
+  if (flags.isOn('undo') && args.length > 1) {
+    throw exitError(`--undo undoes the last restore, and needs no backup; omit ${args[1]}`, 1)
+  }
+}
+
+/** Starts a job, prints its messages, and yields them. Progress is shown only on a terminal. */
 async function* follow(
   context: CommandContext,
   action: string,
   more: Query = {},
-): AsyncGenerator<Uint8Array> {
+): AsyncGenerator<MessageJson> {
   const { api, args, io } = context
-  const output = action === 'download' ? io.stderr : io.stdout
+  const output = action.startsWith('download') || action === 'files' ? io.stderr : io.stdout
   const write = progressWriter(output, { isQuiet: false })
   const query = { ...(await queryOf(context)), ...more, backup: args[1] }
-  const { body } = await api.stream('POST', pathOf(context, action), { query })
+  const { body } = await api
+    .stream('POST', pathOf(context, action), { query })
+    .catch((error: unknown) => {
+      if (!hasCode(error, 'not-found') || !reasonOf(error).endsWith('page not found')) throw error
+      throw exitError(
+        'the manager runs an older agent that does not support this request; run "agent upgrade"',
+        1,
+      )
+    })
   for await (const { value } of readJsonLines<MessageJson>(body)) {
-    const { Status, Current = 0, Total = 0, Message, Data } = value
+    const { Status, Current = 0, Total = 0, Message } = value
     if (value.Error !== undefined) throw exitError(value.Error, 1)
-    if (Data !== undefined) yield Buffer.from(Data, 'base64')
+    yield value
     if (value.Warning !== undefined) writeWarning(io, value.Warning)
     if (Message !== undefined) write({ id: '', message: Message })
     if (Status === undefined || !output.isTty) continue
