@@ -27,6 +27,7 @@ import type {
   DisconnectRequest,
   EndpointRequest,
 } from '../containers/standalone-endpoint.ts'
+import type { TaskControl } from '../containers/task-control.ts'
 import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.ts'
 import type { StackIdentity } from '../stack-source/age.ts'
 import type { AgentFiles } from '../upgrade/files/agent-files.ts'
@@ -161,6 +162,8 @@ export interface ControlApi {
   readonly freeVolume: (name: string, signal: AbortSignal) => Promise<void>
   /** Asks the managers about this node's data. Returns undefined if no manager answers. */
   readonly holdings: () => Promise<NodeHoldings | undefined>
+  /** Returns the worker's control of its containers, or undefined outside a cluster. */
+  readonly localTasks: () => TaskControl | undefined
   /** Returns this node's reserved volumes, or undefined outside a cluster. */
   readonly localVolumes: () =>
     | Pick<NamedVolumes, 'reservations' | 'unreserve' | 'forget' | 'usedNames' | 'data' | 'freezer'>

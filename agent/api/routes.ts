@@ -46,6 +46,7 @@ const networks = () => import('./networks.ts')
 const nodes = () => import('./nodes.ts')
 const containers = () => import('./proxy/containers.ts')
 const containerViews = () => import('./proxy/container-views.ts')
+const taskContainers = () => import('./proxy/task-containers.ts')
 const volumes = () => import('./proxy/volumes.ts')
 const services = () => import('./services.ts')
 const volumePrune = () => import('./skep/volume-prune.ts')
@@ -231,6 +232,12 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /containers/{id}/json', lazy(containerViews, 'inspectContainer')),
   route('admin', 'POST /containers/create', lazy(containers, 'createContainer')),
   route('admin', 'POST /containers/{id}/exec', lazy(containers, 'createExec')),
+  route('admin', 'POST /containers/{id}/start', lazy(taskContainers, 'startContainer')),
+  route('admin', 'POST /containers/{id}/restart', lazy(taskContainers, 'restartContainer')),
+  route('admin', 'POST /containers/{id}/stop', lazy(taskContainers, 'stopContainer')),
+  route('admin', 'POST /containers/{id}/kill', lazy(taskContainers, 'killContainer')),
+  route('admin', 'POST /containers/{id}/update', lazy(taskContainers, 'updateContainer')),
+  route('admin', 'DELETE /containers/{id}', lazy(taskContainers, 'removeContainer')),
   route('any', 'GET /networks', lazy(networks, 'listNetworks')),
   route('deploy', 'POST /networks/create', lazy(networks, 'createNetwork')),
   route('admin', 'POST /networks/prune', lazy(networks, 'pruneNetworks')),

@@ -53,7 +53,7 @@ export interface Executor {
    * Calling it again returns the same result. On failure, throws an error that has the code
    * `engine` and the engine's message ("starting container failed: ...").
    */
-  readonly start: (task: Task, signal: AbortSignal) => Promise<Started>
+  readonly start: (task: Task, signal: AbortSignal, options?: StartOptions) => Promise<Started>
   /**
    * Resolves when the container has exited, or immediately if it already has. Throws `not-found`.
    */
@@ -135,6 +135,11 @@ export interface Executor {
   /** Removes the executor's own files after the node has left its cluster. */
   readonly erase?: () => Promise<void>
   readonly close: () => Promise<void>
+}
+
+export interface StartOptions {
+  /** True to start a container that has exited, because a client restarts it. */
+  readonly isAgain: boolean
 }
 
 export interface VolumeHost {

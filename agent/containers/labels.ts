@@ -11,6 +11,7 @@ export const nodeLabel = 'skep.node'
 export const taskLabel = 'com.docker.swarm.task.id'
 /** Contains the ID of the service of the container's task. */
 export const serviceLabel = 'com.docker.swarm.service.id'
+export const serviceNameLabel = 'com.docker.swarm.service.name'
 /** Identifies the container whose network a task's container has joined (see `LocalTask`). */
 export const joinedLabel = 'skep.joined'
 /** The label that holds the ID of the overlay network that a helper network represents. */

@@ -353,6 +353,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().readLogs(tasks, { log, ...reader })
   }
 
+  localTasks(): ReturnType<ControlApi['localTasks']> {
+    return this.#local.node?.taskControl
+  }
+
   localVolumes(): ReturnType<ControlApi['localVolumes']> {
     return this.#local.node?.volumes
   }

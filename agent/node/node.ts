@@ -35,6 +35,7 @@ import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import { createKeyService } from '../access/key-service.ts'
 import { levelFeatures, version } from '../base/version.ts'
 import type { NamedVolumes } from '../containers/executor.ts'
+import type { TaskControl } from '../containers/task-control.ts'
 import { withManagers } from '../keys/address-notes.ts'
 import { eraseState, type NodeIdentity } from '../keys/identity.ts'
 import { KeyRotation } from '../keys/key-rotation.ts'
@@ -294,6 +295,10 @@ export class ClusterNode {
   /** The store for the executables of an upgrade. */
   get agentFiles(): UpgradeParts['files'] {
     return this.#upgrades.files
+  }
+
+  get taskControl(): TaskControl {
+    return this.#worker.host
   }
 
   /** Copies, moves and backs up this node's volumes. */

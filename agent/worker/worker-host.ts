@@ -30,13 +30,21 @@ import type { Clock } from '../base/clock.ts'
 import { hostTimeMs } from '../base/date-watch.ts'
 import { createTurnLimiter } from '../base/turn-limiter.ts'
 import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
-import type { Executor, ExecutorEvent, ExistingContainer, Started } from '../containers/executor.ts'
+import type {
+  Executor,
+  ExecutorEvent,
+  ExistingContainer,
+  Started,
+  StartOptions,
+} from '../containers/executor.ts'
+import type { StopContainer, TaskControl } from '../containers/task-control.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
 import { DownloadWatch } from './download-watch.ts'
 import { HealthWatch } from './health-watch.ts'
 import { ListenerWatch } from './listener-watch.ts'
 import { PortWatch } from './port-watch.ts'
+import { RestartRequest } from './restart-request.ts'
 
 /** The parts of the ingress proxy that the worker uses. */
 export interface IngressPort {
@@ -99,9 +107,10 @@ const subnetRetryMs = 1_000
 const retryMsMin = 500
 const retryMsMax = 15_000
 
-export class WorkerHost {
+export class WorkerHost implements TaskControl {
   readonly #options: WorkerHostOptions
   readonly #running = new Map<TaskId, AbortController>()
+  readonly #restarts = new Map<TaskId, RestartRequest>()
   readonly #closing = new AbortController()
   readonly #reports = new Map<TaskId, TaskReport>()
   readonly #ends: ContainerExitWatcher
@@ -240,6 +249,21 @@ export class WorkerHost {
     return this.#options.machine.running()
   }
 
+  async restart(taskId: TaskId, stop: StopContainer): Promise<boolean> {
+    if (!this.#running.has(taskId)) {
+      this.#restarts.set(taskId, new RestartRequest(stop))
+      this.#dispatch({ type: 'restartRequested', nowMs: this.#nowMs(), taskId })
+      if (!this.#running.has(taskId)) this.#restarts.delete(taskId)
+    }
+    const request = this.#restarts.get(taskId)
+    await request?.outcome()
+    return request !== undefined
+  }
+
+  expectStop(taskId: TaskId, isExpected: boolean): void {
+    this.#dispatch({ type: 'stopExpected', nowMs: this.#nowMs(), taskId, isExpected })
+  }
+
   /** Returns the named volumes on this node, or undefined if they have not been listed yet. */
   volumes(): NodeVolumes | undefined {
     return this.#options.machine.volumes()
@@ -369,7 +393,9 @@ export class WorkerHost {
         return
       case 'exited':
         this.#options.overlay.ended(event.taskId)
-        this.#dispatch({ type: 'exited', nowMs, taskId: event.taskId, exit: event.exit })
+        if (this.#restarts.get(event.taskId)?.claimExit())
+          this.#dispatch({ type: 'stoppedForRestart', nowMs, taskId: event.taskId })
+        else this.#dispatch({ type: 'exited', nowMs, taskId: event.taskId, exit: event.exit })
         return
       case 'restarted':
         this.#options.overlay.ended(event.taskId)
@@ -440,6 +466,8 @@ export class WorkerHost {
     const signal = AbortSignal.any([controller.signal, this.#closing.signal])
     const result = await this.#attempt(operation, task, signal)
     this.#running.delete(task.id)
+    this.#restarts.get(task.id)?.finish(result)
+    this.#restarts.delete(task.id)
     if (this.#closing.signal.aborted) return
     if (result.type === 'failed') {
       const { message } = result
@@ -488,20 +516,11 @@ export class WorkerHost {
         const preparation = executor.prepare(this.#expanded(task), signal, onWait)
         return { type: 'prepared', ...(await this.#downloads.during(task.id, preparation)) }
       }
-      case 'start': {
-        await this.#options.whenListening
-        // The machine may have rebooted since the task was prepared, which removes the bridges.
-        await this.#options.overlay.ready(networksOf(task), signal)
-        await this.#options.ingress.whenServing?.()
-        await this.#turn()
-        const started = await executor.start(this.#expanded(task), signal)
-        // Network setup has its own queue. This container is already running and needs DNS, so it
-        // must not wait behind containers that have yet to start.
-        await this.#networkTurn()
-        this.#follow(task.id, started)
-        if (started.hasHealthCheck) this.#health.follow(task.id)
-        return { type: 'started', started }
-      }
+      case 'start':
+        return await this.#start(task, signal, { isAgain: false })
+      case 'restart':
+        await this.#restarts.get(task.id)?.stop(signal)
+        return await this.#start(task, signal, { isAgain: true })
       case 'stop':
         await this.#stop(task, signal)
         return { type: 'stopped' }
@@ -511,6 +530,31 @@ export class WorkerHost {
       default:
         return operation satisfies never
     }
+  }
+
+  async #start(
+    task: LocalTask,
+    signal: AbortSignal,
+    options: StartOptions,
+  ): Promise<OperationResult> {
+    await this.#options.whenListening
+    // The machine may have rebooted since the task was prepared, which removes the bridges.
+    await this.#options.overlay.ready(networksOf(task), signal)
+    await this.#options.ingress.whenServing?.()
+    await this.#turn()
+    signal.throwIfAborted()
+    // The engine would complete a canceled start, and the container would then run unnoticed.
+    const started = await this.#options.executor.start(
+      this.#expanded(task),
+      this.#closing.signal,
+      options,
+    )
+    // Network setup has its own queue. This container is already running and needs DNS, so it
+    // must not wait behind containers that have yet to start.
+    await this.#networkTurn()
+    this.#follow(task.id, started)
+    if (started.hasHealthCheck) this.#health.follow(task.id)
+    return { type: 'started', started }
   }
 
   /** Creates the task's networks, and waits while Docker Swarm has one of their subnets. */

@@ -53,7 +53,10 @@ function isNewer(had: TaskStatus, said: TaskStatus): boolean {
   if (said.storage !== undefined && !equal(said.storage, had.storage)) return true
   if (!equal(said.portCheck, had.portCheck)) return true
   // A different container ID means that the node restarted the task while it was disconnected.
-  const isOther = said.container !== undefined && said.container.id !== had.container?.id
+  // A different process means that a client has restarted the container.
+  const isOther =
+    said.container !== undefined &&
+    (said.container.id !== had.container?.id || said.container.pid !== had.container.pid)
   const isListeningNews = said.listening !== undefined && !equal(said.listening, had.listening)
   const isCheckNews = said.failedCheck !== undefined && !equal(said.failedCheck, had.failedCheck)
   if (isOther || isListeningNews || isCheckNews || !equal(said.download, had.download)) return true

@@ -37,7 +37,7 @@ import {
 } from '../object/task.ts'
 import { formatTaskFailure, unhealthyReason } from '../object/task-failure.ts'
 import { parseTaskWait } from '../object/task-wait.ts'
-import { suspendedError } from '../object/volume/reservation.ts'
+import { clientStopError, suspendedError } from '../object/volume/reservation.ts'
 import type { TaskStorage } from '../object/volume/task-storage.ts'
 import { detachedError } from '../schedule/shared-network.ts'
 import { isHealthEnforced } from '../spec/lifecycle-labels.ts'
@@ -69,7 +69,7 @@ export interface ExitFacts {
 
 export type HealthFacts = 'none' | 'starting' | 'healthy' | 'unhealthy'
 
-export type OperationName = 'prepare' | 'start' | 'stop' | 'remove'
+export type OperationName = 'prepare' | 'start' | 'restart' | 'stop' | 'remove'
 
 export type OperationResult =
   | { readonly type: 'prepared'; readonly containerId: string }
@@ -137,6 +137,12 @@ export interface TaskDriver {
   readonly isDetached?: boolean
   /** True if the running task must stop, so that its volumes can be copied or restored. */
   readonly isSuspended?: boolean
+  /** True if a client of the API is stopping the container. */
+  readonly isStopExpected?: boolean
+  /** True if a client of the API has restarted the container. */
+  readonly wasRestarted?: boolean
+  /** The reason why the container could not be restarted. The task must then be replaced. */
+  readonly restartError?: string
   /** The time at which this node stops a lingering task (`TaskLinger`), even if no manager says so. */
   readonly lingersUntilMs?: number
 }
@@ -179,7 +185,7 @@ export function nextStep(driver: TaskDriver): NextStep {
     return { type: 'run', operation: 'remove' }
   }
   if (driver.operation !== undefined) {
-    return isToEnd && driver.operation === 'prepare' ? { type: 'cancel' } : none
+    return isToEnd && isCancelable(driver) ? { type: 'cancel' } : none
   }
   if (isToEnd) {
     if (isLingering(driver)) return none
@@ -192,6 +198,26 @@ export function nextStep(driver: TaskDriver): NextStep {
     return { type: 'run', operation: 'start' }
   }
   return none
+}
+
+function isCancelable({ operation }: TaskDriver): boolean {
+  return operation === 'prepare' || operation === 'restart'
+}
+
+/** Reports whether a client may restart the task's container now. */
+export function isRestartable(driver: TaskDriver): boolean {
+  if (driver.operation !== undefined || isEnded(driver.status.state)) return false
+  return isRunning(driver) && !mustEnd(driver)
+}
+
+/**
+ * Records whether a client is stopping the container. A job, and a program that may start only once,
+ * keep the result of their exit.
+ */
+export function expectStop(driver: TaskDriver, isStopExpected: boolean): TaskDriver {
+  const { jobIteration, spec } = driver.task
+  if (jobIteration !== undefined || spec.restart?.condition === 'none') return driver
+  return isRunning(driver) ? { ...driver, isStopExpected } : driver
 }
 
 /** Reports whether the task's container is running, as far as this node knows. */
@@ -207,6 +233,8 @@ export function isServing(driver: TaskDriver): boolean {
   // The container's main process has exited, so the container's IP address may already belong to
   // another container.
   if (driver.endedPid === driver.started?.container.pid) return false
+  const isWarmingUp = driver.wasRestarted === true && driver.health === 'starting'
+  if (isWarmingUp && isHealthEnforced(driver.task.serviceLabels)) return false
   return driver.status.state === 'running' && isRunning(driver) && !mustEnd(driver)
 }
 
@@ -228,6 +256,7 @@ export function mustEnd(driver: TaskDriver): boolean {
     driver.isUnassigned ||
     driver.isFenced === true ||
     driver.fault !== undefined ||
+    driver.restartError !== undefined ||
     ((driver.isDetached === true || driver.isSuspended === true) && isRunning(driver)) ||
     desiredState === 'shutdown' ||
     desiredState === 'remove'
@@ -251,6 +280,7 @@ export function begin(driver: TaskDriver, operation: OperationName, nowMs: numbe
       return move(withDownload(next, undefined), 'preparing', 'preparing', nowMs)
     case 'start':
       return move(next, 'starting', 'starting', nowMs)
+    case 'restart':
     case 'stop':
     case 'remove':
       return next
@@ -290,7 +320,7 @@ export function end(driver: TaskDriver, result: OperationResult, nowMs: number):
     case 'started':
       return settle(
         {
-          ...idle,
+          ...(operation === 'restart' ? restarted(idle, result.started) : idle),
           started: result.started,
           health:
             idle.health === 'none' && result.started.hasHealthCheck ? 'starting' : idle.health,
@@ -302,6 +332,7 @@ export function end(driver: TaskDriver, result: OperationResult, nowMs: number):
     case 'removed':
       return idle
     case 'failed':
+      if (operation === 'restart') return { ...idle, restartError: result.message }
       if (result.isEngineLost) return idle
       if (operation === 'stop' || operation === 'remove') return idle
       if (idle.isDetached === true) return settle(fail(idle, detached, nowMs), nowMs)
@@ -320,12 +351,17 @@ export function exited(driver: TaskDriver, exit: ExitFacts, nowMs: number): Task
   return settle({ ...driver, exit }, nowMs)
 }
 
-/**
- * Handles a container that was restarted before its exit was reported. The restart came from
- * outside the agent. The container's addresses may have changed.
- */
+/** Handles the exit that is part of a restart. The task stops serving, but does not end. */
+export function stoppedForRestart(driver: TaskDriver): TaskDriver {
+  const endedPid = driver.started?.container.pid
+  return { ...driver, ...defined({ endedPid }), health: 'none', wasRestarted: true }
+}
+
+/** Handles a container that runs again within the same task. Its addresses may have changed. */
 export function restarted(driver: TaskDriver, started: StartedFacts): TaskDriver {
-  return isRunning(driver) ? { ...driver, started } : driver
+  if (!isRunning(driver)) return driver
+  const { container, ports, addresses } = started
+  return { ...driver, started, status: { ...driver.status, container, ports, addresses } }
 }
 
 /** Handles a change of the health status. `failedCheck` is the latest check, if that check failed. */
@@ -336,6 +372,8 @@ export function healthChanged(
 ): TaskDriver {
   const { health, failedCheck } = change
   if (health !== 'unhealthy') return settle({ ...driver, health }, nowMs)
+  // A program that is shutting down for a restart may fail its checks.
+  if (driver.operation === 'restart' && driver.health === 'healthy') return driver
   const isNews = failedCheck !== undefined && !isEnded(driver.status.state)
   const status = isNews ? { ...driver.status, failedCheck } : driver.status
   if (!isHealthEnforced(driver.task.serviceLabels)) {
@@ -419,6 +457,7 @@ export function adopt(
   found: ContainerFacts | undefined,
   nowMs: number,
 ): TaskDriver {
+  if (known.operation === 'restart') return known
   const driver = { ...known, isSeen: true, ...defined({ joined: found?.joined }) }
   if (isEnded(driver.status.state)) {
     // The task is recorded as finished, but its container might still be running. Track the
@@ -493,6 +532,9 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
   }
   if (driver.isSuspended === true) return move(driver, 'failed', 'started', nowMs, suspended)
   if (driver.isDetached === true) return move(driver, 'failed', 'started', nowMs, detached)
+  const interruption = driver.restartError ?? (driver.isStopExpected ? clientStopError : undefined)
+  if (interruption !== undefined && driver.fault === undefined)
+    return move(driver, 'failed', 'started', nowMs, { error: interruption, cause: 'machine' })
   const cause = driver.fault === undefined ? exit.cause : undefined
   const error = driver.fault ?? exit.error ?? (cause && causeTexts[cause])
   if (exit.exitCode === 0 && error === undefined) return move(driver, 'complete', 'finished', nowMs)

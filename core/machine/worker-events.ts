@@ -88,6 +88,17 @@ export type WorkerEvent =
       readonly taskId: TaskId
       readonly started: StartedFacts
     }
+  /** A client wants to restart the container. The worker ignores this unless the task is running. */
+  | { readonly type: 'restartRequested'; readonly nowMs: number; readonly taskId: TaskId }
+  /** This event takes the place of `exited` for the exit that the operation `restart` causes. */
+  | { readonly type: 'stoppedForRestart'; readonly nowMs: number; readonly taskId: TaskId }
+  /** A client has begun to stop the container, or has failed to stop it. */
+  | {
+      readonly type: 'stopExpected'
+      readonly nowMs: number
+      readonly taskId: TaskId
+      readonly isExpected: boolean
+    }
   | {
       readonly type: 'healthChanged'
       readonly nowMs: number

@@ -42,8 +42,10 @@ import {
   end,
   endLinger,
   exited,
+  expectStop,
   fence,
   healthChanged,
+  isRestartable,
   isRunning,
   listenersSeen,
   newDriver,
@@ -53,6 +55,7 @@ import {
   reassign,
   renew,
   restarted,
+  stoppedForRestart,
   type TaskDriver,
   waitFor,
   withDownload,
@@ -305,6 +308,16 @@ export class WorkerMachine {
         return
       case 'restarted':
         this.#update(event.taskId, (driver) => restarted(driver, event.started))
+        return
+      case 'restartRequested':
+        for (const { task } of this.#driversOf([event.taskId]).filter(isRestartable))
+          effects.push(this.#begin(task, 'restart', event.nowMs))
+        return
+      case 'stoppedForRestart':
+        this.#update(event.taskId, stoppedForRestart)
+        return
+      case 'stopExpected':
+        this.#update(event.taskId, (driver) => expectStop(driver, event.isExpected))
         return
       case 'healthChanged':
         this.#update(event.taskId, (driver) => healthChanged(driver, event, event.nowMs))

@@ -49,5 +49,10 @@ export async function resolveContainerName(
   if (!isManager && (await backend.isNameTaken(name))) {
     throw overruledError(name, 'another object of the cluster', [task])
   }
-  request.url = `${start}${taskName(task)}${rest}`
+  // A client may have renamed the container.
+  const own = backend
+    .localTasks()
+    ?.running()
+    .find((each) => each.task.id === task.id)
+  request.url = `${start}${own?.container.id ?? taskName(task)}${rest}`
 }

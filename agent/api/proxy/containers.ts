@@ -19,6 +19,7 @@ import { engineErrorOf, parseObject } from './engine.ts'
 import { forwardWhenThawed } from './exec-turns.ts'
 import { requireEndpointFields } from './older-engines.ts'
 import { passBody, passThrough, type RelayedResponse } from './pass-through.ts'
+import { refuseTaskLabels } from './task-containers.ts'
 import { refuseReserved } from './volumes.ts'
 
 type Json = Readonly<Record<string, unknown>>
@@ -41,6 +42,7 @@ const modesOfEngine = new Set(['', 'default', 'bridge', 'host', 'none'])
 export async function createContainer(call: ClusterRequestContext): Promise<void> {
   const body = await readJsonBytes(call)
   const spec = parseObject(body.toString('utf8')) ?? {}
+  refuseTaskLabels(call, texts(spec['Labels']))
   const { Binds, Mounts } = record(spec['HostConfig'])
   const binds = list(Binds).map((bind) => text(bind).replace(/:.*/s, ''))
   const mounts = list(Mounts).map((mount) => text(record(mount)['Source']))

@@ -20,7 +20,15 @@ import type { Forwarding } from '../../firewall/forwarding.ts'
 import type { ContainerConfig, PlacedFile } from '../container-config.ts'
 import { wholeSeconds } from '../create-json.ts'
 import { type DiskReclaimer, removedLogNotice } from '../disk-reclaimer.ts'
-import type { Executor, ExecutorEvent, Exit, LogEntry, LogOptions, Started } from '../executor.ts'
+import type {
+  Executor,
+  ExecutorEvent,
+  Exit,
+  LogEntry,
+  LogOptions,
+  Started,
+  StartOptions,
+} from '../executor.ts'
 import { createImagePulls, type ImagePulls, missingImage } from '../image-pulls.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 import type { Neighbors } from '../neighbor-images.ts'
@@ -172,8 +180,8 @@ class DockerExecutor {
       prepare: (task, signal, onWait) =>
         this.#attempt(() => this.#prepare(task, signal, onWait), signal),
       downloadOf: (id) => this.#images.downloadOf(id),
-      start: (task, signal) => {
-        const start = (): Promise<Started> => this.#start(task, signal)
+      start: (task, signal, options) => {
+        const start = (): Promise<Started> => this.#start(task, signal, options)
         return this.#volumes.gate.admit(task, () => this.#attempt(start, signal), signal)
       },
       wait: (id, signal) => this.#wait(id, signal),
@@ -409,18 +417,19 @@ class DockerExecutor {
     return hasResolverBug(text(ServerVersion)) ? resolvConf : undefined
   }
 
-  async #start(task: Task, signal: AbortSignal): Promise<Started> {
+  async #start(task: Task, signal: AbortSignal, options?: StartOptions): Promise<Started> {
     const id = await this.#idOf(task.id, signal)
     const before = await this.#mustInspect(task.id, id, signal)
-    // Start the container only if it has never run. Docker would restart an exited container, but a
-    // task must run only once.
-    if (before.state !== 'created') return startedOf(before, this.#overlayOf)
+    // Docker would restart an exited container, but a task runs only once unless a client restarts it.
+    const isAgain = options?.isAgain === true && before.state === 'ended'
+    if (before.state !== 'created' && !isAgain) return startedOf(before, this.#overlayOf)
+    if (isAgain) this.#record.forget(task.id, id)
     // The task's secrets and configs are written again, because the machine may have rebooted since
     // `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     await this.#placeFiles(task, signal)
-    await this.#replicas.beforeStart(task, signal)
+    if (!isAgain) await this.#replicas.beforeStart(task, signal)
     const placed = await this.#volumes.place(task, signal)
-    if (placed.size > 0) {
+    if (placed.size > 0 && !isAgain) {
       const { nodeId, log } = this.#options
       const slot = { containerId: id, labels: slotLabelsOf(task, nodeId) }
       await moveEarlierData(task, await findEarlierVolumes(this.#client, slot, signal), {

@@ -39,6 +39,7 @@ import type {
   MountingContainer,
   NetworkPlan,
   Started,
+  StartOptions,
 } from '../executor.ts'
 import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
 import { findNestedVolumes, makeNestedDirectories } from '../nested-volumes.ts'
@@ -116,8 +117,8 @@ class EmbeddedExecutor {
       describe: async () => describeNode(traits),
       prepare: (task, signal) => this.#prepare(task, signal),
       downloadOf: (id) => runtime.images.downloadOf?.(id),
-      start: (task, signal) =>
-        this.#volumes.gate.admit(task, () => this.#start(task, signal), signal),
+      start: (task, signal, options) =>
+        this.#volumes.gate.admit(task, () => this.#start(task, signal, options), signal),
       wait: async (id, signal) => exitOf(await containers.wait(this.#mustFind(id), signal)),
       stop: async (task, graceNs, signal) => {
         const id = this.#find(task.id)?.config.id
@@ -226,17 +227,20 @@ class EmbeddedExecutor {
     throw new CodedError('not-supported', 'this node has no directory for secrets and configs')
   }
 
-  async #start(task: Task, signal: AbortSignal): Promise<Started> {
+  async #start(task: Task, signal: AbortSignal, options?: StartOptions): Promise<Started> {
     const id = this.#mustFind(task.id)
     const { containers } = this.#options.runtime
     const found = containers.find(id)
-    // A task runs only once, so an exited container is not started again.
-    if (found !== undefined && found.state.status !== 'created') return this.#startedOf(found)
+    // A task runs only once, unless a client restarts it.
+    const isAgain = options?.isAgain === true && found?.state.status === 'ended'
+    if (found !== undefined && found.state.status !== 'created' && !isAgain)
+      return this.#startedOf(found)
     // The task's secrets, configs and volumes are set up again, because the machine may have
     // rebooted since `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     const ownFiles = (await this.#placeFiles(task)).map(({ source }) => source)
-    await this.#replicas.beforeStart(task, signal)
-    await inheritNestedData(this.#options, task, await this.#volumes.place(task, signal))
+    if (!isAgain) await this.#replicas.beforeStart(task, signal)
+    const placed = await this.#volumes.place(task, signal)
+    if (!isAgain) await inheritNestedData(this.#options, task, placed)
     const isAtMostOnce = task.spec.restart?.condition === 'none'
     try {
       // A server that does not respond must not delay the starts of other containers.

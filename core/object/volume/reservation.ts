@@ -16,12 +16,17 @@ export interface Reservation {
 /** The error of a task that its node has stopped for a reservation. The task is always replaced. */
 export const suspendedError = 'stopped for a copy, backup or restore of its volumes'
 
+/** The error of a task whose container a client of the agent's socket has stopped or removed. */
+export const clientStopError = 'stopped by a client of the API'
+
 /**
- * Returns the state that users see. A task that was stopped for a reservation is stored as `failed`,
+ * Returns the state that users see. A task with one of these errors is stored as `failed`,
  * because the managers have not requested the stop and must replace the task.
  */
 export function shownState({ state, error }: TaskStatus): TaskState {
-  return state === 'failed' && error === suspendedError ? 'shutdown' : state
+  return state === 'failed' && (error === suspendedError || error === clientStopError)
+    ? 'shutdown'
+    : state
 }
 
 /** Reports whether the source of a mount is the named volume, or is within the named directory. */

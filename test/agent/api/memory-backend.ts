@@ -220,6 +220,7 @@ export function createMemoryBackend(): MemoryBackend {
     backup: async () => ({ bytes: new Uint8Array(0) }),
     restore: async () => asId<NodeId>(''),
     volumeProgress: () => undefined,
+    localTasks: () => undefined,
     localVolumes: () => ({
       freezer: { takeTurn: async () => () => undefined },
       data: { records: new Map(), follow: () => {}, whileRemoving: (_name, remove) => remove() },
