@@ -4,35 +4,27 @@
 import { CodedError } from '../../core/base/error.ts'
 import { list, record, text, texts } from '../../core/base/loose-json.ts'
 import { shellWord } from '../../core/base/shell-word.ts'
-import { composeProjectLabel } from '../../core/object/container-labels.ts'
+import { composeProjectLabel, composeServiceLabel } from '../../core/object/container-labels.ts'
 import { namespaceLabel } from '../../core/object/name-scope.ts'
 import { type Node, nodeName } from '../../core/object/node.ts'
 import type { Mount, ServiceSpec } from '../../core/object/service.ts'
+import { cleanPath, isSystemPath, isWithin } from '../../core/object/volume/task-storage.ts'
 import {
-  cleanPath,
-  isDataMount,
-  isSystemPath,
-  isWithin,
-} from '../../core/object/volume/task-storage.ts'
-import { describeVolume, sharedVolumesLabel } from '../../core/object/volume/volume.ts'
-import { isAvailable } from '../../core/schedule/filters.ts'
-import { isAllowedOn, trialTask } from '../../core/schedule/placement-check.ts'
-import { mayHaveVolumes } from '../../core/schedule/volumes.ts'
-import type { View } from '../../core/store/view.ts'
-import { maySeeStorage } from './access/stack-view.ts'
-import { type ClusterRequestContext, isRestricted, stackOf } from './cluster-context.ts'
-import { mapPaced } from './http/paced.ts'
-import { answerMsMax, isValid, nodesMax } from './skep/placement.ts'
+  describeVolume,
+  isDirectoryName,
+  sharedVolumesLabel,
+} from '../../core/object/volume/volume.ts'
+import { locationOf } from '../../core/spec/aliased-writers.ts'
+import { serviceKeyOf } from '../../core/spec/writers.ts'
+import type { LocatedData } from '../containers/data-writers.ts'
+import { type ClusterRequestContext, isRestricted } from './cluster-context.ts'
+import { locateOn } from './skep/data-places.ts'
+import { answerMsMax } from './skep/placement.ts'
 
 /** Unlike the project's label, this label is neither on tasks nor on images that Compose has built. */
 const directoryLabel = `${composeProjectLabel}.working_dir`
 
-interface SpecChange {
-  readonly spec: ServiceSpec
-  readonly before?: ServiceSpec | undefined
-}
-
-interface ServiceWrite {
+export interface ServiceWrite {
   readonly spec: ServiceSpec
   readonly mount: Mount
   /** The name of a volume, or a clean host path. */
@@ -40,6 +32,8 @@ interface ServiceWrite {
 }
 
 interface ComposeWrite {
+  readonly containerId: string
+  readonly service: string
   readonly project: string
   readonly directory: string
   readonly source: string
@@ -47,64 +41,42 @@ interface ComposeWrite {
 
 /**
  * Throws `failed-precondition` if a stack's service would begin to write to a volume or a project
- * directory that a running Compose container writes to. A node that does not respond is skipped.
+ * directory that a running Compose container writes to.
  */
 export async function checkComposeWriters(
   call: ClusterRequestContext,
-  changes: readonly SpecChange[],
+  node: Node,
+  writes: readonly ServiceWrite[],
 ): Promise<void> {
-  const checked = (
-    await mapPaced(call, changes, (each) => (isChecked(call, each.spec) ? [each] : []))
-  ).flat()
-  if (checked.length === 0) return
-  const { backend } = call.api
-  const [view, stack, ownId] = [await backend.read(), stackOf(call), backend.state().nodeId]
-  const isVisible = ({ source }: ServiceWrite): boolean =>
-    stack === undefined || maySeeStorage(view, stack, source)
-  const nodes = view
-    .all('node')
-    .filter(isAvailable)
-    .sort((a, b) => Number(b.id === ownId) - Number(a.id === ownId))
-  const found = await mapPaced(call, nodes, (node) => ({
-    node,
-    writes: checked.flatMap((change) => newWritesOn(view, node, change)).filter(isVisible),
-  }))
-  const questions = found.filter(({ writes }) => writes.length > 0).slice(0, nodesMax)
-  await Promise.all(
-    questions.map(async ({ node, writes }) => {
-      for (const other of await listComposeWrites(call, node)) {
-        const write = writes.find((each) => isConflict(each, other))
-        if (write !== undefined) throw refusal(call, write, { node, project: other.project })
-      }
-    }),
+  const others = await listComposeWrites(call, node)
+  if (others.length === 0) return
+  const locate = ({ spec, source }: ServiceWrite): string => locationOf(spec.task, source)
+  const found = await locateOn(call, node.id, writes.map(locate).filter(isDirectoryName))
+  for (const other of others) {
+    const write = writes.find(
+      (each) => isConflict(each, other) || isAlias(each, other, found.get(locate(each))),
+    )
+    if (write !== undefined) throw refusal(call, write, { node, project: other.project })
+  }
+}
+
+/** Reports whether the project writes to the same directory under another name. */
+function isAlias(
+  { spec }: ServiceWrite,
+  other: ComposeWrite,
+  found: LocatedData | undefined,
+): boolean {
+  const writer = found?.writers.find(
+    ({ containerId, source }) => containerId === other.containerId && source === other.source,
   )
+  if (writer === undefined) return false
+  if (writer.isMoved || other.project === spec.labels[namespaceLabel]) return true
+  return isWithin(other.source, other.directory) && serviceKeyOf(spec) === `_${other.service}`
 }
 
 /** Returns the command that removes a project's containers and networks, but not its volumes. */
 export function composeDownCommand(project: string): string {
   return `docker compose -p ${shellWord(project)} down`
-}
-
-function isChecked(call: ClusterRequestContext, spec: ServiceSpec): boolean {
-  const stack = spec.labels[namespaceLabel]
-  if (!stack || stack !== (stackOf(call) ?? stack)) return false
-  const { mounts = [] } = spec.task.container
-  return spec.labels[sharedVolumesLabel] !== 'true' && mounts.some(isDataMount) && isValid(spec)
-}
-
-function newWritesOn(view: View, node: Node, { spec, before }: SpecChange): ServiceWrite[] {
-  const old = new Set(before && writesOn(view, node, before).map(({ source }) => source))
-  return writesOn(view, node, spec).filter(({ source }) => !old.has(source))
-}
-
-function writesOn(view: View, node: Node, spec: ServiceSpec): readonly ServiceWrite[] {
-  if (spec.mode.type === 'replicated' && spec.mode.replicas === 0) return []
-  const task = trialTask(spec)
-  if (!isAllowedOn(node, task) || !mayHaveVolumes(view, node, task)) return []
-  return (spec.task.container.mounts ?? []).filter(isDataMount).map((mount) => {
-    const { type, source = '' } = mount
-    return { spec, mount, source: type === 'bind' ? cleanPath(source) : source }
-  })
 }
 
 /**
@@ -138,7 +110,7 @@ async function listComposeWrites(
 }
 
 function parseWrites(container: unknown): readonly ComposeWrite[] {
-  const { Labels, Mounts } = record(container)
+  const { Id, Labels, Mounts } = record(container)
   const labels = texts(Labels)
   if (labels['com.docker.swarm.task.id'] !== undefined) return []
   const { [composeProjectLabel]: project = '', [directoryLabel]: directory = '' } = labels
@@ -146,7 +118,15 @@ function parseWrites(container: unknown): readonly ComposeWrite[] {
     const { Type, Name, Source, RW } = record(mount)
     const source = Type === 'bind' ? cleanPath(text(Source)) : text(Name)
     const isData = RW === true && source !== '' && !isSystemPath(source)
-    return isData ? { project, directory, source } : []
+    return isData
+      ? {
+          containerId: text(Id),
+          service: labels[composeServiceLabel] ?? '',
+          project,
+          directory,
+          source,
+        }
+      : []
   })
 }
 

@@ -51,6 +51,7 @@ const volumes = () => import('./proxy/volumes.ts')
 const services = () => import('./services.ts')
 const volumePrune = () => import('./skep/volume-prune.ts')
 const clusterVolumes = () => import('./skep/cluster-volumes.ts')
+const dataPlaces = () => import('./skep/data-places.ts')
 const dial = () => import('./skep/dial.ts')
 const nodeLogs = () => import('./skep/node-log.ts')
 const placement = () => import('./skep/placement.ts')
@@ -110,6 +111,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /skep/nodes/{id}/drain', lazy(previews, 'previewNodeDrain')),
   route('any', 'GET /skep/services/{id}/requests', lazy(requestCounts, 'countRequests')),
   route('admin', 'POST /skep/paths/check', lazy(placement, 'checkPaths')),
+  route('admin', 'POST /skep/paths/locate', lazy(dataPlaces, 'locatePaths')),
   route('any', 'POST /skep/paths/find', lazy(placement, 'findPaths')),
   route('admin', 'POST /skep/stacks/{name}/files', lazy(projectFiles, 'receiveFiles')),
   route('admin', 'POST /skep/stacks/{name}/files/digests', lazy(projectFiles, 'digestFiles')),

@@ -32,7 +32,6 @@ import type { View } from '../../core/store/view.ts'
 import { isOlder } from '../base/api-version.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { ingressNetwork } from './cluster-networks.ts'
-import { checkComposeWriters } from './compose-writers.ts'
 import { sendList } from './http/paced.ts'
 import {
   param,
@@ -43,6 +42,7 @@ import {
   sendNothing,
 } from './http/request-context.ts'
 import { imageVolumeWarnings } from './image-volume-warnings.ts'
+import { checkNodeWriters } from './node-writers.ts'
 import { imageIdOf, inspectLocalImage, pinImage } from './proxy/digest.ts'
 import { engineNetworks } from './proxy/engine-networks.ts'
 import { readView } from './read-view.ts'
@@ -146,7 +146,7 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   // been created a moment ago.
   const view = asked.task.networks.length > 0 ? await backend.read() : known.view
   const spec = await withNetworkIds(call, view, asked)
-  await checkComposeWriters(call, [{ spec }])
+  await checkNodeWriters(call, [{ spec }])
   const registryAuth = readAuth(call)
   const pinned = await pin(call, spec, registryAuth)
   const local = await localImage(call, view, pinned.spec)
@@ -175,7 +175,7 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   const rollback = parseRollback(call.query.get('rollback') ?? undefined)
   const spec = await withNetworkIds(call, view, parseServiceSpec(body))
   const next = rollback ? (service.previousSpec ?? service.spec) : spec
-  await checkComposeWriters(call, [{ spec: next, before: service.spec }])
+  await checkNodeWriters(call, [{ spec: next, before: service.spec }])
   const registryAuth = readAuth(call)
   // The stored credentials must not be sent to another registry.
   const [from, to] = [service.spec, spec].map(

@@ -7,6 +7,7 @@ import { codeOf } from '../../core/base/system-faults.ts'
 import { libc } from '../../net/native/ffi.ts'
 import { statIfAny } from './async-files.ts'
 import { readConfined } from './confined-path.ts'
+import { placeOfPath } from './data-place.ts'
 import { isLocalData } from './local-data.ts'
 import { observeDirectory } from './observe-directory.ts'
 import {
@@ -38,6 +39,7 @@ const operations = {
   removeBelow,
   writeBelow,
   observeDirectory,
+  placeOfPath,
   readConfined,
   isEmptyDirectory,
   isLocalData,

@@ -148,6 +148,8 @@ export interface VolumeHost {
   readonly containers: (signal: AbortSignal) => Promise<readonly MountingContainer[]>
   /** Returns the ID of the container's main process, or 0 if the container is not running. */
   readonly pidOf: (containerId: string, signal: AbortSignal) => Promise<number>
+  /** Stops any container with its own stop signal and grace period. */
+  readonly stop: (containerId: string, signal: AbortSignal) => Promise<void>
   /** Obtains the task's image as `prepare` does. Throws `not-found`. */
   readonly fetchImage: (task: Task, signal: AbortSignal) => Promise<void>
 }
@@ -157,9 +159,18 @@ export interface MountingContainer {
   readonly name: string
   /** Undefined unless the container belongs to a task of this node. */
   readonly taskId: TaskId | undefined
+  /** The service that the container's labels name, or the empty string. */
+  readonly serviceName: string
+  readonly image: string
+  /** The entry point and its arguments. */
+  readonly command: string
   readonly isRunning: boolean
   /** The source of a mount is a volume's name or a host path. */
-  readonly mounts: readonly { readonly source: string; readonly isReadOnly: boolean }[]
+  readonly mounts: readonly {
+    readonly source: string
+    readonly target: string
+    readonly isReadOnly: boolean
+  }[]
 }
 
 /** Manages standalone containers, which users start themselves and attach to overlay networks. */

@@ -26,14 +26,12 @@ import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
-import type { Labels } from '../../core/object/meta.ts'
 import type { Mount } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
 import { formatTaskWait, missingVolumeWait } from '../../core/object/task-wait.ts'
 import type { Observation } from '../../core/object/volume/data-record.ts'
 import type { ListedVolumes } from '../../core/object/volume/listed-volumes.ts'
 import type { Reservation } from '../../core/object/volume/reservation.ts'
-import { cleanPath } from '../../core/object/volume/task-storage.ts'
 import { claimsOf, isDirectoryName, type TaskVolume } from '../../core/object/volume/volume.ts'
 import { createAsyncQueue } from '../../net/base/async-queue.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
@@ -591,11 +589,6 @@ export class VolumeKeeper implements NamedVolumes {
       await memory?.files.disk.syncDirectory(each).catch(() => undefined)
     }
   }
-}
-
-/** Returns the `device` field of a volume with these options. */
-export function boundDevice({ o = '', device }: Labels): Pick<FoundVolume, 'device'> {
-  return device !== undefined && /(^|,)r?bind(,|$)/.test(o) ? { device: cleanPath(device) } : {}
 }
 
 export function mountOf({ spec }: Task, name: string): Pick<NewVolume, 'volume'> {

@@ -432,6 +432,7 @@ export class NodeWorker {
         refusing: () => traffic.failures().refusing,
         whenServing: () => traffic.whenServing(),
       },
+      onWriters: this.#parts.onChange,
       store: (memory) => this.#store.store(memory),
       onStorage: (orders, from) => {
         this.#setDialed('storage', orders.peers ?? [])

@@ -1012,11 +1012,13 @@ export class ClusterNode {
     const { fault } = described
     const { found } = this.#addresses.managers
     const { ids } = this.#worker.unreachable
+    const { secondWriters } = this.#worker.host
     this.#reportedAddresses = found
     const description = {
       ...described.description,
       ...(found.length > 0 && { outsideAddresses: found }),
       ...(ids.length > 0 && { unreachableNodes: ids }),
+      ...(secondWriters.length > 0 && { secondWriters }),
     }
     const { address, managerAddress } = this.identity
     const keys = this.#managerKeys

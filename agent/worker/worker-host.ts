@@ -22,6 +22,7 @@ import type { LocalTask } from '../../core/object/host-access.ts'
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
 import type { RefusingTask } from '../../core/object/port-check.ts'
 import type { FailureCause, Task, TaskReport } from '../../core/object/task.ts'
+import type { SecondWriter } from '../../core/object/volume/second-writer.ts'
 import type { StorageOrders } from '../../core/object/volume/storage-order.ts'
 import type { NodeVolumes } from '../../core/object/volume/volume.ts'
 import { taskWithTimes } from '../../core/store/dated-view.ts'
@@ -45,6 +46,8 @@ import { HealthWatch } from './health-watch.ts'
 import { ListenerWatch } from './listener-watch.ts'
 import { PortWatch } from './port-watch.ts'
 import { RestartRequest } from './restart-request.ts'
+import { WriterGate } from './writer-gate.ts'
+import { WriterWatch } from './writer-watch.ts'
 
 /** The parts of the ingress proxy that the worker uses. */
 export interface IngressPort {
@@ -92,6 +95,8 @@ export interface WorkerHostOptions {
   readonly onEngine: () => void
   /** Called after the running containers have been adopted. */
   readonly onListed?: () => void
+  /** Called when `secondWriters` has changed. */
+  readonly onWriters?: () => void
   readonly onEngineLost: (reason: string) => void
   readonly onFatal: (error: unknown) => void
 }
@@ -117,6 +122,8 @@ export class WorkerHost implements TaskControl {
   readonly #listeners: ListenerWatch
   readonly #ports: PortWatch
   readonly #health: HealthWatch
+  readonly #writers: WriterWatch
+  readonly #gate: WriterGate
   readonly #downloads: DownloadWatch
   /** Tasks whose client connections are being drained. */
   readonly #draining = new Set<TaskId>()
@@ -172,13 +179,24 @@ export class WorkerHost implements TaskControl {
       onProgress: (taskId, download) =>
         this.#dispatch({ type: 'downloadSeen', nowMs: this.#nowMs(), taskId, download }),
     })
+    const { machine, executor, clock, log } = options
+    this.#writers = new WriterWatch({
+      machine,
+      executor,
+      clock,
+      log,
+      signal: this.#closing.signal,
+      onChange: () => options.onWriters?.(),
+      onBug: options.onFatal,
+    })
+    this.#gate = new WriterGate({ machine, executor, clock, watch: this.#writers })
     this.#turn = createTurnLimiter(options.clock, 1)
     this.#networkTurn = createTurnLimiter(options.clock, 1)
   }
 
   /** Watches the executor's events until `close` is called. */
   start(): void {
-    for (const watching of [this.#watch(), this.#watchVolumes()]) {
+    for (const watching of [this.#watch(), this.#watchVolumes(), this.#writers.follow()]) {
       watching.catch((error: unknown) => {
         if (!this.#closing.signal.aborted) this.#options.onFatal(error)
       })
@@ -232,6 +250,7 @@ export class WorkerHost implements TaskControl {
     // Make the usage recorder read the container list again, because containers may have been
     // listed before their tasks were known.
     if (assignments.isComplete) this.#options.usage?.started()
+    if (assignments.isComplete) this.#writers.examineSoon()
   }
 
   /** Returns the status of all tasks, which is sent when a session opens. */
@@ -258,6 +277,13 @@ export class WorkerHost implements TaskControl {
     const request = this.#restarts.get(taskId)
     await request?.outcome()
     return request !== undefined
+  }
+
+  readonly locate: TaskControl['locate'] = (locations, signal) =>
+    this.#gate.locate(locations, signal)
+
+  get secondWriters(): readonly SecondWriter[] {
+    return this.#writers.reports
   }
 
   expectStop(taskId: TaskId, isExpected: boolean): void {
@@ -392,6 +418,8 @@ export class WorkerHost implements TaskControl {
         this.#options.onEngineLost(event.reason)
         return
       case 'exited':
+        // Somebody may already have started the container again.
+        this.#writers.examineSoon()
         this.#options.overlay.ended(event.taskId)
         if (this.#restarts.get(event.taskId)?.claimExit())
           this.#dispatch({ type: 'stoppedForRestart', nowMs, taskId: event.taskId })
@@ -435,6 +463,7 @@ export class WorkerHost implements TaskControl {
       }
       this.#dispatch({ type: 'listed', nowMs: this.#nowMs(), containers })
       this.#options.onListed?.()
+      this.#writers.examineSoon()
       this.#options.usage?.started()
     } catch (error) {
       this.#options.log('warn', 'engine.list-failed', { error: reasonOf(error) })
@@ -466,6 +495,7 @@ export class WorkerHost implements TaskControl {
     const signal = AbortSignal.any([controller.signal, this.#closing.signal])
     const result = await this.#attempt(operation, task, signal)
     this.#running.delete(task.id)
+    this.#gate.leave(task.id)
     this.#restarts.get(task.id)?.finish(result)
     this.#restarts.delete(task.id)
     if (this.#closing.signal.aborted) return
@@ -541,6 +571,11 @@ export class WorkerHost implements TaskControl {
     // The machine may have rebooted since the task was prepared, which removes the bridges.
     await this.#options.overlay.ready(networksOf(task), signal)
     await this.#options.ingress.whenServing?.()
+    await this.#gate.enter(this.#expanded(task), signal, (reason) => {
+      // A task that counts as running cannot wait, so its replacement does.
+      if (options.isAgain) throw new CodedError('conflict', `the task ${reason}`)
+      this.#dispatch({ type: 'waitSeen', nowMs: this.#nowMs(), taskId: task.id, reason })
+    })
     await this.#turn()
     signal.throwIfAborted()
     // The engine would complete a canceled start, and the container would then run unnoticed.

@@ -115,6 +115,7 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   fullDisk: own,
   stallSeconds: own,
   findings: own,
+  secondWriters: own,
   missingAddresses: own,
   floating: own,
   // These fields cause only warnings, and contain no text.

@@ -315,13 +315,20 @@ function dropoutsAfter(
  */
 function troubleTimes(
   { troublesSinceMs: known }: Node,
-  { fullDisk, unreachableNodes, deafPorts = [], findings = [] }: NodeDescription,
+  {
+    fullDisk,
+    unreachableNodes,
+    deafPorts = [],
+    findings = [],
+    secondWriters = [],
+  }: NodeDescription,
   nowMs: number,
 ): Pick<Node, 'troublesSinceMs'> {
   const keys = [
     ...(fullDisk === undefined ? [] : [troubleKeyOf.disk()]),
     ...(unreachableNodes === undefined ? [] : [troubleKeyOf.overlay()]),
     ...deafPorts.map(troubleKeyOf.port),
+    ...secondWriters.map(troubleKeyOf.writer),
     ...findings.filter(({ level }) => level === 'fault').map(troubleKeyOf.finding),
   ]
   if (keys.length === 0) return {}

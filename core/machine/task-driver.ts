@@ -200,7 +200,8 @@ export function nextStep(driver: TaskDriver): NextStep {
   return none
 }
 
-function isCancelable({ operation }: TaskDriver): boolean {
+function isCancelable({ operation, status }: TaskDriver): boolean {
+  if (operation === 'start') return parseTaskWait(status.error) !== undefined
   return operation === 'prepare' || operation === 'restart'
 }
 

@@ -120,7 +120,7 @@ export type WorkerEvent =
       readonly taskId: TaskId
       readonly download: ImageDownload | undefined
     }
-  /** The preparation of a task has begun to wait for something. An empty reason ends the wait. */
+  /** The preparation or start of a task has begun to wait. An empty reason ends the wait. */
   | {
       readonly type: 'waitSeen'
       readonly nowMs: number

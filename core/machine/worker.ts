@@ -176,6 +176,15 @@ export class WorkerMachine {
     return this.#isConnected
   }
 
+  /** Whether a manager has sent all tasks. The tasks on the disk may be incomplete. */
+  get isAssigned(): boolean {
+    return this.#isAssigned
+  }
+
+  get drivers(): ReadonlyMap<TaskId, TaskDriver> {
+    return this.#drivers
+  }
+
   /** Returns all tasks with their local status. */
   tasks(): readonly Task[] {
     return [...this.#drivers.values()].map(({ task, status }) => ({ ...task, status }))

@@ -9,6 +9,7 @@ import type { Labels, Meta } from './meta.ts'
 import type { UnansweredTask } from './port-check.ts'
 import type { ExecutableReport } from './upgrade.ts'
 import type { DataReport } from './volume/data-report.ts'
+import type { SecondWriter } from './volume/second-writer.ts'
 
 export type NodeRole = 'worker' | 'manager'
 export type NodeAvailability = 'active' | 'pause' | 'drain'
@@ -169,6 +170,7 @@ export interface Finding {
 export const troubleKeyOf = {
   disk: (): string => 'disk',
   overlay: (): string => 'overlay',
+  writer: ({ name }: SecondWriter): string => `writer:${name}`,
   port: ({ port, protocol }: UnavailablePort): string => `port:${port}/${protocol}`,
   finding: ({ text }: Finding): string => {
     const bug = parseBug(text)
@@ -226,6 +228,8 @@ export interface NodeDescription {
   readonly outsideAddresses?: readonly OutsideAddress[]
   /** The nodes on this node's overlay networks that are up, but do not respond on any path. */
   readonly unreachableNodes?: readonly NodeId[]
+  /** The containers that run where only a task should. Absent if there are none. */
+  readonly secondWriters?: readonly SecondWriter[]
   /** The published ports on which the node cannot listen. Absent if there are none. */
   readonly deafPorts?: readonly UnavailablePort[]
   /** The tasks, on any node, that do not answer this node's proxy. Absent if there are none. */

@@ -90,9 +90,9 @@ function isTwin(
   b: ServiceSpec,
   { name, directory }: { readonly name: string; readonly directory: string },
 ): boolean {
-  const placeOf = ({ name, labels, task }: ServiceSpec): unknown => [
-    name.slice(labels[namespaceLabel]?.length),
-    task.placement?.constraints ?? [],
+  const placeOf = (spec: ServiceSpec): unknown => [
+    serviceKeyOf(spec),
+    spec.task.placement?.constraints ?? [],
   ]
   if (!equal(placeOf(a), placeOf(b)) || !isSameProgram(a, b)) return false
   const { mounts = [], env } = a.task.container
@@ -102,17 +102,24 @@ function isTwin(
   return (directory.length > 1 && isWithin(name, directory)) || equal(env, b.task.container.env)
 }
 
+/** Returns what follows the stack's name in the name of a service, such as "_db". */
+export function serviceKeyOf({ name, labels }: Pick<ServiceSpec, 'name' | 'labels'>): string {
+  return name.slice(labels[namespaceLabel]?.length)
+}
+
 /** Returns the node's paths that stand for paths inside the service's project directory. */
-export const projectSources = memoized(({ labels }: ServiceSpec): readonly string[] => {
-  const { paths } = parseHostPaths(labels[hostPathsLabel])
-  return Object.entries(paths).flatMap(([name, source]) =>
-    /^(\.\.|~)(\/|$)/.test(name) ? [] : source,
-  )
-})
+export const projectSources = memoized(
+  ({ labels }: Pick<ServiceSpec, 'labels'>): readonly string[] => {
+    const { paths } = parseHostPaths(labels[hostPathsLabel])
+    return Object.entries(paths).flatMap(([name, source]) =>
+      /^(\.\.|~)(\/|$)/.test(name) ? [] : source,
+    )
+  },
+)
 
 /** Reports whether two specs run the same command of the same image, in any version. */
-export function isSameProgram(a: ServiceSpec, b: ServiceSpec): boolean {
-  const programOf = ({ task: { container } }: ServiceSpec): unknown => {
+export function isSameProgram(a: Pick<ServiceSpec, 'task'>, b: Pick<ServiceSpec, 'task'>): boolean {
+  const programOf = ({ task: { container } }: Pick<ServiceSpec, 'task'>): unknown => {
     const image = parseImage(container.image)
     const name = image === undefined ? undefined : imageName(image)
     return [name, container.command ?? [], container.args ?? []]

@@ -44,6 +44,7 @@ import { findGroupConditions } from './volume/group-conditions.ts'
 import { findStateBackupConditions } from './volume/state-backup-conditions.ts'
 import { findStorageConditions } from './volume/storage-conditions.ts'
 import { findVolumeConditions } from './volume/volume-conditions.ts'
+import { findWriterConditions } from './volume/writer-conditions.ts'
 import { asSentence } from './wording.ts'
 
 interface Finder {
@@ -92,6 +93,7 @@ const finders: readonly Finder[] = [
     kinds: ['volume-data', 'volume-set-aside'],
     find: findDataConditions,
   },
+  { area: 'second writers', kinds: ['second-writer'], find: findWriterConditions },
   { area: 'host names', kinds: ['host', 'certificate'], find: findHostConditions },
   { area: 'certificate authorities', kinds: ['authority'], find: findAuthorityConditions },
   { area: 'the upgrade', kinds: ['upgrade'], find: findUpgradeConditions },

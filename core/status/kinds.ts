@@ -216,6 +216,15 @@ export const conditionKinds = {
     summary: 'the data of a volume is missing or was replaced',
     alert: { delayMs: minuteMs, over: 'is available again', was: 'was missing or replaced' },
   },
+  /** A container runs beside a task, or in its place, although Skep has not asked for that. */
+  'second-writer': {
+    summary: 'a service has a second writer or a stray container',
+    alert: {
+      delayMs: 0,
+      over: 'no longer reports an extra container',
+      was: 'had an extra container',
+    },
+  },
   /** A volume has too few current copies, or cannot fail over. */
   'volume-copy': {
     summary: 'a volume lacks a current copy',

@@ -99,7 +99,10 @@ export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string
     return undefined
   const isWaiting = status.state === 'pending' || (status.state === 'ready' && hold !== undefined)
   const type = parseTaskWait(status.error)?.type
-  return isWaiting || type === 'owner' || type === 'missing-volume' ? status.error : undefined
+  const isOfNode = type === 'owner' || type === 'missing-volume' || type === 'removal'
+  return isWaiting || isOfNode || (type === 'stop' && status.state === 'starting')
+    ? status.error
+    : undefined
 }
 
 /** Reports whether the wait is for a node, a volume, or another task or service of the cluster. */

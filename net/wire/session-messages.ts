@@ -107,6 +107,7 @@ import {
 import { readDataReport } from './data-messages.ts'
 import { readPortCheck, unansweredTasks } from './port-report.ts'
 import { readEpoch } from './raft-messages.ts'
+import { secondWriters } from './second-writers.ts'
 
 /** The size limit of a member table, including its signature. */
 export const signedTableBytesMax = 8 * 1024 * 1024
@@ -413,6 +414,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   listenPort: optional(portNumber),
   outsideAddresses: optional(readOutsideAddresses),
   unreachableNodes: optional(list(id<NodeId>, unreachableNodesMax, 'node')),
+  secondWriters: optional(secondWriters),
   deafPorts: optional(list(unavailablePort, unavailablePortsMax)),
   unansweredTasks: optional(unansweredTasks),
   missingAddresses: optional(ipAddresses(missingAddressesMax)),

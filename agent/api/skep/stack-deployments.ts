@@ -32,11 +32,11 @@ import type { PlanRefusal, StackPlan } from '../../../core/stack/steps.ts'
 import type { View } from '../../../core/store/view.ts'
 import { systemClock } from '../../base/clock.ts'
 import { type ClusterRequestContext, stackOf, stackParam, unscoped } from '../cluster-context.ts'
-import { checkComposeWriters } from '../compose-writers.ts'
 import { mapPaced } from '../http/paced.ts'
 import { readBodyJson, readJson, sendJson } from '../http/request-context.ts'
 import { imageVolumeWarnings } from '../image-volume-warnings.ts'
 import { checkNetworkNames } from '../networks.ts'
+import { checkNodeWriters } from '../node-writers.ts'
 import { imageIdOf, inspectLocalImage } from '../proxy/digest.ts'
 import { checkSpecs } from './placement.ts'
 import { rehearse, submitRevision, withContentRefusal } from './submit-revision.ts'
@@ -230,12 +230,17 @@ function filesOf(view: View, stack: string): readonly (Secret | Config)[] {
 /** Checks the plan against the networks and containers that only the nodes' engines know. */
 async function checkEngines(call: ClusterRequestContext, { steps }: StackPlan): Promise<void> {
   const services = steps.filter((step) => step.type === 'service').filter(isChangingStep)
-  await checkComposeWriters(
+  const listed = steps.flatMap((step) => {
+    if (step.type === 'service') return step.wanted.spec.name
+    return step.type === 'remove' ? step.service.spec.name : []
+  })
+  await checkNodeWriters(
     call,
     services.map(({ wanted, before }) => ({
       spec: wanted.spec,
       ...defined({ before: before?.spec }),
     })),
+    new Set(listed),
   )
   const networks = steps.flatMap((step) =>
     step.type === 'network' && step.action === 'create' ? step.spec.name : [],

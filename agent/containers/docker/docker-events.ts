@@ -28,7 +28,12 @@ export type EngineEvent =
       readonly exitCode: number
     }
   | { readonly type: 'destroyed'; readonly taskId: TaskId; readonly containerId: string }
-  | { readonly type: 'health'; readonly taskId: TaskId; readonly health: ContainerHealth }
+  | {
+      readonly type: 'health'
+      readonly taskId: TaskId
+      readonly containerId: string
+      readonly health: ContainerHealth
+    }
   | { readonly type: 'lost'; readonly reason: string }
   | { readonly type: 'connected' }
 
@@ -135,7 +140,7 @@ export class EngineEvents {
       this.#emit({ type: 'destroyed', taskId, containerId })
     } else if (action.startsWith('health_status')) {
       const health = parseHealth(action.slice('health_status:'.length).trim())
-      this.#emit({ type: 'health', taskId, health })
+      this.#emit({ type: 'health', taskId, containerId, health })
     }
   }
 

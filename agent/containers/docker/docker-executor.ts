@@ -208,6 +208,7 @@ class DockerExecutor {
         keeper: this.#volumes,
         containers: (signal) => listMounting(this.#client, this.#options.nodeId, signal),
         pidOf: async (id, signal) => (await this.#inspect(id, signal))?.started.container.pid ?? 0,
+        stop: (id, signal) => this.#stopContainer(id, signal),
         fetchImage: (task, signal) => this.#fetchImage(task, signal),
       }),
       reclaimFrom: (finished) => {
@@ -472,12 +473,17 @@ class DockerExecutor {
     const found = await this.#list(signal)
     const running = found.filter(({ state }) => state === 'running')
     for (const { containerId } of running) this.#record.noteExit(containerId, true)
-    // Without a timeout in the request, Docker uses the container's own grace period.
-    const stop = (id: string): Promise<unknown> =>
-      this.#client.slowCall({ method: 'POST', path: `/containers/${id}/stop` }, signal)
     await order(
-      running.map(({ taskId, containerId }) => ({ taskId, stop: () => stop(containerId) })),
+      running.map(({ taskId, containerId }) => ({
+        taskId,
+        stop: () => this.#stopContainer(containerId, signal),
+      })),
     )
+  }
+
+  /** Without a timeout in the request, Docker uses the container's own grace period. */
+  async #stopContainer(id: string, signal: AbortSignal): Promise<void> {
+    await this.#client.slowCall({ method: 'POST', path: `/containers/${id}/stop` }, signal)
   }
 
   async #remove(taskId: TaskId, signal: AbortSignal, task?: Task | 'unknown'): Promise<void> {
@@ -559,7 +565,10 @@ class DockerExecutor {
       summary: { type: 'connected' },
     })
     const stop = this.#events.listen((event) => {
+      if ('taskId' in event && this.#isCopy(event.taskId, event.containerId)) return
       if (event.type === 'died') queue.push(this.#exitedEvent(event.taskId, event, signal))
+      else if (event.type === 'health')
+        queue.push({ type: 'health', taskId: event.taskId, health: event.health })
       else if (event.type !== 'destroyed') queue.push(event)
     })
     try {
@@ -567,6 +576,11 @@ class DockerExecutor {
     } finally {
       stop()
     }
+  }
+
+  /** Reports whether a container only has the labels of the task's container. */
+  #isCopy(taskId: TaskId, containerId: string): boolean {
+    return (this.#containerIds.get(taskId) ?? containerId) !== containerId
   }
 
   async #exitedEvent(
@@ -614,13 +628,16 @@ class DockerExecutor {
     )
     const found = all.filter((container) => container !== undefined)
     this.#containerIds.clear()
+    // Docker lists the newest container first, so the original prevails over its copies.
     for (const container of found) this.#containerIds.set(container.taskId, container.id)
     const endedIds = found.filter(({ state }) => state === 'ended').map(({ id }) => id)
     this.#record.noteList(run, endedIds)
     const alive = found.filter(({ state }) => state !== 'ended')
     await this.#options.files?.sweep(new Set(alive.map((container) => container.taskId)))
     return found
-      .filter((container) => container.taskId !== '')
+      .filter(
+        (container) => container.taskId !== '' && !this.#isCopy(container.taskId, container.id),
+      )
       .map((container) => ({
         ...container,
         exit: this.#record.explain(container.id, container.exit),
@@ -657,7 +674,7 @@ class DockerExecutor {
     const known = this.#containerIds.get(taskId)
     if (known !== undefined) return known
     const labels = [`${taskLabel}=${taskId}`, `${nodeLabel}=${this.#options.nodeId}`]
-    const [id] = await this.#find(labels, signal)
+    const id = (await this.#find(labels, signal)).at(-1)
     if (id === undefined) throw missing(taskId)
     this.#containerIds.set(taskId, id)
     return id

@@ -4,11 +4,16 @@ import { dirname } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { list as array, record, text, texts } from '../../../core/base/loose-json.ts'
-import { isRemoteVolume, ownLabelOf, unnamedPattern } from '../../../core/object/volume/volume.ts'
+import {
+  boundDevice,
+  isRemoteVolume,
+  ownLabelOf,
+  unnamedPattern,
+} from '../../../core/object/volume/volume.ts'
 import type { MountingContainer } from '../executor.ts'
 import { parseJsonLines } from '../json-lines.ts'
-import { nodeLabel, taskLabel } from '../labels.ts'
-import { boundDevice, type FoundVolume, type VolumeSource } from '../volume-keeper.ts'
+import { nodeLabel, serviceNameLabel, taskLabel } from '../labels.ts'
+import type { FoundVolume, VolumeSource } from '../volume-keeper.ts'
 import type { DockerClient } from './docker-client.ts'
 
 export function dockerVolumes(client: DockerClient): VolumeSource {
@@ -63,16 +68,23 @@ export async function listMounting(
 ): Promise<readonly MountingContainer[]> {
   const request = { method: 'GET', path: '/containers/json', query: { all: true } } as const
   return array(await client.call(request, signal)).map((value) => {
-    const { Id, Names, State, Labels, Mounts } = record(value)
+    const { Id, Names, State, Labels, Mounts, Image, Command } = record(value)
     const labels = texts(Labels)
     return {
       id: text(Id),
       name: text(array(Names)[0]).slice(1),
       taskId: labels[nodeLabel] === nodeId ? asId<TaskId>(labels[taskLabel] ?? '') : undefined,
+      serviceName: labels[serviceNameLabel] ?? '',
+      image: text(Image),
+      command: text(Command),
       isRunning: ['running', 'paused', 'restarting'].includes(text(State)),
       mounts: array(Mounts)
         .map(record)
-        .map(({ Name, Source, RW }) => ({ source: text(Name) || text(Source), isReadOnly: !RW })),
+        .map(({ Name, Source, Destination, RW }) => ({
+          source: text(Name) || text(Source),
+          target: text(Destination),
+          isReadOnly: !RW,
+        })),
     }
   })
 }

@@ -41,7 +41,7 @@ import type {
   Started,
   StartOptions,
 } from '../executor.ts'
-import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
+import { joinedLabel, nodeLabel, serviceNameLabel, taskLabel } from '../labels.ts'
 import { findNestedVolumes, makeNestedDirectories } from '../nested-volumes.ts'
 import { ReplicaVolumes } from '../replica-volumes.ts'
 import { createStartGate, type StartGate } from '../start-gate.ts'
@@ -135,7 +135,7 @@ class EmbeddedExecutor {
       health: async (id) => this.#existingOf(this.#containerOf(id)),
       list: () => this.#list(),
       logs: (id, logOptions, signal) => this.#logs(id, logOptions, signal),
-      watch: (signal) => watch(runtime, signal),
+      watch: (signal) => watch(runtime, (each) => this.#isOfTask(each), signal),
       ensureNetwork: async (plan) => networks.ensure(networkOf(plan)),
       removeNetwork: async (id: NetworkId) => {
         // A task's container that has not been started does not need the network. The worker sets
@@ -156,6 +156,8 @@ class EmbeddedExecutor {
         keeper: this.#volumes,
         containers: async () => containers.list().map((each) => this.#mountingOf(each)),
         pidOf: async (id) => containers.find(id)?.state.pid ?? 0,
+        stop: (id, signal) =>
+          containers.stop(id, { graceMs: containers.mustFind(id).config.stopGraceMs, signal }),
         fetchImage: async (task, signal) => void (await runtime.images.ensure(task, signal)),
       }),
       hide: (isHiding) => containers.hide(isHiding),
@@ -261,7 +263,7 @@ class EmbeddedExecutor {
       .list()
       .filter(({ config }) => config.labels[nodeLabel] === nodeId)
     const found = await Promise.all(
-      own.filter((each) => taskOf(each) !== '').map((each) => this.#existingOf(each)),
+      own.filter((each) => this.#isOfTask(each)).map((each) => this.#existingOf(each)),
     )
     const alive = found.filter(({ state }) => state !== 'ended')
     await files?.sweep(new Set(alive.map(({ taskId }) => taskId)))
@@ -277,9 +279,18 @@ class EmbeddedExecutor {
     for await (const entry of containers.logs(this.#mustFind(id), options, signal)) yield [entry]
   }
 
+  /** Reports whether the container belongs to a task, and is not only a copy with the same labels. */
+  #isOfTask(container: Container): boolean {
+    const [taskId, { id }] = [taskOf(container), container.config]
+    return taskId !== '' && (this.#find(taskId)?.config.id ?? id) === id
+  }
+
   #find(id: TaskId): Container | undefined {
     const { runtime, nodeId } = this.#options
-    return runtime.containers.ofTask(id).find(({ config }) => config.labels[nodeLabel] === nodeId)
+    return runtime.containers
+      .ofTask(id)
+      .filter(({ config }) => config.labels[nodeLabel] === nodeId)
+      .sort((a, b) => a.config.createdAtMs - b.config.createdAtMs)[0]
   }
 
   /** Returns the ID of the task's container. Throws `not-found`. */
@@ -313,16 +324,19 @@ class EmbeddedExecutor {
   }
 
   #mountingOf(container: Container): MountingContainer {
-    const { id, name, labels, mounts } = container.config
+    const { id, name, labels, mounts, image, entrypoint, command } = container.config
     return {
       id,
       name,
       taskId: labels[nodeLabel] === this.#options.nodeId ? taskOf(container) : undefined,
+      serviceName: labels[serviceNameLabel] ?? '',
+      image: image.reference,
+      command: [...entrypoint, ...command].join(' '),
       isRunning: container.state.status === 'running',
       mounts: mounts.flatMap((mount) => {
         if (mount.type === 'tmpfs') return []
         const source = mount.type === 'bind' ? mount.source : mount.name
-        return { source, isReadOnly: mount.isReadOnly }
+        return { source, target: mount.target, isReadOnly: mount.isReadOnly }
       }),
     }
   }
@@ -379,7 +393,11 @@ function describeNode(
 }
 
 /** Yields container exits and health changes until the signal aborts. */
-async function* watch(runtime: Runtime, signal: AbortSignal): AsyncIterable<ExecutorEvent> {
+async function* watch(
+  runtime: Runtime,
+  isOfTask: (container: Container) => boolean,
+  signal: AbortSignal,
+): AsyncIterable<ExecutorEvent> {
   const connected: ExecutorEvent = { type: 'connected' }
   const queue = createAsyncQueue<ExecutorEvent>({
     signal,
@@ -389,12 +407,12 @@ async function* watch(runtime: Runtime, signal: AbortSignal): AsyncIterable<Exec
   })
   const stopContainers = runtime.containers.listen(({ type, container }) => {
     const taskId = taskOf(container)
-    if (type === 'ended' && taskId !== '')
+    if (type === 'ended' && isOfTask(container))
       queue.push({ type: 'exited', taskId, exit: exitOf(container.state) })
   })
   const stopHealth = runtime.onHealth((container, health) => {
     const taskId = taskOf(container)
-    if (taskId !== '') queue.push({ type: 'health', taskId, health })
+    if (isOfTask(container)) queue.push({ type: 'health', taskId, health })
   })
   try {
     yield* queue

@@ -1,10 +1,10 @@
 // Gives agent/containers/volume-keeper.ts access to the named volumes of the embedded runtime.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { isRemoteVolume, ownLabelOf } from '../../../core/object/volume/volume.ts'
+import { boundDevice, isRemoteVolume, ownLabelOf } from '../../../core/object/volume/volume.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import type { Clock } from '../../base/clock.ts'
-import { boundDevice, type FoundVolume, type VolumeSource } from '../volume-keeper.ts'
+import type { FoundVolume, VolumeSource } from '../volume-keeper.ts'
 import { hasOptions } from './drivers/volume-options.ts'
 import type { Runtime } from './runtime.ts'
 

@@ -206,6 +206,11 @@ export function isNodeVolume({ type, source = '', volume }: Mount): boolean {
   return !isRemoteVolume({ driver: name || 'local', options })
 }
 
+/** Returns the host directory to which these options bind a volume, if any. */
+export function boundDevice({ o = '', device }: Labels): { readonly device?: string } {
+  return device !== undefined && /(^|,)r?bind(,|$)/.test(o) ? { device: cleanPath(device) } : {}
+}
+
 /** Matches network file systems and in-memory file systems. */
 const remoteTypes = /^(fuse\.)?(nfs|cifs|smb|ceph|glusterfs|sshfs|9p|tmpfs|ramfs)/
 

@@ -125,9 +125,15 @@ function makeExecutor(): Executor {
       wasFrozen: () => false,
       freezer: { takeTurn: async () => () => undefined },
     },
-    volumeHost: () => {
-      throw new Error('a simulated worker has no volumes')
-    },
+    volumeHost: () => ({
+      get keeper(): never {
+        throw new Error('a simulated worker has no volumes')
+      },
+      containers: async () => [],
+      pidOf: async () => 0,
+      stop: async () => {},
+      fetchImage: async () => {},
+    }),
     watch: async function* (signal): AsyncGenerator<ExecutorEvent> {
       yield { type: 'connected' }
       await new Promise((resolve) => signal.addEventListener('abort', resolve))

@@ -77,6 +77,64 @@ t.test(
   },
 )
 
+/** Returns a worker that has adopted the running container of a task. */
+function workerWithTask(): { readonly machine: WorkerMachine; readonly task: Task } {
+  const { task } = runningTask()
+  const machine = new WorkerMachine()
+  machine.step(assign([task]))
+  machine.step({ type: 'listed', nowMs: 11, containers: new Map([[task.id, container]]) })
+  return { machine, task }
+}
+
+t.test(
+  "a client's restart keeps the task, even if the containers are listed meanwhile",
+  async (t) => {
+    const { machine, task } = workerWithTask()
+    const at = { nowMs: 12, taskId: task.id }
+    t.match(machine.step({ type: 'restartRequested', ...at }), [{ operation: 'restart' }])
+    t.same(machine.step({ type: 'restartRequested', ...at }), [], 'restarts do not overlap')
+    machine.step({ type: 'stoppedForRestart', ...at })
+    const exit = { exitCode: 0, isOomKilled: false }
+    const ended: ContainerFacts = { state: 'ended', health: 'none', exit }
+    machine.step({ type: 'listed', nowMs: 12, containers: new Map([[task.id, ended]]) })
+    const again = { id: 'c1', pid: 8, exitCode: 0 }
+    const started = { ...present(container.started, 'a start'), container: again }
+    machine.step({ type: 'operationEnded', ...at, result: { type: 'started', started } })
+    t.has(machine.reports(), [{ status: { state: 'running', container: again } }])
+  },
+)
+
+t.test('a failed or canceled restart ends the task only after a stop', async (t) => {
+  for (const isCanceled of [false, true]) {
+    const { machine, task } = workerWithTask()
+    const at = { nowMs: 12, taskId: task.id }
+    machine.step({ type: 'restartRequested', ...at })
+    const effects = machine.step(
+      assign([{ ...task, desiredState: isCanceled ? 'shutdown' : 'running' }]),
+    )
+    t.equal(
+      effects.some(({ type }) => type === 'cancel'),
+      isCanceled,
+    )
+    const result = { type: 'failed', message: 'no start', isEngineLost: false } as const
+    t.has(machine.step({ type: 'operationEnded', ...at, result }), [{ operation: 'stop' }])
+    machine.step({ type: 'operationEnded', ...at, result: { type: 'stopped' } })
+    const status = isCanceled ? { state: 'shutdown' } : { state: 'failed', cause: 'machine' }
+    t.has(machine.reports(), [{ status }])
+  }
+})
+
+t.test("a client's stop is an interruption, except for a job", async (t) => {
+  for (const job of [{}, { jobIteration: 0 }]) {
+    const { machine, task } = workerWithTask()
+    const at = { nowMs: 12, taskId: task.id }
+    machine.step(assign([{ ...task, ...job }]))
+    machine.step({ type: 'stopExpected', ...at, isExpected: true })
+    machine.step({ type: 'exited', ...at, exit: { exitCode: 143, isOomKilled: false } })
+    t.equal(machine.reports()[0]?.status.cause, 'jobIteration' in job ? undefined : 'machine')
+  }
+})
+
 t.test('a running container is stopped even if its task is recorded as stopped', async (t) => {
   const { task, memory } = runningTask()
   const machine = new WorkerMachine()

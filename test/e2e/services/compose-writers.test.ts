@@ -95,6 +95,13 @@ await t.test('deliberate sharing, readers and other nodes are accepted', async (
   t.match(await create('shop', '/srv/shop/pg', { node: 'n1' }), created)
 })
 
+await t.test("a project's directory is refused after it has been renamed", async (t) => {
+  const { host } = n2.agent
+  await host.run(['mv', '/srv/shop', '/srv/market'])
+  t.match(await create('market', '/srv/market/pg'), refused)
+  await host.run(['mv', '/srv/market', '/srv/shop'])
+})
+
 await t.test('an update is refused only if it begins to write', async (t) => {
   const labels = { 'skep.volume.shared': 'true' }
   t.match(await create('shop', 'shop_data', { labels, name: 'db' }), created)

@@ -3,7 +3,7 @@
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import t, { type Test } from 'tap'
-import { record } from '../../../core/base/loose-json.ts'
+import { record, text } from '../../../core/base/loose-json.ts'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
@@ -89,7 +89,9 @@ await onBoth("requests on the agent's socket leave one writer", async (t, agent)
   const first = await soleWriter(agent, stack)
   await serves('x')
 
-  t.has(await docker({ host: agent.url }, 'restart', '--signal', 'NONE', name), { code: 1 })
+  // Docker 20.10 ignores the signal.
+  if (agent === n2)
+    t.has(await docker({ host: agent.url }, 'restart', '--signal', 'NONE', name), { code: 1 })
   await must(agent, 'restart', name)
   await serves('xx')
   t.same(await writers(agent, stack), [first], 'a restart keeps the container')
@@ -118,3 +120,135 @@ await onBoth("requests on the agent's socket leave one writer", async (t, agent)
   const states = await agent.mustCli('service', 'ps', '--format={{.CurrentState}}', `${stack}_db`)
   t.equal(states.match(/Failed/g)?.length, 1, 'only the kill counts as a failure')
 })
+
+function awaitStatus(pattern: RegExp): Promise<unknown> {
+  return waitFor({ what: `the status ${pattern}`, timeoutMs }, async () => {
+    const { stdout } = await n1.cli('status')
+    if (!pattern.test(stdout.replaceAll(/\s+/g, ' '))) throw new Error(stdout)
+    return true
+  })
+}
+
+async function shell({ host }: Agent, line: string): Promise<void> {
+  const { code, stderr } = await host.run(['sh', '-ec', `cd /srv; ${line}`])
+  if (code !== 0) throw new Error(stderr)
+}
+
+const database = { restart: 'always', volumes: ['./pg:/pg'] }
+
+await onBoth("a project's directory is recognized under other names", async (t, agent) => {
+  const [books = '', ledger = '', link = '', bound = '', tv = ''] = [
+    'books',
+    'ledger',
+    'link',
+    'bound',
+    'tv',
+  ].map((name) => `${name}-${agent.host.name}`)
+  writeProject(agent, books, database)
+  await shell(agent, `mkdir ${books}/pg; touch ${books}/pg/row`)
+  t.has(await deploy(agent, books), { code: 0 })
+  const old = await soleWriter(agent, books)
+  const refused = { code: 1, stderr: new RegExp(`second writer.*agent stack rm ${books}`) }
+
+  writeProject(agent, link, database)
+  await shell(
+    agent,
+    `ln -s ../${books}/pg ${link}/pg; mkdir ${bound}; mount --bind ${books} ${bound}`,
+  )
+  t.match(await deploy(agent, link), refused, 'a symbolic link')
+  t.match(await deploy(agent, bound), refused, 'a bind mount')
+  await shell(agent, `umount ${bound}; mv ${books} ${ledger}`)
+  t.match(await deploy(agent, ledger), refused, 'a renamed directory')
+
+  const other = agent === n1 ? n2 : n1
+  const placement = { constraints: [`node.hostname==${agent.host.name}`] }
+  const pg = { driver_opts: { type: 'none', o: 'bind', device: `/srv/${ledger}/pg` } }
+  writeProject(other, bound, { volumes: ['pg:/pg'], deploy: { placement } }, { volumes: { pg } })
+  t.match(await deploy(other, bound), refused, 'a bound volume, through the other manager')
+  writeProject(agent, ledger, {}, { services: { renamed: { ...database, image, command } } })
+  t.match(await deploy(agent, ledger, books), { code: 1, stderr: /second writer.*--prune/ })
+
+  writeProject(agent, tv, { command: [...command, 'tv'], volumes: [`/srv/${ledger}/pg:/media`] })
+  writeProject(agent, bound, {
+    volumes: [`/srv/${ledger}/pg:/pg`],
+    labels: { 'skep.volume.shared': 'true' },
+  })
+  for (const stack of [tv, bound])
+    t.has(await deploy(agent, stack), { code: 0 }, 'intended sharing')
+  for (const stack of [tv, bound]) await soleWriter(agent, stack)
+  await agent.mustCli('stack', 'rm', tv, bound)
+
+  writeProject(agent, ledger, database)
+  t.has(await deploy(agent, ledger, books), { code: 0 }, 'the remedy')
+  t.equal(await must(agent, 'exec', await soleWriter(agent, books, old), 'ls', '/pg'), 'row')
+})
+
+await onBoth('of two simultaneous starts on one directory, one waits', async (t, agent) => {
+  const stacks = ['a', 'b'].map((name) => `${name}-${agent.host.name}`)
+  for (const stack of stacks) {
+    writeProject(agent, stack, database)
+    await shell(agent, `mkdir ${stack}/pg`)
+    t.has(await deploy(agent, stack), { code: 0 })
+  }
+  const old = await Promise.all(stacks.map((stack) => soleWriter(agent, stack)))
+  await shell(
+    agent,
+    `mv ${stacks[1]}/pg ${stacks[1]}/old; ln -s ../${stacks[0]}/pg ${stacks[1]}/pg`,
+  )
+  await must(agent, 'kill', ...old)
+  await awaitStatus(new RegExp(`[ab]-${agent.host.name}_db to be removed`))
+  const running = await waitFor({ what: 'the first start', timeoutMs }, async () => {
+    const all = await Promise.all(stacks.map((stack) => writers(agent, stack)))
+    return all.flat().length > 0 ? all : undefined
+  })
+  t.equal(running.flat().length, 1)
+  const [first = '', second = ''] = running[0]?.length === 1 ? stacks : stacks.toReversed()
+  await agent.mustCli('service', 'scale', '--detach', `${second}_db=0`)
+  await waitFor({ what: 'the end of the waiting task', timeoutMs }, async () => {
+    return !(await agent.mustCli('service', 'ps', `${second}_db`)).includes('Starting')
+  })
+  await agent.mustCli('stack', 'rm', first)
+  await agent.mustCli('service', 'scale', '--detach', `${second}_db=1`)
+  await soleWriter(agent, second)
+})
+
+await t.test(
+  "a container from Docker's own socket is reported, and stopped if that is safe",
+  async (t) => {
+    const live = await soleWriter(n1, 'hub1')
+    const labels = await must(engine, 'inspect', '--format', '{{json .Config.Labels}}', live)
+    const flags = Object.entries(record(JSON.parse(labels))).map(
+      ([key, value]) => `--label=${key}=${value}`,
+    )
+    const run = (name: string, ...rest: readonly string[]): Promise<string> =>
+      must(
+        engine,
+        'run',
+        '--detach',
+        '--network=none',
+        '--volume=hub1_d:/d',
+        '--name',
+        name,
+        ...rest,
+      )
+    await run('archiver', image, 'sleep', '1d')
+    await run('rival', image, ...command)
+    await run('copy', ...flags, image, ...command)
+    await awaitStatus(/container rival runs the same program/)
+    await awaitStatus(/container copy was started outside Skep/)
+    t.notMatch((await n1.cli('status')).stdout, 'archiver')
+    t.equal(await soleWriter(n1, 'hub1'), live, "the copy's exit does not end the task")
+    t.equal(await must(engine, 'inspect', '--format', '{{.State.Running}}', 'rival'), 'true')
+    await must(engine, 'rm', '--force', 'archiver', 'rival', 'copy')
+    await awaitStatus(/^(?!.*second writer)/)
+
+    const { body } = await recreate(engine, await soleWriter(n1, 'books-n1'))
+    const copy = text(record(JSON.parse(body))['Id'])
+    await must(engine, 'start', copy)
+    await must(engine, 'wait', copy)
+    await soleWriter(n1, 'books-n1')
+    // Docker's restart fails if the replacement has already taken the address.
+    await docker({ host: engine.url }, 'restart', live)
+    await soleWriter(n1, 'hub1')
+  },
+)

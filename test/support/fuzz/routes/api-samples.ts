@@ -188,6 +188,7 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   'GET /skep/services/{id}/requests': service,
   'GET /skep/services/{id}/access-log': { ...service, query: period, isStream: true },
   'POST /skep/paths/check': { body: { Paths: [projectData] } },
+  'POST /skep/paths/locate': { body: { Locations: [projectData] } },
   'POST /skep/paths/find': {
     body: { Paths: [projectData], Services },
   },
