@@ -1,6 +1,7 @@
 // Finds out which running containers write to which directories, on both runtimes.
 
 import { join } from 'node:path'
+import type { ContainerStatus } from '../../core/object/task.ts'
 import { cleanPath, isSystemPath } from '../../core/object/volume/task-storage.ts'
 import { isDirectoryName, unnamedPattern } from '../../core/object/volume/volume.ts'
 import { mountedPlaces } from '../base/data-place.ts'
@@ -32,17 +33,22 @@ export interface DataWriter {
 const lookMsMax = 20_000
 
 /**
- * Lists the running containers that have a task's labels or write to data. `pids` holds the processes
- * that are already known. The others are inspected, because Docker's list can lag behind an exit.
+ * Lists the running containers that have a task's labels or write to data. The processes of the
+ * `live` tasks are known. The others are inspected, because Docker's list can lag behind an exit.
  */
 export async function listWriting(
   host: VolumeHost,
-  pids: () => ReadonlyMap<string, number>,
+  {
+    all,
+    live,
+  }: {
+    readonly all: readonly MountingContainer[]
+    readonly live: readonly { readonly container: ContainerStatus }[]
+  },
   signal: AbortSignal,
 ): Promise<readonly WritingContainer[]> {
   const found: WritingContainer[] = []
-  const all = await host.containers(signal)
-  const known = pids()
+  const known = new Map(live.map(({ container }) => [container.id, container.pid]))
   for (const container of all) {
     const mounts = container.mounts
       .map((each) =>

@@ -4,6 +4,7 @@
 // with the tasks that entered earlier, and with a list of containers that is made after its entry. Of two
 // simultaneous starts, the later one therefore always sees the earlier one, and no lock is needed.
 
+import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { isStray, mayBeRival, rivalWait, strayWait } from '../../core/machine/second-writers.ts'
 import type { TaskDriver } from '../../core/machine/task-driver.ts'
@@ -15,6 +16,7 @@ import { writtenData } from '../../core/spec/writers.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import {
   type LocatedData,
+  listWriting,
   locateData,
   placeOf,
   type WritingContainer,
@@ -49,7 +51,7 @@ export class WriterGate {
     for (let hasWaited = false; ; hasWaited = true) {
       const [earlier, change] = [[...this.#entered.values()], watch.nextChange]
       this.#entered.set(task.id, task)
-      const containers = await untilAborted(watch.examine(), signal)
+      const containers = await untilAborted(watch.examine().catch(blameEngine), signal)
       const wait =
         this.#findStray(task, containers) ??
         (await this.#findRunning(task, containers, signal)) ??
@@ -67,11 +69,13 @@ export class WriterGate {
 
   /** Implements `TaskControl.locate`. */
   async locate(locations: readonly string[], signal: AbortSignal): Promise<readonly LocatedData[]> {
-    const { watch, executor } = this.#options
-    const containers = await untilAborted(watch.examine(), signal)
+    const { machine, executor } = this.#options
+    const host = executor.volumeHost()
+    const all = await host.containers(signal)
+    const containers = await listWriting(host, { all, live: machine.running() }, signal)
     const found: LocatedData[] = []
     for (const location of locations)
-      found.push(await locateData(executor.volumeHost(), { location, containers }, signal))
+      found.push(await locateData(host, { location, containers }, signal))
     return found
   }
 
@@ -138,4 +142,10 @@ export class WriterGate {
       writtenData(spec).some((source) => isDirectoryName(locationOf(spec, source)))
     return other && mayBeRival(task, other) && [task, other.task].some(hasPaths) ? other : undefined
   }
+}
+
+/** The task is not at fault if the engine cannot list its containers, so its start is repeated. */
+function blameEngine(error: unknown): never {
+  if (!(error instanceof CodedError)) throw error
+  throw new CodedError('unavailable', error.message, { cause: error })
 }

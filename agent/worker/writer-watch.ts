@@ -10,6 +10,7 @@ import {
   findSecondWriters,
   isStray,
   isSuperseded,
+  possibleWriters,
 } from '../../core/machine/second-writers.ts'
 import type { WorkerMachine } from '../../core/machine/worker.ts'
 import { type SecondWriter, secondWritersMax } from '../../core/object/volume/second-writer.ts'
@@ -17,7 +18,7 @@ import { storagePathCharactersMax } from '../../core/object/volume/task-storage.
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import { listWriting, type WritingContainer } from '../containers/data-writers.ts'
-import type { Executor } from '../containers/executor.ts'
+import type { Executor, MountingContainer } from '../containers/executor.ts'
 
 export interface WriterWatchOptions {
   readonly machine: Pick<WorkerMachine, 'drivers' | 'running' | 'hasAdopted' | 'isAssigned'>
@@ -99,9 +100,12 @@ export class WriterWatch {
   async #examine(): Promise<readonly WritingContainer[]> {
     const { machine, executor, signal } = this.#options
     const host = executor.volumeHost()
-    const pids = () =>
-      new Map(machine.running().map(({ container }) => [container.id, container.pid]))
-    const containers = await listWriting(host, pids, signal)
+    const all = await host.containers(signal)
+    const containers = await listWriting(
+      host,
+      { all: possibleWriters(all), live: machine.running() },
+      signal,
+    )
     if (!machine.hasAdopted) return containers
     const judged = containers.filter(
       ({ taskId }) => machine.isAssigned || !taskId || machine.drivers.has(taskId),
@@ -115,23 +119,20 @@ export class WriterWatch {
       if (isStray(container, machine.drivers) && isSuperseded(container, machine.drivers))
         void this.#stop(writer)
     }
-    await this.#report(found)
+    this.#report(found, all)
     return containers
   }
 
-  async #report(found: readonly FoundWriter[]): Promise<void> {
-    const { executor, signal, onChange } = this.#options
-    const stopped = [...this.#stopped]
-    const all = stopped.length === 0 ? [] : await executor.volumeHost().containers(signal)
+  #report(found: readonly FoundWriter[], all: readonly MountingContainer[]): void {
     const ids = new Set(all.map(({ id }) => id))
     for (const { container } of found) ids.delete(container.id)
-    const past = stopped.flatMap(([id, report]) => (ids.has(id) ? report : []))
+    const past = [...this.#stopped].flatMap(([id, report]) => (ids.has(id) ? report : []))
     const reports = [...found.map(({ report }) => report), ...past]
       .slice(0, secondWritersMax)
       .map(shortened)
     if (equal(reports, this.#reports)) return
     this.#reports = reports
-    onChange()
+    this.#options.onChange()
   }
 
   async #stop({ container: { id, name }, report, isBesideTask }: FoundWriter): Promise<void> {

@@ -202,14 +202,23 @@ export function findSecondWriters(
   })
 }
 
+/** Leaves out the containers that have neither the labels nor the image of a task. */
+export function possibleWriters<T extends Pick<RunningContainer, 'taskId' | 'image'>>(
+  containers: readonly T[],
+): readonly T[] {
+  const images = new Set(containers.filter(({ taskId }) => taskId).map(imageNameOf))
+  return containers.filter((each) => images.has(imageNameOf(each)))
+}
+
+function imageNameOf({ image }: Pick<RunningContainer, 'image'>): string {
+  const parsed = parseImage(image)
+  return parsed === undefined ? image : imageName(parsed)
+}
+
 /** A backup tool or a shell has another image or command. A second server differs only in its options. */
 function isSameCommand(a: RunningContainer, b: RunningContainer): boolean {
-  const nameOf = ({ image }: RunningContainer): string => {
-    const parsed = parseImage(image)
-    return parsed === undefined ? image : imageName(parsed)
-  }
   const addsOptions = (one: string, other: string): boolean => `${one} -`.startsWith(`${other} -`)
   const isShell = ({ command }: RunningContainer): boolean => /(^|[ /])(ba)?sh$/.test(command)
-  if (nameOf(a) !== nameOf(b) || isShell(a) || isShell(b)) return false
+  if (imageNameOf(a) !== imageNameOf(b) || isShell(a) || isShell(b)) return false
   return addsOptions(a.command, b.command) || addsOptions(b.command, a.command)
 }
