@@ -1,6 +1,7 @@
 // Keeps a service from writing to a directory that its project already uses under another name.
 
 import { CodedError } from '../../core/base/error.ts'
+import { setOf } from '../../core/base/maps.ts'
 import { namespaceLabel } from '../../core/object/name-scope.ts'
 import { type Node, nodeName } from '../../core/object/node.ts'
 import { isOneOff } from '../../core/object/one-off.ts'
@@ -23,8 +24,7 @@ interface Question {
   readonly node: Node
   /** The data to which services of one stack would begin to write on the node. */
   readonly writes: readonly ServiceWrite[]
-  /** The services that the deployment lists or removes, if the client has sent the whole stack. */
-  readonly listed: ReadonlySet<string> | undefined
+  readonly orphans: readonly string[]
 }
 
 const stackOfSpec = ({ labels }: NamedWrite['spec']): string | undefined => labels[namespaceLabel]
@@ -61,13 +61,13 @@ export async function checkAliasedWriters(
 /** Returns the data of the services with which the new writers must not share a directory. */
 async function findHeld(
   call: ClusterRequestContext,
-  { node, writes, listed }: Question,
+  { node, writes, orphans }: Question,
 ): Promise<readonly NamedWrite[]> {
   const specs = [...new Set(writes.map(({ spec }) => spec))]
   const isRival = (other: ServiceSpec): boolean =>
     specs.some((spec) =>
       stackOfSpec(spec) === stackOfSpec(other)
-        ? listed?.has(other.name) === false
+        ? setOf(orphans).has(other.name)
         : stackOfSpec(other) !== undefined && mayBeSameProject(spec, other),
     )
   const { view } = unscoped(call.api).backend.stale()

@@ -22,11 +22,11 @@ interface SpecChange {
   readonly before?: ServiceSpec | undefined
 }
 
-/** `listed` names the services that a deployment of a whole stack lists or removes. */
+/** `orphans` names the services that have left the stack's files, but keep running. */
 export async function checkNodeWriters(
   call: ClusterRequestContext,
   changes: readonly SpecChange[],
-  listed?: ReadonlySet<string>,
+  orphans: readonly string[] = [],
 ): Promise<void> {
   const checked = (
     await mapPaced(call, changes, (each) => (isChecked(call, each.spec) ? [each] : []))
@@ -49,7 +49,7 @@ export async function checkNodeWriters(
     questions.map(async ({ node, writes }) => {
       await Promise.all([
         checkComposeWriters(call, node, writes),
-        checkAliasedWriters(call, { node, writes, listed }),
+        checkAliasedWriters(call, { node, writes, orphans }),
       ])
     }),
   )

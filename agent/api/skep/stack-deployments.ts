@@ -228,19 +228,18 @@ function filesOf(view: View, stack: string): readonly (Secret | Config)[] {
 }
 
 /** Checks the plan against the networks and containers that only the nodes' engines know. */
-async function checkEngines(call: ClusterRequestContext, { steps }: StackPlan): Promise<void> {
+async function checkEngines(
+  call: ClusterRequestContext,
+  { steps, orphans }: StackProposal['plan'],
+): Promise<void> {
   const services = steps.filter((step) => step.type === 'service').filter(isChangingStep)
-  const listed = steps.flatMap((step) => {
-    if (step.type === 'service') return step.wanted.spec.name
-    return step.type === 'remove' ? step.service.spec.name : []
-  })
   await checkNodeWriters(
     call,
     services.map(({ wanted, before }) => ({
       spec: wanted.spec,
       ...defined({ before: before?.spec }),
     })),
-    new Set(listed),
+    orphans,
   )
   const networks = steps.flatMap((step) =>
     step.type === 'network' && step.action === 'create' ? step.spec.name : [],
