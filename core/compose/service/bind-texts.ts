@@ -216,6 +216,11 @@ function switchWarnings({ use, delivery, home }: Placed, { remembered }: TextCon
   const old = remembered.get(use.name ?? '') ?? sent
   if (delivery.type !== 'kept' || delivery.source === old || !use.isWritable) return []
   if (home === undefined || !home.recorded.has(old)) return []
+  if (home.kinds.get(old) === 'missing' && hasPath(home, delivery.source)) {
+    return [
+      `${use.name} is now ${delivery.source}, and ${old}, where tasks have kept their data, no longer exists on ${home.name}. If you have renamed the directory, the data stays in use, but its earlier copies and backups belong to the old path.`,
+    ]
+  }
   return [
     `${use.name} is now ${delivery.source}, but tasks have kept their data in ${old} on ${home.name}. That data, its copies and its backups are no longer used. To return to them, deploy from the previous directory.`,
   ]

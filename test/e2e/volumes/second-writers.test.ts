@@ -179,7 +179,11 @@ await onBoth("a project's directory is recognized under other names", async (t, 
   await agent.mustCli('stack', 'rm', tv, bound)
 
   writeProject(agent, ledger, database)
-  t.has(await deploy(agent, ledger, books), { code: 0 }, 'the remedy')
+  t.match(
+    await deploy(agent, ledger, books),
+    { code: 0, stderr: /data stays in use/ },
+    'the remedy',
+  )
   t.equal(await must(agent, 'exec', await soleWriter(agent, books, old), 'ls', '/pg'), 'row')
 })
 
