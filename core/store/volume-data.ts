@@ -1,15 +1,15 @@
 // Answers questions about what the nodes have reported on their data (core/object/volume/data-report.ts).
 
 import type { NodeId } from '../base/id.ts'
-import type { Node } from '../object/node.ts'
+import { hasLeft, type Node } from '../object/node.ts'
 import { isEnded } from '../object/task.ts'
 import { formatTaskWait, missingVolumeWait } from '../object/task-wait.ts'
 import { type DataIdentity, groupIdentity, isExchanged } from '../object/volume/data-identity.ts'
 import type { DataReport, SetAsideData } from '../object/volume/data-report.ts'
 import { claimsOf } from '../object/volume/volume.ts'
-import type { VolumeGroup } from '../object/volume/volume-group.ts'
+import type { VolumeCopy, VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
-import { groupOn, isNodeLost } from './volume-groups.ts'
+import { completeCopies, groupOn, isNodeLost } from './volume-groups.ts'
 
 export function dataOn(
   view: Pick<View, 'get'>,
@@ -42,6 +42,14 @@ export function predatesRestore(
   return names.some((name) =>
     isExchanged(dataOn(view, nodeId, name)?.identity, knownIdentity(view, primaryId, name)),
   )
+}
+
+/** Returns the copies that protect the volume's current data. A node that is only down still counts. */
+export function currentCopies(view: View, group: VolumeGroup, name: string): readonly VolumeCopy[] {
+  return completeCopies(view, group, [name]).filter(({ nodeId }) => {
+    const node = view.get('node', nodeId)
+    return node && !hasLeft(node) && !predatesRestore(view, { ...group, names: [name] }, nodeId)
+  })
 }
 
 /**

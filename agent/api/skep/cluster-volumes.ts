@@ -26,6 +26,7 @@ import {
   isRemoteVolume,
   type VolumePlace,
 } from '../../../core/object/volume/volume.ts'
+import { copiedNames } from '../../../core/object/volume/volume-copy.ts'
 import { labelWarnings } from '../../../core/spec/ignored-labels.ts'
 import { protectionOf, storageJson } from '../../../core/status/volume/volume-json.ts'
 import { isInUse } from '../../../core/store/level.ts'
@@ -329,8 +330,9 @@ function lostVolumes(
     .map(({ name }) => name)
   const grouped = view
     .all('volume-group')
-    .filter(({ copies }) => copies.some((each) => isHere(each) && each.cutAtMs !== undefined))
-    .flatMap((group) => group.names)
+    .flatMap((group) =>
+      group.copies.filter(isHere).flatMap((copy) => copiedNames(copy, group.names)),
+    )
   const aside = setAsideOn(view, member.id).map(({ name }) => name)
   return [...new Set([...placed, ...grouped, ...aside])]
     .filter((name) => !known.has(name))

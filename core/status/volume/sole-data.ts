@@ -10,8 +10,8 @@ import { backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import { describeVolume } from '../../object/volume/volume.ts'
 import { successorOf } from '../../schedule/volumes.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn, isVolumeLost, setAsideOn } from '../../store/volume-data.ts'
-import { completeCopies, groupOn, usableCopies } from '../../store/volume-groups.ts'
+import { currentCopies, dataOn, isVolumeLost, setAsideOn } from '../../store/volume-data.ts'
+import { completeCopies, groupOn, isNodeLost, usableCopies } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
 import { protectionOf } from './volume-json.ts'
 
@@ -94,7 +94,8 @@ function uncopiedVolumes(view: View, { id }: Node): readonly string[] {
     const { loss } = dataOn(view, id, name) ?? {}
     if (loss === 'missing' || loss === 'moved') return []
     const group = groupOn(view, id, [name])
-    return group !== undefined && usableCopies(view, group, [name]).length > 0 ? [] : name
+    const copies = group === undefined ? [] : currentCopies(view, group, name)
+    return copies.some(({ nodeId }) => !isNodeLost(view, nodeId)) ? [] : name
   })
 }
 

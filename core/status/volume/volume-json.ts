@@ -6,6 +6,7 @@ import type { NodeId } from '../../base/id.ts'
 import { formatHumanDuration, formatTime } from '../../base/time.ts'
 import { isUp, isWanted, slotName } from '../../object/task.ts'
 import { describeVolume, isDirectoryName } from '../../object/volume/volume.ts'
+import { partOf } from '../../object/volume/volume-copy.ts'
 import type {
   BackupStatus,
   JobOutcome,
@@ -15,14 +16,8 @@ import type {
 import { isBypassed } from '../../schedule/outside-data.ts'
 import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
 import type { View } from '../../store/view.ts'
-import { setAsideOn } from '../../store/volume-data.ts'
-import {
-  completeCopies,
-  endedBackupsOf,
-  groupOn,
-  groupsOf,
-  nameOfNode,
-} from '../../store/volume-groups.ts'
+import { currentCopies, setAsideOn } from '../../store/volume-data.ts'
+import { endedBackupsOf, groupOn, groupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import { formatAge, formatNames } from '../wording.ts'
 import { phaseWords, withNodeNames } from './group-facts.ts'
 
@@ -73,7 +68,7 @@ export function storageJson(
   }
   for (const group of view.all('volume-group')) {
     if (group.isRetired === true || !group.names.includes(name)) continue
-    const { primaryId, copies, move } = group
+    const { primaryId, copies, move } = partOf(group, [name])
     const own = copies.find((each) => each.nodeId === nodeId)
     if (own === undefined && primaryId !== nodeId) continue
     const verdict = judgeBackup(view, { name, nodeId: primaryId })
@@ -81,7 +76,7 @@ export function storageJson(
     const status = stored && shownStatus(stored, verdict)
     if (own !== undefined) {
       const Notes = [copyNote(`copy from ${nameOfNode(view, primaryId)}`, own)]
-      return { Role: 'copy', Notes, Group: groupJson(view, group, status) }
+      return { Role: 'copy', Notes, Group: groupJson(view, { ...group, copies }, status) }
     }
     const Notes = [
       ...(move === undefined ? [] : [note(`moving to ${nameOfNode(view, move.toNodeId)}`)]),
@@ -96,7 +91,7 @@ export function storageJson(
         .filter((each) => each.name === name)
         .map(({ sinceMs }) => note(`scheduled backups ended ${age(sinceMs)} ago`)),
     ]
-    return { Role: 'primary', Notes, Group: groupJson(view, group, status) }
+    return { Role: 'primary', Notes, Group: groupJson(view, { ...group, copies }, status) }
   }
   return {}
 }
@@ -108,7 +103,7 @@ export function protectionOf(
 ): readonly ('copy' | 'backup' | 'manual backup')[] {
   if (isBypassed(view, { name, nodeId })) return []
   const group = groupOn(view, nodeId, [name])
-  const hasCopy = group?.wanted && completeCopies(view, group, [name]).length > 0
+  const hasCopy = group?.wanted && currentCopies(view, group, name).length > 0
   const copy = hasCopy ? (['copy'] as const) : []
   const { type, atMs } = judgeBackup(view, { name, nodeId })
   return type === 'usable' ? [...copy, atMs === undefined ? 'manual backup' : 'backup'] : copy

@@ -12,7 +12,7 @@ import type { GroupReport } from '../../../../core/object/volume/storage-order.t
 import type { VolumeGroup } from '../../../../core/object/volume/volume-group.ts'
 import { formatTask } from '../../../../core/spec/task-json.ts'
 import { findGroupConditions } from '../../../../core/status/volume/group-conditions.ts'
-import { moveJson, storageJson } from '../../../../core/status/volume/volume-json.ts'
+import { moveJson, protectionOf, storageJson } from '../../../../core/status/volume/volume-json.ts'
 import { storesData } from '../../../../core/store/volume-groups.ts'
 import { StorageNodes } from '../support/storage-nodes.ts'
 
@@ -141,6 +141,10 @@ class Site extends StorageNodes {
     return findGroupConditions(view, { nowMs })
       .map(({ message }) => message)
       .join('\n')
+  }
+
+  protection(name = 'data'): readonly string[] {
+    return protectionOf(this.cluster.view, { name, nodeId: this.group.primaryId })
   }
 
   get notes(): readonly string[] {
@@ -581,6 +585,10 @@ function withGap(labels: Given['labels'], beforeLoss: (site: Site) => void = () 
 
 t.test('a copy that lacks an added volume takes over only by force', async (t) => {
   const site = withGap(failover)
+  t.same([site.protection(), site.protection('uploads')], [['copy'], []])
+  const { view, nowMs } = site.cluster
+  const noteOf = (name: string) => storageJson(view, { name, nodeId: 'n3', nowMs }).Notes?.[0]?.Text
+  t.match([noteOf('data'), noteOf('uploads')], [/old\)/, /incomplete/])
   t.match(site.messages, /cannot fail over .* complete copy of uploads/)
   t.throws(() => site.move('n3', { isForced: true, name: 'uploads' }), /needs a complete copy/)
   t.match(site.move('n3', { isForced: true }), [/does not include uploads, .* STARTS EMPTY/])
@@ -654,6 +662,15 @@ t.test('a failover does not undo a restore', async (t) => {
   site.advance(110_000)
   t.equal(site.group.primaryId, 'n2')
   t.match(site.messages, /cannot fail over .* predates a restore/)
+  t.same(site.protection(), [])
+})
+
+t.test('a copy on a node that has left is no protection', async (t) => {
+  const site = new Site({ labels: copies })
+  t.same(site.protection(), ['copy'])
+  site.cluster.leave('n3')
+  site.advance(100)
+  t.same(site.protection(), [])
 })
 
 t.test('a deleted copy is made again without a wait for the next round', async (t) => {
