@@ -106,3 +106,18 @@ export function missedVersionOf(
     ? newer.spec.name
     : undefined
 }
+
+/** Returns the secrets that are valid targets, starting with the newest. */
+export function allTargets(
+  view: View,
+): readonly { readonly name: string; readonly target: BackupTarget }[] {
+  const secrets = view.all('secret').toSorted((a, b) => b.createdAtMs - a.createdAtMs)
+  return secrets.flatMap(({ spec: { name, data } }) => {
+    try {
+      return { name, target: parseTarget(data) }
+    } catch (error) {
+      if (error instanceof CodedError) return []
+      throw error
+    }
+  })
+}

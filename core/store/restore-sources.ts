@@ -4,10 +4,11 @@
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { shellWord } from '../base/shell-word.ts'
-import { type BackupTarget, locationOf, parseTarget } from '../object/volume/backup-target.ts'
+import { type BackupTarget, locationOf } from '../object/volume/backup-target.ts'
 import { isSetAsideName } from '../object/volume/destruction.ts'
 import { repositoryName } from '../object/volume/storage-labels.ts'
 import { describeVolume } from '../object/volume/volume.ts'
+import { allTargets } from './backup-targets.ts'
 import type { View } from './view.ts'
 import { type SetAsideVolume, setAsideOn } from './volume-data.ts'
 import { nameOfNode } from './volume-groups.ts'
@@ -85,19 +86,4 @@ export function otherTargetsHint(view: View, searched: string): string {
 
 function allSetAside(view: View): readonly SetAsideVolume[] {
   return view.all('node').flatMap(({ id }) => setAsideOn(view, id))
-}
-
-/** Returns the secrets that are valid targets, starting with the newest. */
-function allTargets(
-  view: View,
-): readonly { readonly name: string; readonly target: BackupTarget }[] {
-  const secrets = view.all('secret').toSorted((a, b) => b.createdAtMs - a.createdAtMs)
-  return secrets.flatMap(({ spec: { name, data } }) => {
-    try {
-      return { name, target: parseTarget(data) }
-    } catch (error) {
-      if (error instanceof CodedError) return []
-      throw error
-    }
-  })
 }

@@ -1,14 +1,13 @@
 // Finds the data that exists on only one node. A drain, `leave`, `node rm` and a prune all warn with
 // this list.
 
-import { CodedError } from '../../base/error.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { volumeUses } from '../../control/volume/volume-uses.ts'
 import { hasLeft, type Node, nodeName } from '../../object/node.ts'
-import { type BackupTarget, parseTarget } from '../../object/volume/backup-target.ts'
 import { backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import { describeVolume } from '../../object/volume/volume.ts'
 import { successorOf } from '../../schedule/volumes.ts'
+import { allTargets } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
 import { currentCopies, dataOn, isVolumeLost, setAsideOn } from '../../store/volume-data.ts'
 import { completeCopies, groupOn, isNodeLost, usableCopies } from '../../store/volume-groups.ts'
@@ -116,13 +115,11 @@ function lastCopies(view: View, { id }: Node): readonly string[] {
 function backupsOn(view: View, node: Node): readonly SoleBackups[] {
   const users = targetUsers(view, node)
   const byPath = new Map<string, SoleBackups>()
-  for (const { spec } of view.all('secret')) {
-    const location = locationIn(spec.data)
-    if (location?.type !== 'directory') continue
+  for (const { name, target } of allTargets(view)) {
+    const { location } = target
+    if (location.type !== 'directory') continue
     const mayBeShared = location.node === undefined
-    const own = users.filter(
-      (each) => each.targetName === spec.name && (each.isLocal || !mayBeShared),
-    )
+    const own = users.filter((each) => each.targetName === name && (each.isLocal || !mayBeShared))
     const isHere = location.node === undefined ? own.length > 0 : isNamed(view, node, location.node)
     if (!isHere) continue
     const { subjects: before = [] } = byPath.get(location.path) ?? {}
@@ -174,14 +171,4 @@ function isNamed(view: View, node: Node, word: string): boolean {
   const hasSuccessor =
     hasLeft(node) && view.all('node').some((each) => hasName(each) && !hasLeft(each))
   return hasName(node) && !hasSuccessor
-}
-
-/** Returns undefined for a secret that is not a backup target. */
-function locationIn(secret: Uint8Array): BackupTarget['location'] | undefined {
-  try {
-    return parseTarget(secret).location
-  } catch (error) {
-    if (error instanceof CodedError) return undefined
-    throw error
-  }
 }
