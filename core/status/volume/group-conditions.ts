@@ -213,6 +213,7 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
     return [{ ...about, id: `volume-move:${group.id}`, kind: 'volume-move', title, message, help }]
   }
   if (error !== undefined || cause !== 'failover') return []
+  const isAway = isNodeLost(view, lastMove.fromNodeId)
   const loss = isLossless
     ? `Nothing was lost, because ${from} sent its last changes when it shut down.`
     : `The copy was ${formatAge(copyAgeMs)} old when ${from} was lost, so the changes of that period are missing.`
@@ -223,7 +224,10 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
       kind: 'volume-failover',
       title: `${subject} has failed over to ${to}`,
       message: `${subject} failed over ${route}. ${loss}`,
-      help: `If ${from} returns, Skep sets its data aside in a separate volume. ${ends}`,
+      help: isAway
+        ? `If ${from} returns, Skep sets its data aside in a separate volume. ${ends}`
+        : ends,
+      ...(isLossless && !isAway && { isNote: true }),
     },
   ]
 }

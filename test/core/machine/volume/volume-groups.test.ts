@@ -665,6 +665,24 @@ t.test('a failover does not undo a restore', async (t) => {
   t.same(site.protection(), [])
 })
 
+t.test('a failover is lossless only if the last round directly preceded the stop', async (t) => {
+  for (const isDirect of [true, false]) {
+    const site = new Site({ labels: failover })
+    const { id, epoch } = site.group
+    const report = { type: 'copied', id, epoch, nodeId: 'n3', ageMs: 0, isFinal: true }
+    site.cluster.cut('n2')
+    site.advance(1_000)
+    site.cluster.submit({ type: 'storage.report', nodeId: 'n2', reports: [report] })
+    site.advance(isDirect ? 0 : 11_000)
+    site.cluster.submit({ type: 'node.state', id: 'n2', state: 'down', message: '' })
+    site.until(() => site.state === 'n3 running')
+    t.match(site.messages, isDirect ? /Nothing was lost/ : /changes of that period are missing/)
+    site.cluster.repair('n2')
+    site.advance(2_000)
+    t.equal(site.notes.length, isDirect ? 1 : 0, 'only a loss remains a problem')
+  }
+})
+
 t.test('a copy on a node that has left is no protection', async (t) => {
   const site = new Site({ labels: copies })
   t.same(site.protection(), ['copy'])
