@@ -204,6 +204,7 @@ if (parts.includes('docker')) {
     const path = join(lab.directory, 'stack.json')
     const app = {
       image: 'plain:1',
+      entrypoint: ['sh', '-c', 'echo page >/a/page; exec sleep 1d'],
       volumes: ['pages:/a', 'cache:/b'],
       deploy: { labels: { 'skep.pull': 'never' } },
     }
