@@ -101,6 +101,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/volumes/backup-origins.test.ts',
   'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/identity.test.ts',
+  'test/e2e/volumes/removals.test.ts',
 ]
 
 export const phases: Readonly<Record<string, Phase>> = {
