@@ -4,6 +4,7 @@ import type { NodeId } from '../../base/id.ts'
 import { shellWord } from '../../base/shell-word.ts'
 import { minuteMs } from '../../base/time.ts'
 import { nodeName } from '../../object/node.ts'
+import { judgeBackup } from '../../schedule/usable-backup.ts'
 import type { View } from '../../store/view.ts'
 import { dataOn, newerHolder, predatesRestore } from '../../store/volume-data.ts'
 import {
@@ -15,7 +16,6 @@ import {
 } from '../../store/volume-groups.ts'
 import { formatChoices } from '../choices.ts'
 import { formatAge } from '../wording.ts'
-import { protectionOf } from './volume-json.ts'
 
 interface LostVolume {
   readonly nodeId: NodeId
@@ -102,8 +102,7 @@ function sourcesOf(
   const group = groupOn(view, nodeId, [name])
   const copy =
     group && [...usableCopies(view, group, [name]), ...completeCopies(view, group, [name])][0]
-  const backupAtMs = group?.backups.find((each) => each.name === name)?.backup?.succeededAtMs
-  const hasBackup = protectionOf(view, { name, nodeId }).includes('backup')
+  const backupAtMs = judgeBackup(view, { name, nodeId }).atMs
   const caveat = predatesRestore(view, { primaryId: nodeId, names: [name] }, copy?.nodeId)
     ? ' and predates a restore or replacement of the data'
     : ''
@@ -114,6 +113,6 @@ function sourcesOf(
       ageMs: nowMs - (copy.cutAtMs ?? 0),
       state: `is ${formatAge(nowMs - (copy.cutAtMs ?? 0))} old${caveat}`,
     },
-    backupAgeMs: hasBackup && backupAtMs !== undefined ? nowMs - backupAtMs : undefined,
+    backupAgeMs: backupAtMs === undefined ? undefined : nowMs - backupAtMs,
   }
 }

@@ -6,13 +6,13 @@ import { volumeUses } from '../../control/volume/volume-uses.ts'
 import { hasLeft, type Node, nodeName } from '../../object/node.ts'
 import { backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import { describeVolume } from '../../object/volume/volume.ts'
+import { judgeBackup } from '../../schedule/usable-backup.ts'
 import { successorOf } from '../../schedule/volumes.ts'
 import { allTargets } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
 import { currentCopies, dataOn, isVolumeLost, setAsideOn } from '../../store/volume-data.ts'
 import { completeCopies, groupOn, isNodeLost, usableCopies } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
-import { protectionOf } from './volume-json.ts'
 
 export type SoleData =
   /** For a `backed-up` volume, only the changes since its latest backup exist nowhere else. */
@@ -36,9 +36,10 @@ const namesMax = 20
 export function soleDataOn(view: View, node: Node): readonly SoleData[] {
   const backups = backupsOn(view, node)
   const aside = setAsideOn(view, node.id).map(({ name }) => name)
-  const hasBackupElsewhere = (name: string): boolean =>
-    protectionOf(view, { name, nodeId: node.id }).some((each) => each !== 'copy') &&
-    !backups.some(({ subjects }) => subjects.includes(name))
+  const hasBackupElsewhere = (name: string): boolean => {
+    const verdict = judgeBackup(view, { name, nodeId: node.id })
+    return verdict.type === 'usable' && verdict.holderId !== node.id
+  }
   return [
     ...uncopiedVolumes(view, node)
       .filter((name) => !aside.includes(name))

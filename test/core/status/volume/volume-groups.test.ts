@@ -262,7 +262,8 @@ t.test('a drain names the tasks that move and the tasks that wait', async (t) =>
   t.strictSame(notices({ labels: two, group: copy(1) }, 'n3'), [])
 })
 
-const onN3 = `${validTarget}SKEP_NODE=n3`
+const inDirectory = validTarget.replace('sftp:nas:', '')
+const onN3 = `${inDirectory}SKEP_NODE=n3`
 const backedUp = { labels: nightly, group: backups({ backup: lastNight }) }
 const copied = { labels: two, group: copy(1) }
 const stateBackup = { targetName: 'backup' }
@@ -292,7 +293,7 @@ const soleData: readonly (readonly [string, Plan, string, ...string[]])[] = [
   ],
   [
     'a volume with a backup elsewhere',
-    { ...backedUp, target: onN3 },
+    backedUp,
     'n2',
     'the changes to volume data since the latest backup',
   ],
@@ -305,12 +306,12 @@ const soleData: readonly (readonly [string, Plan, string, ...string[]])[] = [
   ['a target without schedules', { target: onN3 }, 'n3', 'the backups in /backups'],
   [
     'a target without a node',
-    backedUp,
+    { ...backedUp, target: inDirectory },
     'n2',
     'volume data',
     'the backups of data in /backups, unless that directory is on shared storage',
   ],
-  ['a node that writes no backups', { ...backedUp, stateBackup }, 'n3'],
+  ['a node that writes no backups', { ...backedUp, target: inDirectory, stateBackup }, 'n3'],
 ]
 
 t.test('a node is named for exactly the data that exists nowhere else', async (t) => {
