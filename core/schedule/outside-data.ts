@@ -6,7 +6,12 @@ import type { Service } from '../object/service.ts'
 import { isEnded, isUp, type Task } from '../object/task.ts'
 import { wantsGroup } from '../object/volume/storage-labels.ts'
 import { claimsOf } from '../object/volume/volume.ts'
-import { adviseUnkept, describeUnkept, unkeptVolumesOf } from '../spec/image-volumes.ts'
+import {
+  adviseUnkept,
+  describeUnkept,
+  movedVolumesOf,
+  unkeptVolumesOf,
+} from '../spec/image-volumes.ts'
 import type { View } from '../store/view.ts'
 import { volumesOn } from './volumes.ts'
 
@@ -15,17 +20,16 @@ export function outsideDataOf(
   { spec }: Service,
   task: Task,
 ): ReturnType<typeof unkeptVolumesOf>[number] | undefined {
-  return wantsGroup(spec.labels) ? unkeptVolumesOf(task)[0] : undefined
+  return wantsGroup(spec.labels) ? bypassesOf(task)[0] : undefined
 }
 
 /** Returns why such data fails the deployment of a running task, as a clause with the remedy. */
 export function outsideDataFailure(service: Service, task: Task): string | undefined {
   const unkept = isUp(task) ? outsideDataOf(service, task) : undefined
   if (unkept === undefined) return undefined
-  return `its data is not copied or backed up: ${describeUnkept(unkept)}. ${adviseUnkept(unkept)}`.replace(
-    /\.$/,
-    '',
-  )
+  const problem =
+    unkept.type === 'moved' ? 'it does not use its data' : 'its data is not copied or backed up'
+  return `${problem}: ${describeUnkept(unkept)}. ${adviseUnkept(unkept)}`.replace(/\.$/, '')
 }
 
 /** Reports whether a task on the node writes elsewhere what was meant for the volume. */
@@ -42,7 +46,7 @@ export function isBypassed(
     .tasksOfNode(node.id)
     .filter(isWriter)
     .some((task) =>
-      unkeptVolumesOf(task).some((unkept) => {
+      bypassesOf(task).some((unkept) => {
         // Without a request for protection, the task may be a database's client that writes a dump.
         if (unkept.type === 'unmounted')
           return wantsGroup(view.get('service', task.serviceId)?.spec.labels ?? {})
@@ -50,4 +54,8 @@ export function isBypassed(
         return volumesOn(node, { ...task, spec: { ...task.spec, container } })[0]?.name === name
       }),
     )
+}
+
+function bypassesOf(task: Task): ReturnType<typeof unkeptVolumesOf> {
+  return [...unkeptVolumesOf(task), ...movedVolumesOf(task)]
 }

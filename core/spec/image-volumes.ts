@@ -8,6 +8,7 @@ import { supports } from '../object/agent-capability.ts'
 import type { Node } from '../object/node.ts'
 import type { ContainerSpec, Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { isImpliedMount, replicaVolumeName } from '../object/volume/replica-volumes.ts'
 import {
   cleanPath,
   enclosingMount,
@@ -27,6 +28,8 @@ export type UnkeptVolume =
     }
   /** A data mount has a target that was probably meant to be the VOLUME path. */
   | { readonly type: 'misplaced'; readonly path: string; readonly mount: Mount }
+  /** The VOLUME path has moved above a data mount, as in PostgreSQL 18, and has got a replica volume. */
+  | { readonly type: 'moved'; readonly path: string; readonly mount: Mount }
   /** The VOLUME path is the data directory of a well-known database, and nothing is mounted there. */
   | { readonly type: 'unmounted'; readonly path: string }
 
@@ -64,6 +67,21 @@ export function unkeptVolumesOf({
   return (status.storage?.anonymous ?? []).flatMap(({ name, target }) =>
     findUnkeptVolumes(spec.container, [target]).map((unkept) => ({ ...unkept, name })),
   )
+}
+
+/** Finds the replica volumes that have taken the place of a volume that the service's file declares. */
+export function movedVolumesOf(task: Task): ReturnType<typeof unkeptVolumesOf> {
+  const { serviceName, spec, status } = task
+  return (status.storage?.replicaPaths ?? []).flatMap((path) => {
+    const mounts = (spec.container.mounts ?? []).filter(
+      (mount) =>
+        !isImpliedMount(serviceName, mount) &&
+        [path, `${path}/data`].includes(cleanPath(mount.target)),
+    )
+    return findUnkeptVolumes({ ...spec.container, mounts }, [path])
+      .filter((each) => each.type === 'misplaced')
+      .map((each) => ({ ...each, type: 'moved', name: replicaVolumeName(task, path) }) as const)
+  })
 }
 
 /**
@@ -111,6 +129,8 @@ export function describeUnkept(unkept: UnkeptVolume): string {
   if (unkept.type === 'unmounted') return `${lead} ${loss}`
   const { type, source, target } = unkept.mount
   const mount = `${type === 'bind' ? 'directory' : 'volume'} ${source}`
+  if (unkept.type === 'moved')
+    return `the image declares ${unkept.path} as a VOLUME, so its data is in a new volume, not in ${mount} (mounted at ${target})`
   return `${lead}, not in ${mount} (mounted at ${target}), ${loss}`
 }
 
@@ -121,6 +141,8 @@ export function adviseUnkept(unkept: UnkeptVolume): string {
   if (unkept.type === 'unmounted')
     return `To keep the data, mount a named volume at ${path}. ${waive}`
   const { type, source = '' } = unkept.mount
+  if (unkept.type === 'moved')
+    return `To use ${source}, return to the earlier image. To continue without its data, remove that mount.`
   if (unkept.type === 'nested' && type === 'bind') {
     const directory = cleanPath(`${source}/${unkept.relativePath}`)
     const mount = shellWord(`type=bind,src=${directory},dst=${path}`)

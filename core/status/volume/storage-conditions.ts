@@ -188,7 +188,7 @@ function anonymousData(view: View, service: Service, tasks: readonly Task[]): Fo
         subject,
         serviceId: service.id,
         title: `${subject} does not keep its data in ${unkept.path}`,
-        message: `${subject} does not keep its data: ${problem}.${outside ? ' No copy or backup has that data.' : ''}`,
+        message: `${subject} does not keep its data: ${problem}.${outside && outside.type !== 'moved' ? ' No copy or backup has that data.' : ''}`,
         sinceMs: task.createdAtMs,
         isUrgent: false,
         follows: [],

@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import type { Labels } from '../../../core/object/meta.ts'
+import { outsideDataFailure } from '../../../core/schedule/outside-data.ts'
 import { Inbox, targetOf } from '../machine/support/inbox.ts'
 import { FollowedSite } from './support/followed-site.ts'
 import { pinned, type Services, Site } from './support/site.ts'
@@ -69,3 +70,28 @@ t.test('a followed commit is rolled back', async (t) => {
   t.strictSame(site.run(90).images(), { db: 'good:1' })
   t.match(site.source.failures, [{ reason }])
 })
+
+t.test(
+  "under Compose's rules, a VOLUME path that has moved above the data fails too",
+  async (t) => {
+    const path = '/var/lib/postgresql'
+    const old = { type: 'volume', source: 'shop_data', target: `${path}/data` }
+    const implied = { type: 'volume', source: 'db.var.lib.postgresql.{{.Task.Slot}}', target: path }
+    const failureOf = (container: object, replicaPaths = [path]) =>
+      outsideDataFailure(
+        { spec: { labels: copies } },
+        {
+          serviceName: 'db',
+          slot: 1,
+          desiredState: 'running',
+          spec: { container },
+          status: { state: 'running', storage: { replicaPaths } },
+        },
+      )
+    t.match(failureOf({ mounts: [old, implied] }), /is in a new volume, not in volume shop_data/)
+    t.equal(failureOf({ mounts: [old, implied] }, []), undefined, 'the earlier image')
+    t.equal(failureOf({ mounts: [old, implied], env: [`PGDATA=${path}/data`] }), undefined)
+    t.equal(failureOf({ mounts: [{ ...old, target: '/data' }, implied] }), undefined)
+    t.equal(failureOf({ mounts: [old, { ...implied, volume: {} }] }), undefined, 'a declared path')
+  },
+)
