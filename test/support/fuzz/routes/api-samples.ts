@@ -331,11 +331,19 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   ],
   'GET /skep/volume-rounds/{group}': { ...on('group'), query: { to: '$node' } },
   'GET /skep/volumes/{name}/backups': { ...volume, isSlow: true },
-  'POST /skep/volumes/{name}/{job}': {
-    ...on('app_data', 'backup'),
-    query: { node: '$node', target: 'backup', backup: 'latest', ...acceptance },
-    isSlow: true,
-  },
+  'POST /skep/volumes/{name}/{job}': [
+    {
+      ...on('app_data', 'backup'),
+      query: { node: '$node', target: 'backup', backup: 'latest', ...acceptance },
+      isSlow: true,
+    },
+    {
+      ...on('app_data', 'restore-selection'),
+      query: { from: 'app_old', path: 'a/b', target: 'absent' },
+      refusal: /does not exist/,
+      isSlow: true,
+    },
+  ],
   'GET /volumes': filtered({ name: ['app'], dangling: ['true'], driver: ['local'] }),
   'POST /volumes/create': good('POST /volumes/create', { Name: '$name' }),
   'POST /volumes/prune': pruned,
