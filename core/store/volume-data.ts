@@ -1,6 +1,7 @@
 // Answers questions about what the nodes have reported on their data (core/object/volume/data-report.ts).
 
 import type { NodeId } from '../base/id.ts'
+import { supports } from '../object/agent-capability.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import { isEnded } from '../object/task.ts'
 import { formatTaskWait, missingVolumeWait } from '../object/task-wait.ts'
@@ -39,9 +40,20 @@ export function predatesRestore(
   { primaryId, names }: Pick<VolumeGroup, 'primaryId' | 'names'>,
   nodeId: NodeId | undefined,
 ): boolean {
-  return names.some((name) =>
-    isExchanged(dataOn(view, nodeId, name)?.identity, knownIdentity(view, primaryId, name)),
-  )
+  const isReporting = supports(view.get('node', nodeId ?? ''), 'data-identity')
+  return names.some((name) => {
+    const copy = dataOn(view, nodeId, name)?.identity
+    // Nodes report no identity for an empty volume.
+    if (copy === undefined)
+      return isReporting && dataOn(view, primaryId, name)?.identity?.exchangedEpoch !== undefined
+    const known = knownIdentity(view, primaryId, name)
+    // Without the epoch, which 0.3.0 does not record, a restore can be told from a move only on one node.
+    if (isExchanged(copy, known)) return true
+    return (
+      known?.exchangedEpoch !== undefined &&
+      (copy.id !== known.id || copy.epoch < known.exchangedEpoch)
+    )
+  })
 }
 
 /** Returns the copies that protect the volume's current data. A node that is only down still counts. */

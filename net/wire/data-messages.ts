@@ -26,6 +26,7 @@ const writerFields: Shape<Predecessor> = { id: shown(64), epoch: count(), nodeId
 export const readDataIdentity = struct<DataIdentity>('identity', {
   ...writerFields,
   restoredEpoch: optional(count()),
+  exchangedEpoch: optional(count()),
   wipeCount: optional(count()),
   predecessors: optional(list(struct<Predecessor>('predecessor', writerFields), predecessorsMax)),
 })

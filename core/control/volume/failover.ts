@@ -105,7 +105,7 @@ export function planFailover(
     return { obstacle: `${primary} is connected but cannot stop its containers` }
   }
   const plans = copies.map(({ nodeId }) => {
-    const obstacle = predatesRestore(view, group, nodeId)
+    const obstacle = predatesRestore(view, { ...group, names: used }, nodeId)
       ? `the copy on ${nameOfNode(view, nodeId)} predates a restore or replacement of the data, and would undo it`
       : moveObstacle(view, { group, uses: policy.uses }, nodeId)
     return obstacle === undefined ? { toNodeId: nodeId } : { obstacle }

@@ -12,6 +12,8 @@ export interface DataIdentity {
   readonly nodeId: NodeId
   /** The epoch in which a backup replaced lost or shrunken data. An earlier copy may be newer than that backup. */
   readonly restoredEpoch?: number
+  /** The epoch of the latest restore. A copy of an earlier epoch would undo that restore. */
+  readonly exchangedEpoch?: number
   /** How often the directory was found emptied. A database may refill it before any round sees that. */
   readonly wipeCount?: number
   /** The earlier data in whose place a user has accepted these files, as after rsync. Oldest first. */

@@ -34,9 +34,10 @@ export function restoredIdentity(restore: {
     currentBytes !== undefined &&
     restore.isStamped &&
     !stamps.some(({ weightBytes }) => hasShrunk(weightBytes, currentBytes))
-  if (current !== undefined && isIntact) return { ...current, epoch, nodeId }
+  const next = { epoch, exchangedEpoch: epoch, nodeId }
+  if (current !== undefined && isIntact) return { ...current, ...next }
   // The next wipe is noticed only if it raises the count above that of the latest backup.
-  return { id, epoch, nodeId, restoredEpoch: epoch, ...defined({ wipeCount: latest?.wipeCount }) }
+  return { id, ...next, restoredEpoch: epoch, ...defined({ wipeCount: latest?.wipeCount }) }
 }
 
 /**
@@ -55,7 +56,12 @@ export function exchangedIdentity(exchange: {
 }): DataIdentity {
   const { data, known, current, incomingBytes, currentBytes, nodeId } = exchange
   const epoch = Math.max(...[data, known, current].map((each) => each?.epoch ?? 0)) + 1
-  const identity = { ...(current?.id === data.id ? current : data), epoch, nodeId }
+  const identity = {
+    ...(current?.id === data.id ? current : data),
+    epoch,
+    exchangedEpoch: epoch,
+    nodeId,
+  }
   const isIntact = currentBytes !== undefined && !hasShrunk(incomingBytes, currentBytes)
   return isIntact ? identity : { ...identity, restoredEpoch: epoch }
 }

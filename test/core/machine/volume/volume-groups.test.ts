@@ -8,11 +8,13 @@ import { followSchedules } from '../../../../core/control/volume/backup-statuses
 import { backupOrderOf } from '../../../../core/machine/volume/order-feed.ts'
 import type { Mount, ServiceSpec } from '../../../../core/object/service.ts'
 import { compareInSlot, type Task } from '../../../../core/object/task.ts'
+import { exchangedIdentity } from '../../../../core/object/volume/restored-identity.ts'
 import type { GroupReport } from '../../../../core/object/volume/storage-order.ts'
 import type { VolumeGroup } from '../../../../core/object/volume/volume-group.ts'
 import { formatTask } from '../../../../core/spec/task-json.ts'
 import { findGroupConditions } from '../../../../core/status/volume/group-conditions.ts'
 import { moveJson, protectionOf, storageJson } from '../../../../core/status/volume/volume-json.ts'
+import { predatesRestore } from '../../../../core/store/volume-data.ts'
 import { storesData } from '../../../../core/store/volume-groups.ts'
 import { StorageNodes } from '../support/storage-nodes.ts'
 
@@ -663,6 +665,29 @@ t.test('a failover does not undo a restore', async (t) => {
   t.equal(site.group.primaryId, 'n2')
   t.match(site.messages, /cannot fail over .* predates a restore/)
   t.same(site.protection(), [])
+})
+
+t.test('a copy that is empty, or has missed a move, can predate a restore too', async (t) => {
+  for (const name of ['data', 'empty']) {
+    const site = new Site({ labels: { ...copies, 'skep.volume.copies': '3' }, sources: [name] })
+    const isOutdated = () => predatesRestore(site.cluster.view, site.group, node('n4'))
+    site.cluster.cut('n4')
+    site.move('n3', { name })
+    site.advance(10_000)
+    t.notOk(isOutdated(), 'a move is no restore')
+    const { disk } = site.cluster.worker('n3')
+    const { identity: current, ...record } = disk.data.get(name)
+    const sizes = { incomingBytes: 1, currentBytes: 1 }
+    const identity = exchangedIdentity({ data: current, current, ...sizes, nodeId: 'n3' })
+    disk.content(name)?.set('pg.1', 2)
+    disk.data.set(name, { ...record, identity })
+    site.cluster.lookAtDisk('n3')
+    site.advance(1_000)
+    t.ok(isOutdated(), name)
+    site.cluster.repair('n4')
+    site.advance(10_000)
+    t.notOk(isOutdated())
+  }
 })
 
 t.test('a failover is lossless only if the last round directly preceded the stop', async (t) => {
