@@ -4,6 +4,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import t, { type Test } from 'tap'
 import { record, text } from '../../../core/base/loose-json.ts'
+import { composeRoot } from '../../../scripts/lab/engines.ts'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { type Engine, startEngine } from '../../support/engine.ts'
@@ -12,7 +13,7 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Site } from '../support/compose-sites.ts'
 
-const lab = await openLab({ hosts: 2 })
+const lab = await openLab({ hosts: 2, root: await composeRoot() })
 t.teardown(() => lab.close())
 const engine = await startEngine(lab.host(0))
 const [n1, n2] = await Promise.all([startAgent(lab.host(0), { engine }), startAgent(lab.host(1))])
