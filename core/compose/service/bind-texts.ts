@@ -218,7 +218,7 @@ function switchWarnings({ use, delivery, home }: Placed, { remembered }: TextCon
   if (home === undefined || !home.recorded.has(old)) return []
   if (home.kinds.get(old) === 'missing' && hasPath(home, delivery.source)) {
     return [
-      `${use.name} is now ${delivery.source}, and ${old}, where tasks have kept their data, no longer exists on ${home.name}. If you have renamed the directory, the data stays in use, but its earlier copies and backups belong to the old path.`,
+      `${use.name} is now ${delivery.source}, but tasks have kept their data in ${old} on ${home.name}, which no longer exists. If you have renamed that directory, the data stays in use. Its earlier copies and backups belong to the old path.`,
     ]
   }
   return [
