@@ -24,7 +24,11 @@ import { oneOffLabel } from '../object/one-off.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
-import { backupScheduleLabel, backupVerifyLabel } from '../object/volume/storage-labels.ts'
+import {
+  backupScheduleLabel,
+  backupTargetLabel,
+  backupVerifyLabel,
+} from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
@@ -33,7 +37,7 @@ import { imagePolicyObstacle } from '../spec/image-policy.ts'
 import { labelRowAt } from '../spec/label-table.ts'
 import { liftLabels, writtenLabels } from '../spec/lifted-labels.ts'
 import { serviceLabelFault } from '../spec/own-labels.ts'
-import { protectionWarnings } from '../spec/protections.ts'
+import { effectiveLabels, protectionWarnings } from '../spec/protections.ts'
 import { validateReferences } from '../spec/references.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { makeServiceName } from '../spec/service-name.ts'
@@ -215,7 +219,12 @@ function grantFault(view: Draft, written: ServiceSpec, lifted: ServiceSpec): str
   const stack = written.labels[namespaceLabel] ?? ''
   if (!delegatedStacks(view).includes(stack)) return undefined
   const had = [...grantsOfStack(view, stack), ...serviceNeeds(written, { view, stack })]
-  const missing = missingGrants(serviceNeeds(lifted, { view, stack }), had)
+  // A schedule is lifted before its target, but needs the grant for that target.
+  const target = defined({ [backupTargetLabel]: effectiveLabels(written)[backupTargetLabel] })
+  const spec = lifted.labels[backupScheduleLabel]
+    ? { ...lifted, labels: { ...target, ...lifted.labels } }
+    : lifted
+  const missing = missingGrants(serviceNeeds(spec, { view, stack }), had)
   if (missing.length === 0) return undefined
   return `the stack lacks a grant; run "agent stack allow ${stack} ${formatGrants(missing)}", and deploy again`
 }

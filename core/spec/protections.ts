@@ -69,12 +69,21 @@ export function withProtections(
     const labels = { ...spec.labels, ...defined({ [pinLabel]: pin }), [label]: had[label] ?? '' }
     const lifted = { ...spec, labels: { ...has, ...labels } }
     if ([pinLabel, label].every((each) => serviceLabelFault(lifted, each) === undefined))
-      spec = { ...spec, labels }
+      spec = withRunningLabel({ ...spec, labels }, running, label)
   }
   if (!kinds.includes('ports')) return spec
   const released = declared === undefined ? [] : openedPorts(declared, spec)
   const opened = openedPorts(running, spec).filter((port) => !released.includes(port))
   return opened.length === 0 ? spec : withPortsOf(spec, running, opened)
+}
+
+/** An older value on the container would conflict with the value that the service keeps. */
+function withRunningLabel(spec: ServiceSpec, running: ServiceSpec, label: string): ServiceSpec {
+  const { container } = spec.task
+  const value = running.task.container.labels?.[label]
+  if (!container.labels?.[label] || value === undefined || value !== spec.labels[label]) return spec
+  const labels = { ...container.labels, [label]: value }
+  return { ...spec, task: { ...spec.task, container: { ...container, labels } } }
 }
 
 /** Returns the spec without the protections for whose labels `isDropped` returns true. */

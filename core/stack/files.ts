@@ -13,6 +13,8 @@ import {
   type RevisionFile,
   type StackContent,
 } from '../object/stack-revision.ts'
+import { backupTargetLabel } from '../object/volume/storage-labels.ts'
+import { effectiveLabels } from '../spec/protections.ts'
 import type { StackState } from './state.ts'
 import type { PlanRefusal, PlanStep, ServiceStep } from './steps.ts'
 
@@ -32,7 +34,11 @@ export function planFiles(
   const guards = [...(intent === 'return' ? state.services.values() : [])].flatMap(
     ({ spec }) => hostSecretsOf(spec.labels)[hostAuthLabel] ?? [],
   )
+  // A rollback keeps the targets of the running backups.
+  const running = isBackward(intent) ? [...state.services.values()].map(({ spec }) => spec) : []
+  const targets = new Set(targetsOf(state.files, running).map(familyOf))
   return files.flatMap((file): readonly PlanStep[] => {
+    if (targets.has(familyOf(file))) return []
     const labels = stored.get(file.id)?.labels
     if (labels === undefined && isBackward(intent)) return []
     if (guards.some((name) => familyOf(file) === `secret ${name}`)) return []
@@ -129,6 +135,8 @@ export function obsoleteFiles(
   const used = [
     ...content.files,
     ...specs.flatMap(mountedFiles),
+    // An earlier target may have the only usable backups, and its secret the only copy of their password.
+    ...targetsOf(files, specs),
     ...kept.filter((file) => ofHosts.has(familyOf(file))),
   ]
   const usedIds = new Set(used.map(({ id }) => id))
@@ -138,4 +146,13 @@ export function obsoleteFiles(
       families.has(familyOf(file)) &&
       !usedIds.has(file.id),
   )
+}
+
+/** Returns the secrets that the specs name as their backup targets. */
+function targetsOf(
+  files: readonly RevisionFile[],
+  specs: readonly ServiceSpec[],
+): readonly RevisionFile[] {
+  const names = new Set(specs.map((spec) => effectiveLabels(spec)[backupTargetLabel]))
+  return files.filter(({ kind, name }) => kind === 'secret' && names.has(name))
 }

@@ -71,7 +71,7 @@ export function missingGrants(needed: Iterable<string>, granted: readonly string
     const [, wider = need] = /^(host:[^/]+)\//.exec(need) ?? []
     const writable = need.replace(/^(bind|volume)-ro:/, '$1:')
     return (
-      have.has(need) ||
+      have.has(withoutVersion(need)) ||
       have.has(withoutPasswords(need)) ||
       [wider, writable].some((each) => each !== need && (have.has(each) || all.has(each)))
     )
@@ -83,9 +83,14 @@ export function missingGrants(needed: Iterable<string>, granted: readonly string
 
 /** The result is kept, because each service of a revision is compared with the same grants. */
 const indexGrants = memoized((granted: readonly string[]) => ({
-  have: new Set(granted),
+  have: new Set(granted.map(withoutVersion)),
   ranges: granted.flatMap((grant) => parsePorts(grant) ?? []),
 }))
+
+/** A stack that may write its own target may write any version of that secret. */
+function withoutVersion(grant: string): string {
+  return grant.startsWith('backup-own:') ? grant.replace(/\.[0-9a-f]{10}$/, '') : grant
+}
 
 /** Returns the normal form of a grant that a user has typed. Throws `invalid-argument`. */
 export function parseGrant(text: string): string {

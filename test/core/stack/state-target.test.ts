@@ -79,6 +79,27 @@ t.test('a deployment moves the backups to the new version, and a rollback does n
   )
 })
 
+t.test("a new version of a service's target keeps its grant and the earlier version", async (t) => {
+  const site = new Site()
+  const deploy = (name: string): readonly string[] => {
+    const labels = { 'skep.backup.schedule': '@daily', 'skep.backup.target': name }
+    const mounts = [{ type: 'volume', source: 'shop_data', target: '/data' }]
+    const db = { image: 'good:1', container: { labels, mounts } }
+    return site.deploy({ db }, { files: [upload(site, name)] })
+  }
+  const next = `${family}.0123456789`
+  site.createKey()
+  site.allow(`backup-own:${family}`)
+  deploy(family)
+  site.run(30)
+  t.notMatch(deploy(next).join(), /is ignored/)
+  t.ok(site.run(30).cluster.view.named('secret', family), 'the earlier backups stay readable')
+  site.rollBack(1)
+  const { labels, task } = site.run(30).service('db').spec
+  const kept = { 'skep.backup.schedule': '@daily', 'skep.backup.target': next }
+  t.has([labels, task.container.labels], [kept, kept])
+})
+
 t.test('a deploy key can deploy the secret unchanged, but cannot add a version', async (t) => {
   for (const name of [family, `${family}.2`]) {
     const { site, cluster, first, backup } = scheduled(name)
