@@ -83,7 +83,9 @@ export function explainVolumesInLines(view: View, node: Node, task: Task): strin
     }
     if (place === undefined || allowed.some((each) => isReady(view, each))) continue
     const volumes = all.filter((each) => isAt(each, place))
-    return explainPlace(view, task, { place, volumes, isAllowed: allowed.length > 0 })
+    const homeId = all.find((each) => !volumes.includes(each))?.places[0]?.nodeId
+    const home = homeId && shellWord(nameOfNode(view, homeId))
+    return explainPlace(view, task, { place, volumes, home, isAllowed: allowed.length > 0 })
   }
   return undefined
 }
@@ -107,14 +109,17 @@ function explainPlace(
     readonly place: VolumePlace
     /** The volumes that are stored on that node. */
     readonly volumes: readonly PlacedVolume[]
+    /** The node of the task's other volumes, if it has any. */
+    readonly home: string | undefined
     readonly isAllowed: boolean
   },
 ): string {
-  const { place, volumes, isAllowed } = wait
+  const { place, volumes, home = 'NODE', isAllowed } = wait
   const names = volumes.map(({ name }) => name)
+  const isApart = wait.home !== undefined
   const which = `which stores its ${listVolumes(names)}`
   const explain = (safeAdvice: string, precondition: string): string =>
-    explainRemedies(view, task, { place, volumes, safeAdvice, precondition })
+    explainRemedies(view, task, { place, volumes, home, safeAdvice, precondition })
   const node = view.get('node', place.nodeId)
   if (node === undefined) {
     // Nodes do not report directories, so a machine that joins again is not recognized by them.
@@ -124,12 +129,12 @@ function explainPlace(
     return `waits for node ${place.nodeId} (removed), ${which}.\n${explain(rejoin, 'If the machine is permanently lost')}`
   }
   const name = nodeName(node)
-  const move = `agent volume mv ${shellWord(names[0] ?? '')} NODE`
+  const move = `agent volume mv ${shellWord(names[0] ?? '')} ${home}`
   if (!isAllowed) {
     const by = writtenConstraints(task).filter((one) => !matchesNode(parseConstraints([one]), node))
     if (by.length === 0) {
-      const home = nameOfNode(view, asId<NodeId>(homeOf(task.serviceLabels) ?? ''))
-      return `waits for ${name}, ${which}, but its other files are on ${home}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${home}".`
+      const other = nameOfNode(view, asId<NodeId>(homeOf(task.serviceLabels) ?? ''))
+      return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${other}".`
     }
     const allow = `To keep the data, change the constraints to allow ${name}, or run "${move}".`
     return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}.\n${explain(allow, `If you no longer need the data on ${name}`)}`
@@ -139,7 +144,9 @@ function explainPlace(
   }
   const { state } = node.status
   if (state !== 'ready') {
-    const wait = `The task starts automatically when ${name} rejoins.`
+    const wait = isApart
+      ? `To keep the data, wait until ${name} rejoins, and run "${move}".`
+      : `The task starts automatically when ${name} rejoins.`
     return `waits for ${name} (${state}), ${which}.\n${explain(wait, `If ${name} is permanently lost`)}`
   }
   const { availability } = node.spec
@@ -158,6 +165,7 @@ function explainRemedies(
   wait: {
     readonly place: VolumePlace
     readonly volumes: readonly PlacedVolume[]
+    readonly home: string
     readonly safeAdvice: string
     readonly precondition: string
   },
@@ -187,11 +195,11 @@ function explainRemedies(
     const chosen = choosePlaces(view, task, others) ?? []
     return chosen.length > 0 ? chosen : others
   })
-  const backup = group?.backups.find(
+  const backup = volumes.find(
     ({ name }) => judgeBackup(view, { name, nodeId: place.nodeId }).type === 'usable',
   )
   if (backup !== undefined && isNodeLost(view, place.nodeId)) {
-    return `${safeAdvice}\n${awayAdvice}${precondition}, you can restore the backup on another node, WITHOUT THE CHANGES since that backup, by running "agent volume restore --node NODE ${shellWord(backup.name)}".`
+    return `${safeAdvice}\n${awayAdvice}${precondition}, you can restore the backup on another node, WITHOUT THE CHANGES since that backup, by running "agent volume restore --node ${wait.home} ${shellWord(backup.name)}".`
   }
   const lead = `${safeAdvice}\n${awayAdvice}${precondition}, you can start the task WITHOUT THE EXISTING DATA`
   if (other === undefined) return `${lead} by running "agent volume rm -f ${names}".`
@@ -201,7 +209,7 @@ function explainRemedies(
 
 /** Offers a copy of all volumes, or else of some, and says exactly what that copy lacks. */
 function explainCopy(
-  view: NodeLookup,
+  view: View,
   group: VolumeGroup,
   wait: { readonly volumes: readonly PlacedVolume[]; readonly precondition: string },
 ): string | undefined {
@@ -219,9 +227,14 @@ function explainCopy(
   const changes = hasLastChanges(view, group, copy)
     ? 'which has the last changes'
     : 'WITHOUT THE CHANGES since that copy was updated'
-  const gap = lacking.length === 0 ? '' : `, and WITHOUT THE DATA of its ${listVolumes(lacking)}`
+  const stored = lacking.filter(
+    (name) => judgeBackup(view, { name, nodeId: group.primaryId }).type === 'usable',
+  )
+  const lost = lacking.filter((name) => !stored.includes(name))
+  const gap = lost.length === 0 ? '' : `, and WITHOUT THE DATA of its ${listVolumes(lost)}`
+  const restore = stored.length === 0 ? '' : ` Then restore its ${listVolumes(stored)} there.`
   const holder = nameOfNode(view, copy.nodeId)
-  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${holder}".`
+  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${holder}".${restore}`
 }
 
 /** Returns a text such as "volumes a, b" or "volume a and its directory /srv/b". */

@@ -289,6 +289,10 @@ class Operation {
       const remedy = `, after "agent volume accept ${shellWord(name)}" has started the task without its data`
       throw new CodedError('invalid-argument', isIntact || source ? text : text + remedy)
     }
+    if (isEmptyBackup(snapshot))
+      await this.#send({
+        Warning: `Backup ${snapshot.id.slice(0, 8)} has no files, so ${describeVolume(name)} will be empty.`,
+      })
     const isPlain = source === undefined && paths === undefined
     const incoming = {
       origin: source ? 'foreign' : 'current',

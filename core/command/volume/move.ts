@@ -4,6 +4,7 @@ import { CodedError } from '../../base/error.ts'
 import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
 import type { Random } from '../../base/random.ts'
 import { shellWord } from '../../base/shell-word.ts'
+import { coverGaps } from '../../control/volume/copy-gaps.ts'
 import { moveObstacle } from '../../control/volume/destinations.ts'
 import { formGroup, isolateVolume, retireGroup } from '../../control/volume/members.ts'
 import {
@@ -14,6 +15,7 @@ import {
   startMove,
 } from '../../control/volume/moves.ts'
 import {
+  isOutOfUse,
   linkedNames,
   tasksOfGroup,
   usedPlaces,
@@ -44,7 +46,6 @@ import {
 } from '../../store/volume-groups.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
-import { coverGaps } from './copy-gaps.ts'
 
 type Of<Type> = Extract<StorageCommand, { readonly type: Type }>
 
@@ -298,7 +299,9 @@ export function checkRemoval(view: View, name: string, nodeIds: readonly NodeId[
   for (const nodeId of nodeIds) {
     const why = groupOn(view, nodeId, [name])?.move
       ? `the volume is being moved; wait for the move, or run "agent volume mv --cancel ${shellWord(name)}"`
-      : isVolumeLost(view, nodeId, name) && copyAdvice(view, nodeId, name)
+      : isVolumeLost(view, nodeId, name) &&
+        !isOutOfUse(view, nodeId, name) &&
+        copyAdvice(view, nodeId, name)
     if (why) throw new CodedError('conflict', `remove ${name}: ${why}`)
   }
 }

@@ -85,6 +85,9 @@ function extendGroup(
     backups: all.flatMap(({ backups }) => backups),
     endedBackups: all.flatMap(({ endedBackups = [] }) => endedBackups),
     ...defined({
+      lastMove: [rest, ...absorbed]
+        .flatMap(({ lastMove }) => lastMove ?? [])
+        .sort((a, b) => b.atMs - a.atMs)[0],
       wanted: all.find(({ wanted }) => wanted)?.wanted,
       lease: others.every((each) => each.lease === lease) ? lease : undefined,
     }),

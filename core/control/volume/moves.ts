@@ -219,7 +219,7 @@ export function completeMove(draft: Draft, group: VolumeGroup, ageMs = Infinity)
       fromNodeId,
       atMs: nowMs,
       ...defined({ copyAgeMs }),
-      ...(isLossless && { isLossless }),
+      ...(isLossless && { losslessEpoch: group.epoch - 1 }),
     },
   }
 }

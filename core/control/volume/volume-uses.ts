@@ -8,7 +8,7 @@ import { networkOwnerOf } from '../../object/host-access.ts'
 import type { Node } from '../../object/node.ts'
 import { isOneOff } from '../../object/one-off.ts'
 import type { Service } from '../../object/service.ts'
-import { compareInSlot, isEnded, slotKey, type Task } from '../../object/task.ts'
+import { compareInSlot, isEnded, isUp, isWanted, slotKey, type Task } from '../../object/task.ts'
 import { claimsOf, staysWithData, type VolumePlace } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { trialTask } from '../../schedule/placement-check.ts'
@@ -100,6 +100,15 @@ function useOf(
 export function usedPlaces(view: Pick<View, 'get'>, name: string): readonly VolumePlace[] {
   const { places = [] } = view.get('volume', name) ?? {}
   return places.filter(({ isMade, isUnclaimed }) => isMade === true && isUnclaimed !== true)
+}
+
+/** Reports whether the services that wrote to the volume now run without it, as after a rename. */
+export function isOutOfUse(view: View, nodeId: NodeId, name: string): boolean {
+  const { slots = [] } = usedPlaces(view, name).find((each) => each.nodeId === nodeId) ?? {}
+  const tasks = view.all('task').filter(isWanted)
+  if (tasks.some((task) => claimsOf(task).some((each) => each.name === name))) return false
+  const running = new Set(tasks.filter(isUp).map(slotOf))
+  return slots.length > 0 && slots.every((slot) => running.has(slot))
 }
 
 function isUsedOn(view: View, nodeId: NodeId, name: string): boolean {

@@ -13,6 +13,7 @@ import type { VolumeContent } from '../../object/volume/data-record.ts'
 import {
   type DataFacts,
   decideDestruction,
+  divergedSuffix,
   type Permit,
   type SetAsideCause,
 } from '../../object/volume/destruction.ts'
@@ -421,10 +422,6 @@ function asideOf(order: GroupOrder, volume: LocalVolume): AsideTarget | undefine
   const { record } = volume
   if (!hasOwnWrites(order, volume)) return record?.aside
   return { suffix: divergedSuffix(order, record?.epoch), cause: 'diverged' }
-}
-
-function divergedSuffix({ id }: GroupOrder, epoch: number | undefined): string {
-  return `diverged-${id.slice(0, 4)}-${epoch}`
 }
 
 function hasData({ content }: LocalVolume): boolean {

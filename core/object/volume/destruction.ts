@@ -219,6 +219,11 @@ export function isSetAsideName(name: string): boolean {
   return /_(diverged-[a-z0-9]{4}-\d+|before-\d{8}-\d{6})$/.test(name)
 }
 
+/** Returns the suffix for data that a node wrote in this epoch of a group. */
+export function divergedSuffix({ id }: { readonly id: string }, epoch: number | undefined): string {
+  return `diverged-${id.slice(0, 4)}-${epoch}`
+}
+
 /** Returns the suffix for data that is set aside at this date. */
 export function datedSuffix(dateMs: number): string {
   return `before-${formatTime(dateMs).slice(0, 19).replace(/[-:]/g, '').replace('T', '-')}`

@@ -91,8 +91,8 @@ export interface EndedMove extends Pick<VolumeMove, 'toNodeId' | 'cause'> {
   readonly isCancelled?: boolean
   /** After a failover or a forced move, the age of the copy when the old primary was lost. */
   readonly copyAgeMs?: number
-  /** True if the old primary had sent its last changes to that copy when it shut down. */
-  readonly isLossless?: boolean
+  /** The old primary's epoch, if that node had sent its last changes to the copy when it shut down. */
+  readonly losslessEpoch?: number
 }
 
 /** The scheduled backups of one volume. The times are cluster times. */

@@ -7,11 +7,7 @@ import { endedBackupDays } from '../../control/volume/backup-statuses.ts'
 import type { Service } from '../../object/service.ts'
 import { volumeCommand } from '../../object/volume/backup-commands.ts'
 import { retentionFailure } from '../../object/volume/backup-survey.ts'
-import {
-  type BackupPolicy,
-  backupPolicyOf,
-  backupScheduleLabel,
-} from '../../object/volume/storage-labels.ts'
+import { type BackupPolicy, backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import type { BackupStatus, VolumeGroup } from '../../object/volume/volume-group.ts'
 import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
 import { isStopped } from '../../spec/stopped.ts'
@@ -95,12 +91,12 @@ function endedSchedules(view: View, group: VolumeGroup, context: StatusContext):
     kind: 'volume-backup',
     subject: name,
     title: `${name} is no longer backed up`,
-    message: `${name} on ${nameOfNode(view, group.primaryId)} is no longer backed up, because no service mounts it with a backup schedule. ${describeLast('backup', backup?.succeededAtMs, context)} Manual backups after the end of the schedule are not counted.`,
+    message: `${name} on ${nameOfNode(view, group.primaryId)} is no longer backed up, because no service mounts it with a backup schedule. ${describeLast('scheduled backup', backup?.succeededAtMs, context)}`,
     sinceMs,
     isUrgent: false,
     isNote: true,
     follows: [],
-    help: `To resume the backups, set the service label ${backupScheduleLabel}. Otherwise this note ends after ${endedBackupDays} days.`,
+    help: `This note ends after ${endedBackupDays} days.`,
   }))
 }
 
@@ -136,7 +132,7 @@ function unusableTarget(
     help:
       target.cause === 'node'
         ? 'No backup at this target can be restored either. Keep its directory if you still have it, and deploy a target whose SKEP_NODE is in the cluster.'
-        : 'Create a secret with the lines RESTIC_REPOSITORY=... and RESTIC_PASSWORD=..., and name it in the service label skep.backup.target. The default name is "backup".',
+        : 'Create a secret with the lines RESTIC_REPOSITORY=... and RESTIC_PASSWORD=..., and name it in the service label skep.backup.target. For a secret of the Compose file, write secret:NAME.',
   }
 }
 

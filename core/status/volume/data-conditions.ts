@@ -1,13 +1,13 @@
 // Reports data that has lost its identity, directories that were replaced, and data that was set aside.
 
 import { shellWord } from '../../base/shell-word.ts'
-import { usedPlaces, volumeUses } from '../../control/volume/volume-uses.ts'
+import { isOutOfUse, usedPlaces, volumeUses } from '../../control/volume/volume-uses.ts'
 import { type Node, nodeName } from '../../object/node.ts'
 import { lossTexts } from '../../object/volume/data-report.ts'
-import type { SetAsideCause } from '../../object/volume/destruction.ts'
+import { divergedSuffix, type SetAsideCause } from '../../object/volume/destruction.ts'
 import type { View } from '../../store/view.ts'
 import { dataOn, newerHolder, type SetAsideVolume, setAsideOn } from '../../store/volume-data.ts'
-import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
+import { groupOn, groupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import { formatChoices } from '../choices.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { formatBytes } from '../wording.ts'
@@ -64,6 +64,11 @@ function lostData(view: View, node: Node, nowMs: number): readonly FoundConditio
       help: recoveryAdvice(view, { nodeId, name, nowMs }),
       sinceMs: node.updatedAtMs,
       isUrgent: used.includes(name),
+      ...(!used.includes(name) &&
+        isOutOfUse(view, nodeId, name) && {
+          isNote: true,
+          help: `No service uses it any more. If you no longer need it, DELETE its record with "agent volume rm -f ${shellWord(name)}".`,
+        }),
       follows: [],
     }
   })
@@ -114,6 +119,16 @@ function setAsideData(
   { nodeId, name, from, cause, weightBytes, sinceMs }: SetAsideVolume,
 ): FoundCondition {
   const node = nameOfNode(view, nodeId)
+  // Unlike a forced move, a failover rules out that the node has run its tasks again in the meantime.
+  const isRedundant = groupsOf(view, from).some(
+    ({ id, lastMove }) =>
+      lastMove?.cause === 'failover' &&
+      lastMove.fromNodeId === nodeId &&
+      name === `${from}_${divergedSuffix({ id }, lastMove.losslessEpoch)}`,
+  )
+  const text = isRedundant
+    ? `holds ${from} as it was when ${node} shut down. The failover has kept all of that data.`
+    : causeTexts[cause](from)
   const restore = `agent volume restore --from ${shellWord(name)}`
   const size = weightBytes === undefined ? '' : ` Its size is about ${formatBytes(weightBytes)}.`
   return {
@@ -121,7 +136,7 @@ function setAsideData(
     kind: 'volume-set-aside',
     subject: name,
     title: `${name} holds data that was set aside`,
-    message: `${name} on ${node} ${causeTexts[cause](from)}${size}`,
+    message: `${name} on ${node} ${text}${size}`,
     help: formatChoices([
       usedPlaces(view, from).some((place) => place.nodeId === nodeId)
         ? `To use these files again, run "${restore} ${shellWord(from)}". The current files are then set aside.`
@@ -131,6 +146,6 @@ function setAsideData(
     sinceMs,
     isUrgent: false,
     follows: [],
-    isNote: cause === 'restored',
+    isNote: cause === 'restored' || isRedundant,
   }
 }

@@ -15,7 +15,7 @@ import { dataOn, predatesRestore } from '../../store/volume-data.ts'
 import { holdersOf, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import { checkEach } from '../check.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
-import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
+import { asSentence, formatAge, formatClock } from '../wording.ts'
 import { findBackupConditions } from './backup-conditions.ts'
 import {
   aboutGroup,
@@ -84,7 +84,7 @@ function copyConditions(
       return { ...common, message, help }
     }
     const lacking = group.names.filter((name) => !cuts?.some((each) => each.name === name))
-    const missed = cuts === undefined ? subject : formatNames(lacking)
+    const missed = cuts === undefined ? subject : groupName({ ...group, names: lacking })
     const gap = cuts === undefined ? 'incomplete' : `usable, but lacks ${missed}`
     const age = cutAtMs === undefined ? gap : `${formatAge(nowMs - cutAtMs)} old`
     const isBeforeRestore = cutAtMs !== undefined && predatesRestore(view, group, nodeId)
@@ -200,7 +200,7 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
   const { lastMove, move } = group
   if (lastMove === undefined || lastMove.isCancelled === true) return []
   if (context.nowMs - lastMove.atMs >= recentMs) return []
-  const { atMs, cause, error, copyAgeMs = 0, isLossless } = lastMove
+  const { atMs, cause, error, copyAgeMs = 0 } = lastMove
   const about = { ...aboutGroup(group), sinceMs: atMs }
   const subject = groupName(group)
   const [from, to] = [nameOfNode(view, lastMove.fromNodeId), nameOfNode(view, lastMove.toNodeId)]
@@ -213,6 +213,7 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
     return [{ ...about, id: `volume-move:${group.id}`, kind: 'volume-move', title, message, help }]
   }
   if (error !== undefined || cause !== 'failover') return []
+  const isLossless = lastMove.losslessEpoch !== undefined
   const isAway = isNodeLost(view, lastMove.fromNodeId)
   const loss = isLossless
     ? `Nothing was lost, because ${from} sent its last changes when it shut down.`

@@ -17,7 +17,13 @@ import { isBypassed } from '../../schedule/outside-data.ts'
 import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
 import type { View } from '../../store/view.ts'
 import { currentCopies, setAsideOn } from '../../store/volume-data.ts'
-import { endedBackupsOf, groupOn, groupsOf, nameOfNode } from '../../store/volume-groups.ts'
+import {
+  endedBackupsOf,
+  groupOn,
+  groupsOf,
+  holdsCopy,
+  nameOfNode,
+} from '../../store/volume-groups.ts'
 import { formatAge, formatNames } from '../wording.ts'
 import { phaseWords, withNodeNames } from './group-facts.ts'
 
@@ -93,7 +99,8 @@ export function storageJson(
     ]
     return { Role: 'primary', Notes, Group: groupJson(view, { ...group, copies }, status) }
   }
-  return {}
+  const isDropped = nodeId !== undefined && holdsCopy(view, nodeId, name)
+  return isDropped ? { Notes: [note('copy that is being removed')] } : {}
 }
 
 /** Returns what protects the data on the node against the loss of its disk. */
@@ -197,14 +204,14 @@ export function moveJson(view: View, name: string, toNodeId: NodeId): MoveJson {
     const Message = `${describeVolume(name)} was not moved to ${To.Hostname}: ${reason}`
     return { State: 'failed', To, Phase: '', Message }
   }
-  const { copyAgeMs, fromNodeId } = group?.lastMove ?? {}
+  const { copyAgeMs, fromNodeId, losslessEpoch } = group?.lastMove ?? {}
   const others = (group?.names ?? []).filter((each) => each !== name)
   const isLeft =
     copyAgeMs === undefined && group?.wanted === undefined && group?.names.some(isDirectoryName)
   const arrived = [
     `The ${describeVolume(name)} is now on ${To.Hostname}`,
     others.length === 0 ? '.' : `, together with ${formatNames(others)}.`,
-    copyAgeMs === undefined || fromNodeId === undefined
+    copyAgeMs === undefined || fromNodeId === undefined || losslessEpoch !== undefined
       ? ''
       : ` It was started from a copy that was ${formatAge(copyAgeMs)} old when ${nameOfNode(view, fromNodeId)} was lost or the move began. Later changes on that node are missing too.`,
     isLeft && fromNodeId
@@ -214,7 +221,17 @@ export function moveJson(view: View, name: string, toNodeId: NodeId): MoveJson {
   const waiting = (place?.slots ?? []).filter((slot) => isStarting(view, slot))
   if (waiting.length === 0) return { State: 'done', To, Phase: '', Message: arrived }
   const Message = `${arrived} Not running yet: ${formatNames(waiting)}.`
+  if (waiting.every((slot) => hasVolumeElsewhere(view, slot, toNodeId)))
+    return { State: 'done', To, Phase: '', Message }
   return { State: 'starting', To, Phase: `starting ${formatNames(waiting)}`, Message }
+}
+
+/** Such a slot cannot start until the user brings its volumes together. */
+function hasVolumeElsewhere(view: View, slot: string, nodeId: NodeId): boolean {
+  const service = view.named('service', slot.slice(0, slot.lastIndexOf('.')))
+  return (service?.spec.task.container.mounts ?? [])
+    .flatMap(({ source = '' }) => view.get('volume', source)?.places ?? [])
+    .some((place) => place.nodeId !== nodeId && place.slots.includes(slot))
 }
 
 function isStarting(view: View, slot: string): boolean {

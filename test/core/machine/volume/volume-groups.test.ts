@@ -12,6 +12,7 @@ import { exchangedIdentity } from '../../../../core/object/volume/restored-ident
 import type { GroupReport } from '../../../../core/object/volume/storage-order.ts'
 import type { VolumeGroup } from '../../../../core/object/volume/volume-group.ts'
 import { formatTask } from '../../../../core/spec/task-json.ts'
+import { findDataConditions } from '../../../../core/status/volume/data-conditions.ts'
 import { findGroupConditions } from '../../../../core/status/volume/group-conditions.ts'
 import { moveJson, protectionOf, storageJson } from '../../../../core/status/volume/volume-json.ts'
 import { predatesRestore } from '../../../../core/store/volume-data.ts'
@@ -599,10 +600,15 @@ t.test('a copy that lacks an added volume takes over only by force', async (t) =
 })
 
 t.test('an added volume that has a backup never starts empty', async (t) => {
-  const site = withGap({ ...copies, ...schedule }, (each) => each.backUp())
+  const site = withGap({ ...copies, ...schedule }, (each) => {
+    each.addTarget('RESTIC_REPOSITORY=sftp:nas:/backups\nRESTIC_PASSWORD=secret')
+    each.advance(1_000)
+    each.backUp()
+  })
   t.match(site.move('n3', { isForced: true }), [/"agent volume restore --node n3 uploads"/])
   site.advance(10_000)
-  t.match(site.state, /uploads/)
+  t.match(site.state, /n2 rejoins, and run "agent volume mv uploads n3".*restore --node n3 uploads/)
+  t.same([site.notes, moveJson(site.cluster.view, 'data', node('n3')).State], [[], 'done'])
   t.notOk(site.cluster.worker('n3').disk.reserved.has('uploads'), 'the restore has room')
   site.cluster.worker('n3').disk.make(['uploads'])
   site.cluster.lookAtDisk('n3')
@@ -637,6 +643,11 @@ t.test('the removal or loss of an old volume does not affect the others', async 
     t.equal(files?.get('pg.1'), 2, 'the same copy is still updated')
     t.equal(copy.content('old')?.get('pg.1'), isRemoved ? undefined : 1)
     t.match(site.group, { names: ['data'], backups: [{ backup: { succeededAtMs: Number } }] })
+    if (isRemoved) continue
+    t.match(findDataConditions(site.cluster.view, site.cluster), [{ subject: 'old', isNote: true }])
+    site.cluster.submit({ type: 'volume.remove', name: 'old' })
+    site.advance(5_000)
+    t.match(copy.listed().names.join(), /old_before/, 'the last copy is set aside')
   }
 })
 
@@ -705,6 +716,7 @@ t.test('a failover is lossless only if the last round directly preceded the stop
     site.cluster.repair('n2')
     site.advance(2_000)
     t.equal(site.notes.length, isDirect ? 1 : 0, 'only a loss remains a problem')
+    t.match(findDataConditions(site.cluster.view, site.cluster), [{ isNote: isDirect }])
   }
 })
 
@@ -813,10 +825,15 @@ t.test('backups that have ended are noted until they resume', async (t) => {
   const site = new Site({ labels: schedule })
   site.backUp()
   const { backup } = present(site.group.backups[0], 'a status')
+  const { id, epoch } = site.group
+  const failure = { type: 'backed-up', id, epoch, name: 'data', ageMs: 0, error: 'corrected later' }
+  site.cluster.submit({ type: 'storage.report', nodeId: 'n2', reports: [failure] })
   site.update({})
   site.cluster.changeLeader()
   site.advance(130_000)
-  t.match(site.notes, [/^data on n2 is no longer backed up.* last successful backup was 2 m/])
+  t.match(site.notes, [
+    /^data on n2 is no longer backed up.* last successful scheduled backup was 2 m/,
+  ])
   const { view, nowMs } = site.cluster
   t.match(storageJson(view, { name: 'data', nodeId: node('n2'), nowMs }).Notes, [
     { Text: 'scheduled backups ended 2 minutes ago' },

@@ -4,15 +4,16 @@
 
 import type { Random } from '../../base/random.ts'
 import { shellWord } from '../../base/shell-word.ts'
-import { keepCopies } from '../../control/volume/copies.ts'
-import { splitGroup } from '../../control/volume/members.ts'
-import { usesOfGroup, type VolumeUse } from '../../control/volume/volume-uses.ts'
 import { cutOf } from '../../object/volume/volume-copy.ts'
 import type { StorageCommand, VolumeGroup } from '../../object/volume/volume-group.ts'
+import { judgeBackup } from '../../schedule/usable-backup.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { dataOn, isVolumeLost } from '../../store/volume-data.ts'
 import { completeCopies, nameOfNode } from '../../store/volume-groups.ts'
+import { keepCopies } from './copies.ts'
+import { splitGroup } from './members.ts'
+import { usesOfGroup, type VolumeUse } from './volume-uses.ts'
 
 interface MoveRequest {
   readonly command: Extract<StorageCommand, { readonly type: 'volume.move' }>
@@ -70,6 +71,8 @@ function remedyFor(
     const holder = shellWord(nameOfNode(view, copy.nodeId))
     return `run "agent volume mv --force ${word} ${holder}", and then ${move}`
   }
+  if (judgeBackup(view, { name, nodeId: group.primaryId }).type === 'empty') return undefined
+  // Even a backup at an earlier target is better than an empty volume.
   const hasBackup =
     dataOn(view, group.primaryId, name)?.hasBackups === true ||
     group.backups.some((each) => each.name === name && each.backup?.succeededAtMs !== undefined)
