@@ -8,11 +8,12 @@ import { type Numbered, runChaos, type Scenario } from '../../test/chaos/run.ts'
 import { actionKinds, drawAction, shopScenario } from '../../test/chaos/shop/round.ts'
 import { freshSeed } from '../../test/support/seeds.ts'
 import { freshAgent } from '../build/fresh-agent.ts'
-import { chaosNeeds, installMissing } from '../lab/packages.ts'
+import { chaosNeeds, engineNeeds, installMissing, type Need } from '../lab/packages.ts'
 
 interface Test<Kind, Plan> {
   /** The task in the Makefile. */
   readonly task: string
+  readonly needs: readonly Need[]
   readonly scenario: Scenario<Plan>
   readonly kinds: readonly Kind[]
   readonly draw: (seed: number, round: number, kinds: readonly Kind[]) => Plan
@@ -27,7 +28,7 @@ async function main<Kind extends string, Plan extends Numbered>(
   const minutes = wholeNumber('MINUTES') ?? 1
   const onlyRound = wholeNumber('ROUND')
   if (process.getuid?.() !== 0) throw new Error(`the test needs root; run "sudo make ${test.task}"`)
-  await installMissing(console.log, chaosNeeds)
+  await installMissing(console.log, test.needs)
   process.env['AGENT_BIN'] ||= await freshAgent()
   const selection = `${FAULTS && ` FAULTS=${FAULTS}`}${WITHOUT && ` WITHOUT=${WITHOUT}`}`
   const repeat = `To repeat a round, run: make ${test.task} SEED=${seed}${selection} ROUND=n`
@@ -54,8 +55,21 @@ function wholeNumber(name: string): number | undefined {
 
 try {
   if (process.argv[2] === 'site') {
-    await main({ task: 'site', scenario: shopScenario, kinds: actionKinds, draw: drawAction })
-  } else await main({ task: 'chaos', scenario: chaosScenario, kinds: faultKinds, draw: drawPlan })
+    await main({
+      task: 'site',
+      needs: [...chaosNeeds, ...engineNeeds],
+      scenario: shopScenario,
+      kinds: actionKinds,
+      draw: drawAction,
+    })
+  } else
+    await main({
+      task: 'chaos',
+      needs: chaosNeeds,
+      scenario: chaosScenario,
+      kinds: faultKinds,
+      draw: drawPlan,
+    })
 } catch (error) {
   console.error(`chaos: ${reasonOf(error)}`)
   process.exitCode = 2

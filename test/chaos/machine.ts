@@ -1,9 +1,9 @@
-// Turns a lab host into a small edge device that runs the agent with the built-in runtime and without
-// address flags. Only the disk survives a boot. The network stack, /run, the cgroups and the boot ID
-// are new each time.
+// Turns a lab host into a small edge device that runs the agent without address flags, and by default
+// with the built-in runtime. Only the disk survives a boot. The network stack, /run, the cgroups and
+// the boot ID are new each time.
 //
 // libfaketime shifts the wall clock of the agent and its commands. Monotonic clocks, file times,
-// containers and traffic processes keep the real time.
+// Docker, containers and traffic processes keep the real time.
 
 import {
   appendFileSync,
@@ -23,6 +23,7 @@ import { faketimeLibrary } from '../../scripts/lab/packages.ts'
 import { type ProcessResult, run } from '../../scripts/process.ts'
 import { agentCommand } from '../support/agent.ts'
 import { type Daemon, tail } from '../support/daemon.ts'
+import { Engine } from '../support/engine.ts'
 import { builtAgent } from '../support/executables.ts'
 import type { Host } from '../support/lab.ts'
 import { thawAll } from '../support/lab-cleanup.ts'
@@ -33,6 +34,7 @@ import { awaitRelease, dropUnsyncedData, whileFrozen } from './disk.ts'
 /** All machines use the same paths, so that a copy of a disk can boot on another machine. */
 export const mountPath = '/run/disk'
 const socketPath = '/run/skep/agent.sock'
+const dockerPath = `${mountPath}/docker`
 const startTimeoutMs = 90_000
 const stopTimeoutMs = 90_000
 /** libfaketime reads the clock file at this interval. */
@@ -63,6 +65,7 @@ export class Machine {
   #executable: string | undefined
   #leasedAddress: string | undefined
   #agent: Daemon | undefined
+  #engine: Engine | undefined
   #isOn = false
 
   constructor(host: Host) {
@@ -101,6 +104,18 @@ export class Machine {
     copyFileSync(builtAgent(), this.#executable)
   }
 
+  /** Lets the machine run its containers with Docker. Call this before the first boot. */
+  installDocker(flags: readonly string[]): void {
+    this.#engine = new Engine(this.host, { flags, dataRoot: dockerPath })
+  }
+
+  /** Returns the directory that holds the files of a named volume or a pinned directory. */
+  directoryOf(volume: string): string {
+    if (volume.startsWith('/')) return volume
+    const root = this.#engine === undefined ? `${mountPath}/skep/runtime` : dockerPath
+    return `${root}/volumes/${volume}/_data`
+  }
+
   /** Boots the machine and waits until the agent responds. */
   async boot(): Promise<void> {
     await this.host.powerOff()
@@ -114,6 +129,7 @@ export class Machine {
       await this.shell('mkdir -p "$2"; mount -o loop,noinit_itable "$1" "$2"', image, path)
     }
     await this.lease(this.address)
+    await this.#engine?.start()
     await this.startAgent()
   }
 
@@ -136,12 +152,17 @@ export class Machine {
   async shutDown(): Promise<void> {
     writeFileSync(this.host.pathOf(`${socketPath}.stop`), '')
     await this.stopAgent()
+    await this.#engine?.stop()
     await this.shell('sync --file-system "$@"', mountPath, ...this.dataDisks.keys())
     await this.cutPower()
   }
 
   async startAgent(): Promise<void> {
-    const flags = ['--state-dir', `${mountPath}/skep`, '--runtime', 'embedded', ...this.flags]
+    const runtime =
+      this.#engine === undefined
+        ? ['--runtime', 'embedded']
+        : ['--runtime', 'docker', '--docker-host', this.#engine.url]
+    const flags = ['--state-dir', `${mountPath}/skep`, ...runtime, ...this.flags]
     const { cpuPercent } = this
     const limit = cpuPercent === undefined ? [] : ['sh', '-ec', cpuScript, 'sh', `${cpuPercent}`]
     const agent = this.host.start('agent', [...limit, ...this.#command(), 'daemon', ...flags])
@@ -354,6 +375,11 @@ for tree in $(awk '$3 ~ /^cgroup2?$/ && $2 ~ "^/sys/fs/cgroup" { print $2 }' /pr
     for parent in "$tree" "$tree/\${cgroup%/*}"; do
       echo "+$controller" >"$parent/cgroup.subtree_control" || true
     done
+  done
+  # With version 1, a new cpuset is empty, and Docker could not start a container below it.
+  for file in cpuset.cpus cpuset.mems; do
+    [ -e "$tree/tasks" ] && [ -e "$tree/$file" ] || continue
+    for child in "\${cgroup%/*}" "$cgroup"; do cat "$tree/$file" >"$tree/$child/$file"; done
   done
   mount --bind "$tree/$cgroup" "$tree"
   # /proc/PID/cgroup still shows the full path, with which the agent finds a container's freezer.

@@ -1,5 +1,5 @@
-// Runs a real Docker engine on a lab host. The engine writes all its files inside the host's
-// directory.
+// Runs a real Docker engine on a lab host. By default, the engine writes all its files inside the
+// host's directory.
 
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -15,6 +15,8 @@ export interface EngineOptions {
   readonly flags?: readonly string[]
   /** The content of daemon.json. */
   readonly config?: object
+  /** Another directory for the images, containers and volumes. */
+  readonly dataRoot?: string
 }
 
 /** Starts an engine on the host and waits until it responds. */
@@ -66,7 +68,7 @@ export class Engine {
     const daemon = this.host.start('dockerd', [
       'dockerd',
       ...['--config-file', path('docker.json'), '--host', this.url],
-      ...['--data-root', path('data'), '--exec-root', path('exec')],
+      ...['--data-root', this.#options.dataRoot ?? path('data'), '--exec-root', path('exec')],
       ...['--pidfile', path('docker.pid')],
       ...['--exec-opt', 'native.cgroupdriver=cgroupfs'],
       ...['--cgroup-parent', `/${this.host.lab.label}/${this.host.name}`],

@@ -64,11 +64,12 @@ export async function replaceDirectory(
   const victim = shop.otherWorker(shop.diskWorker)
   await shop.move(store, victim)
   await awaitCopy(shop, store, store.copied)
-  shop.site.say(`  ${store.path} is replaced on ${victim.name}`)
-  await victim.shell('mv "$1" /var/lib/replaced; mkdir "$1"', store.path)
+  const path = victim.directoryOf(store.volume)
+  shop.site.say(`  ${path} is replaced on ${victim.name}`)
+  await victim.shell('mv "$1" /var/lib/replaced; mkdir "$1"', path)
   // These files have a similar size, so only their identity shows that they are other data.
   if (store !== shop.db)
-    await victim.shell('cp /var/lib/replaced/* "$1"; echo 0 >"$1/numbers"', store.path)
+    await victim.shell('cp /var/lib/replaced/* "$1"; echo 0 >"$1/numbers"', path)
   await victim.shutDown()
   await victim.boot()
   await victim.shell('rm -r /var/lib/replaced')
@@ -120,8 +121,7 @@ export async function loseNode({ shop }: RoundContext): Promise<void> {
         Role === 'set-aside' && Name.startsWith(notes.volume) && Node.Hostname === victim.name,
     ),
   )
-  const path = notes.path.replace(notes.volume, Name)
-  requireRows(`${Name} on ${victim.name}`, await readDisk(shop, notes, victim, path), rows)
+  requireRows(`${Name} on ${victim.name}`, await readDisk(shop, notes, victim, Name), rows)
 }
 
 /** Requires that the task waits, and that the status lists the remedies with the safest one first. */
@@ -151,11 +151,7 @@ async function requireKeptCopy(shop: Shop, store: Store, holder: Machine): Promi
     for (const { Name, Node, Role } of await shop.volumes()) {
       if (Role !== 'set-aside' || Node.Hostname !== holder.name || !Name.startsWith(volume))
         continue
-      requireRows(
-        Name,
-        await readDisk(shop, store, holder, store.path.replace(volume, Name)),
-        copied,
-      )
+      requireRows(Name, await readDisk(shop, store, holder, Name), copied)
       return true
     }
     throw new Error(`the copy with ${copied.size} rows was overwritten`)

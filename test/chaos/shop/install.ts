@@ -46,6 +46,8 @@ export async function installShop(
   for (const machine of nodes) machine.copyExecutable()
   if (surroundings.includes('neighbor')) addNeighbor(site.lab, nodes)
   if (surroundings.includes('dns-server')) addDnsServer(shop.diskWorker)
+  if (surroundings.includes('docker-worker'))
+    shop.otherWorker(shop.diskWorker).installDocker(['--insecure-registry', registryHost])
   await fitNewDisk(shop)
   await shop.servers.start()
   for (const page of ['admin', 'front'] as const)

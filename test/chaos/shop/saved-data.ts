@@ -100,8 +100,9 @@ export function readDisk(
   shop: Shop,
   store: Store,
   machine: Machine,
-  from = store.path,
+  volume = store.volume,
 ): Promise<Rows> {
+  const from = machine.directoryOf(volume)
   return readFilled(shop, store, (path) => machine.shell('cp -a "$1/." "$2"', from, path))
 }
 

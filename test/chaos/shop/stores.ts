@@ -4,7 +4,6 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { mustRun } from '../disk.ts'
-import { mountPath } from '../machine.ts'
 import { pick, type Site } from '../site.ts'
 import { dataPath, password, ports } from './project.ts'
 
@@ -20,8 +19,6 @@ export abstract class Store {
   abstract readonly service: string
   /** The name of the volume or pinned directory. */
   abstract readonly volume: string
-  /** The directory that holds the files on a node. */
-  abstract readonly path: string
   abstract readonly hasCopy: boolean
   /** The rows that the service must have. */
   rows = new Set<number>()
@@ -60,7 +57,6 @@ export abstract class Store {
 export class FileStore extends Store {
   readonly service: string
   readonly volume: string
-  readonly path: string
   readonly hasCopy: boolean
   readonly #fetch: (path: string) => Promise<string>
 
@@ -68,7 +64,6 @@ export class FileStore extends Store {
     super()
     this.service = `shop_${name}`
     this.volume = `shop_${name}`
-    this.path = `${mountPath}/skep/runtime/volumes/${this.volume}/_data`
     this.hasCopy = name === 'uploads'
     this.#fetch = (path) => site.fetch(pick(site.machines, 0), ports[name], path)
   }
@@ -92,7 +87,6 @@ export class FileStore extends Store {
 export class Database extends Store {
   service = 'shop_db'
   readonly volume = dataPath
-  readonly path = dataPath
   readonly hasCopy = true
   /** The command that runs the SQL in its next argument. */
   readonly psql: readonly string[]
