@@ -23,6 +23,7 @@ import { faketimeLibrary } from '../../scripts/lab/packages.ts'
 import { type ProcessResult, run } from '../../scripts/process.ts'
 import { agentCommand } from '../support/agent.ts'
 import { type Daemon, tail } from '../support/daemon.ts'
+import { mustDocker } from '../support/docker-cli.ts'
 import { Engine } from '../support/engine.ts'
 import { builtAgent } from '../support/executables.ts'
 import type { Host } from '../support/lab.ts'
@@ -180,10 +181,19 @@ export class Machine {
   }
 
   /** Runs `agent restart`, which keeps the process and the unlock key. */
-  async restartAgent(): Promise<void> {
-    const args = ['restart', '--state-dir', `${mountPath}/skep`]
+  restartAgent(): Promise<void> {
+    return this.#control('restart')
+  }
+
+  /** Runs `agent stop`, which also stops the containers. */
+  stopNode(): Promise<void> {
+    return this.#control('stop')
+  }
+
+  async #control(command: 'restart' | 'stop'): Promise<void> {
+    const args = [command, '--state-dir', `${mountPath}/skep`]
     const { code, stderr } = await this.cli(args, '', stopTimeoutMs + startTimeoutMs)
-    if (code !== 0) throw new Error(`"agent restart" on ${this.name} failed: ${stderr.trim()}`)
+    if (code !== 0) throw new Error(`"agent ${command}" on ${this.name} failed: ${stderr.trim()}`)
   }
 
   /** Restarts the agent as the init script does. The marker announces the next agent. */
@@ -325,6 +335,11 @@ export class Machine {
     const [program = '', ...rest] = [...this.host.enter, ...this.#command(), ...args]
     const env = { ...process.env, AGENT_HOST: `unix://${socketPath}`, NO_COLOR: '1' }
     return run(program, rest, { timeoutMs, env, input })
+  }
+
+  /** Runs Docker's CLI against the agent's socket. Throws if the command fails. */
+  docker(...args: readonly string[]): Promise<string> {
+    return mustDocker({ host: `unix://${this.host.pathOf(socketPath)}` }, ...args)
   }
 
   async request(ask: Omit<Ask, 'socket'>): Promise<Answer> {

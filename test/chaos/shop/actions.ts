@@ -33,6 +33,17 @@ import {
   stallManager,
   stallWorker,
 } from './local-faults.ts'
+import {
+  changeBeforeLoss,
+  changeTarget,
+  changeVolumes,
+  drainHolder,
+  restartContainer,
+  restoreBeforePowerCut,
+  stopPrimary,
+  undoRestore,
+} from './planned-changes.ts'
+import { renameProject } from './renamed-project.ts'
 import { restore } from './saved-data.ts'
 
 export const actions = {
@@ -78,6 +89,18 @@ export const actions = {
   'manual-protection': { run: protectByHand },
   rollback: { run: rollBack },
   'new-image': { run: advanceImage },
+  'other-volumes': { run: changeVolumes },
+  'added-volume': { run: (context) => changeBeforeLoss(context, 'add'), setsDataAside: true },
+  'renamed-volume': { run: (context) => changeBeforeLoss(context, 'rename'), setsDataAside: true },
+  'removed-volume': { run: (context) => changeBeforeLoss(context, 'remove'), setsDataAside: true },
+  'one-off-job': { run: (context) => changeBeforeLoss(context, 'job'), setsDataAside: true },
+  'short-drain': { run: drainHolder },
+  'renamed-project': { run: renameProject, keepsConnections: true },
+  'docker-restart': { run: restartContainer },
+  'changed-target': { run: changeTarget, keepsConnections: true },
+  'restore-power-cut': { run: restoreBeforePowerCut, setsDataAside: true },
+  'undone-restore': { run: undoRestore, setsDataAside: true },
+  'clean-stop': { run: stopPrimary, setsDataAside: true },
   update: { run: ({ shop }) => shop.deploy({ version: shop.edition.version + 1 }) },
   move: {
     run: async ({ shop }) => {

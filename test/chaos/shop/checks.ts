@@ -8,6 +8,7 @@ import { requireDnsServer } from './dns-server.ts'
 import { requireNeighbor } from './neighbor.ts'
 import { requireOfflineNode } from './offline-node.ts'
 import { adminDomain, backupLabels, copyLabels, domain } from './project.ts'
+import { shownProtections } from './protections.ts'
 import { awaitPages, requireLabels, requirePassword, settledSpecs } from './running.ts'
 import { awaitCopy, listSnapshots, readLatest, readService, readWithRestic } from './saved-data.ts'
 import { requireRows, type Store } from './stores.ts'
@@ -95,6 +96,17 @@ export const checks: Readonly<Record<string, Check>> = {
     },
   },
 
+  'The list of volumes shows exactly the copies and backups that the checks have read': {
+    ofStore: async ({ shop }, store) => {
+      await shop.until(`protection of ${store.volume}`, async () => {
+        const shown = await shownProtections(shop, store)
+        if (shown !== undefined)
+          deepStrictEqual(shown, store.hasCopy ? ['copy', 'backup'] : ['backup'])
+        return true
+      })
+    },
+  },
+
   'The domains require their passwords at the floating address': {
     ofSite: async ({ shop }) => {
       await requirePassword(shop, domain, '/name')
@@ -104,10 +116,7 @@ export const checks: Readonly<Record<string, Check>> = {
 
   'The database never has two writers': {
     isOffline: true,
-    ofSite: async ({ databases: { most } }) => {
-      if (most.length !== 1)
-        throw new Error(`PostgreSQL ran in ${most.length} containers at once (${most.join(', ')})`)
-    },
+    ofSite: async ({ databases }) => databases.requireOneWriter(),
   },
 
   'The nodes and their neighbor reach each other': {

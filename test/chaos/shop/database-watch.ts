@@ -22,6 +22,12 @@ export class DatabaseWatch {
     }, everyMs)
   }
 
+  requireOneWriter(): void {
+    const { most } = this
+    if (most.length !== 1)
+      throw new Error(`PostgreSQL ran in ${most.length} containers at once (${most.join(', ')})`)
+  }
+
   close(): void {
     clearInterval(this.#timer)
   }

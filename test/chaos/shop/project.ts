@@ -55,6 +55,12 @@ export interface Edition {
   readonly defect: Defect
   readonly databaseName: string
   readonly databasePort: number
+  /** Labels of the database that add to the usual ones, or replace them. */
+  readonly databaseLabels: Readonly<Record<string, string>>
+  /** A named volume that the database mounts beside its data. */
+  readonly extraVolume: string | undefined
+  /** True if the database's constraints also allow n4. */
+  readonly hasThirdDataNode: boolean
   readonly hasUploads: boolean
   /** False for a released agent that refuses storage labels on a service with ./data. */
   readonly hasDatabaseLabels: boolean
@@ -65,17 +71,23 @@ export const firstEdition: Edition = {
   defect: 'none',
   databaseName: 'db',
   databasePort: ports.db,
+  databaseLabels: {},
+  extraVolume: undefined,
+  hasThirdDataNode: false,
   hasUploads: true,
   hasDatabaseLabels: true,
 }
 
 export function composeFile(edition: Edition): string {
-  const { version, defect, databaseName, databasePort, hasUploads, hasDatabaseLabels } = edition
-  const service = (labels: readonly string[], monitor = '2s'): string => `restart: always
+  const { version, defect, databaseName, databasePort, hasUploads, extraVolume } = edition
+  const service = (
+    labels: readonly string[],
+    { monitor = '2s', excluded = ['n1', 'n4', 'n5'] } = {},
+  ): string => `restart: always
     environment: { VERSION: "${version}", POSTGRES_PASSWORD: ${password} }
     deploy:
       labels: ${JSON.stringify(labels)}
-      placement: { constraints: ["node.hostname!=n1", "node.hostname!=n4", "node.hostname!=n5"] }
+      placement: { constraints: ${JSON.stringify(excluded.map((name) => `node.hostname!=${name}`))} }
       update_config: { monitor: ${monitor} }`
   const host = [`skep.host=${domain}:80`, 'skep.host.https=off', authLabel]
   const adminHost = [`skep.host=${adminDomain}:8080`, 'skep.host.https=off']
@@ -89,8 +101,8 @@ services:
   ${databaseName}:
     image: ${databaseImage}
     ports: ["${databasePort}:5432"]
-    volumes: ["./data:/var/lib/postgresql/data"]
-    ${service(hasDatabaseLabels ? copyLabels : [])}
+    volumes: ["./data:/var/lib/postgresql/data"${extraVolume ? `, "${extraVolume}:/extra"` : ''}]
+    ${service(databaseLabelsOf(edition), edition.hasThirdDataNode ? { excluded: ['n1', 'n5'] } : {})}
   notes:
     image: ${imageName}
     ports: ["${ports.notes}:80"]
@@ -102,14 +114,20 @@ services:
     stop_grace_period: 1s
     ports: ["${ports.admin}:8080"]
     healthcheck: { test: "wget -qO- http://127.0.0.1:8080/", interval: 3s, retries: 4 }
-    ${service(adminHost, defect === 'none' ? '2s' : '30s')}
+    ${service(adminHost, { monitor: defect === 'none' ? '2s' : '30s' })}
   front:
     image: ${registryHost}/shop:front
     command: /start.sh
     ports: ["${ports.front}:8080"]
     ${service(['skep.update=tag', 'skep.update.schedule=* * * * *'])}
   ${hasUploads ? uploads : ''}
-volumes: { uploads: {}, notes: {} }
+volumes: { uploads: {}, notes: {}${extraVolume ? `, ${extraVolume}: {}` : ''} }
 secrets: { users: { external: true } }
 `
+}
+
+function databaseLabelsOf({ hasDatabaseLabels, databaseLabels }: Edition): readonly string[] {
+  if (!hasDatabaseLabels) return []
+  const usual = Object.fromEntries(copyLabels.map((label) => label.split('=')))
+  return Object.entries({ ...usual, ...databaseLabels }).map((label) => label.join('='))
 }

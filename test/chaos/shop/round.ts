@@ -62,7 +62,8 @@ async function runRound(shop: Shop, { round, kind, action, choice }: ActionPlan)
   if (shop.offlineNode !== undefined) await switchOfflineNode(shop, shop.offlineNode, round)
   for (const store of stores) await backUp(shop, store)
   const backupsBefore = stores.map(({ lastBackup }) => lastBackup)
-  const databases = new DatabaseWatch(site.machines)
+  // The manager runs only the database of another project, which has its own watch.
+  const databases = new DatabaseWatch(site.machines.filter((each) => each !== shop.manager))
   const context = { shop, action, choice, backupsBefore, databases }
   await act(context).catch((error: unknown) => site.problems.add(reasonOf(error)))
   const startMs = performance.now()

@@ -87,9 +87,13 @@ export async function readWithRestic(shop: Shop, store: Store, id: string): Prom
 }
 
 /** Reads the backup that a restore without an ID would choose. */
-export async function readLatest(shop: Shop, store: Store): Promise<Rows> {
+export async function readLatest(
+  shop: Shop,
+  store: Store,
+  ...flags: readonly string[]
+): Promise<Rows> {
   const rows = await readFilled(shop, store, async (path) => {
-    await shop.run('volume', 'restore', '--output', `${path}.tar`, store.volume)
+    await shop.run('volume', 'restore', ...flags, '--output', `${path}.tar`, store.volume)
     await mustRun('tar', '--numeric-owner', '-xf', `${path}.tar`, '-C', path)
   })
   shop.report.restores += 1

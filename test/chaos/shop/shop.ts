@@ -21,6 +21,7 @@ interface VolumeJson {
   readonly State: string
   readonly Node: { readonly Hostname: string }
   readonly Role?: 'primary' | 'copy' | 'set-aside'
+  readonly Protection?: readonly string[]
   readonly Group?: { readonly Copies: readonly { readonly CopiedAt?: string }[] }
 }
 
