@@ -1,6 +1,6 @@
 // Provides the programs of which Debian has no package: SeaweedFS, the real S3 server of the backup
-// tests, Traefik, and the newest Docker CLI and Compose. They are installed from conda-forge into
-// the cache directory, which `make clean` removes.
+// tests, Traefik, PostgreSQL 18, and the newest Docker CLI and Compose. They are installed from
+// conda-forge into the cache directory, which `make clean` removes.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,6 +16,10 @@ export async function seaweedProgram(): Promise<string> {
 
 export function traefikProgram(): Promise<string> {
   return condaProgram('traefik', '3.7.1', 'traefik')
+}
+
+export function postgres18Program(): Promise<string> {
+  return condaProgram('postgresql', '18.6', 'postgres')
 }
 
 export function newestDockerProgram(): Promise<string> {

@@ -71,7 +71,7 @@ done
 finish
 
 begin postgres
-take usr/lib/postgresql/*/bin/{postgres,initdb,pg_ctl,pg_dump,pg_isready,psql,pgbench} usr/share/postgresql/+([0-9])
+take usr/lib/postgresql/*/bin/{postgres,initdb,pg_ctl,pg_dump,pg_dumpall,pg_isready,psql,pgbench} usr/share/postgresql/+([0-9])
 take usr/lib/postgresql/*/lib/{plpgsql,dict_snowball}.so
 for path in "$layer"/usr/lib/postgresql/*/bin/*; do ln -s "${path#"$layer"}" "$layer/usr/local/bin"; done
 entrypoint postgres

@@ -11,6 +11,7 @@ if [ -n "$POSTGRES_PASSWORD_FILE" ]; then
   unset POSTGRES_PASSWORD_FILE
 fi
 if [ "$(id -u)" = 0 ]; then
+  mkdir -p "$PGDATA"
   chmod 700 "$PGDATA"
   find "$PGDATA" /run/postgresql ! -user postgres -exec chown postgres {} +
   exec gosu postgres "$0" "$@"

@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import { applicationLayers } from '../../../scripts/lab/application-layers.ts'
 import type { Engine } from '../engine.ts'
 import { configOf } from './image-store.ts'
+import { postgres18Layer } from './postgres-18.ts'
 import { tarOf } from './tar.ts'
 
 export interface Applications {
@@ -19,6 +20,8 @@ export interface Applications {
 interface Image {
   /** The layer that scripts/lab/applications/build.sh builds for the image. */
   readonly layer: string
+  /** Builds the layer instead, if Debian lacks the program. */
+  readonly build?: () => Promise<Buffer>
   readonly config: object
 }
 
@@ -33,6 +36,18 @@ const images: Readonly<Record<string, Image>> = {
       Cmd: ['postgres'],
       Env: [path, 'LANG=C.UTF-8', 'PGDATA=/var/lib/postgresql/data'],
       Volumes: { '/var/lib/postgresql/data': {} },
+      ExposedPorts: { '5432/tcp': {} },
+      StopSignal: 'SIGINT',
+    },
+  },
+  'postgres:18': {
+    layer: 'postgres-18',
+    build: postgres18Layer,
+    config: {
+      Entrypoint: entrypoint,
+      Cmd: ['postgres'],
+      Env: [path, 'LANG=C.UTF-8', 'PGDATA=/var/lib/postgresql/18/docker'],
+      Volumes: { '/var/lib/postgresql': {} },
       ExposedPorts: { '5432/tcp': {} },
       StopSignal: 'SIGINT',
     },
@@ -87,10 +102,10 @@ export async function applicationsOf(text: string): Promise<Applications> {
   const members = [{ path: 'base.tar', content: base }]
   const manifest = []
   for (const name of new Set(text.match(/(?<=^ +image: )\S+/gm))) {
-    const image = images[name.replace(/^localhost\/|:.*/g, '')]
+    const image = images[name] ?? images[name.replace(/^localhost\/|:.*/g, '')]
     if (image === undefined) throw new Error(`the tests have no image that can replace ${name}`)
     const [layer, config] = [`${image.layer}.tar`, `${image.layer}.json`]
-    const content = read(image.layer)
+    const content = (await image.build?.()) ?? read(image.layer)
     members.push(
       { path: layer, content },
       { path: config, content: configOf([base, content], { Env: [path], ...image.config }) },
