@@ -418,7 +418,7 @@ export class WorkerHost implements TaskControl {
         this.#options.onEngineLost(event.reason)
         return
       case 'exited':
-        // Somebody may already have started the container again.
+        // A client may already have started the container again.
         this.#writers.examineSoon()
         this.#options.overlay.ended(event.taskId)
         if (this.#restarts.get(event.taskId)?.claimExit())

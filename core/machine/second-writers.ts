@@ -1,6 +1,6 @@
 // Judges the containers that run on a node, and decides whether a task may start beside them. The
 // leader has compared the names of volumes and paths. Only the node sees that two names lead to the same
-// directory, and that somebody has started a container through the engine's own socket.
+// directory, and that a client has started a container through the engine's own socket.
 
 import { defined } from '../base/defined.ts'
 import type { TaskId } from '../base/id.ts'
@@ -113,7 +113,7 @@ export function rivalWait(task: Task, other: TaskDriver, meeting: Meeting): Task
   return { type: 'removal', service: other.task.serviceName, reason }
 }
 
-/** A replica's older task is no predecessor until it must end, because it may wait for this one. */
+/** A replica's older task is not a predecessor until it must end, because it may wait for this one. */
 function isPredecessor(task: Task, other: TaskDriver): boolean {
   return mustEnd(other) && isSoleWriter(task)
 }

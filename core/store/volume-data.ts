@@ -47,7 +47,7 @@ export function predatesRestore(
     if (copy === undefined)
       return isReporting && dataOn(view, primaryId, name)?.identity?.exchangedEpoch !== undefined
     const known = knownIdentity(view, primaryId, name)
-    // Without the epoch, which 0.3.0 does not record, a restore can be told from a move only on one node.
+    // Without the epoch, which 0.3.0 does not record, a restore can be distinguished from a move only on one node.
     if (isExchanged(copy, known)) return true
     return (
       known?.exchangedEpoch !== undefined &&

@@ -33,7 +33,7 @@ export interface Destination extends BackupClient, Omit<Exchange, 'identify'> {
   readonly known: DataIdentity | undefined
 }
 
-/** Throws `failed-precondition` if the volume is no safe place for the requested files. */
+/** Throws `failed-precondition` if the volume is not a safe place for the requested files. */
 export async function inspectDestination(
   parts: RestoreParts,
   { backups, tasks, paths, source }: BackupRequest,
@@ -90,7 +90,7 @@ export async function identifyExchange(
   return exchangedIdentity({ ...exchange, data: origin === 'foreign' ? fresh : origin })
 }
 
-/** Tells the copies, the manager and the user that the files have been exchanged. */
+/** Notifies the copies, the manager and the user that the files have been exchanged. */
 export async function announceRestore(
   { parts, name, known, send, signal }: Destination,
   result: {

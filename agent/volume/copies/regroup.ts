@@ -67,7 +67,7 @@ async function membersOf(
   if (files.length === 0) return undefined
   if (files.includes('members'))
     return (await readFile(join(directory, 'members'), 'utf8')).split('\0')
-  // Agents before 0.4.0 wrote no list, and began their rounds anew whenever the members changed.
+  // Agents before 0.4.0 wrote no list, and reset their rounds whenever the members changed.
   return [...context.records.all]
     .flatMap(([name, each]) => (each.groupId === id ? name : []))
     .sort()

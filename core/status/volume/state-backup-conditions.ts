@@ -51,7 +51,7 @@ function findBadTarget(view: View, backup: StateBackup): Problem | undefined {
     }
   }
   const newer = newerVersionOf(view, targetName)
-  // The leader follows a missed version by itself.
+  // The leader follows a missed version automatically.
   if (newer === undefined || missedVersionOf(view, backup) !== undefined) return undefined
   return {
     title: 'The backups of the cluster state use an outdated secret',

@@ -685,7 +685,7 @@ t.test('a copy that is empty, or has missed a move, can predate a restore too', 
     site.cluster.cut('n4')
     site.move('n3', { name })
     site.advance(10_000)
-    t.notOk(isOutdated(), 'a move is no restore')
+    t.notOk(isOutdated(), 'a move is not a restore')
     const { disk } = site.cluster.worker('n3')
     const { identity: current, ...record } = disk.data.get(name)
     const sizes = { incomingBytes: 1, currentBytes: 1 }
@@ -720,7 +720,7 @@ t.test('a failover is lossless only if the last round directly preceded the stop
   }
 })
 
-t.test('a copy on a node that has left is no protection', async (t) => {
+t.test('a copy on a node that has left is not a protection', async (t) => {
   const site = new Site({ labels: copies })
   t.same(site.protection(), ['copy'])
   site.cluster.leave('n3')
