@@ -43,6 +43,13 @@ export async function confirmVolumes(context: CommandContext): Promise<readonly 
   // Only an administrator may inspect or delete a volume, and any other client must fail this early.
   await api.get(`/skep/volumes/${encodeURIComponent(first.Name)}`)
   const names = [...new Set(doomed.map(({ Name }) => Name))].toSorted()
+  for (const { Name, Node, Role } of all.filter((each) => outlivesRemoval(each, names))) {
+    const reason =
+      Role === 'copy'
+        ? 'the node is unreachable, and sets this copy aside when it returns'
+        : `it was set aside; to delete its data, run "agent volume discard ${shellWord(Name)}"`
+    writeLine(io.stderr, `Keeping volume ${Name} on ${Node?.Hostname}: ${reason}`)
+  }
   if (flags.isOn('force')) return names
   const list = names.map((name) => {
     const places = doomed.filter(({ Name }) => Name === name)
@@ -59,6 +66,11 @@ export async function confirmVolumes(context: CommandContext): Promise<readonly 
     )
   if (!(await confirm(io, `WARNING! ${warning}`))) throw exitError('Nothing was removed.', 1)
   return names
+}
+
+function outlivesRemoval({ Name, Role, State }: VolumeJson, names: readonly string[]): boolean {
+  if (Role === 'set-aside') return names.includes(Name.slice(0, Name.lastIndexOf('_')))
+  return Role === 'copy' && State === 'unreachable' && names.includes(Name)
 }
 
 /** A mount of a service, or a declaration in a Compose file, that may refer to a volume. */

@@ -145,7 +145,12 @@ t.test('stack rm --volumes deletes only the volumes that belong to the stack alo
     ...['shop_data', 'shop_shared', 'media', 'shop_1', 'old'].map((name) => volume(name, 'shop')),
     ...['shop_db.d.1', 'shop_data_before-2026', '/srv/data'].map((name) => volume(name)),
     volume('theirs', 'blog'),
-    volume('shop_data', undefined, { Role: 'copy', Node: { Hostname: 'n2' } }),
+    volume('shop_data', undefined, {
+      Role: 'copy',
+      State: 'unreachable',
+      Node: { Hostname: 'n2' },
+    }),
+    volume('shop_data_diverged', undefined, { Role: 'set-aside' }),
   ]
   const cli = await open(t, {
     services: [
@@ -161,6 +166,8 @@ t.test('stack rm --volumes deletes only the volumes that belong to the stack alo
     'Keeping volume media: it is external',
     'Keeping volume old: the stack no longer declares it; to delete its data, run "agent volume rm old"',
     'Keeping volume theirs: stack blog created it',
+    'Keeping volume shop_data on n2: the node is unreachable, and sets this copy aside when it returns',
+    'Keeping volume shop_data_diverged on n1: it was set aside; to delete its data, run "agent volume discard shop_data_diverged"',
     'This removes stack shop and DELETES THE DATA in these volumes. Backups are kept.',
     '  shop_1 on n1',
     '  shop_data on n1, n2 (copy)',
