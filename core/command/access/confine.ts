@@ -15,6 +15,7 @@ import { belongsTo } from '../../object/stack.ts'
 import { parseImage } from '../../spec/image.ts'
 import { withoutProtections } from '../../spec/protections.ts'
 import { validateService } from '../../spec/validate-service.ts'
+import { familyNameOf } from '../../store/backup-targets.ts'
 import type { Draft } from '../../store/draft.ts'
 import { hostsOf } from '../../store/hosts.ts'
 import type { NamedKind } from '../../store/view.ts'
@@ -162,7 +163,7 @@ function checkCommand(
     }
   }
   const request = requestOf(command, scope)
-  if (request === undefined) return
+  if (request === undefined || isTargetComparison(command, scope)) return
   checkOwner(kind, request.spec, scope)
   if (isExempt) return
   // Only a valid spec has a bounded size, and the leader does nothing else while it computes needs.
@@ -174,6 +175,17 @@ function checkCommand(
     // The command's own validation has a better message for an invalid label.
     if (!hasCode(error, 'invalid-argument')) throw error
   }
+}
+
+/**
+ * A client compares a secret by an update of version 0, which always fails. A key needs this to deploy
+ * an unchanged file whose secret is also the target of the cluster's backups.
+ */
+function isTargetComparison(command: Command, { view }: Scope): boolean {
+  const target = view.cluster()?.stateBackup?.targetName
+  if (command.type !== 'secret.update' || command.version !== 0 || target === undefined)
+    return false
+  return view.get('secret', command.id)?.spec.name === familyNameOf(view, target)
 }
 
 function requestOf(

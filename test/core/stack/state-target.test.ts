@@ -81,20 +81,25 @@ t.test('a deployment moves the backups to the new version, and a rollback does n
 
 t.test("a new version of a service's target keeps its grant and the earlier version", async (t) => {
   const site = new Site()
-  const deploy = (name: string): readonly string[] => {
+  const files = new Map<string, RevisionFile>()
+  const deploy = (name: string, author?: object): readonly string[] => {
     const labels = { 'skep.backup.schedule': '@daily', 'skep.backup.target': name }
     const mounts = [{ type: 'volume', source: 'shop_data', target: '/data' }]
     const db = { image: 'good:1', container: { labels, mounts } }
-    return site.deploy({ db }, { files: [upload(site, name)] })
+    files.set(name, files.get(name) ?? upload(site, name))
+    return site.deploy({ db }, { files: [files.get(name)], author })
   }
   const next = `${family}.0123456789`
-  site.createKey()
+  const author = site.createKey()
   site.allow(`backup-own:${family}`)
   deploy(family)
   site.run(30)
+  const settings = { schedule: '@daily', targetName: family, keep: '7d', key: new Uint8Array(32) }
+  site.cluster.submit({ type: 'state-backup.set', settings })
   t.notMatch(deploy(next).join(), /is ignored/)
   t.ok(site.run(30).cluster.view.named('secret', family), 'the earlier backups stay readable')
-  site.rollBack(1)
+  t.doesNotThrow(() => deploy(next, author), 'a key can repeat the deployment')
+  site.run(30).rollBack(1)
   const { labels, task } = site.run(30).service('db').spec
   const kept = { 'skep.backup.schedule': '@daily', 'skep.backup.target': next }
   t.has([labels, task.container.labels], [kept, kept])
@@ -113,6 +118,16 @@ t.test('a deploy key can deploy the secret unchanged, but cannot add a version',
     })
     t.equal(backup().targetName, name)
   }
+})
+
+t.test('a deploy key can compare the secret with its file, but cannot update it', async (t) => {
+  const { site, cluster, first } = scheduled()
+  const author = site.createKey()
+  const { id, spec, version } = cluster.view.get('secret', first.id)
+  const update = (version: number) => () =>
+    cluster.submit(by(author, { type: 'secret.update', id, spec, version }))
+  t.throws(update(0), { code: 'out-of-sequence' })
+  t.throws(update(version), { code: 'forbidden' })
 })
 
 t.test('a version that Skep 0.3.0 ignored is followed if no key can have made it', async (t) => {
