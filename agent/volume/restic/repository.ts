@@ -72,7 +72,7 @@ export async function findRepository(access: RepositoryAccess): Promise<Reposito
   }
   throw new CodedError(
     'unauthenticated',
-    "the password does not open the repository; check RESTIC_PASSWORD in the target's secret, which cannot change for an existing repository",
+    "the password does not open the repository; check RESTIC_PASSWORD in the target's secret, and either put the earlier password back or choose a new location",
   )
 }
 

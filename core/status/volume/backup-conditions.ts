@@ -91,7 +91,7 @@ function endedSchedules(view: View, group: VolumeGroup, context: StatusContext):
     kind: 'volume-backup',
     subject: name,
     title: `${name} is no longer backed up`,
-    message: `${name} on ${nameOfNode(view, group.primaryId)} is no longer backed up, because no service mounts it with a backup schedule. ${describeLast('scheduled backup', backup?.succeededAtMs, context)}`,
+    message: `${name} on ${nameOfNode(view, group.primaryId)} is no longer backed up, because no service mounts it with a backup schedule. ${describeLast('backup', backup?.succeededAtMs, context)} Later manual backups are not counted.`,
     sinceMs,
     isUrgent: false,
     isNote: true,

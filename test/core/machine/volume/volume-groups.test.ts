@@ -831,9 +831,7 @@ t.test('backups that have ended are noted until they resume', async (t) => {
   site.update({})
   site.cluster.changeLeader()
   site.advance(130_000)
-  t.match(site.notes, [
-    /^data on n2 is no longer backed up.* last successful scheduled backup was 2 m/,
-  ])
+  t.match(site.notes, [/^data on n2 is no longer backed up.* last successful backup was 2 m/])
   const { view, nowMs } = site.cluster
   t.match(storageJson(view, { name: 'data', nodeId: node('n2'), nowMs }).Notes, [
     { Text: 'scheduled backups ended 2 minutes ago' },
