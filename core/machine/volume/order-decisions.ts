@@ -144,8 +144,8 @@ function hasExchangedData(before: Identities, after: Identities): boolean {
   )
 }
 
-function refillsOf(order: GroupOrder): readonly NodeId[] {
-  return order.type === 'primary' ? (order.refillIds ?? []) : []
+function refillsOf(order: Pick<PrimaryOrder, 'names' | 'refillIds'>): readonly NodeId[] {
+  return order.refillIds ?? []
 }
 
 function imagesOf(order: GroupOrder): readonly string[] {

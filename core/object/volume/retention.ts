@@ -107,11 +107,12 @@ function inheritedOf<T extends Backup>(
   own: BackupOrigin,
 ): { readonly origin: BackupOrigin; readonly history: Stamped<T>[] }[] {
   const latest = historyOf(backups, own).at(-1)
+  if (latest === undefined) return []
   return (own.predecessors ?? []).flatMap((predecessor) => {
     const origin = { ...predecessor, clusterId: own.clusterId }
     const history = historyOf(backups, origin)
-    const last = history.findLast(({ isStream }) => isStream === latest?.isStream)
-    if (last === undefined || latest === undefined) return []
+    const last = history.findLast(({ isStream }) => isStream === latest.isStream)
+    if (last === undefined) return []
     return hasShrunk(last.stamp.weightBytes, latest.stamp.weightBytes) ? [] : { origin, history }
   })
 }

@@ -221,3 +221,10 @@ for (const [name, wasComplete, isReceived, isComplete, want] of [
     t.equal(decideAfterRound({ wasComplete, isComplete, isReceived }), want)
   })
 }
+
+t.test('a lost copy starts a new round once', async (t) => {
+  const held = (...refillIds: string[]) => ({ order: { type: 'primary', names: [], refillIds } })
+  t.equal(decideUpdate(held(), held('n2')), 'replace')
+  t.equal(decideUpdate(held('n2'), held('n2')), 'adopt')
+  t.equal(decideUpdate(held('n2'), held()), 'adopt')
+})

@@ -5,6 +5,7 @@ import { newDriver, type TaskDriver } from '../../../../core/machine/task-driver
 import {
   lastWriter,
   missingVolume,
+  reportedVolumes,
   reservedVolume,
   suspendUsers,
   withVolumesOf,
@@ -160,4 +161,15 @@ t.test('a volume that a task has created is listed once', async (t) => {
   const listed = withVolumesOf({ names: ['log'], missing: [] }, user())
   t.strictSame(listed.names, ['log', 'data'])
   t.equal(withVolumesOf(listed, user()), listed)
+})
+
+t.test('a removed volume is reported again only after a task has created it', async (t) => {
+  const listed = { names: ['a', 'b'], missing: [], givenUp: ['a', 'b'] }
+  t.strictSame(reportedVolumes(listed), { names: [], present: [], remote: [] })
+  t.strictSame(reportedVolumes(withVolumesOf(listed, { volumes: [{ name: 'a' }] })).names, ['a'])
+})
+
+t.test('a volume that the engine has deleted is reported until it exists again', async (t) => {
+  const { data } = reportedVolumes({ names: ['a'], missing: [], deleted: ['a', 'b'] })
+  t.strictSame(data, [{ name: 'b', loss: 'missing' }])
 })

@@ -273,3 +273,10 @@ t.test('accepted files let earlier backups expire, but never the last good one',
   const recent = repositoryOf({}, {}, {}, { origin })
   t.same(recent.expire('3', origin), [1, 2, 3], 'the counts cover both histories')
 })
+
+t.test("a predecessor's backups expire only beside a newer backup of their kind", async (t) => {
+  const origin = withPredecessor(replaced, own)
+  t.strictSame(repositoryOf({}, {}, { origin }, { origin }).expire('1', origin), [1, 3])
+  t.strictSame(repositoryOf({}, {}, { origin, isStream: true }).expire('1', origin), [0, 1, 2])
+  t.strictSame(repositoryOf({}, {}).expire('1', origin), [0, 1])
+})
