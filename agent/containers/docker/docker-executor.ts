@@ -47,6 +47,7 @@ import {
 import { explainUlimitError } from '../ulimits.ts'
 import { type PlacedVolumes, VolumeKeeper } from '../volume-keeper.ts'
 import type { VolumeMemory } from '../volume-memory.ts'
+import { checkBindSources } from './bind-sources.ts'
 import { ContainerRecord, identifyEngineRun } from './container-record.ts'
 import { defaultGatewaysOf } from './default-gateway.ts'
 import { requestBuilderFor } from './docker-cdi.ts'
@@ -264,6 +265,7 @@ class DockerExecutor {
     // The container must not exist during this wait, because a restarted agent would start it.
     const { clock } = this.#options
     await awaitSwarmContainers(task, { client: this.#client, clock, signal, onWait })
+    await checkBindSources(task, signal)
     // Volumes are created only after the image has been pulled. A volume that was created earlier
     // would be unused during a long pull, and might be removed.
     const image = pulled.name ?? config.image
