@@ -9,6 +9,7 @@ import type { NodeId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
+import { serviceOfSlot } from '../object/volume/volume.ts'
 import type { VolumeGroup } from '../object/volume/volume-group.ts'
 import { filters, homeFilter, ownerFilter } from '../schedule/filters.ts'
 import { forTask, usageOf } from '../schedule/node-usage.ts'
@@ -73,7 +74,7 @@ function isMember(service: Service | undefined, stack: string | undefined): bool
 /** Returns the nodes on which the services that share a stack's home have written to the volume. */
 function holdersFor(view: View, name: string, stack: string | undefined): readonly NodeId[] {
   const isOwn = (slot: string): boolean =>
-    isMember(view.named('service', slot.slice(0, slot.lastIndexOf('.'))), stack)
+    isMember(view.named('service', serviceOfSlot(slot)), stack)
   return usedPlaces(view, name).flatMap(({ nodeId, slots }) => (slots.some(isOwn) ? nodeId : []))
 }
 

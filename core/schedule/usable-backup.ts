@@ -21,7 +21,7 @@ import {
   defaultTargetName,
   repositoryName,
 } from '../object/volume/storage-labels.ts'
-import { claimsOf } from '../object/volume/volume.ts'
+import { claimsOf, serviceOfSlot } from '../object/volume/volume.ts'
 import type { BackupStatus } from '../object/volume/volume-group.ts'
 import { labelsOfVolume } from '../spec/lifted-labels.ts'
 import { checkTarget, type UsableTarget } from '../store/backup-targets.ts'
@@ -198,7 +198,7 @@ function isGone(view: View, nodeId: NodeId | undefined): boolean {
 /** Returns the target that the volume's services name. As in a group, the first schedule decides. */
 function targetNameOf(view: View, { name, nodeId }: Place): string | undefined {
   const place = view.get('volume', name)?.places.find((each) => each.nodeId === nodeId)
-  const writers = (place?.slots ?? []).map((slot) => slot.slice(0, slot.lastIndexOf('.')))
+  const writers = (place?.slots ?? []).map(serviceOfSlot)
   const users = view
     .all('service')
     .filter(({ spec: { labels } }) => labels[backupScheduleLabel] || labels[backupTargetLabel])

@@ -4,7 +4,7 @@
 import { indexBy } from '../base/maps.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
-import { isNodeVolume, type Volume } from '../object/volume/volume.ts'
+import { isNodeVolume, serviceOfSlot, type Volume } from '../object/volume/volume.ts'
 import type { View } from '../store/view.ts'
 
 /** Warns about each new volume if the same service of a removed stack has written to its counterpart. */
@@ -53,7 +53,7 @@ function writersOf({
     const stack = name.slice(0, index)
     return slots
       .filter((slot) => slot.startsWith(`${stack}_`))
-      .map((slot) => ({ stack, key: keyOf(stack, slot.slice(0, slot.lastIndexOf('.')), name) }))
+      .map((slot) => ({ stack, key: keyOf(stack, serviceOfSlot(slot), name) }))
   })
 }
 

@@ -24,6 +24,7 @@ import {
   claimsOf,
   isDirectoryName,
   isRemoteVolume,
+  serviceOfSlot,
   type VolumePlace,
 } from '../../../core/object/volume/volume.ts'
 import { copiedNames } from '../../../core/object/volume/volume-copy.ts'
@@ -547,7 +548,7 @@ async function releaseDirectory(call: ClusterRequestContext, name: string): Prom
   if (view === undefined || places.length === 0) throw notFound(name, [])
   const user = places
     .flatMap(({ slots }) => slots)
-    .find((slot) => view.named('service', slot.slice(0, slot.lastIndexOf('.'))) !== undefined)
+    .find((slot) => view.named('service', serviceOfSlot(slot)) !== undefined)
   if (user !== undefined && !isOn(call, 'force')) {
     const text = `remove ${name}: ${user} is pinned to this directory; run "agent volume rm -f" to let it start on any node WITHOUT THE EXISTING DATA (the directory stays, but its copies on other nodes are DELETED)`
     throw new CodedError('conflict', text)

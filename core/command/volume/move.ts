@@ -222,10 +222,7 @@ export function adoptRestored(
     const places = [...(volume?.places ?? []), { nodeId, slots: [], isMade: true }]
     draft.put<Volume>({ kind: 'volume', id: asId<VolumeId>(name), name, places })
   } else if (command.isClaimed === true) {
-    const places = volume.places.map((place) => {
-      const { isUnclaimed: _before, ...claimed } = place
-      return place.nodeId === nodeId ? claimed : place
-    })
+    const places = volume.places.map((place) => (place.nodeId === nodeId ? claimed(place) : place))
     draft.put<Volume>({ ...volume, places })
   }
   return { id: name, warnings: [] }

@@ -9,7 +9,12 @@ import type { Node } from '../../object/node.ts'
 import { isOneOff } from '../../object/one-off.ts'
 import type { Service } from '../../object/service.ts'
 import { compareInSlot, isEnded, isUp, isWanted, slotKey, type Task } from '../../object/task.ts'
-import { claimsOf, staysWithData, type VolumePlace } from '../../object/volume/volume.ts'
+import {
+  claimsOf,
+  serviceOfSlot,
+  staysWithData,
+  type VolumePlace,
+} from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { trialTask } from '../../schedule/placement-check.ts'
 import { slotOf, volumesOn } from '../../schedule/volumes.ts'
@@ -34,7 +39,7 @@ export function volumeUses(view: View): readonly VolumeUse[] {
     .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
   const recorded = Map.groupBy(
     view.all('volume').flatMap(({ places }) => places.flatMap(({ slots }) => slots)),
-    (slot) => slot.slice(0, slot.lastIndexOf('.')),
+    serviceOfSlot,
   )
   const [anyNode] = view.all('node')
   if (anyNode === undefined) return []

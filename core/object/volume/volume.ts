@@ -221,3 +221,8 @@ export function isRemoteVolume(of: {
 }): boolean {
   return of.driver !== 'local' || remoteTypes.test(of.options['type'] ?? '')
 }
+
+/** Returns the name of the service in one of a place's `slots`. */
+export function serviceOfSlot(slot: string): string {
+  return slot.slice(0, slot.lastIndexOf('.'))
+}

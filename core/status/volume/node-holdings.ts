@@ -5,7 +5,7 @@ import type { NodeId } from '../../base/id.ts'
 import { isActive } from '../../control/slots.ts'
 import { volumeUses } from '../../control/volume/volume-uses.ts'
 import { slotKey } from '../../object/task.ts'
-import { isDirectoryName } from '../../object/volume/volume.ts'
+import { isDirectoryName, serviceOfSlot } from '../../object/volume/volume.ts'
 import type { View } from '../../store/view.ts'
 import { departureWarnings } from './sole-data.ts'
 
@@ -42,7 +42,7 @@ export function ownedVolumes(view: View, nodeId: NodeId | undefined): readonly O
     // A rollback needs the volume that a service has stopped mounting.
     const writer = places
       .flatMap((place) => (place.nodeId === nodeId ? place.slots : []))
-      .map((slot) => slot.slice(0, slot.lastIndexOf('.')))
+      .map(serviceOfSlot)
       .find((service) => view.named('service', service) !== undefined)
     const service = userIn(active) ?? userIn(uses) ?? writer
     return service === undefined ? [] : { name, service, isNeeded: userIn(active) !== undefined }

@@ -5,6 +5,7 @@
 import { type Node, nodeName } from '../../object/node.ts'
 import type { Service } from '../../object/service.ts'
 import type { Volume, VolumePlace } from '../../object/volume/volume.ts'
+import { serviceOfSlot } from '../../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import type { View } from '../../store/view.ts'
 import { checkEach } from '../check.ts'
@@ -29,7 +30,7 @@ function otherCopy(
   volume: Volume,
   { place, slot }: { readonly place: VolumePlace; readonly slot: string },
 ): readonly FoundCondition[] {
-  const service = view.named('service', slot.slice(0, slot.lastIndexOf('.')))
+  const service = view.named('service', serviceOfSlot(slot))
   const used = view.get('node', place.nodeId)
   // A global service has a separate volume on each node by design.
   if (service === undefined || used === undefined || isGlobal(service)) return []

@@ -5,7 +5,7 @@ import { defined } from '../../base/defined.ts'
 import type { NodeId } from '../../base/id.ts'
 import { formatHumanDuration, formatTime } from '../../base/time.ts'
 import { isUp, isWanted, slotName } from '../../object/task.ts'
-import { describeVolume, isDirectoryName } from '../../object/volume/volume.ts'
+import { describeVolume, isDirectoryName, serviceOfSlot } from '../../object/volume/volume.ts'
 import { partOf } from '../../object/volume/volume-copy.ts'
 import type {
   BackupStatus,
@@ -228,14 +228,14 @@ export function moveJson(view: View, name: string, toNodeId: NodeId): MoveJson {
 
 /** Such a slot cannot start until the user brings its volumes together. */
 function hasVolumeElsewhere(view: View, slot: string, nodeId: NodeId): boolean {
-  const service = view.named('service', slot.slice(0, slot.lastIndexOf('.')))
+  const service = view.named('service', serviceOfSlot(slot))
   return (service?.spec.task.container.mounts ?? [])
     .flatMap(({ source = '' }) => view.get('volume', source)?.places ?? [])
     .some((place) => place.nodeId !== nodeId && place.slots.includes(slot))
 }
 
 function isStarting(view: View, slot: string): boolean {
-  const service = view.named('service', slot.slice(0, slot.lastIndexOf('.')))
+  const service = view.named('service', serviceOfSlot(slot))
   const tasks = service === undefined ? [] : view.tasksOfService(service.id)
   const wanted = tasks.filter((task) => slotName(task) === slot && isWanted(task))
   return service?.job === undefined && wanted.length > 0 && !wanted.some(isUp)
