@@ -6,7 +6,7 @@ import { dayMs } from '../../../core/base/time.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { runProgram } from '../../base/child.ts'
 import { accessPath } from '../../base/path-process.ts'
-import { spaceOf } from '../sync/free-space.ts'
+import { spaceOf } from '../files/free-space.ts'
 import { weighDirectory } from '../sync/rounds.ts'
 
 /** A large directory on a slow disk may take hours. */

@@ -5,7 +5,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { mountPoints } from '../../../net/linux/mount-points.ts'
 import { accessPath } from '../../base/path-process.ts'
-import { spaceOf } from '../sync/free-space.ts'
+import { spaceOf } from '../files/free-space.ts'
 import { weighDirectory } from '../sync/rounds.ts'
 
 export function isMountPoint(path: string): boolean {

@@ -7,12 +7,12 @@ import { CodedError } from '../../../core/base/error.ts'
 import { decideRound, type Overwrite } from '../../../core/object/volume/destruction.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { realDisk } from '../../storage/disk.ts'
+import { spaceOf } from '../files/free-space.ts'
 import { weighTree } from '../files/tree-reader.ts'
 import { writeFully } from '../files/tree-writer.ts'
 import { failureOf } from '../job-messages.ts'
 import type { Job } from '../job-thread.ts'
 import { Copy } from './copy.ts'
-import { spaceOf } from './free-space.ts'
 import { listInventory } from './inventory.ts'
 import {
   type Change,
