@@ -22,6 +22,7 @@ const binders = [
   () => watchPermanently(openEventFd(), () => {}),
   async () => (await import('../../../net/web/openssl.ts')).openSsl(),
   () => import('../../../net/web/http2/nghttp2.ts'),
+  () => import('../../../net/native/zstd.ts'),
   () => import('../../../net/linux/file-metadata.ts'),
 ]
 

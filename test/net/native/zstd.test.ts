@@ -1,0 +1,25 @@
+// The direct calls to zstd agree with node:zlib.
+
+import { randomBytes } from 'node:crypto'
+import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
+import t from 'tap'
+import { compressInto, decompressInto } from '../../../net/native/zstd.ts'
+
+t.test('node:zlib reads what is compressed here, and the reverse', async (t) => {
+  for (const size of [0, 1, 60, 300_000]) {
+    const plain = Buffer.alloc(size + 3, randomBytes(50)).subarray(3)
+    const compressed = compressInto(Buffer.alloc(size + 100).subarray(5), plain)
+    t.ok(zstdDecompressSync(compressed).equals(plain))
+    t.ok(decompressInto(Buffer.alloc(size), zstdCompressSync(plain)).equals(plain))
+  }
+})
+
+t.test('a short buffer is not overrun, and invalid data is refused', async (t) => {
+  const plain = randomBytes(1000)
+  const memory = Buffer.alloc(2000)
+  const output = memory.subarray(0, 999)
+  t.equal(compressInto(output, plain), undefined)
+  t.throws(() => decompressInto(output, zstdCompressSync(plain)), { code: 'damaged-data' })
+  t.throws(() => decompressInto(output, plain), { code: 'damaged-data' })
+  t.ok(memory.subarray(999).equals(Buffer.alloc(1001)))
+})
