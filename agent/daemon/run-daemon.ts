@@ -27,6 +27,7 @@ import { finishVolatileWrites, removeIfPossible, writeVolatile } from '../base/v
 import { recordCrash } from '../storage/crash-record.ts'
 import { makeStateDirectory } from '../storage/foreign-files.ts'
 import { type DirectoryLock, lockDirectory, lockPathOf } from '../storage/lock.ts'
+import { keepTemporaryFilesIn } from '../storage/temporary-files.ts'
 import { endAllTraffic } from '../traffic/mailbox.ts'
 import type { Fate } from '../traffic/messages.ts'
 import { type Daemon, type DaemonOptions, startDaemon } from './daemon.ts'
@@ -146,6 +147,7 @@ async function serve(
   const isReadOnly = () => findReadOnly([stateDirectory]) !== undefined
   const wasReadOnly = isReadOnly()
   const lock = await holdLock(stateDirectory, handover)
+  keepTemporaryFilesIn(stateDirectory)
   let daemon: Daemon | undefined
   const confirmed = Promise.withResolvers<void>()
   const installation = await LocalInstallation.open({

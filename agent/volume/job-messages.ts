@@ -9,6 +9,8 @@ import type { Progress } from './contracts.ts'
 /** Each side stops sending stream data while this many bytes are not acknowledged. */
 export const windowBytes = 4 * 1024 * 1024
 
+const SQLITE_FULL = 13
+
 export interface Failure {
   readonly code: ErrorCode
   readonly message: string
@@ -39,6 +41,11 @@ export function failureOf(error: unknown, fallback: ErrorCode = 'internal'): Fai
   const full = ['ENOSPC', 'EDQUOT']
   if (full.includes(codeOf(error)) || hasErrno(error, ...full))
     return { code: 'disk-full', message }
+  if (error instanceof Error && 'errcode' in error && error.errcode === SQLITE_FULL) {
+    const text =
+      "the disk of the agent's state directory has no room for the list of files; free space on that disk"
+    return { code: 'disk-full', message: text }
+  }
   return { code: error instanceof CodedError ? error.code : fallback, message }
 }
 

@@ -1,5 +1,5 @@
 // System calls that node:fs lacks and that an exact copy of a file needs: extended attributes,
-// times in nanoseconds and holes. Paths are bytes, and attribute names are latin1
+// times in nanoseconds, holes and large directories. Paths are bytes, and attribute names are latin1
 // strings. Errors have an errno name as their `code`, as the errors of node:fs do.
 
 import { getSystemErrorName } from 'node:util'
@@ -16,11 +16,14 @@ const signatures = {
   lseek: { arguments: ['int32', 'int64', 'int32'], return: 'int64' },
   fallocate: { arguments: ['int32', 'int32', 'int64', 'int64'], return: 'int32' },
   sync_file_range: { arguments: ['int32', 'int64', 'int64', 'uint32'], return: 'int32' },
+  syscall: { arguments: ['int64', 'int64', 'pointer', 'uint64'], return: 'int64' },
 } as const
 
 const calls = bindFunctions(signatures)
 const AT_FDCWD = -100
 const UTIME_OMIT = (1n << 30n) - 2n
+/** Older versions of glibc have no function for this system call. */
+const getdents64 = process.arch === 'arm64' ? 61n : 217n
 const SEEK_DATA = 3
 const FALLOC_FL_KEEP_SIZE_PUNCH_HOLE = 3
 const SYNC_FILE_RANGE_WAIT_BEFORE_WRITE = 3
@@ -92,6 +95,25 @@ export function punchHole(fd: number, offset: number, sizeBytes: number): boolea
 /** Starts writing the file's dirty pages to disk, without waiting for the writes to complete. */
 export function startWriteback(fd: number): void {
   succeeded('sync_file_range', calls.sync_file_range(fd, 0n, 0n, SYNC_FILE_RANGE_WAIT_BEFORE_WRITE))
+}
+
+/**
+ * Yields the names in an open directory in batches, as latin1 strings. `readdir` holds all names at
+ * once, and `opendir` fails if an entry disappears on a file system that does not report types.
+ */
+export function* readDirectory(fd: number): Generator<string[]> {
+  for (;;) {
+    const size = Number(calls.syscall(getdents64, BigInt(fd), scratch, BigInt(scratch.length)))
+    // ENOENT means that the directory itself has been removed.
+    if (!succeeded('getdents64', size, 'ENOENT') || size === 0) return
+    const names: string[] = []
+    // | inode: 8 | offset: 8 | record size: 2 | type: 1 | name, ending with a zero |
+    for (let at = 0; at < size; at += scratch.readUInt16LE(at + 16)) {
+      const name = scratch.toString('latin1', at + 19, scratch.indexOf(0, at + 19))
+      if (name !== '.' && name !== '..') names.push(name)
+    }
+    if (names.length > 0) yield names
+  }
 }
 
 function listNames(list: typeof calls.listxattr, file: Buffer): string[] {

@@ -52,6 +52,19 @@ export interface ScannedEntry extends TreeEntry {
   readonly stamp: string | undefined
 }
 
+/** Orders paths as a scan does: a directory is followed by its entries, sorted by their bytes. */
+export function comparePaths(a: string, b: string): number {
+  if (a === b) return 0
+  return a.replaceAll('/', '\0') < b.replaceAll('/', '\0') ? -1 : 1
+}
+
+/** Reports whether a path lies anywhere below a directory. */
+export function isBelow(path: string, directory: string): boolean {
+  return directory === ''
+    ? path !== ''
+    : path[directory.length] === '/' && path.startsWith(directory)
+}
+
 /** Formats a path for a message. */
 export function showPath(path: string): string {
   return JSON.stringify(Buffer.from(path, 'latin1').toString())

@@ -7,7 +7,6 @@ import {
   constants,
   fstatSync,
   lstatSync,
-  readdirSync,
   readlinkSync,
   readSync,
 } from 'node:fs'
@@ -18,11 +17,14 @@ import { isNeeded } from '../../../core/object/volume/selected-paths.ts'
 import {
   findData,
   isPortableXattr,
+  readDirectory,
   readXattrs,
   startWriteback,
 } from '../../../net/linux/file-metadata.ts'
 import { systemClock } from '../../base/clock.ts'
 import { openFile } from '../../containers/images/layer-directory.ts'
+import { FirstNames } from './first-names.ts'
+import { NameSorter } from './name-sorter.ts'
 import { TreeCursor, withDirectory } from './tree-cursor.ts'
 import { entryTypes, type ScannedEntry, typeBits } from './tree-entry.ts'
 
@@ -33,8 +35,8 @@ import { entryTypes, type ScannedEntry, typeBits } from './tree-entry.ts'
 const racyMs = 2_000
 
 /**
- * Yields the root and everything below it. A directory precedes its entries, which are sorted by
- * their bytes. Entries that disappear during the scan are left out. `isSkipped` is called for all
+ * Yields the root and everything below it, in the order of `comparePaths` and in a fixed amount of
+ * memory. Entries that disappear during the scan are left out. `isSkipped` is called for all
  * entries except directories, and can save the cost of describing an unchanged file. With `paths`,
  * the scan covers only them and their parents.
  */
@@ -45,9 +47,18 @@ export function* scanTree(
 ): Generator<ScannedEntry> {
   const cursor = new TreeCursor(root)
   const settledNs = BigInt(Math.floor(systemClock.nowMs()) - racyMs) * 1_000_000n
+  const sorter = new NameSorter()
   try {
-    const ahead = ['']
-    for (let path = ahead.pop(); path !== undefined; path = ahead.pop()) {
+    const open: { prefix: string; names: Iterator<string, undefined> }[] = [
+      { prefix: '', names: [''].values() },
+    ]
+    for (let directory = open.at(-1); directory !== undefined; directory = open.at(-1)) {
+      const { value: name } = directory.names.next()
+      if (name === undefined) {
+        open.pop()
+        continue
+      }
+      const path = directory.prefix + name
       if (!isNeeded(path, paths)) continue
       const place = cursor.locate(path)
       const stats = place && lstatSync(place, { bigint: true, throwIfNoEntry: false })
@@ -56,9 +67,10 @@ export function* scanTree(
       if (!isDirectory && isSkipped?.(path, stats)) continue
       try {
         const entry = describe(path, place, stats, settledNs)
-        const names = isDirectory ? withDirectory(place, (at) => readdirSync(at, 'latin1')) : []
-        for (const name of names.sort().reverse())
-          ahead.push(path === '' ? name : `${path}/${name}`)
+        if (isDirectory) {
+          const names = withDirectory(place, (_, fd) => sorter.sort(readDirectory(fd)))
+          open.push({ prefix: path === '' ? '' : `${path}/`, names })
+        }
         yield entry
       } catch (error) {
         // The entry was removed, or replaced by an entry of another type.
@@ -66,22 +78,36 @@ export function* scanTree(
       }
     }
   } finally {
+    sorter.close()
     cursor.close()
   }
 }
 
 /** Returns the sum of `weightOf` for the files of a tree. A file with several names counts once. */
 export function weighTree(root: string, paths?: readonly string[]): number {
-  const linked = new Set<bigint>()
+  const firstNames = new FirstNames()
   let weightBytes = 0
   const add = (path: string, stats: BigIntStats): true => {
-    if (stats.isFile())
-      weightBytes += weightOf(path, linked.has(stats.ino) ? 0 : Number(stats.size))
-    if (stats.nlink > 1n) linked.add(stats.ino)
+    if (!stats.isFile()) return true
+    const isFirst = firstNames.note(linkIdOf(stats), '') === undefined
+    weightBytes += weightOf(path, isFirst ? Number(stats.size) : 0)
     return true
   }
-  for (const _directory of scanTree(root, add, paths));
+  try {
+    for (const _directory of scanTree(root, add, paths));
+  } finally {
+    firstNames.close()
+  }
   return weightBytes
+}
+
+export function isEmptyTree(root: string): boolean {
+  return withDirectory(Buffer.from(`${root}/.`), (_, fd) => readDirectory(fd).next().done === true)
+}
+
+/** Returns the `linkId` of a scanned entry. */
+export function linkIdOf(stats: BigIntStats): string | undefined {
+  return stats.nlink > 1n && !stats.isDirectory() ? `${stats.dev} ${stats.ino}` : undefined
 }
 
 /** Returns the stamp that a file has, or will have once it is no longer recent. */
@@ -112,7 +138,7 @@ function describe(
     inode: stats.ino,
     ctimeNs: stats.ctimeNs,
     linkCount: Number(stats.nlink),
-    linkId: type !== 'directory' && stats.nlink > 1n ? `${stats.dev} ${stats.ino}` : undefined,
+    linkId: linkIdOf(stats),
     stamp: stats.ctimeNs < settledNs ? stampOf(stats) : undefined,
   }
 }
