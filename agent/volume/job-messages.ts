@@ -7,7 +7,7 @@ import type { PathMessage } from '../base/path-process.ts'
 import type { Progress } from './contracts.ts'
 
 /** Each side stops sending stream data while this many bytes are not acknowledged. */
-export const windowBytes = 4 * 1024 * 1024
+export const windowBytes = 1024 * 1024
 
 const SQLITE_FULL = 13
 

@@ -5,7 +5,7 @@ import { finished } from 'node:stream/promises'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../core/base/assert.ts'
 import { steadyMs } from '../../net/linux/clock.ts'
-import { noteBuffer } from '../../net/native/gc-pressure.ts'
+import { collectEagerly, limitGrowth, noteBuffer } from '../../net/native/gc-pressure.ts'
 import type { Progress } from './contracts.ts'
 import {
   errorOf,
@@ -36,6 +36,7 @@ export function serveJob<Input, Result>(run: (input: Input, job: Job) => Promise
   const port = parentPort
   assert(port !== null, 'a job runs in a worker thread')
   const post = (message: ThreadMessage): void => port.postMessage(message)
+  collectEagerly()
   const stream = openStream(port)
   let latest: Progress | undefined
   let reportedAtMs = -Infinity
@@ -43,6 +44,7 @@ export function serveJob<Input, Result>(run: (input: Input, job: Job) => Promise
     latest = next
     if (steadyMs() - reportedAtMs < progressIntervalMs) return
     reportedAtMs = steadyMs()
+    limitGrowth()
     post({ type: 'progress', progress: next })
   }
   const finish = async (message: ThreadMessage): Promise<void> => {

@@ -6,7 +6,7 @@ import type { Worker } from 'node:worker_threads'
 import { CodedError } from '../../core/base/error.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { startWorker } from '../../net/base/assets.ts'
-import { noteBuffer } from '../../net/native/gc-pressure.ts'
+import { collectEagerly, noteBuffer } from '../../net/native/gc-pressure.ts'
 import { relayPathMessage } from '../base/path-process.ts'
 import type { Progress } from './contracts.ts'
 import {
@@ -40,7 +40,7 @@ export async function runJob<Result>(
   { signal, onProgress, onSlow, paused, stream, readOutput }: JobOptions,
 ): Promise<Result> {
   signal.throwIfAborted()
-  const resourceLimits = { maxYoungGenerationSizeMb: 8 }
+  const resourceLimits = { maxYoungGenerationSizeMb: 6 }
   const stdout = readOutput !== undefined
   const worker = startWorker(program, { workerData: input, resourceLimits, stdout })
   const post = (message: MainMessage): void => worker.postMessage(message)
@@ -79,9 +79,11 @@ export async function runJob<Result>(
   const reading = readOutput?.(worker.stdout)
   reading?.catch(outcome.reject)
   const disconnect = stream && connect(worker, stream)
+  const stopCollecting = collectEagerly()
   try {
     return await untilAborted(outcome.promise, signal)
   } finally {
+    stopCollecting()
     disconnect?.()
     worker.removeAllListeners('message')
     outcome.promise.catch(() => undefined)

@@ -10,15 +10,41 @@
 import { collectGarbage } from './garbage.ts'
 
 const bytesMax = 24 * 1024 * 1024
+const eagerBytesMax = 4 * 1024 * 1024
+/** An eager thread collects everything once it has grown by this much, and by a third. */
+const growthBytesMin = 6 * 1024 * 1024
 
 let bytesNoted = 0
+let eagerCount = 0
+/** The least memory that the thread has held since the last major collection by this file. */
+let leastBytes = Infinity
 
 /** Call this with the length of each buffer that is read from a socket. */
 export function noteBuffer(length: number): void {
   bytesNoted += length
-  if (bytesNoted < bytesMax) return
+  if (bytesNoted < (eagerCount > 0 ? eagerBytesMax : bytesMax)) return
   bytesNoted = 0
   collectGarbage('minor')
+  if (eagerCount > 0) limitGrowth()
+}
+
+/** Makes this thread spend a little time to hold little garbage, until the result is called. */
+export function collectEagerly(): () => void {
+  eagerCount++
+  return () => void eagerCount--
+}
+
+/**
+ * Runs a major collection if the thread has grown. Buffers that wait in a queue during two minor
+ * collections move to the old generation, where V8 lets 64 MB of them accumulate.
+ */
+export function limitGrowth(): void {
+  const heap = process.getBuiltinModule('node:v8').getHeapStatistics()
+  const heldBytes = heap.used_heap_size + heap.external_memory
+  leastBytes = Math.min(leastBytes, heldBytes)
+  if (heldBytes - leastBytes < eagerBytesMax + Math.max(growthBytesMin, leastBytes / 3)) return
+  leastBytes = Infinity
+  collectGarbage('major')
 }
 
 /**

@@ -21,6 +21,7 @@ import {
   readXattrs,
   startWriteback,
 } from '../../../net/linux/file-metadata.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { systemClock } from '../../base/clock.ts'
 import { openFile } from '../../containers/images/layer-directory.ts'
 import { FirstNames } from './first-names.ts'
@@ -33,6 +34,8 @@ import { entryTypes, type ScannedEntry, typeBits } from './tree-entry.ts'
  * seconds, and a write sets the times before it stores its data.
  */
 const racyMs = 2_000
+/** About this much is allocated outside the heap for each entry. */
+const entryBytes = 512
 
 /**
  * Yields the root and everything below it, in the order of `comparePaths` and in a fixed amount of
@@ -60,6 +63,7 @@ export function* scanTree(
       }
       const path = directory.prefix + name
       if (!isNeeded(path, paths)) continue
+      noteBuffer(entryBytes)
       const place = cursor.locate(path)
       const stats = place && lstatSync(place, { bigint: true, throwIfNoEntry: false })
       if (place === undefined || stats === undefined) continue
