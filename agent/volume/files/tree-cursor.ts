@@ -13,6 +13,8 @@ export class TreeCursor {
   readonly #directory: LayerDirectory
   /** The names of the directories that are open. */
   #names: string[] = []
+  /** The parent of the last path that was found, with its slash. Most paths share it. */
+  #parent: string | undefined
 
   constructor(root: string) {
     // The root itself may be a symbolic link, because the user chose it.
@@ -24,6 +26,10 @@ export class TreeCursor {
    * a directory. The caller must not follow the last component. Throws `invalid-argument`.
    */
   locate(path: string): Buffer | undefined {
+    const start = path.lastIndexOf('/') + 1
+    const [parent, own] = [path.slice(0, start), path.slice(start)]
+    if (parent === this.#parent && isName(own)) return this.#directory.place(own)
+    this.#parent = undefined
     const names = splitPath(path)
     const last = names.pop() ?? '.'
     let same = 0
@@ -34,6 +40,7 @@ export class TreeCursor {
       if (!this.#directory.step(name)) return undefined
       this.#names.push(name)
     }
+    this.#parent = parent
     return this.#directory.place(last)
   }
 
@@ -46,10 +53,7 @@ export class TreeCursor {
 export function splitPath(path: string): string[] {
   if (path === '') return []
   const names = path.split('/')
-  const isInvalid = (name: string): boolean =>
-    name === '' || name === '.' || name === '..' || name.length > 255
-  // A character above 255 would be cut to one byte, which could be a slash or a dot.
-  if (names.some(isInvalid) || path.includes('\0') || /[\u0100-\uffff]/.test(path)) {
+  if (!names.every(isName)) {
     throw new CodedError('invalid-argument', `${showPath(path)} is not a valid path in a volume`)
   }
   if (names.length <= depthMax) return names
@@ -57,6 +61,12 @@ export function splitPath(path: string): string[] {
     'invalid-argument',
     `${showPath(path)} is nested ${names.length} levels deep, but the limit is ${depthMax}`,
   )
+}
+
+function isName(name: string): boolean {
+  if (name === '' || name === '.' || name === '..' || name.length > 255) return false
+  // A character above 255 would be cut to one byte, which could be a slash or a dot.
+  return !name.includes('\0') && !/[\u0100-\uffff]/.test(name)
 }
 
 /** Calls `work` with a path that stays at the directory, even if a link replaces the directory. */

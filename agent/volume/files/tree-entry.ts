@@ -54,8 +54,15 @@ export interface ScannedEntry extends TreeEntry {
 
 /** Orders paths as a scan does: a directory is followed by its entries, sorted by their bytes. */
 export function comparePaths(a: string, b: string): number {
-  if (a === b) return 0
-  return a.replaceAll('/', '\0') < b.replaceAll('/', '\0') ? -1 : 1
+  let at = 0
+  while (at < a.length && a.charCodeAt(at) === b.charCodeAt(at)) at++
+  if (at === a.length || at === b.length) return a.length - b.length
+  return (a[at] === '/' ? 0 : a.charCodeAt(at)) - (b[at] === '/' ? 0 : b.charCodeAt(at))
+}
+
+/** Returns a key that a scratch sorts in the order of `comparePaths`. */
+export function sortKeyOf(path: string): Buffer {
+  return Buffer.from(path.replaceAll('/', '\0'), 'latin1')
 }
 
 /** Reports whether a path lies anywhere below a directory. */
