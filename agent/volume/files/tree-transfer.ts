@@ -7,9 +7,10 @@ import { codeOf } from '../../../core/base/system-faults.ts'
 import { isNeeded, isSelected } from '../../../core/object/volume/selected-paths.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { mountPoints } from '../../../net/linux/mount-points.ts'
+import { FirstNames } from './first-names.ts'
 import { spaceOf } from './free-space.ts'
 import { splitPath, TreeCursor } from './tree-cursor.ts'
-import { bytesOf, type ScannedEntry, showPath } from './tree-entry.ts'
+import { bytesOf, isBelow, type ScannedEntry, showPath } from './tree-entry.ts'
 import { scanTree, TreeReader, weighTree } from './tree-reader.ts'
 import { TreeWriter } from './tree-writer.ts'
 
@@ -103,8 +104,13 @@ function createParents({ from, to }: Transfer, path: string, writer: TreeWriter)
 
 function copyEntries(from: string, entries: Iterable<ScannedEntry>, writer: TreeWriter): void {
   const reader = new TreeReader(from)
-  const firstPaths = new Map<string | undefined, string>()
-  const directories: ScannedEntry[] = []
+  const firstNames = new FirstNames()
+  const parents: ScannedEntry[] = []
+  /** A directory gets its times after its last entry has been written. */
+  const leaveFor = (path: string): void => {
+    const kept = parents.findLastIndex((each) => isBelow(path, each.path)) + 1
+    for (const directory of parents.splice(kept).reverse()) writer.setMetadata(directory)
+  }
   const buffer = Buffer.alloc(chunkBytes)
   const copyContent = ({ path, size }: ScannedEntry): void => {
     const file = reader.open({ path, stamp: undefined })
@@ -123,19 +129,20 @@ function copyEntries(from: string, entries: Iterable<ScannedEntry>, writer: Tree
   }
   try {
     for (const entry of entries) {
-      const linkedPath = firstPaths.get(entry.linkId)
+      leaveFor(entry.path)
+      const linkedPath = firstNames.note(entry.linkId, entry.path)
       if (linkedPath !== undefined) {
         writer.link(entry.path, linkedPath)
         continue
       }
-      if (entry.linkId !== undefined) firstPaths.set(entry.linkId, entry.path)
       writer.create(entry)
       if (entry.type === 'file') copyContent(entry)
-      if (entry.type === 'directory') directories.push(entry)
+      if (entry.type === 'directory') parents.push(entry)
       else writer.setMetadata(entry)
     }
-    for (const entry of directories.reverse()) writer.setMetadata(entry)
+    leaveFor('')
   } finally {
+    firstNames.close()
     reader.close()
   }
 }
