@@ -9,7 +9,7 @@ import { unreachable } from '../../../core/base/assert.ts'
 import type { CopyState } from '../../../core/machine/volume/order-steps.ts'
 import { createSha256 } from '../../../net/secure/crypto.ts'
 import { realDisk } from '../../storage/disk.ts'
-import { scanTree, stampOf } from '../files/tree-reader.ts'
+import { isEmptyTree, scanTree, stampOf } from '../files/tree-reader.ts'
 import { TreeWriter } from '../files/tree-writer.ts'
 import { type Change, RecordReader, type RoundRecord, unexpected } from './records.ts'
 import type { RoundLocation } from './rounds.ts'
@@ -53,7 +53,7 @@ export class Copy {
     if (saved?.roundId !== undefined && saved.digest === this.#digest()) {
       return { state: saved.isComplete ? 'complete' : 'incomplete', roundId: saved.roundId }
     }
-    const isEmpty = this.#location.directories.every((root) => readdirSync(root).length === 0)
+    const isEmpty = this.#location.directories.every(isEmptyTree)
     return { state: isEmpty || saved?.isComplete === false ? 'incomplete' : 'modified' }
   }
 
@@ -68,7 +68,7 @@ export class Copy {
     rmSync(this.#pathOf('journal.part'), { force: true })
     if (this.#journals().length === 0) return
     if (!existsSync(this.journalPath)) return await this.markIncomplete()
-    const file = createReadStream(this.journalPath, { highWaterMark: 1 << 20 })
+    const file = createReadStream(this.journalPath, { highWaterMark: 1 << 18 })
     try {
       await this.commit(
         await this.readChanges(new RecordReader(file), (change) => this.apply(change)),

@@ -26,9 +26,15 @@ import type { Received, RoundJob } from './rounds.ts'
 
 type ReceiveJob = Extract<RoundJob, { type: 'receive' }>
 
+type ClaimSpace = (directory: string | undefined, sizeBytes: number) => void
+
+/** The free space is checked again after this much, because other programs use the disk too. */
+const spaceCheckBytes = 1024 * 1024
+
 interface Round extends ReceiveJob {
   readonly copy: Copy
   readonly records: RecordReader
+  readonly claimSpace: ClaimSpace
   /** Throws unless the main thread allows the round to take effect. */
   readonly askPermission: () => Promise<void>
 }
@@ -60,7 +66,13 @@ export async function receive(location: ReceiveJob, job: Job): Promise<Received>
     await writeBytes(stream, encodeRecord({ type: 'ready', isMatching, isJournaled }))
     const inventory = isMatching ? [] : listInventory(directories, hello)
     for (const batch of encodeRecords(inventory)) await writeBytes(stream, batch)
-    const round = { ...location, copy, records, askPermission: () => job.paused(() => undefined) }
+    const round = {
+      ...location,
+      copy,
+      records,
+      claimSpace: watchSpace(),
+      askPermission: () => job.paused(() => undefined),
+    }
     const received = await (isJournaled ? receiveJournal(round, roundId) : receiveInPlace(round))
     if (received.causes !== undefined) return refuse(received)
     // The round has taken effect, even if the sender does not learn of it.
@@ -83,8 +95,8 @@ async function receiveInPlace(round: Round): Promise<Received> {
   return { isComplete: commit.isComplete }
 }
 
-function applyNow({ copy, directories }: Round, change: Change): void {
-  checkSpace(directories[change.volume], growthOf(change))
+function applyNow({ copy, directories, claimSpace }: Round, change: Change): void {
+  claimSpace(directories[change.volume], growthOf(change))
   copy.apply(change)
 }
 
@@ -102,7 +114,7 @@ async function receiveJournal(round: Round, roundId: string | undefined): Promis
     let growthBytes = 0
     const commit = await copy.readChanges(records, (change) => {
       if (unfilled.includes(change.volume)) return applyNow(round, change)
-      checkSpace(stateDirectory, growthOf(change))
+      round.claimSpace(stateDirectory, growthOf(change))
       growthBytes += growthOf(change)
       changed.add(directories[change.volume])
       append(encodeRecord(change))
@@ -144,10 +156,23 @@ function growthOf(change: Change): number {
   return change.type === 'create' && change.entryType !== 'directory' ? 4096 : 0
 }
 
-function checkSpace(directory: string | undefined, neededBytes: number): void {
-  if (directory === undefined || neededBytes === 0) return
+/** Returns a `checkSpace` that looks at the disk only when the last result is used up. */
+function watchSpace(): ClaimSpace {
+  let checked: string | undefined
+  let allowedBytes = 0
+  return (directory, sizeBytes) => {
+    allowedBytes -= sizeBytes
+    if (directory === checked && allowedBytes >= 0) return
+    checked = directory
+    allowedBytes = Math.min(checkSpace(directory, sizeBytes), spaceCheckBytes)
+  }
+}
+
+/** Throws `disk-full`, or returns how much more is known to fit. */
+function checkSpace(directory: string | undefined, neededBytes: number): number {
+  if (directory === undefined || neededBytes === 0) return 0
   const { freeBytes, reserveBytes } = spaceOf(statfsSync(directory))
-  if (freeBytes >= neededBytes + reserveBytes) return
+  if (freeBytes >= neededBytes + reserveBytes) return freeBytes - neededBytes - reserveBytes
   throw new CodedError(
     'disk-full',
     `the disk of ${directory} has ${formatBytes(freeBytes)} free and must keep ${formatBytes(reserveBytes)} free, so the copy cannot grow by ${formatBytes(neededBytes)}; free space on that disk`,

@@ -3,10 +3,11 @@
 //   | header size: 4 | data size: 4 | header: MessagePack | data |
 
 import { type Duplex, Readable } from 'node:stream'
-import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { CodedError, type ErrorCode, errorCodes } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { CipherName } from '../../../net/native/aead.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
+import { compressInto, decompressInto } from '../../../net/native/zstd.ts'
 import {
   bytes,
   count,
@@ -148,6 +149,7 @@ export function encodeRecord(record: RoundRecord): Buffer {
   const header = encodeView('data' in record ? { ...record, data: undefined } : record)
   const payload = 'data' in record ? record.data : new Uint8Array()
   const encoded = Buffer.allocUnsafe(prefixBytes + header.length + payload.length)
+  noteBuffer(encoded.length)
   encoded.writeUInt32BE(header.length, 0)
   encoded.writeUInt32BE(payload.length, 4)
   encoded.set(header, prefixBytes)
@@ -174,24 +176,25 @@ export function* encodeRecords(records: Iterable<RoundRecord>): Generator<Buffer
 /** Returns encoded records as one compressed record, unless that saves less than a tenth. */
 export function compressRecords(batch: Buffer): Buffer {
   if (batch.length > recordBytesMax) return batch
-  const data = zstdCompressSync(batch, { params: { [constants.ZSTD_c_compressionLevel]: 1 } })
-  return data.length < 0.9 * batch.length ? encodeRecord({ type: 'compressed', data }) : batch
+  const data = compressInto(Buffer.allocUnsafe(Math.floor(0.9 * batch.length)), batch)
+  return data === undefined ? batch : encodeRecord({ type: 'compressed', data })
 }
 
-function decompress(data: Uint8Array): Buffer {
+function decompress(output: Buffer, data: Uint8Array): Buffer {
   try {
-    return zstdDecompressSync(data, { maxOutputLength: recordBytesMax, chunkSize: batchBytes })
+    return decompressInto(output, data)
   } catch {
     throw invalid('record', `is not zstd data of at most ${recordBytesMax} bytes`)
   }
 }
 
-/** Reads and validates the records of a connection or a file. */
+/** Reads and validates the records of a connection or a file. A record's bytes are valid until the next read. */
 export class RecordReader {
   readonly #chunks: AsyncIterator<Buffer>
   #held: Buffer = Buffer.alloc(0)
   /** Reads the content of the latest compressed record. */
   #inner: RecordReader | undefined
+  #plain: Buffer | undefined
 
   constructor(chunks: AsyncIterable<Buffer>) {
     this.#chunks = chunks[Symbol.asyncIterator]()
@@ -204,7 +207,8 @@ export class RecordReader {
     if (record.type !== 'compressed') return record
     // The inner reader returns a nested compressed record as it is, which no caller accepts.
     this.#inner = new RecordReader(Readable.from([]))
-    this.#inner.#held = decompress(record.data)
+    this.#plain ??= Buffer.allocUnsafeSlow(recordBytesMax)
+    this.#inner.#held = decompress(this.#plain, record.data)
     return await this.#inner.#read()
   }
 
@@ -238,6 +242,7 @@ export class RecordReader {
         throw new CodedError('unavailable', 'the connection was closed before the round ended')
       }
       parts.push(chunk.value)
+      noteBuffer(chunk.value.length)
       heldBytes += chunk.value.length
     }
     const held = parts.length === 1 && parts[0] ? parts[0] : Buffer.concat(parts)
