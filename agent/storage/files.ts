@@ -36,11 +36,14 @@ export type StateFile =
   | { readonly type: 'sealed' }
   | { readonly type: 'value'; readonly value: unknown; readonly isSealed: boolean }
 
+/** The bytes of a file, as a whole or in pieces. */
+type Content = Uint8Array | Generator<Uint8Array>
+
 /**
  * Replaces a file atomically and resolves when it is durable. Throws `disk-full`, in which case the
  * old file is unchanged. Other node:fs errors are passed through.
  */
-export async function replaceFile(disk: Disk, path: string, bytes: Uint8Array): Promise<void> {
+export async function replaceFile(disk: Disk, path: string, bytes: Content): Promise<void> {
   await replaceFiles(disk, [[path, bytes]])
 }
 
@@ -50,7 +53,7 @@ export async function replaceFile(disk: Disk, path: string, bytes: Uint8Array): 
  */
 export async function replaceFiles(
   disk: Disk,
-  files: readonly (readonly [path: string, bytes: Uint8Array])[],
+  files: readonly (readonly [path: string, bytes: Content])[],
 ): Promise<void> {
   const [first = ''] = files[0] ?? []
   try {
@@ -64,11 +67,15 @@ export async function replaceFiles(
   }
 }
 
-async function writeAside(disk: Disk, path: string, bytes: Uint8Array): Promise<void> {
+async function writeAside(disk: Disk, path: string, bytes: Content): Promise<void> {
   const file = await disk.open(`${path}${asideSuffix}`, 'create')
   try {
     await file.resize(0)
-    await file.write(0, bytes)
+    let offset = 0
+    for (const piece of bytes instanceof Uint8Array ? [bytes] : bytes) {
+      await file.write(offset, piece)
+      offset += piece.length
+    }
     await file.sync()
   } finally {
     await file.close()

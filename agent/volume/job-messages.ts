@@ -41,12 +41,16 @@ export function failureOf(error: unknown, fallback: ErrorCode = 'internal'): Fai
   const full = ['ENOSPC', 'EDQUOT']
   if (full.includes(codeOf(error)) || hasErrno(error, ...full))
     return { code: 'disk-full', message }
-  if (error instanceof Error && 'errcode' in error && error.errcode === SQLITE_FULL) {
+  if (isScratchFull(error)) {
     const text =
       "the disk of the agent's state directory has no room for the list of files; free space on that disk"
     return { code: 'disk-full', message: text }
   }
   return { code: error instanceof CodedError ? error.code : fallback, message }
+}
+
+export function isScratchFull(error: unknown): boolean {
+  return error instanceof Error && 'errcode' in error && error.errcode === SQLITE_FULL
 }
 
 export function errorOf({ code, message }: Failure): CodedError {

@@ -2,11 +2,12 @@
 // that was modified or whose index was lost. The tags are 0.1 % of the size of the files.
 
 import { tagBytes } from '../../../net/native/aead.ts'
-import type { TagKey } from '../files/block-tags.ts'
+import type { BlockTagger, TagKey } from '../files/block-tags.ts'
 import { TreeReader } from '../files/tree-reader.ts'
 import { blocksOf, isZero, openTagger, tagFile } from './blocks.ts'
-import type { CopyIndex, IndexEntry } from './copy-index.ts'
-import { findDifferences } from './differences.ts'
+import type { CopyIndex } from './copy-index.ts'
+import { Differences, IndexCursor } from './differences.ts'
+import type { IndexEntry } from './index-file.ts'
 import { type RecordReader, type RoundRecord, unexpected } from './records.ts'
 
 /** Describes the copy. This runs on the receiver. */
@@ -15,15 +16,25 @@ export function* listInventory(
   key: TagKey,
 ): Generator<RoundRecord> {
   const tagger = openTagger(key)
-  for (const [volume, root] of directories.entries()) {
-    const reader = new TreeReader(root)
-    for (const inode of findDifferences(root, new Map()).changed) {
-      const { first, others } = inode
-      const { path, type: entryType, size } = first
+  try {
+    for (const [volume, root] of directories.entries()) yield* listVolume(volume, root, tagger)
+  } finally {
+    tagger.close()
+  }
+  yield { type: 'done' }
+}
+
+function* listVolume(volume: number, root: string, tagger: BlockTagger): Generator<RoundRecord> {
+  const reader = new TreeReader(root)
+  const differences = new Differences()
+  try {
+    differences.find(root, volume, new IndexCursor())
+    for (const inode of differences.changed()) {
+      const { path, type: entryType, size, linkCount } = inode.first
       // A file that also has a name outside the volume must be replaced, not changed in place.
-      const isShared = first.linkId !== undefined && first.linkCount > 1 + others.length
+      const isShared = entryType !== 'directory' && linkCount > inode.nameCount
       const links = isShared ? 'shared' : inode.links
-      for (const other of others) {
+      for (const other of inode.others()) {
         yield { type: 'present', volume, path: other.path, entryType, size: 0, links }
       }
       yield { type: 'present', volume, path, entryType, size, links }
@@ -34,21 +45,21 @@ export function* listInventory(
       }
       file.close()
     }
+  } finally {
+    differences.close()
     reader.close()
   }
-  tagger.close()
-  yield { type: 'done' }
 }
 
 /** Replaces the entries of the index with the receiver's description. */
 export async function readInventory(records: RecordReader, index: CopyIndex): Promise<void> {
-  for (const entries of index.volumes) entries.clear()
+  index.entries.reset()
   let entry: IndexEntry | undefined
   for (let record = await records.next(); record.type !== 'done'; record = await records.next()) {
-    if (record.type === 'present' && record.volume < index.volumes.length) {
+    if (record.type === 'present' && record.volume < index.volumeCount) {
       const { entryType: type, size, links } = record
       entry = { type, size, tagsAt: index.allocate(size), links, stamp: undefined }
-      index.volumes[record.volume]?.set(record.path, entry)
+      index.entries.set(record.volume, record.path, entry)
     } else if (
       record.type === 'tags' &&
       entry !== undefined &&

@@ -6,14 +6,14 @@
 // path that it changes. And a file whose set of names has changed is sent as a new file, so that a
 // hard link never refers to a name that a later pass may have given to another file.
 
-import { present } from '../../../core/base/assert.ts'
 import { tagBytes } from '../../../net/native/aead.ts'
 import type { BlockTagger } from '../files/block-tags.ts'
 import type { TreeEntry } from '../files/tree-entry.ts'
 import { type OpenFile, TreeReader } from '../files/tree-reader.ts'
 import { blockBytes, isZero, tagFile } from './blocks.ts'
-import type { CopyIndex, IndexEntry } from './copy-index.ts'
-import { type Differences, findDifferences, type Inode } from './differences.ts'
+import type { CopyIndex } from './copy-index.ts'
+import { Differences, IndexCursor, type Inode } from './differences.ts'
+import type { IndexEntry } from './index-file.ts'
 import type { Change } from './records.ts'
 
 export interface PassOptions {
@@ -27,52 +27,63 @@ export interface PassOptions {
 }
 
 export function* readPass(options: PassOptions): Generator<Change> {
-  const volumes = options.directories.map((root, volume) => new VolumePass(options, root, volume))
-  for (const volume of volumes) yield* volume.changes()
+  const volumes: VolumePass[] = []
+  try {
+    const known = new IndexCursor(options.index.entries.rows())
+    for (const [volume, root] of options.directories.entries()) {
+      const pass = new VolumePass(options, root, volume)
+      volumes.push(pass)
+      pass.differences.find(root, volume, known)
+      options.onListed(pass.differences.sizeBytes)
+    }
+    for (const volume of volumes) yield* volume.changes()
+  } finally {
+    for (const volume of volumes) volume.differences.close()
+  }
 }
 
 class VolumePass {
+  readonly differences = new Differences()
   readonly #options: PassOptions
   readonly #root: string
   readonly #volume: number
-  readonly #known: Map<string, IndexEntry>
-  readonly #differences: Differences
-  /** The directories that this pass has created or changed. */
-  readonly #touched = new Map<string, TreeEntry>()
+  #lastTouched: string | undefined
 
   constructor(options: PassOptions, root: string, volume: number) {
     this.#options = options
     this.#root = root
     this.#volume = volume
-    this.#known = present(options.index.volumes[volume], 'the index of the volume')
-    this.#differences = findDifferences(root, this.#known)
-    options.onListed(this.#differences.changed.reduce((sum, { first }) => sum + first.size, 0))
   }
 
   *changes(): Generator<Change> {
-    for (const path of this.#differences.removed) yield* this.#remove(path)
+    for (const path of this.differences.removed()) yield* this.#remove(path)
     const reader = new TreeReader(this.#root)
     try {
-      for (const inode of this.#differences.changed) yield* this.#update(inode, reader)
+      for (const inode of this.differences.changed()) yield* this.#update(inode, reader)
     } finally {
       reader.close()
     }
-    for (const directory of this.#touched.values()) yield this.#metadata(directory)
+    for (const directory of this.differences.touched()) yield this.#metadata(directory)
+  }
+
+  #record(path: string, entry: IndexEntry | undefined): void {
+    this.#options.index.entries.set(this.#volume, path, entry)
   }
 
   *#remove(path: string): Generator<Change> {
-    this.#known.delete(path)
+    this.#record(path, undefined)
     // If the parent is gone too, the change to the parent removes this entry.
-    if (!this.#differences.directories.has(parentOf(path))) return
+    if (!this.differences.hasDirectory(parentOf(path))) return
     yield* this.#touch(parentOf(path))
     yield { type: 'remove', volume: this.#volume, path }
   }
 
+  /** Creates a directory and its parents, once in each pass. */
   *#touch(path: string): Generator<Change> {
-    if (this.#touched.has(path)) return
-    const directory = present(this.#differences.directories.get(path), 'a scanned directory')
-    this.#touched.set(path, directory)
-    if (path === '') return
+    if (path === this.#lastTouched) return
+    this.#lastTouched = path
+    const directory = this.differences.touch(path)
+    if (directory === undefined || path === '') return
     yield* this.#touch(parentOf(path))
     yield this.#create(directory)
   }
@@ -83,16 +94,17 @@ class VolumePass {
     const { index, isPaused } = this.#options
     const entry = { type, size, tagsAt: index.allocate(size), links, stamp: first.stamp }
     if (type === 'directory') {
-      this.#known.set(path, entry)
+      this.#record(path, entry)
       return yield* this.#touch(path)
     }
     const file =
       type === 'file' ? reader.open({ path, stamp: isPaused ? undefined : first.stamp }) : undefined
     if (type === 'file' && file === undefined) {
-      for (const name of [first, ...others]) yield* this.#remove(name.path)
+      yield* this.#remove(path)
+      for (const name of others()) yield* this.#remove(name.path)
       return
     }
-    const old = this.#known.get(path)
+    const old = first.known
     const isKept = type === 'file' && old?.type === 'file' && old.links === links
     try {
       yield* this.#touch(parentOf(path))
@@ -102,9 +114,9 @@ class VolumePass {
       file?.close()
     }
     yield this.#metadata(first)
-    this.#known.set(path, file ? { ...entry, stamp: file.stamp } : entry)
-    for (const other of others) {
-      this.#known.set(other.path, { ...entry, size: 0, stamp: other.stamp })
+    this.#record(path, file ? { ...entry, stamp: file.stamp } : entry)
+    for (const other of others()) {
+      this.#record(other.path, { ...entry, size: 0, stamp: other.stamp })
       if (isKept) continue
       yield* this.#touch(parentOf(other.path))
       yield { type: 'link', volume, path: other.path, existing: path }

@@ -11,6 +11,7 @@ import type { BlockTagger } from '../files/block-tags.ts'
 import { spaceOf } from '../files/free-space.ts'
 import { readPadded } from '../files/tree-reader.ts'
 import { writeFully } from '../files/tree-writer.ts'
+import { isScratchFull } from '../job-messages.ts'
 import type { Job } from '../job-thread.ts'
 import { openTagger } from './blocks.ts'
 import { CopyIndex } from './copy-index.ts'
@@ -32,7 +33,7 @@ const shortPassMs = 100
 /** Passes are repeated while each takes at most this fraction of the time of the one before. */
 const convergence = 0.7
 const pausesMax = 3
-const spoolReadBytes = 1024 * 1024
+const spoolReadBytes = 256 * 1024
 
 export async function send(input: SendJob, job: Job): Promise<RoundResult> {
   let sender: Sender | undefined
@@ -40,7 +41,8 @@ export async function send(input: SendJob, job: Job): Promise<RoundResult> {
     sender = new Sender(input, job)
     return await sender.run()
   } catch (error) {
-    throw isNoSpace(error) ? noSpace(input.stateDirectory, shortReasonOf(error)) : error
+    const isFull = isNoSpace(error) || isScratchFull(error)
+    throw isFull ? noSpace(input.stateDirectory, shortReasonOf(error)) : error
   } finally {
     sender?.close()
   }
@@ -86,10 +88,9 @@ class Sender {
     if (timeout !== undefined && isJournaled) throw timeout
     const isComplete = !needsPause || (isPausing && timeout === undefined)
     const roundId = isUnchanged ? index.roundId : Buffer.from(makeRandomBytes(16)).toString('hex')
-    await writeBytes(
-      stream,
-      encodeRecord({ type: 'commit', roundId, isComplete, weightsBytes: index.weigh() }),
-    )
+    // The receiver compares weights only before it changes a complete copy.
+    const weightsBytes = isJournaled && !isUnchanged ? index.weigh() : []
+    await writeBytes(stream, encodeRecord({ type: 'commit', roundId, isComplete, weightsBytes }))
     await done
     // The round has succeeded even if the index cannot be saved. The next round then rebuilds it.
     if (!isUnchanged) await index.save(roundId).catch(() => undefined)
@@ -117,7 +118,7 @@ class Sender {
   /** Returns the error of the last pause if no pause was long enough. */
   async #sendLastPass(): Promise<CodedError | undefined> {
     for (let attempt = 1; ; attempt++) {
-      const before = this.#index.volumes.map((entries) => new Map(entries))
+      const discardPass = this.#index.entries.mark()
       const path = `${this.#input.stateDirectory}/spool`
       const fd = openSync(path, 'w+', 0o600)
       try {
@@ -132,7 +133,7 @@ class Sender {
           await this.#sendSpool(fd)
           return undefined
         }
-        this.#index.volumes = before
+        discardPass()
         if (attempt === pausesMax) return timeout
       } finally {
         closeSync(fd)

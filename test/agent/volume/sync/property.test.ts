@@ -1,5 +1,6 @@
-// Runs rounds on random trees, with cut connections, late pauses, lost indexes and crashes while a
-// journal is applied. A copy that calls itself complete must equal a state that was sent to it.
+// Runs rounds on random trees that also change in the middle of a pass, with cut connections, late
+// pauses, lost indexes and crashes while a journal is applied.
+// A copy that calls itself complete must equal a state that was sent to it.
 //
 //   SEEDS=100 node test/agent/volume/sync/property.test.ts     tries more seeds
 
@@ -7,6 +8,7 @@ import { deepStrictEqual, ok } from 'node:assert'
 import { mkdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import t from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
+import { TreeCursor } from '../../../../agent/volume/files/tree-cursor.ts'
 import type { Job } from '../../../../agent/volume/job-thread.ts'
 import { Copy } from '../../../../agent/volume/sync/copy.ts'
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
@@ -21,6 +23,7 @@ const seedCount = Number(process.env['SEEDS'] ?? 4)
 t.setTimeout(seedCount * 60_000)
 
 const { apply } = Copy.prototype
+const { locate } = TreeCursor.prototype
 const { nowMs } = systemClock
 
 /** Makes the receiver fail after it has applied `count` changes, which leaves what a crash would. */
@@ -61,10 +64,13 @@ async function runStory(directory: string, seed: number): Promise<void> {
     change(below(random, 8))
     let sent = describeTrees(pair.primary.directories)
     const fault = pick(random, ['none', 'none', 'none', 'cut', 'crash', 'crash', 'index', 'late'])
+    let isPaused = false
     const paused: Job['paused'] = async (work) => {
       change(below(random, 8))
       sent = describeTrees(pair.primary.directories)
+      isPaused = true
       const result = await work()
+      isPaused = false
       if (fault !== 'late' && !chance(random, 3)) return result
       change(3)
       throw new CodedError('timeout', 'the pause ended')
@@ -73,12 +79,19 @@ async function runStory(directory: string, seed: number): Promise<void> {
     if (fault === 'crash') crashAfter(below(random, 80))
     const limitBytes = fault === 'cut' ? below(random, 2 ** below(random, 21)) : Infinity
     const options = { paused: chance(random, 4) ? undefined : paused, limitBytes }
+    let racesLeft = options.paused ? below(random, 6) : 0
+    TreeCursor.prototype.locate = function (path) {
+      const place = locate.call(this, path)
+      if (!isPaused && chance(random, 12) && racesLeft-- > 0) change(2)
+      return place
+    }
     const isSent = await runRound(pair, options).then(
       () => true,
       (error: unknown) =>
         hasCode(error, 'timeout', 'unavailable') ? false : Promise.reject(error),
     )
     Copy.prototype.apply = apply
+    TreeCursor.prototype.locate = locate
     const state = await finish(pair.copy)
     const found = describeTrees(pair.copy.directories)
     const where = `seed ${seed}, round ${round}, fault ${fault}`

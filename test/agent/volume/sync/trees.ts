@@ -11,7 +11,7 @@ import { pick } from '../../../support/fuzz/corrupt.ts'
 
 const isRoot = process.getuid?.() === 0
 /** Few names, so that a path often changes its type. They include bytes that are not UTF-8. */
-const names = ['a', 'b', 'c', '\xff\xfe', ' \n-', 'n'.repeat(255)]
+const names = ['a', 'a-', 'c', '\xff\xfe', ' \n-', 'n'.repeat(255)]
 const sizes = [0, 1, 4096, 16_383, 16_384, 16_385, 50_000, 100_000, 600_000]
 
 const bytesOf = (path: string): Buffer => Buffer.from(path, 'latin1')
