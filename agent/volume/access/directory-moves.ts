@@ -1,12 +1,12 @@
 // Moves and removes the contents of a directory that no container writes to. The directory itself
 // stays, because it may be a mount point and because its inode identifies the volume's disk.
 
-import { CodedError } from '../../../core/base/error.ts'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { dayMs } from '../../../core/base/time.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
-import { runProgram } from '../../base/child.ts'
 import { accessPath } from '../../base/path-process.ts'
 import { spaceOf } from '../files/free-space.ts'
+import { runTransfer } from '../files/transfers.ts'
 import { weighDirectory } from '../sync/rounds.ts'
 
 /** A large directory on a slow disk may take hours. */
@@ -16,15 +16,12 @@ const patience = { timeoutMs: dayMs }
 export async function moveEntries(from: string, to: string): Promise<void> {
   if (!(await accessPath('renameAll', [from, to], patience))) {
     await checkRoom(from, to)
-    for (const command of [
-      ['cp', '-a', `${from}/.`, to],
-      ['sync', '-f', to],
-    ] as const) {
-      const { failure } = await runProgram(command, { input: '', timeoutMs: dayMs })
-      if (failure === undefined) continue
-      const text = `cannot copy ${from} to ${to}, which is on another file system: ${command[0]} ${failure}; check the free space there`
-      throw new CodedError('failed-precondition', text)
-    }
+    await runTransfer({ type: 'overwrite', from, to }, new AbortController().signal).catch(
+      (error: unknown) => {
+        const text = `cannot copy ${from} to ${to}, which is on another file system: ${reasonOf(error)}; check the free space there`
+        throw new CodedError('failed-precondition', text)
+      },
+    )
     await removeEntries(from)
   }
   await accessPath('copyMetadata', [to, from], patience)

@@ -3,12 +3,20 @@
 import { serveJob } from '../job-thread.ts'
 import type { TransferJob } from './transfers.ts'
 import { bytesOf } from './tree-entry.ts'
-import { checkExchange, copyPaths, movePaths, requirePaths } from './tree-transfer.ts'
+import {
+  checkExchange,
+  copyPaths,
+  movePaths,
+  overwritePaths,
+  requirePaths,
+} from './tree-transfer.ts'
 
 serveJob(async (job: TransferJob): Promise<void> => {
   switch (job.type) {
     case 'copy':
       return copyPaths({ ...job, paths: job.paths?.map(bytesOf) })
+    case 'overwrite':
+      return overwritePaths({ ...job, paths: job.paths?.map(bytesOf) })
     case 'move':
       return movePaths({ ...job, paths: job.paths?.map(bytesOf) })
     case 'check':

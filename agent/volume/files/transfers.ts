@@ -5,7 +5,7 @@ import type { Transfer } from './tree-transfer.ts'
 
 /** The paths are the result of `selectPaths`. */
 export type TransferJob =
-  | ({ readonly type: 'copy' | 'move' } & Transfer)
+  | ({ readonly type: 'copy' | 'overwrite' | 'move' } & Transfer)
   | { readonly type: 'check' | 'require'; readonly root: string; readonly paths: readonly string[] }
 
 export function runTransfer(job: TransferJob, signal: AbortSignal): Promise<void> {

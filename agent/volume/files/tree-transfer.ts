@@ -33,6 +33,11 @@ export function copyPaths({ from, to, paths }: Transfer): void {
     const text = `the restore needs ${formatBytes(neededBytes)}, but the disk of ${to} has ${formatBytes(freeBytes)} free and must keep ${formatBytes(reserveBytes)} free; free space on that disk`
     throw new CodedError('disk-full', text)
   }
+  overwritePaths({ from, to, paths })
+}
+
+/** Works like `copyPaths` without its check, and replaces what an interrupted call has left. */
+export function overwritePaths({ from, to, paths }: Transfer): void {
   writeDurably(to, (writer) => copyEntries(from, scanTree(from, undefined, paths), writer))
 }
 
