@@ -2,7 +2,7 @@
 // Each can be repeated after a crash.
 
 import { constants } from 'node:fs'
-import { chmod, chown, link, lstat, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
+import { chmod, chown, link, lstat, mkdir, open, rename, stat } from 'node:fs/promises'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { readAttribute, setAttribute, syncFileSystem } from '../../net/linux/file.ts'
@@ -10,28 +10,28 @@ import { isPortableXattr, readXattrs, replaceXattrs } from '../../net/linux/file
 import { mountEntries, mountPoints } from '../../net/linux/mount-points.ts'
 import { ignoreAbsent, lstatIfAny } from './async-files.ts'
 import { findContainingMount } from './containing-mount.ts'
+import { drainDirectory, pathIn, removeAll, removeContents } from './large-directories.ts'
 import { syncDirectory } from './path-files.ts'
 
 /** Removes all entries. Symbolic links are not followed. */
 export async function emptyDirectory(directory: string): Promise<void> {
-  for (const name of await entriesOf(directory)) {
-    await rm(pathOf(directory, name), { recursive: true, force: true })
-  }
+  checkNoMounts(directory)
+  await removeContents(directory)
   await syncDirectory(directory)
 }
 
 /** Returns false if the directories are on different file systems. No entry is ever replaced. */
 export async function renameAll(from: string, to: string): Promise<boolean> {
-  const names = await entriesOf(from)
+  checkNoMounts(from)
   const mounts = mountEntries('self')
   if (findContainingMount(from, mounts) !== findContainingMount(to, mounts)) return false
-  for (const name of names) {
-    if ((await lstat(pathOf(to, name)).catch(ignoreAbsent)) !== undefined) {
+  for await (const { name, path } of drainDirectory(from)) {
+    if ((await lstat(pathIn(to, name)).catch(ignoreAbsent)) !== undefined) {
       const text = `cannot move ${name} from ${from}, because ${to} has a file with that name; move or remove one of the files`
       throw new CodedError('conflict', text)
     }
     try {
-      await rename(pathOf(from, name), pathOf(to, name))
+      await rename(path, pathIn(to, name))
     } catch (error) {
       // Subvolumes and project quotas can separate two directories of one mount.
       if (codeOf(error) === 'EXDEV') return false
@@ -44,7 +44,7 @@ export async function renameAll(from: string, to: string): Promise<boolean> {
 /** Returns the empty directory in which a stack receives a copy. No task mounts this directory. */
 export async function clearIncoming(root: string): Promise<string> {
   const incoming = `${root}/incoming`
-  await rm(incoming, { recursive: true, force: true })
+  await removeAll(incoming)
   await mkdir(incoming, { recursive: true })
   return incoming
 }
@@ -99,14 +99,10 @@ export async function copyLabel(to: string, from: string): Promise<void> {
   }
 }
 
-/** Lists the entries. Throws `conflict` if another file system is mounted below the directory. */
-async function entriesOf(directory: string): Promise<readonly Buffer[]> {
+/** Throws `conflict` if another file system is mounted below the directory. */
+function checkNoMounts(directory: string): void {
   const mounted = mountPoints('self').find((point) => point.startsWith(`${directory}/`))
-  if (mounted === undefined) return await readdir(directory, 'buffer')
+  if (mounted === undefined) return
   const text = `cannot move or remove the files in ${directory}, because another file system is mounted at ${mounted}; unmount it`
   throw new CodedError('conflict', text)
-}
-
-function pathOf(directory: string, name: Buffer): Buffer {
-  return Buffer.concat([Buffer.from(`${directory}/`), name])
 }

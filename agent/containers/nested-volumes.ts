@@ -8,7 +8,7 @@
 // container has created.
 
 import { constants } from 'node:fs'
-import { type FileHandle, mkdir, open, readdir, rename } from 'node:fs/promises'
+import { type FileHandle, mkdir, open, rename } from 'node:fs/promises'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { Mount } from '../../core/object/service.ts'
@@ -19,6 +19,7 @@ import {
   hiddenMount,
 } from '../../core/object/volume/task-storage.ts'
 import { lstatIfAny } from '../base/async-files.ts'
+import { isEmptyDirectory } from '../base/path-files.ts'
 import { isAbsent } from '../storage/disk.ts'
 import type { PlacedVolumes } from './volume-keeper.ts'
 
@@ -98,7 +99,7 @@ export async function moveEarlierData(
     const root = volume && directoryOfNested(placed, volume)
     if (volume === undefined || root === undefined) continue
     try {
-      if ((await readdir(directory)).length === 0) continue
+      if (await isEmptyDirectory(directory)) continue
       const names = volume.subpath.split('/')
       const last = names.pop() ?? ''
       const moved = await inDirectory(root, names, (parent) =>

@@ -7,7 +7,7 @@
 // starts. Either of those steps continues an interrupted adoption. NAME/_data is never replaced,
 // because volume-keeper.ts would no longer recognize the volume.
 
-import { chmod, chown, readdir, rename, rmdir, stat } from 'node:fs/promises'
+import { chmod, chown, rename, rmdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -22,6 +22,8 @@ import {
 } from '../../core/object/volume/replica-volumes.ts'
 import { cleanPath, storagePathsMax } from '../../core/object/volume/task-storage.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
+import { drainDirectory, pathIn } from '../base/large-directories.ts'
+import { isEmptyDirectory } from '../base/path-files.ts'
 import { realDisk } from '../storage/disk.ts'
 import type { EarlierVolume, NestedVolume } from './nested-volumes.ts'
 import { inspectDirectory } from './volume-directory.ts'
@@ -142,7 +144,7 @@ export class ReplicaVolumes {
     const staging = join(dirname(directory), 'adopting')
     if ((await inspectDirectory(staging)).type !== 'seen') {
       if (source.type === 'absent') return
-      if (isReserved || source.type === 'hidden' || (await readdir(directory)).length > 0) {
+      if (isReserved || source.type === 'hidden' || !(await isEmptyDirectory(directory))) {
         return log('warn', 'volume.not-adopted', fields)
       }
       await rename(from.directory, staging)
@@ -156,11 +158,7 @@ export class ReplicaVolumes {
 /** Gives the entries, owner and mode of a directory to another one, and removes the first. */
 async function moveEntries(from: string, to: string): Promise<void> {
   const { uid, gid, mode } = await stat(from)
-  for (const name of await readdir(from, { encoding: 'buffer' })) {
-    const pathIn = (directory: string): Buffer =>
-      Buffer.concat([Buffer.from(`${directory}/`), name])
-    await rename(pathIn(from), pathIn(to))
-  }
+  for await (const { name, path } of drainDirectory(from)) await rename(path, pathIn(to, name))
   await chown(to, uid, gid)
   await chmod(to, mode & 0o7777)
   await realDisk.syncDirectory(to)

@@ -9,6 +9,7 @@ import { minuteMs } from '../../core/base/time.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
 import type { AccessBatch } from '../../net/balance/web/access-batch.ts'
 import type { Clock } from '../base/clock.ts'
+import { removeAll } from '../base/large-directories.ts'
 import type { LogEntry, LogOptions } from '../containers/executor.ts'
 import { AccessFile, droppedText } from '../storage/access-file.ts'
 
@@ -134,7 +135,7 @@ export class AccessLogs {
 
   /** Deletes all logs. Call this after `close`. */
   async erase(): Promise<void> {
-    await rm(this.#options.directory, { recursive: true, force: true }).catch(this.#warn)
+    await removeAll(this.#options.directory).catch(this.#warn)
   }
 
   readonly #fileBytesMax = (): number =>

@@ -8,11 +8,12 @@
 // `readNow` and `listNow` are synchronous and are meant for startup, when no other work is waiting.
 
 import { closeSync, constants, fdatasync } from 'node:fs'
-import { chmod, type FileHandle, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
+import { chmod, type FileHandle, mkdir, open, readdir, rename, stat } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { removeAll } from '../base/large-directories.ts'
 import { timeWrite } from '../base/stalls.ts'
 import { fstatSync, openSync, readdirSync, readSync } from '../base/startup-files.ts'
 
@@ -81,7 +82,7 @@ export const realDisk: Disk = {
     if (((await stat(path)).mode & 0o7777) !== mode) await chmod(path, mode)
   },
   rename: (from, to) => timeWrite(rename(from, to)),
-  remove: (path) => rm(path, { recursive: true, force: true }),
+  remove: removeAll,
   syncDirectory: async (path) => {
     const directory = await open(path, constants.O_RDONLY)
     try {

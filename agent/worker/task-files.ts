@@ -8,7 +8,7 @@
 // the agent. A restarted agent keeps the directories of running tasks and removes the rest. If no
 // tmpfs can be mounted, the task is rejected rather than writing its files to disk.
 
-import { chmod, chown, mkdir, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { chmod, chown, mkdir, readdir, rename, stat, writeFile } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
@@ -19,6 +19,7 @@ import type { FileTarget } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
 import { expandPayload, type TemplateHost } from '../../core/template/expand.ts'
 import { allowExecutables } from '../../net/linux/mount.ts'
+import { removeAll } from '../base/large-directories.ts'
 import { eraseMemory, isMemory, mountMemory } from '../base/memory-directory.ts'
 import type { PlacedFile } from '../containers/container-config.ts'
 import { type ContainerRoot, resolvConfPath, type TaskFiles } from '../containers/task-container.ts'
@@ -79,7 +80,7 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
 
   async function remove(id: TaskId): Promise<void> {
     placed.delete(id)
-    await rm(join(directory, id), { recursive: true, force: true })
+    await removeAll(join(directory, id))
   }
 
   return {
@@ -106,7 +107,7 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
         const id = name.replace(unfinished, '') as TaskId
         if (placed.has(id) || (kept.has(id) && !name.startsWith(unfinished))) continue
         log('info', 'task.files-removed', { task: id })
-        await rm(join(directory, name), { recursive: true, force: true })
+        await removeAll(join(directory, name))
       }
     },
     erase: async () => eraseMemory(directory),
@@ -189,7 +190,7 @@ async function write(
 ): Promise<void> {
   const aside = join(directory, `${unfinished}${task}`)
   try {
-    await rm(aside, { recursive: true, force: true })
+    await removeAll(aside)
     await mkdir(aside, { mode: 0o700 })
     for (const [index, { what, file, data }] of files.entries()) {
       const path = join(aside, `${index}`)
@@ -201,7 +202,7 @@ async function write(
     }
     await rename(aside, join(directory, task))
   } catch (error) {
-    await rm(aside, { recursive: true, force: true })
+    await removeAll(aside)
     throw error
   }
 }

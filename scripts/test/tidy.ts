@@ -372,6 +372,12 @@ const nameRestrictions: readonly NameRestriction[] = [
     ],
   },
   {
+    // It holds a request for each entry in memory, and fills the thread pool.
+    pattern: /\brm\(.*\brecursive\b/,
+    what: 'a recursive rm',
+    doors: ['agent/base/large-directories.ts'],
+  },
+  {
     // The date can be stepped at any time, so durations use steadyMs or hostTimeMs. These files
     // compare the date with a date from another source.
     pattern: /\bclock\.nowMs\(\) [-+<>]|\s[-+<>]=? [\w.#]*\bclock\.nowMs\(\)/,

@@ -3,8 +3,9 @@
 // prevent that, each directory is opened relative to its parent, and symbolic links are never
 // followed.
 
-import { constants, type Dirent } from 'node:fs'
-import { lstat, open, readdir } from 'node:fs/promises'
+import { constants } from 'node:fs'
+import { lstat, open } from 'node:fs/promises'
+import { listDirectory } from '../../base/large-directories.ts'
 
 const blockBytes = 512
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY
@@ -16,28 +17,29 @@ const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY
 export const depthMax = 200
 
 /** Returns the bytes used under `path`. Files that disappear during the walk count as zero. */
-export async function bytesUnder(path: string, depth = 0): Promise<number> {
+export async function bytesUnder(path: string | Buffer, depth = 0): Promise<number> {
   if (depth > depthMax) return 0
   // The top-level path is controlled by the host and not by a container, so a symbolic link there
   // is safe to follow.
   const flags = depth === 0 ? directoryFlags : directoryFlags | constants.O_NOFOLLOW
   const directory = await open(path, flags).catch(() => undefined)
   if (directory === undefined) return 0
+  let sum = 0
   try {
-    const here = `/proc/self/fd/${directory.fd}`
-    const entries = await readdir(here, { withFileTypes: true }).catch((): Dirent[] => [])
-    let sum = 0
-    for (const entry of entries) {
-      const place = `${here}/${entry.name}`
-      if (entry.isDirectory()) sum += await bytesUnder(place, depth + 1)
+    for await (const { path: place, isDirectory } of listDirectory(
+      `/proc/self/fd/${directory.fd}`,
+    )) {
+      if (isDirectory) sum += await bytesUnder(place, depth + 1)
       else
         sum += await lstat(place).then(
           ({ blocks }) => blocks * blockBytes,
           () => 0,
         )
     }
-    return sum
+  } catch {
+    // The rest of the directory cannot be read.
   } finally {
     await directory.close()
   }
+  return sum
 }

@@ -14,7 +14,6 @@ import {
   fstatSync,
   futimesSync,
   openSync,
-  readdirSync,
   readlinkSync,
   rmdirSync,
   unlinkSync,
@@ -22,6 +21,7 @@ import {
 import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { O_PATH } from '../../../net/linux/constants.ts'
+import { readDirectory } from '../../../net/linux/file-metadata.ts'
 import { partsOf } from '../../base/confined-path.ts'
 
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
@@ -35,6 +35,8 @@ const linksMax = 40
  * Real trees are about twenty levels deep.
  */
 const depthMax = 200
+/** Even one page holds this many of the longest names, so a shorter listing was read at once. */
+const listedAtOnceMin = 8
 
 interface Step {
   readonly name: string
@@ -201,16 +203,25 @@ export function removeTree(place: string | Buffer, depth = 0): void {
     if (codeOf(error) !== 'EISDIR') throw error
   }
   if (depth >= depthMax) throw refused(`directories are nested more than ${depthMax} levels deep`)
+  // Some file systems skip entries while others disappear, so a directory may need another listing.
+  while (removeListed(place, depth) >= listedAtOnceMin);
+  rmdirSync(place)
+}
+
+/** Returns the number of entries that one listing of the directory has found. */
+function removeListed(place: string | Buffer, depth: number): number {
   const fd = openSync(place, directoryFlags)
+  let count = 0
   try {
-    const here = `/proc/self/fd/${fd}`
-    for (const name of readdirSync(here, 'latin1')) {
-      removeTree(Buffer.from(`${here}/${name}`, 'latin1'), depth + 1)
+    for (const names of readDirectory(fd)) {
+      count += names.length
+      for (const name of names)
+        removeTree(Buffer.from(`/proc/self/fd/${fd}/${name}`, 'latin1'), depth + 1)
     }
   } finally {
     closeSync(fd)
   }
-  rmdirSync(place)
+  return count
 }
 
 function closeStep({ fd, mtime }: Step): void {

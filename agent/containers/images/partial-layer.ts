@@ -2,10 +2,11 @@
 // uncompressed archive, which is the same on all nodes, so any node can supply the remainder.
 
 import { createReadStream } from 'node:fs'
-import { appendFile, open, readdir, rm, stat, writeFile } from 'node:fs/promises'
+import { appendFile, open, readdir, stat, writeFile } from 'node:fs/promises'
 import { CodedError } from '../../../core/base/error.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { createSha256 } from '../../../net/secure/crypto.ts'
+import { removeAll } from '../../base/large-directories.ts'
 
 const chunkBytes = 256 * 1024
 /** A partial layer is removed when nothing has been written to it for this long. */
@@ -135,7 +136,7 @@ export async function removeOldPartials(directory: string, beforeMs: number): Pr
     if (pathsInUse.has(`${directory}/${name}`)) continue
     // A transfer from a node that starts during the removal then chooses another name.
     const release = holdPartial(`${directory}/${name}`)
-    await rm(`${directory}/${name}`, { force: true, recursive: true }).finally(release)
+    await removeAll(`${directory}/${name}`).finally(release)
     hasRemoved = true
   }
   return hasRemoved

@@ -2,12 +2,13 @@
 // access, because the manifest that describes their files comes last.
 
 import { createWriteStream } from 'node:fs'
-import { type FileHandle, mkdtemp, open, rm, stat, statfs } from 'node:fs/promises'
+import { type FileHandle, mkdtemp, open, stat, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { CodedError } from '../../../core/base/error.ts'
 import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import type { DiskReclaimer } from '../disk-reclaimer.ts'
 import { TarReader } from './tar/tar-reader.ts'
 import type { FileRange } from './unpack.ts'
@@ -199,6 +200,6 @@ export async function openUnnamed(directory: string): Promise<UnnamedFile> {
     const close = (): void => void file.close().catch(() => undefined)
     return { file, path: `/proc/self/fd/${file.fd}`, close }
   } finally {
-    await rm(own, { recursive: true })
+    await removeAll(own)
   }
 }

@@ -7,7 +7,6 @@
 // launcher's FIFO. The agent also cleans up after containers that exited in the meantime.
 
 import { closeSync, constants } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -21,6 +20,7 @@ import { waitForEnd } from '../../../net/linux/spawn.ts'
 import { openDescriptor } from '../../base/async-files.ts'
 import { bootId } from '../../base/boot-id.ts'
 import type { Clock } from '../../base/clock.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import { existsSync, readTextAtStartup } from '../../base/startup-files.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import { isDiskFull, nodeDiskFull } from '../disk-reclaimer.ts'
@@ -146,7 +146,7 @@ export class ContainerSupervisor {
     held.hasEnd = false
     held.status = undefined
     const leftovers = [launchFiles.status, volatileMark].map((name) => join(directory, name))
-    await Promise.all(leftovers.map((path) => rm(path, { recursive: true, force: true })))
+    await Promise.all(leftovers.map(removeAll))
     const isStarted = Promise.withResolvers<LaunchStatus | undefined>()
     let program: Program
     try {

@@ -5,6 +5,7 @@
 import { lstat, readdir, rm, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Log } from '../../../core/base/log-record.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import { isAbsent, realDisk } from '../../storage/disk.ts'
 import { reclaimedBytesMin, type SpaceSource } from '../disk-reclaimer.ts'
 import { serviceLabel, taskLabel } from '../labels.ts'
@@ -84,7 +85,7 @@ async function removeLog(directory: string): Promise<boolean> {
 async function removeWritableLayer(directory: string): Promise<boolean> {
   const paths = await childrenOf(join(directory, 'upper'))
   if (!(await isLarge(paths))) return false
-  for (const path of paths) await rm(path, { recursive: true, force: true })
+  for (const path of paths) await removeAll(path)
   return true
 }
 

@@ -17,7 +17,6 @@ import {
   readdir,
   readlink,
   rename,
-  rm,
   stat,
   symlink,
 } from 'node:fs/promises'
@@ -26,6 +25,7 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { createKeyedQueue } from '../../../net/base/keyed-queue.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
 import { exists, lstatIfAny } from '../../base/async-files.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import { isEmptyDirectory } from '../../base/path-files.ts'
 import { entriesIn, type ImageEntry, ImageFiles } from '../images/image-files.ts'
 import { renameNew, syncFileSystem } from './launcher/file-program.ts'
@@ -51,7 +51,7 @@ export async function fillVolume(directory: string, place: PlaceInImage): Promis
 async function fill(directory: string, { layers, path }: PlaceInImage): Promise<void> {
   const [filling, filled] = [join(directory, 'filling'), join(directory, 'filled')]
   const data = join(directory, '_data')
-  await rm(filling, { recursive: true, force: true })
+  await removeAll(filling)
   if (!(await exists(filled))) {
     if (!(await isEmptyDirectory(data))) return
     const source = await new ImageFiles(layers).find(path)
@@ -61,7 +61,7 @@ async function fill(directory: string, { layers, path }: PlaceInImage): Promise<
       await copyDirectory(source, filling, { left: filesMax, path })
       if (!(await isEmptyDirectory(filling))) await syncFileSystem(directory)
     } catch (error) {
-      await rm(filling, { recursive: true, force: true })
+      await removeAll(filling)
       throw error
     }
     await rename(filling, filled)
@@ -72,14 +72,14 @@ async function fill(directory: string, { layers, path }: PlaceInImage): Promise<
   } catch (error) {
     // The volume cannot be filled, so discard the copy of the image's files. Otherwise the copy
     // would be moved into the volume later, when the volume already contains user data.
-    if (hasCode(error, 'failed-precondition')) await rm(filled, { recursive: true, force: true })
+    if (hasCode(error, 'failed-precondition')) await removeAll(filled)
     throw error
   }
   const { mode, uid, gid } = await stat(filled)
   await chown(data, uid, gid)
   await chmod(data, mode & 0o7777)
   if (names.length > 0) await syncFileSystem(directory)
-  await rm(filled, { recursive: true, force: true })
+  await removeAll(filled)
 }
 
 /**

@@ -2,12 +2,13 @@
 // used for an upgrade.
 
 import { constants } from 'node:fs'
-import { type FileHandle, mkdtemp, open, rm } from 'node:fs/promises'
+import { type FileHandle, mkdtemp, open } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { resolve } from 'node:path'
 import { crc32 } from 'node:zlib'
 import { CodedError, shortReasonOf } from '../../../core/base/error.ts'
 import { type AgentFile, agentFileBytesMax } from '../../../core/object/agent-file.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import { indexFile } from './blocks.ts'
 import { type Extent, readElf, readExtent } from './elf.ts'
 import { checksumBytes, type FoundStamp, findStamp } from './stamp.ts'
@@ -130,7 +131,7 @@ async function openPackaged(path: string): Promise<FileHandle> {
       throw refusal(`${path} is a Debian package, but it is not Skep; ${passExecutable}`)
     })
   } finally {
-    await rm(directory, { recursive: true, force: true })
+    await removeAll(directory)
   }
 }
 

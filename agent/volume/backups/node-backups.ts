@@ -1,7 +1,6 @@
 // Runs this node's backup jobs one at a time, both on their schedule and at a manager's request, and
 // reports their results.
 
-import { rm } from 'node:fs/promises'
 import { isBug } from '../../../core/base/bugs.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -15,6 +14,7 @@ import { locationOf } from '../../../core/object/volume/backup-target.ts'
 import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { ReportSender } from '../report-sender.ts'
@@ -225,7 +225,7 @@ export class NodeBackups {
 
   async #settle(): Promise<void> {
     try {
-      await rm(this.#parts.spool, { recursive: true, force: true })
+      await removeAll(this.#parts.spool)
       await this.#parts.staging.settle()
     } catch (cause) {
       const text = `an earlier restore could not be finished or cleaned up: ${reasonOf(cause)}`

@@ -2,7 +2,6 @@
 // the steps, and order-decisions.ts beside it decides how the run continues. A copy repeats its steps
 // before each round, because its volumes may have been removed or used without the agent's knowledge.
 
-import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { incidentMs, isBug } from '../../../core/base/bugs.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -30,6 +29,7 @@ import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import type { Progress } from '../contracts.ts'
 import { finishRound } from '../sync/rounds.ts'
 import type { CopiesContext } from './copies-context.ts'
@@ -188,7 +188,7 @@ export class OrderRun {
         return refuseFor(promotionObstacle(order, { state, isOriginal: step.isOriginal }))
       }
       case 'reset-rounds':
-        return await rm(this.#directory, { recursive: true, force: true })
+        return await removeAll(this.#directory)
       case 'save':
         return await records.save(step.names, step.record, signal)
       case 'report': {

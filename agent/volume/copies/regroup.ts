@@ -2,12 +2,13 @@
 // or loses a volume, this file finishes and checks the last round of the old list, and moves the
 // result into the record of each volume. Every step can be repeated after an interruption.
 
-import { mkdir, readdir, readFile, rm } from 'node:fs/promises'
+import { mkdir, readdir, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { equal } from '../../../core/base/equal.ts'
 import type { VolumeGroupId } from '../../../core/base/id.ts'
 import { recordAfterRegroup, recordFor } from '../../../core/machine/volume/order-steps.ts'
 import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import { realDisk } from '../../storage/disk.ts'
 import { replaceFile } from '../../storage/files.ts'
 import { finishRound, savedState } from '../sync/rounds.ts'
@@ -89,5 +90,5 @@ async function endRounds(
     if (record?.groupId === id)
       await records.save([name], recordAfterRegroup(record, state), signal)
   }
-  await rm(stateDirectory, { recursive: true, force: true })
+  await removeAll(stateDirectory)
 }

@@ -1,7 +1,7 @@
 // Decides when a primary sends rounds to its copies and to the destination of a move, and reports
 // the results. agent/volume/sync performs each round.
 
-import { readdir, rm } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
@@ -10,6 +10,7 @@ import { destinationsOf, isRefusal } from '../../../core/machine/volume/order-de
 import type { PrimaryOrder } from '../../../core/object/volume/storage-order.ts'
 import { untilAborted, within } from '../../../net/base/abort.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import { asDuplex } from '../../peers/stream-duplex.ts'
 import type { Progress } from '../contracts.ts'
 import { type RoundResult, sendRound } from '../sync/rounds.ts'
@@ -57,7 +58,7 @@ export class RoundSender {
     const destinations = destinationsOf(order)
     for (const name of await readdir(directory).catch(() => [])) {
       if (destinations.some((id) => id === name)) continue
-      await rm(join(directory, name), { recursive: true, force: true })
+      await removeAll(join(directory, name))
     }
     const loops = destinations.map((id) =>
       id === order.move?.toNodeId ? this.#keepMoving(id) : this.#keepCopying(id),

@@ -1,7 +1,7 @@
 // Keeps one run for each of this node's orders, replaces a run when its order changes, and passes
 // incoming rounds to the run of their group.
 
-import { readdir, rm } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -11,6 +11,7 @@ import type { GroupOrder, GroupReport } from '../../../core/object/volume/storag
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import { removeAll } from '../../base/large-directories.ts'
 import type { Progress } from '../contracts.ts'
 import type { CopiesContext, CopiesOptions } from './copies-context.ts'
 import { sendFinalRounds } from './final-rounds.ts'
@@ -133,7 +134,7 @@ export class VolumeCopies {
       const used = new Set<string>(orders.map(({ id }) => id))
       for (const { groupId } of records.all.values()) used.add(groupId)
       for (const id of await readdir(directory).catch(() => [])) {
-        if (!used.has(id)) await rm(join(directory, id), { recursive: true, force: true })
+        if (!used.has(id)) await removeAll(join(directory, id))
       }
     } catch (error) {
       if (!signal.aborted) log('warn', 'volume.not-released', { reason: reasonOf(error) })
