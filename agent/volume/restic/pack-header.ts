@@ -38,13 +38,16 @@ export const readBlob = struct<IndexedBlob>('blob', {
 
 /** Returns the bytes that follow the blobs. */
 export function encodeHeader(key: Key, blobs: readonly IndexedBlob[]): Buffer {
-  const entries = blobs.flatMap(({ id, type, length, uncompressed_length: plain }) => {
-    const lengths = plain === undefined ? [length] : [length, plain]
+  const entries = Buffer.allocUnsafe(blobs.length * entryBytesOf(true))
+  let at = 0
+  for (const { id, type, length, uncompressed_length: plain } of blobs) {
     const code =
       (type === 'tree' ? typeBits.tree : 0) | (plain === undefined ? 0 : typeBits.compressed)
-    return [Buffer.of(code), ...lengths.map(uint32), Buffer.from(id, 'hex')]
-  })
-  const header = encrypt(key, Buffer.concat(entries))
+    at = entries.writeUInt32LE(length, entries.writeUInt8(code, at))
+    if (plain !== undefined) at = entries.writeUInt32LE(plain, at)
+    at += entries.write(id, at, 'hex')
+  }
+  const header = encrypt(key, entries.subarray(0, at))
   return Buffer.concat([header, uint32(header.length)])
 }
 

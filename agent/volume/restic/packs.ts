@@ -3,11 +3,12 @@
 import { defined } from '../../../core/base/defined.ts'
 import { reasonOf } from '../../../core/base/error.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
+import { compressInto, decompressInto } from '../../../net/native/zstd.ts'
 import { BlobIndex, type IndexedPack, ignoreDamage } from './blob-index.ts'
 import { decrypt, encrypt, idOf } from './keys.ts'
 import type { Lock } from './lock.ts'
 import { type BlobType, encodeHeader, type IndexedBlob } from './pack-header.ts'
-import { compress, damaged, decompress, fileName, parsing, writeJsonFile } from './repository.ts'
+import { damaged, fileName, parsing, writeJsonFile } from './repository.ts'
 
 /** A pack is built in memory, and is written when it reaches either limit. */
 const packBytes = 8 * 1024 * 1024
@@ -16,18 +17,35 @@ const packBlobs = 10_000
  * An index file is written when it reaches either limit. The limits keep the file below restic's
  * 8 MiB, and leave few pack headers to read after an interruption.
  */
-const indexBlobs = 20_000
+const indexBlobs = 10_000
 const indexPacks = 16
 /** Blobs are read in batches of this size, so that neighbouring blobs need only one request. */
-const batchBytes = 16 * 1024 * 1024
+const batchBytes = 4 * 1024 * 1024
+const batchBlobs = 4096
+/** A request ends with the blob that reaches this size. */
+const rangeBytes = 2 * 1024 * 1024
 /** Reading a gap of this size is cheaper than sending another request. */
 const gapBytesMax = 256 * 1024
 const parallelReads = 4
+/** Restic's largest data blobs have this size. */
+const heldBlobBytesMax = 8 * 1024 * 1024
+/** Covers the header of a pack. */
+const slackBytes = 1024 * 1024
+
+/**
+ * Packs and batches reuse their buffers, because only a major garbage collection frees a buffer that
+ * has lived so long. The part of a buffer that was never filled takes no memory.
+ */
+const spareBuffers: Buffer[] = []
+
+function takeBuffer(): Buffer {
+  return spareBuffers.pop() ?? Buffer.allocUnsafeSlow(packBytes + heldBlobBytesMax + slackBytes)
+}
 
 interface OpenPack {
   readonly number: number
   readonly blobs: IndexedBlob[]
-  readonly parts: Buffer[]
+  buffer: Buffer
   sizeBytes: number
 }
 
@@ -67,11 +85,14 @@ export class Packs {
   /** Adds a blob even if another pack has it. */
   async append(type: BlobType, id: string, plain: Uint8Array): Promise<number> {
     const { key, version } = this.lock.repository
-    const compressed = version === 1 ? plain : compress(plain)
+    const pack = this.#open.get(type) ?? this.#start(type)
+    const neededBytes = pack.sizeBytes + plain.length + slackBytes
+    if (neededBytes > pack.buffer.length) pack.buffer = Buffer.concat([pack.buffer], neededBytes)
+    const room = pack.buffer.subarray(pack.sizeBytes, pack.sizeBytes + plain.length)
+    const compressed = (version === 1 ? undefined : compressInto(room, plain)) ?? plain
     const isCompressed = compressed.length < plain.length
     const sealed = encrypt(key, isCompressed ? compressed : plain)
-    noteBuffer(3 * sealed.length + 16_384)
-    const pack = this.#open.get(type) ?? this.#start(type)
+    noteBuffer(2 * sealed.length + 4096)
     const blob = {
       id,
       type,
@@ -80,8 +101,7 @@ export class Packs {
       ...defined({ uncompressed_length: isCompressed ? plain.length : undefined }),
     }
     pack.blobs.push(blob)
-    pack.parts.push(sealed)
-    pack.sizeBytes += sealed.length
+    pack.sizeBytes += sealed.copy(pack.buffer, pack.sizeBytes)
     const row = this.index.put(blob, pack.number)
     if (pack.sizeBytes >= packBytes || pack.blobs.length >= packBlobs) await this.#write(type, pack)
     return row
@@ -100,23 +120,34 @@ export class Packs {
   }
 
   /** Yields the contents of the blobs in the given order. Marks a damaged pack, and throws `damaged-data`. */
-  async *read(rows: readonly number[]): AsyncGenerator<Buffer, void> {
-    for (let next = 0; next < rows.length; ) {
-      const first = next
-      for (let sizeBytes = 0; next < rows.length && sizeBytes < batchBytes; next++) {
-        sizeBytes += this.index.positionOf(rows[next] ?? 0).sizeBytes
+  async *read(rows: Iterable<number>): AsyncGenerator<Buffer, void> {
+    const buffer = takeBuffer()
+    try {
+      for (const batch of this.#batchesOf(rows)) {
+        const sealed = await this.#fetch(batch, buffer)
+        for (const row of batch) {
+          await this.lock.renew()
+          yield await this.#decode(row, sealed.get(row)).catch(async (error: unknown) => {
+            await this.#markDamaged(this.index.positionOf(row).packId)
+            throw error
+          })
+        }
       }
-      const batch = rows.slice(first, next)
-      const sealed = await this.#fetch(batch)
-      for (const row of batch) {
-        await this.lock.renew()
-        const plain = await this.#decode(row, sealed.get(row)).catch(async (error: unknown) => {
-          await this.#markDamaged(this.index.positionOf(row).packId)
-          throw error
-        })
-        yield plain
-      }
+    } finally {
+      spareBuffers.push(buffer)
     }
+  }
+
+  *#batchesOf(rows: Iterable<number>): Generator<number[]> {
+    const batch: number[] = []
+    let sizeBytes = 0
+    for (const row of rows) {
+      sizeBytes += this.index.positionOf(row).sizeBytes
+      if (batch.push(row) < batchBlobs && sizeBytes < batchBytes) continue
+      yield batch.splice(0)
+      sizeBytes = 0
+    }
+    yield batch
   }
 
   /** Reads the blobs, marks every damaged pack among them, and reports whether all are intact. */
@@ -144,10 +175,11 @@ export class Packs {
     })
   }
 
-  async #fetch(rows: readonly number[]): Promise<ReadonlyMap<number, Uint8Array>> {
+  async #fetch(rows: readonly number[], buffer: Buffer): Promise<ReadonlyMap<number, Uint8Array>> {
     const { store } = this.lock.repository
     const sealed = new Map<number, Uint8Array>()
     const ranges = this.#rangesOf(rows).values()
+    let filled = 0
     const readRanges = async (): Promise<void> => {
       for (const { packId, offset, end, rows } of ranges) {
         const range = { offset, sizeBytes: end - offset }
@@ -156,12 +188,21 @@ export class Packs {
         for (const row of rows) {
           const blob = this.index.positionOf(row)
           const start = blob.offset - offset
-          // The copy lets the gaps be freed.
-          sealed.set(row, Buffer.from(bytes.subarray(start, start + blob.sizeBytes)))
+          const part = bytes.subarray(start, start + blob.sizeBytes)
+          if (part.length > heldBlobBytesMax) sealed.set(row, part)
+          else {
+            buffer.set(part, filled)
+            sealed.set(row, buffer.subarray(filled, filled + part.length))
+            filled += part.length
+          }
         }
+        noteBuffer(bytes.length)
       }
     }
-    await Promise.all(Array.from({ length: parallelReads }, readRanges))
+    // No request may still fill the buffer after a failure has released it.
+    const readers = Array.from({ length: parallelReads }, readRanges)
+    await Promise.allSettled(readers)
+    await Promise.all(readers)
     return sealed
   }
 
@@ -171,7 +212,7 @@ export class Packs {
     const latest = new Map<string, Range>()
     for (const { row, packId, offset, sizeBytes } of blobs.sort((a, b) => a.offset - b.offset)) {
       let range = latest.get(packId)
-      if (!range || offset - range.end > gapBytesMax || offset - range.offset > packBytes) {
+      if (!range || offset - range.end > gapBytesMax || offset - range.offset >= rangeBytes) {
         range = { packId, offset, end: offset, rows: [] }
         latest.set(packId, range)
         ranges.push(range)
@@ -188,24 +229,32 @@ export class Packs {
     if (sealed === undefined) throw damaged(`${subject} cannot be read`)
     const opened = decrypt(this.lock.repository.key, sealed)
     const plain =
-      opened && isCompressed ? parsing(subject, () => decompress(opened, plainBytes)) : opened
-    noteBuffer(3 * plainBytes)
+      opened && isCompressed
+        ? parsing(subject, () => decompressInto(Buffer.allocUnsafe(plainBytes), opened))
+        : opened
+    noteBuffer(2 * plainBytes + 4096)
     if (plain?.length === plainBytes && idOf(plain) === this.index.idOf(row)) return plain
     throw damaged(`${subject} does not match its checksum`)
   }
 
   #start(type: BlobType): OpenPack {
-    const pack = { number: this.index.packIds.push('') - 1, blobs: [], parts: [], sizeBytes: 0 }
+    const pack = {
+      number: this.index.packIds.push('') - 1,
+      blobs: [],
+      buffer: takeBuffer(),
+      sizeBytes: 0,
+    }
     this.#open.set(type, pack)
     return pack
   }
 
-  async #write(type: BlobType, { number, blobs, parts }: OpenPack): Promise<void> {
+  async #write(type: BlobType, { number, blobs, buffer, sizeBytes }: OpenPack): Promise<void> {
     const { store, key } = this.lock.repository
-    const bytes = Buffer.concat([...parts, encodeHeader(key, blobs)])
+    const bytes = buffer.subarray(0, sizeBytes + encodeHeader(key, blobs).copy(buffer, sizeBytes))
     const id = idOf(bytes)
     this.#open.delete(type)
     await store.write(fileName('data', id), bytes)
+    spareBuffers.push(buffer)
     this.sentBytes += bytes.length
     this.index.packIds[number] = id
     await this.list({ id, blobs })

@@ -12,9 +12,9 @@
 // Packs are written before the index that lists them, and the index before the snapshot. Deletions
 // follow the opposite order. An interruption at any point therefore leaves a valid repository.
 
-import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { formatTime } from '../../../core/base/time.ts'
+import { compressInto, decompressInto } from '../../../net/native/zstd.ts'
 import { count, field, invalid, type Reader } from '../../../net/wire/check.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Store, StoredFile } from '../contracts.ts'
@@ -148,22 +148,28 @@ export async function writeJsonFile(
   value: object,
 ): Promise<string> {
   const json = Buffer.from(JSON.stringify(value))
-  const plain = version === 1 ? json : Buffer.concat([Buffer.of(compressedMark), compress(json)])
+  const compressed = version === 1 ? undefined : compress(json)
+  const plain = compressed ? Buffer.concat([Buffer.of(compressedMark), compressed]) : json
   const sealed = encrypt(key, plain)
   const id = idOf(sealed)
   await store.write(fileName(directory, id), sealed)
   return id
 }
 
-// The output is collected in chunks of `chunkSize`. A single chunk saves a third of the time.
-export function compress(plain: Uint8Array): Buffer {
-  const params = { [constants.ZSTD_c_compressionLevel]: 1 }
-  return zstdCompressSync(plain, { params, chunkSize: plain.length + 256 })
+/** Returns undefined if the data would grow. */
+function compress(plain: Uint8Array): Buffer | undefined {
+  return compressInto(Buffer.allocUnsafe(plain.length), plain)
 }
 
-export function decompress(bytes: Uint8Array, plainBytes?: number): Buffer {
-  const chunkSize = (plainBytes ?? 65_536) + 256
-  return zstdDecompressSync(bytes, { chunkSize, maxOutputLength: plainBytes ?? plainBytesMax })
+/** A JSON file need not state its size. The unused part of a large buffer takes no memory. */
+function decompress(bytes: Uint8Array): Buffer {
+  for (let roomBytes = 6 * bytes.length + 1024; ; roomBytes *= 4) {
+    try {
+      return decompressInto(Buffer.allocUnsafe(Math.min(roomBytes, plainBytesMax)), bytes)
+    } catch (error) {
+      if (roomBytes >= plainBytesMax) throw error
+    }
+  }
 }
 
 function parseJson(bytes: Uint8Array): unknown {
