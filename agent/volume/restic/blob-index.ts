@@ -1,107 +1,85 @@
-// Reads index files, and keeps the positions of all blobs in memory. A database of 100 GB has over a
-// million blobs, so the table is a flat array with about 60 bytes for each blob. Other files refer
-// to a blob by its row number.
+// Knows the position of every blob of a repository, in about 10 MB of memory. Other files refer to a
+// blob by its row number. Access is fastest in the order of the rows.
 
 import { hasCode } from '../../../core/base/error.ts'
-import { field, list, struct } from '../../../net/wire/check.ts'
+import { BlobTable, columns } from './blob-table.ts'
+import { parseIndexFile } from './index-file.ts'
 import type { Lock } from './lock.ts'
 import {
   type BlobType,
   type IndexedBlob,
   overheadBytes,
   packBytesOf,
-  readBlob,
   readHeader,
 } from './pack-header.ts'
-import { damaged, listFiles, type Repository, readId, readJsonFile } from './repository.ts'
+import { type Pack, PackTable } from './pack-table.ts'
+import { readAhead } from './read-ahead.ts'
+import { damaged, listFiles, type Repository, readPlainFile } from './repository.ts'
 
-/** A pack as an index file lists it. The field names are restic's. */
-export interface IndexedPack {
-  readonly id: string
-  readonly blobs: readonly IndexedBlob[]
+export interface BlobPosition {
+  readonly type: BlobType
+  readonly packId: string
+  readonly offset: number
+  readonly sizeBytes: number
+  readonly plainBytes: number
+  readonly isCompressed: boolean
 }
 
-const itemsMax = 1 << 24
-/** A row holds the ID in 8 words, then the type, pack, offset, length and uncompressed length. */
-const rowWords = 13
-
-const readPack = struct<IndexedPack>('pack', { id: readId, blobs: list(readBlob, itemsMax) })
-
-export function readIndexFile(
-  repository: Repository,
-  name: string,
-): Promise<readonly IndexedPack[]> {
-  const read = field('index', 'packs', (value, key) => list(readPack, itemsMax)(value ?? [], key))
-  return readJsonFile(repository, name, read)
-}
+/** More than one pack holds a `duplicate`. Pruning marks the blobs that are `used`. */
+const flagBits = { duplicate: 1, used: 2 } as const
+/** A larger index may have too many packs for one listing, so each directory is listed separately. */
+const smallIndexBytesMax = 4 * 1024 * 1024
+const packDirectoryCount = 256
 
 export class BlobIndex {
-  /** The IDs of the packs, by pack number. A pack that has not been written yet has an empty ID. */
-  readonly packIds: string[] = []
-  /** The IDs of the packs that each index file lists. */
-  readonly files = new Map<string, readonly string[]>()
-  /** The sizes of the packs that the store held when the index was loaded. */
-  readonly storedBytes = new Map<string, number>()
-  /** The IDs of the packs that are missing, truncated or marked as damaged. */
-  readonly damagedPacks = new Set<string>()
+  readonly packs: PackTable = new PackTable()
   /** The names of the index files that cannot be read. */
   readonly damagedFiles: string[] = []
-  /** The readable packs that no index file listed, because of damage or an interrupted job. */
-  readonly unindexed: IndexedPack[] = []
-  /** The rows of the blobs that more than one pack holds. */
-  readonly duplicates = new Set<number>()
-  rowCount = 0
-  #rows = new Uint32Array(1024 * rowWords)
-  /** A hash table with linear probing. A slot holds a row number plus one, or zero if it is free. */
-  #slots = new Uint32Array(2048)
-  /** The ID and the type that are being looked up, in the layout of a row. */
-  readonly #sought = new Uint32Array(9)
-  readonly #soughtId = Buffer.from(this.#sought.buffer, 0, 32)
+  readonly #blobs = new BlobTable()
 
-  /** Skips damaged index files, and reads the header of each pack that no other file lists. */
+  /**
+   * Skips damaged index files, and reads the header of each pack that no other file lists. The index
+   * is closed with the lock.
+   */
   static async load(lock: Lock): Promise<BlobIndex> {
     const { repository } = lock
-    const index = new BlobIndex()
+    const index = lock.own(new BlobIndex())
     const files = await listFiles(repository.store, 'index')
-    for (const { id, sizeBytes } of await listFiles(repository.store, 'data')) {
-      index.storedBytes.set(id, sizeBytes)
-    }
-    for (const { id } of await listFiles(repository.store, 'damaged')) {
-      if (index.storedBytes.has(id)) index.damagedPacks.add(id)
-    }
-    for (const { name } of files) {
+    await index.#listPacks(
+      repository,
+      files.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
+    )
+    const contents = readAhead(files, ({ name }) =>
+      readPlainFile(repository, name).catch(ignoreDamage),
+    )
+    for await (const [{ name }, plain] of contents) {
       await lock.renew()
-      const packs = await readIndexFile(repository, name).catch(ignoreDamage)
-      if (packs === undefined) index.damagedFiles.push(name)
-      else
-        index.files.set(
-          name,
-          packs.map(({ id }) => id),
-        )
-      for (const pack of packs ?? []) index.#addPack(pack)
+      if (plain !== undefined && (await index.#addFile(name, plain))) continue
+      index.damagedFiles.push(name)
     }
-    const listed = new Set(index.packIds)
-    for (const [id, sizeBytes] of index.storedBytes) {
-      if (listed.has(id)) continue
+    for (const pack of index.packs.select('unlisted')) {
       await lock.renew()
-      const blobs = await readHeader(repository, id, sizeBytes).catch(ignoreDamage)
-      if (blobs === undefined) index.damagedPacks.add(id)
+      const blobs = await readHeader(repository, pack.id, pack.storedBytes).catch(ignoreDamage)
+      if (blobs === undefined) index.packs.mark(pack.id, 'isDamaged')
       else {
-        index.unindexed.push({ id, blobs })
-        index.#addPack({ id, blobs })
+        index.packs.addUnindexed({ id: pack.id, blobs })
+        index.#addBlobs(pack, blobs)
       }
     }
     return index
   }
 
+  get rowCount(): number {
+    return this.#blobs.rowCount
+  }
+
   /** Reports whether the blob's pack is damaged. A restore tries such a blob, but a backup must not reuse it. */
   isDamaged(row: number): boolean {
-    return this.damagedPacks.size > 0 && this.damagedPacks.has(this.positionOf(row).packId)
+    return this.#packOf(row).isDamaged
   }
 
   find(type: BlobType, id: string): number | undefined {
-    const found = this.#slots[this.#slotOf(type, id)] ?? 0
-    return found === 0 ? undefined : found - 1
+    return this.#blobs.find(type, id)
   }
 
   /** Works like `find`, but throws `damaged-data` if the blob is missing. */
@@ -113,67 +91,100 @@ export class BlobIndex {
 
   /** Records the position of a blob, and returns its row. A known blob keeps its row number. */
   put(blob: IndexedBlob, pack: number): number {
-    if (this.rowCount * rowWords === this.#rows.length) this.#grow()
-    const slot = this.#slotOf(blob.type, blob.id)
-    if (this.#slots[slot] === 0) this.#slots[slot] = ++this.rowCount
-    const row = (this.#slots[slot] ?? 0) - 1
-    this.#rows.set(this.#sought, row * rowWords)
-    const position = [pack, blob.offset, blob.length, blob.uncompressed_length ?? 0]
-    this.#rows.set(position, row * rowWords + this.#sought.length)
+    const row = this.#blobs.findOrAdd(blob.type, blob.id)
+    this.#setPosition(row, blob, pack)
     return row
   }
 
   idOf(row: number): string {
-    return Buffer.from(this.#rows.buffer, row * rowWords * 4, 32).toString('hex')
+    return this.#blobs.idOf(row)
   }
 
   positionOf(row: number): BlobPosition {
-    const word = (at: number): number => this.#rows[row * rowWords + at] ?? 0
+    const sizeBytes = this.#blobs.get(row, columns.length)
+    const plainBytes = this.#blobs.get(row, columns.plain)
     return {
-      type: word(8) === 1 ? 'tree' : 'data',
-      packId: this.packIds[word(9)] ?? '',
-      offset: word(10),
-      sizeBytes: word(11),
-      plainBytes: word(12) || word(11) - overheadBytes,
-      isCompressed: word(12) > 0,
+      type: this.#blobs.get(row, columns.isTree) === 1 ? 'tree' : 'data',
+      packId: this.#packOf(row).id,
+      offset: this.#blobs.get(row, columns.offset),
+      sizeBytes,
+      plainBytes: plainBytes || sizeBytes - overheadBytes,
+      isCompressed: plainBytes > 0,
     }
   }
 
-  #addPack({ id, blobs }: IndexedPack): void {
-    const sizeBytes = this.storedBytes.get(id) ?? 0
-    if (sizeBytes < packBytesOf(blobs)) this.damagedPacks.add(id)
-    const pack = this.packIds.push(id) - 1
+  hasFlag(row: number, flag: keyof typeof flagBits): boolean {
+    return (this.#blobs.get(row, columns.flags) & flagBits[flag]) !== 0
+  }
+
+  setFlag(row: number, flag: keyof typeof flagBits): void {
+    this.#blobs.set(row, columns.flags, this.#blobs.get(row, columns.flags) | flagBits[flag])
+  }
+
+  *rows(): Generator<number, void> {
+    for (let row = 0; row < this.rowCount; row++) yield row
+  }
+
+  close(): void {
+    this.#blobs.close()
+    this.packs.close()
+  }
+
+  #packOf(row: number): Pack {
+    return this.packs.get(this.#blobs.get(row, columns.pack))
+  }
+
+  #setPosition(row: number, blob: IndexedBlob, pack: number): void {
+    this.#blobs.set(row, columns.pack, pack)
+    this.#blobs.set(row, columns.offset, blob.offset)
+    this.#blobs.set(row, columns.length, blob.length)
+    this.#blobs.set(row, columns.plain, blob.uncompressed_length ?? 0)
+  }
+
+  async #listPacks({ store }: Repository, indexBytes: number): Promise<void> {
+    const count = indexBytes > smallIndexBytesMax ? packDirectoryCount : 1
+    const parts = Array.from({ length: count }, (_, at) => ({
+      prefix: count === 1 ? undefined : at.toString(16).padStart(2, '0'),
+      sizeBytes: indexBytes / count,
+    }))
+    for await (const [, files] of readAhead(parts, ({ prefix }) =>
+      listFiles(store, 'data', prefix),
+    )) {
+      for (const { id, sizeBytes } of files) this.packs.add(id, sizeBytes)
+    }
+    for (const { id } of await listFiles(store, 'damaged')) this.packs.mark(id, 'isDamaged')
+  }
+
+  /** Reports whether the file is valid. */
+  async #addFile(name: string, plain: Buffer): Promise<boolean> {
+    const emptyBytes = packBytesOf([])
+    let neededBytes = emptyBytes
+    try {
+      for await (const { id, blobs, isLast } of parseIndexFile(name, plain)) {
+        const pack = this.packs.find(id) ?? this.packs.get(this.packs.add(id, 0))
+        neededBytes += packBytesOf(blobs) - emptyBytes
+        if (pack.storedBytes < neededBytes) this.packs.mark(id, 'isDamaged')
+        this.#addBlobs(pack, blobs)
+        if (!isLast) continue
+        this.packs.addListing(name, id)
+        neededBytes = emptyBytes
+      }
+      return true
+    } catch (error) {
+      ignoreDamage(error)
+      this.packs.deleteListings(name)
+      return false
+    }
+  }
+
+  #addBlobs({ number, storedBytes }: Pack, blobs: readonly IndexedBlob[]): void {
     for (const blob of blobs) {
-      if (blob.offset + blob.length > sizeBytes) continue
-      const row = this.find(blob.type, blob.id)
-      if (row !== undefined && this.positionOf(row).packId !== id) this.duplicates.add(row)
-      if (row === undefined || this.isDamaged(row)) this.put(blob, pack)
-    }
-  }
-
-  /** Returns the slot that holds the blob, or the free slot where the blob belongs. */
-  #slotOf(type: BlobType, id: string): number {
-    this.#soughtId.write(id, 'hex')
-    this.#sought[8] = type === 'tree' ? 1 : 0
-    return this.#probe(this.#sought)
-  }
-
-  #probe(sought: Uint32Array): number {
-    const mask = this.#slots.length - 1
-    for (let slot = (sought[0] ?? 0) & mask; ; slot = (slot + 1) & mask) {
-      const start = ((this.#slots[slot] ?? 0) - 1) * rowWords
-      if (start < 0 || sought.every((word, at) => word === this.#rows[start + at])) return slot
-    }
-  }
-
-  #grow(): void {
-    const rows = new Uint32Array(this.#rows.length * 2)
-    rows.set(this.#rows)
-    this.#rows = rows
-    this.#slots = new Uint32Array(this.#slots.length * 2)
-    for (let row = 0; row < this.rowCount; row++) {
-      const start = row * rowWords
-      this.#slots[this.#probe(rows.subarray(start, start + this.#sought.length))] = row + 1
+      if (blob.offset + blob.length > storedBytes) continue
+      const { rowCount } = this
+      const row = this.#blobs.findOrAdd(blob.type, blob.id)
+      const isElsewhere = row < rowCount && this.#packOf(row).number !== number
+      if (isElsewhere) this.setFlag(row, 'duplicate')
+      if (!isElsewhere || this.isDamaged(row)) this.#setPosition(row, blob, number)
     }
   }
 }
@@ -181,13 +192,4 @@ export class BlobIndex {
 /** Rethrows any error other than that of a damaged or missing file. */
 export function ignoreDamage(error: unknown): undefined {
   if (!hasCode(error, 'damaged-data', 'not-found')) throw error
-}
-
-export interface BlobPosition {
-  readonly type: BlobType
-  readonly packId: string
-  readonly offset: number
-  readonly sizeBytes: number
-  readonly plainBytes: number
-  readonly isCompressed: boolean
 }

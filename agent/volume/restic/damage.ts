@@ -6,47 +6,69 @@
 // Storing a blob again also repairs the earlier snapshots that use it. Pruning then removes the pack.
 
 import { hasCode } from '../../../core/base/error.ts'
+import type { Pack } from './pack-table.ts'
 import type { Packs } from './packs.ts'
 import { fileName, listFiles, repairAdvice } from './repository.ts'
 
 /** Every backup downloads a sample, so the sample must be affordable on a metered link. */
 const sampleBytes = 2 * 1024 * 1024
 const samplePacksMax = 8
+const batchRowsMax = 8192
 
 /** Looks for damage, and indexes the packs of interrupted backups. Call this before adding blobs. */
 export async function prepareForBackup(packs: Packs): Promise<void> {
   const { index, lock } = packs
   const { store } = lock.repository
   // A bucket refuses to read the objects that a lifecycle rule has archived.
-  const check = (rows: readonly number[]): Promise<unknown> =>
-    packs.check(rows.filter((row) => !index.isDamaged(row))).catch((error: unknown) => {
+  const check = (rows: IteratorObject<number>): Promise<unknown> =>
+    checkBlobs(
+      packs,
+      rows.filter((row) => !index.isDamaged(row)),
+    ).catch((error: unknown) => {
       if (!hasCode(error, 'permission-denied')) throw error
     })
-  await check(sampleRows(packs))
-  if (index.damagedPacks.size > 0) {
-    const checked = new Set((await listFiles(store, 'checked')).map(({ id }) => id))
-    const unchecked = (): string[] => [...index.damagedPacks].filter((id) => !checked.has(id))
-    if (unchecked().length > 0) {
-      await check(Array.from({ length: index.rowCount }, (_, row) => row))
-    }
-    for (const id of unchecked()) {
-      await store.write(fileName('checked', id), new Uint8Array(0))
-    }
+  await check(sampleRows(packs).values())
+  const unchecked = (): IteratorObject<Pack> =>
+    index.packs.select('damaged').filter(({ isChecked }) => !isChecked)
+  if (!unchecked().next().done) {
+    for (const { id } of await listFiles(store, 'checked')) index.packs.mark(id, 'isChecked')
+    if (!unchecked().next().done) await check(index.rows())
+    for (const { id } of unchecked()) await store.write(fileName('checked', id), new Uint8Array(0))
   }
-  for (const pack of index.unindexed) await packs.list(pack)
+  for (const pack of index.packs.unindexed()) await packs.list(pack)
   reportDamage(packs, 'New backups do not depend on damaged files, but earlier backups may')
 }
 
 /** Warns if the repository has damaged files. */
 export function reportDamage({ index, lock }: Packs, consequence: string): void {
-  const packNames = [...index.damagedPacks].map((id) => fileName('data', id))
-  const [first, ...others] = [...packNames, ...index.damagedFiles]
+  const [pack] = index.packs.select('damaged')
+  const first = pack === undefined ? index.damagedFiles[0] : fileName('data', pack.id)
   if (first === undefined) return
-  const subject =
-    others.length === 0 ? `file ${first} is` : `files ${first} and ${others.length} more are`
+  const count = index.packs.select('damaged').reduce((sum) => sum + 1, index.damagedFiles.length)
+  const subject = count === 1 ? `file ${first} is` : `files ${first} and ${count - 1} more are`
   lock.repository.warn?.(
     `The repository's ${subject} damaged or missing. ${consequence}; ${repairAdvice}.`,
   )
+}
+
+/** Reads the blobs, and marks every damaged pack among them. Returns the ID of one such pack. */
+export async function checkBlobs(
+  packs: Packs,
+  rows: Iterable<number>,
+): Promise<string | undefined> {
+  let damagedId: string | undefined
+  for (const batch of batchesOf(rows)) {
+    for (const [id, group] of Map.groupBy(batch, (row) => packs.index.positionOf(row).packId)) {
+      if (!(await packs.check(group))) damagedId = id
+    }
+  }
+  return damagedId
+}
+
+function* batchesOf(rows: Iterable<number>): Generator<number[], void> {
+  const batch: number[] = []
+  for (const row of rows) if (batch.push(row) === batchRowsMax) yield batch.splice(0)
+  if (batch.length > 0) yield batch
 }
 
 /** Returns consecutive rows from a random start, which need few requests. */

@@ -45,6 +45,7 @@ const readHolder = struct<Holder>('lock', {
 export class Lock {
   readonly repository: Repository
   readonly #mode: Mode
+  readonly #owned: { close(): void }[] = []
   #name: string | undefined
   #writtenAtMs = 0
   /** The snapshots that existed when an exclusive lock started without its file. */
@@ -83,7 +84,14 @@ export class Lock {
     else if (this.#mode === 'exclusive') await this.#take()
   }
 
+  /** Closes `resource` together with the lock. */
+  own<T extends { close(): void }>(resource: T): T {
+    this.#owned.push(resource)
+    return resource
+  }
+
   async close(): Promise<void> {
+    for (const resource of this.#owned.splice(0)) resource.close()
     // A lock that cannot be removed becomes stale, so the failure must not hide the job's result.
     if (this.#name !== undefined) await this.#release(this.#name).catch(() => {})
   }

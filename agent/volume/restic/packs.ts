@@ -4,7 +4,8 @@ import { defined } from '../../../core/base/defined.ts'
 import { reasonOf } from '../../../core/base/error.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { compressInto, decompressInto } from '../../../net/native/zstd.ts'
-import { BlobIndex, type IndexedPack, ignoreDamage } from './blob-index.ts'
+import { BlobIndex, ignoreDamage } from './blob-index.ts'
+import type { IndexedPack } from './index-file.ts'
 import { decrypt, encrypt, idOf } from './keys.ts'
 import type { Lock } from './lock.ts'
 import { type BlobType, encodeHeader, type IndexedBlob } from './pack-header.ts'
@@ -165,8 +166,8 @@ export class Packs {
   }
 
   async #markDamaged(packId: string): Promise<void> {
-    if (this.index.damagedPacks.has(packId)) return
-    this.index.damagedPacks.add(packId)
+    if (this.index.packs.find(packId)?.isDamaged) return
+    this.index.packs.mark(packId, 'isDamaged')
     const { store, warn } = this.lock.repository
     await store.write(fileName('damaged', packId), new Uint8Array(0)).catch((error: unknown) => {
       warn?.(
@@ -239,7 +240,7 @@ export class Packs {
 
   #start(type: BlobType): OpenPack {
     const pack = {
-      number: this.index.packIds.push('') - 1,
+      number: this.index.packs.start(),
       blobs: [],
       buffer: takeBuffer(),
       sizeBytes: 0,
@@ -256,7 +257,7 @@ export class Packs {
     await store.write(fileName('data', id), bytes)
     spareBuffers.push(buffer)
     this.sentBytes += bytes.length
-    this.index.packIds[number] = id
+    this.index.packs.finish(number, id)
     await this.list({ id, blobs })
   }
 
@@ -264,8 +265,7 @@ export class Packs {
     // Without the lock, another process may have pruned the packs that no index lists yet.
     await this.lock.confirm()
     const id = await writeJsonFile(this.lock.repository, 'index', { packs: this.#unlisted })
-    const packIds = this.#unlisted.map((pack) => pack.id)
-    this.index.files.set(fileName('index', id), packIds)
+    for (const pack of this.#unlisted) this.index.packs.addListing(fileName('index', id), pack.id)
     this.#unlisted = []
   }
 }

@@ -14,6 +14,7 @@
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { formatTime } from '../../../core/base/time.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { compressInto, decompressInto } from '../../../net/native/zstd.ts'
 import { count, field, invalid, type Reader } from '../../../net/wire/check.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -45,7 +46,7 @@ export const repairAdvice = 'see "Repair a repository" in docs/backup-targets.md
 /** Each attempt to open a key takes a fraction of a second. Restic has the same limit. */
 const keysMax = 20
 /** A compressed JSON file starts with this byte. */
-const compressedMark = 2
+export const compressedMark = 2
 const idPattern = /^[0-9a-f]{64}$/
 
 /** Throws `not-found` if the store holds no repository, or `unauthenticated`. */
@@ -106,8 +107,9 @@ async function readConfig(store: Store): Promise<Uint8Array | undefined> {
 export async function listFiles(
   store: Store,
   directory: Directory,
+  subdirectory?: string,
 ): Promise<(StoredFile & { readonly id: string })[]> {
-  return (await store.list(directory))
+  return (await store.list(subdirectory ? `${directory}/${subdirectory}` : directory))
     .map((file) => ({ ...file, id: file.name.slice(-64) }))
     .filter(({ id, name }) => idPattern.test(id) && name === fileName(directory, id))
 }
@@ -127,15 +129,22 @@ export async function removeIfAllowed(store: Store, name: string): Promise<boole
   }
 }
 
-/** Reads an index, a snapshot or a lock. Throws `not-found` or `damaged-data`. */
+/** Reads and decrypts an index, a snapshot or a lock. Throws `not-found` or `damaged-data`. */
+export async function readPlainFile({ store, key }: Repository, name: string): Promise<Buffer> {
+  const sealed = await store.read(name)
+  noteBuffer(2 * sealed.length)
+  const plain = name.endsWith(idOf(sealed)) ? decrypt(key, sealed) : undefined
+  if (plain === undefined) throw damaged(`${name} does not match its checksum`)
+  return plain
+}
+
+/** Reads a snapshot or a lock. Throws `not-found` or `damaged-data`. */
 export async function readJsonFile<T>(
-  { store, key }: Repository,
+  repository: Repository,
   name: string,
   read: Reader<T>,
 ): Promise<T> {
-  const sealed = await store.read(name)
-  const plain = name.endsWith(idOf(sealed)) ? decrypt(key, sealed) : undefined
-  if (plain === undefined) throw damaged(`${name} does not match its checksum`)
+  const plain = await readPlainFile(repository, name)
   return parsing(name, () =>
     read(parseJson(plain[0] === compressedMark ? decompress(plain.subarray(1)) : plain)),
   )

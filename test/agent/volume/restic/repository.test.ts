@@ -3,7 +3,6 @@
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import t from 'tap'
-import { BlobIndex } from '../../../../agent/volume/restic/blob-index.ts'
 import { Lock, withLock } from '../../../../agent/volume/restic/lock.ts'
 import { Packs } from '../../../../agent/volume/restic/packs.ts'
 import { openOrCreateRepository } from '../../../../agent/volume/restic/repository.ts'
@@ -102,14 +101,6 @@ t.test('an invalid tree is refused, and nothing is written outside the directory
     await t.rejects(site.restore(id), { code: 'damaged-data' }, name)
   }
   t.same(fs.readdirSync(site.directory), [])
-})
-
-t.test('the index finds every blob after it has grown', async (t) => {
-  const index = new BlobIndex()
-  const ids = Array.from({ length: 5000 }, () => randomBytes(32).toString('hex'))
-  for (const [offset, id] of ids.entries()) index.put({ id, type: 'data', offset, length: 40 }, 0)
-  t.ok(ids.every((id, at) => index.positionOf(index.rowOf('data', id)).offset === at))
-  t.ok(ids.every((id, row) => index.idOf(row) === id && index.find('tree', id) === undefined))
 })
 
 t.test('locks', async (t) => {
