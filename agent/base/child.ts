@@ -212,14 +212,18 @@ export async function startWithDescriptor(
 }
 
 /**
- * Starts a Node program that shares only a message channel with this process. The program does not
- * keep this process alive. The caller must listen for the 'error' event.
+ * Starts a Node program that shares only a message channel with this process, and `fd` as its
+ * descriptor 4. The program does not keep this process alive. The caller must listen for the 'error'
+ * event.
  */
-export function startWithChannel([program, ...args]: readonly [string, ...string[]]): ChildProcess {
+export function startWithChannel(
+  [program, ...args]: readonly [string, ...string[]],
+  fd: number,
+): ChildProcess {
   const child = spawn(program, args, {
     env: { LD_LIBRARY_PATH: process.env['LD_LIBRARY_PATH'] },
     cwd: '/',
-    stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
+    stdio: ['ignore', 'ignore', 'ignore', 'ipc', fd],
     serialization: 'advanced',
   })
   child.unref()

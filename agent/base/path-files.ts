@@ -1,6 +1,7 @@
 // The operations of path-operations.ts on the files below a user's directory. Each takes that
 // directory and a full path, and throws `failed-precondition` if the directory does not exist.
 
+import { appendFile, read } from 'node:fs'
 import {
   lstat,
   mkdir,
@@ -13,10 +14,11 @@ import {
   writeFile,
 } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { promisify } from 'node:util'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
-import { noteBuffer } from '../../net/native/gc-pressure.ts'
 import { ignoreAbsent } from './async-files.ts'
+import type { SharedFile } from './shared-file.ts'
 
 export interface DirectoryEntry {
   readonly name: string
@@ -25,12 +27,17 @@ export interface DirectoryEntry {
   readonly modifiedMs: number
 }
 
-/** Reads a file or a part of it. Throws `too-large`. */
+const bufferBytes = 1024 * 1024
+/** All contents pass through this buffer. A process runs one operation at a time. */
+let buffer: Buffer | undefined
+
+/** Copies a file or a part of it into `target`, and returns the number of bytes. Throws `too-large`. */
 export async function readBelow(
   root: string,
   path: string,
+  target: SharedFile,
   part: { readonly offset?: number; readonly sizeBytes?: number; readonly bytesMax: number },
-): Promise<Uint8Array> {
+): Promise<number> {
   await checkRoot(root)
   const file = await open(path)
   try {
@@ -38,14 +45,15 @@ export async function readBelow(
     if (sizeBytes > bytesMax) {
       throw new CodedError('too-large', `${path} is larger than the limit of ${bytesMax} bytes`)
     }
-    noteBuffer(3 * sizeBytes)
-    const bytes = new Uint8Array(sizeBytes)
-    for (let filled = 0; filled < sizeBytes; ) {
-      const { bytesRead } = await file.read(bytes, filled, sizeBytes - filled, offset + filled)
-      if (bytesRead === 0) return bytes.subarray(0, filled)
-      filled += bytesRead
+    buffer ??= Buffer.allocUnsafeSlow(bufferBytes)
+    for (let at = 0; at < sizeBytes; ) {
+      const wanted = Math.min(bufferBytes, sizeBytes - at)
+      const { bytesRead } = await file.read(buffer, 0, wanted, offset + at)
+      if (bytesRead === 0) return at
+      await promisify(appendFile)(target.fd, buffer.subarray(0, bytesRead))
+      at += bytesRead
     }
-    return bytes
+    return sizeBytes
   } finally {
     await file.close()
   }
@@ -55,16 +63,23 @@ export async function readBelow(
 export async function writeBelow(
   root: string,
   path: string,
-  bytes: Uint8Array,
-  { temporary, base }: { readonly temporary: string; readonly base: string },
+  source: SharedFile,
+  {
+    sizeBytes,
+    temporary,
+    base,
+  }: { readonly sizeBytes: number; readonly temporary: string; readonly base: string },
 ): Promise<void> {
   await checkRoot(root)
   await checkRoot(base)
-  noteBuffer(3 * bytes.length)
   const directory = dirname(path)
   const created = await mkdir(directory, { recursive: true, mode: 0o700 })
   try {
-    await writeFile(temporary, bytes, { flag: 'wx', mode: 0o600, flush: true })
+    await writeFile(temporary, readPieces(source, sizeBytes), {
+      flag: 'wx',
+      mode: 0o600,
+      flush: true,
+    })
     await rename(temporary, path)
   } catch (error) {
     await unlink(temporary).catch(() => undefined)
@@ -72,6 +87,19 @@ export async function writeBelow(
   }
   const top = created === undefined ? directory : dirname(created)
   for (let at = directory; at.length >= top.length; at = dirname(at)) await syncDirectory(at)
+}
+
+async function* readPieces({ fd }: SharedFile, sizeBytes: number): AsyncGenerator<Buffer, void> {
+  buffer ??= Buffer.allocUnsafeSlow(bufferBytes)
+  for (let at = 0; at < sizeBytes; ) {
+    const wanted = Math.min(bufferBytes, sizeBytes - at)
+    const { bytesRead: count } = await promisify(read)(fd, buffer, 0, wanted, at)
+    if (count === 0) {
+      throw new CodedError('internal', `a temporary file has fewer than ${sizeBytes} bytes`)
+    }
+    yield buffer.subarray(0, count)
+    at += count
+  }
 }
 
 /** Removes a file durably, if it exists. */

@@ -28,10 +28,14 @@ import {
   moveIfAbsent,
   renameAll,
 } from './path-moves.ts'
+import { withSharedFile } from './shared-file.ts'
+
+/** The socket on which shared files arrive. */
+const socketFd = 4
 
 /**
  * The first argument of an operation is the path that the user supplied. The other arguments and
- * the result must survive `structuredClone`. An operation may block.
+ * the result must survive `structuredClone`. One argument may be a `SharedFile`. An operation may block.
  */
 const operations = {
   listBelow,
@@ -97,7 +101,10 @@ export function servePathOperations(): Promise<never> {
 
 async function answer({ name, args }: PathRequest): Promise<PathReply> {
   try {
-    return { type: 'result', value: await Reflect.apply(operations[name], undefined, args) }
+    const value = await withSharedFile(socketFd, args, (opened) =>
+      Reflect.apply(operations[name], undefined, opened),
+    )
+    return { type: 'result', value }
   } catch (error) {
     const message = reasonOf(error)
     if (error instanceof CodedError) return { type: 'coded-error', code: error.code, message }

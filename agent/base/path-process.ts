@@ -11,10 +11,12 @@ import { once } from 'node:events'
 import { MessageChannel, type MessagePort, parentPort } from 'node:worker_threads'
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { untilAborted } from '../../net/base/abort.ts'
-import { noteBuffer } from '../../net/native/gc-pressure.ts'
+import { openDescriptorPair } from '../../net/linux/sockets/descriptor-passing.ts'
+import { closeFd } from '../../net/native/ffi.ts'
 import { ownProgram, startWithChannel } from './child.ts'
 import { systemClock as clock } from './clock.ts'
 import type { PathOperations, PathReply, PathRequest } from './path-operations.ts'
+import { sendSharedFile } from './shared-file.ts'
 
 /** A job thread sends this message, because only the main thread lives long enough to reap a child. */
 export interface PathMessage {
@@ -30,6 +32,8 @@ interface Call {
 
 interface Child {
   readonly process: ChildProcess
+  /** The socket that passes shared files to the child. */
+  readonly socket: number
   state: 'idle' | 'busy' | 'slow' | 'killed' | 'stuck'
   call: Call | undefined
   cancelTimers: (() => void)[]
@@ -94,11 +98,7 @@ async function submit(request: PathRequest, signal: AbortSignal): Promise<PathRe
   try {
     waiting.add(call)
     dispatch()
-    const reply = await untilAborted(promise, signal)
-    for (const value of [...request.args, reply.type === 'result' && reply.value]) {
-      if (value instanceof Uint8Array) noteBuffer(3 * value.length)
-    }
-    return reply
+    return await untilAborted(promise, signal)
   } finally {
     waiting.delete(call)
     settled.abort()
@@ -132,6 +132,7 @@ function run(call: Call, idle: Child | undefined): void {
       kill(child)
     })
     child.call = call
+    sendSharedFile(child.socket, call.request.args)
     child.process.send(call.request)
   } catch (error) {
     finish(call, crashOf(call, reasonOf(error)))
@@ -139,12 +140,12 @@ function run(call: Call, idle: Child | undefined): void {
 }
 
 function start(): Child {
-  const process = startWithChannel([...ownProgram(), '__access-paths'])
-  const child: Child = { process, state: 'idle', call: undefined, cancelTimers: [] }
+  const { process, socket } = spawnChild()
+  const child: Child = { process, socket, state: 'idle', call: undefined, cancelTimers: [] }
   const end = (reason: string): void => {
     for (const cancel of child.cancelTimers) cancel()
     child.call?.resolve(crashOf(child.call, reason))
-    children.delete(child)
+    if (children.delete(child)) closeFd(socket)
     dispatch()
   }
   process.on('error', (error) => end(reasonOf(error)))
@@ -162,6 +163,18 @@ function start(): Child {
   })
   children.add(child)
   return child
+}
+
+function spawnChild(): Pick<Child, 'process' | 'socket'> {
+  const { own, other } = openDescriptorPair()
+  try {
+    return { process: startWithChannel([...ownProgram(), '__access-paths'], other), socket: own }
+  } catch (error) {
+    closeFd(own)
+    throw error
+  } finally {
+    closeFd(other)
+  }
 }
 
 function kill(child: Child): void {

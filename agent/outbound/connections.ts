@@ -66,7 +66,8 @@ export interface Connection extends RequestRoute {
 export interface ConnectionRequest {
   readonly method: 'GET' | 'HEAD' | 'POST' | 'PUT' | 'DELETE'
   readonly headers: OutgoingHttpHeaders
-  readonly body?: string | Uint8Array | undefined
+  /** A function returns the pieces of the body for each attempt. A response ends their transfer. */
+  readonly body?: string | (() => Iterable<Uint8Array>) | undefined
   /** The request fails if no byte arrives for this long, in the headers or in the body. */
   readonly silenceMsMax?: number
   readonly signal: AbortSignal
@@ -208,7 +209,9 @@ export async function sendRequest(
   const response = new Promise<IncomingMessage>((resolve, reject) => {
     // Add an error listener to the socket. While Node returns a socket to the HTTP agent's pool,
     // the socket briefly has no listener, and an error would crash the process.
-    call.on('socket', ignoreErrors).on('response', resolve).on('error', reject).end(body)
+    call.on('socket', ignoreErrors).on('response', resolve).on('error', reject)
+    if (typeof body !== 'function') call.end(body)
+    else sendPieces(call, body()).catch((error: Error) => call.destroy(error))
   })
   try {
     // Watch the signal here too, because Node ignores the signal while the request is waiting for a
@@ -221,4 +224,18 @@ export async function sendRequest(
       return await sendRequest(connection, url, options)
     throw error
   }
+}
+
+async function sendPieces(call: ClientRequest, pieces: Iterable<Uint8Array>): Promise<void> {
+  let hasResponse = false
+  call.once('response', (response) => {
+    hasResponse = true
+    // The socket of an incomplete request cannot be used again.
+    response.once('close', () => call.writableEnded || call.destroy())
+  })
+  for (const piece of pieces) {
+    if (hasResponse || call.destroyed) return
+    await new Promise((resolve) => call.write(piece, resolve))
+  }
+  call.end()
 }

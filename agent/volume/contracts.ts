@@ -109,14 +109,20 @@ export interface KeptData extends SetAsideData, UndoFacts {
 export interface Store {
   /** Reads a file or a part of it. Throws `not-found`. */
   readonly read: (name: string, range?: ByteRange) => Promise<Uint8Array>
-  /** Stores a file durably. The file appears completely or not at all. Throws `disk-full`. */
-  readonly write: (name: string, bytes: Uint8Array) => Promise<void>
+  /**
+   * Stores a file durably. The file appears completely or not at all. Throws `disk-full`. The
+   * contents must not change during the call, and can be reused after it has resolved.
+   */
+  readonly write: (name: string, contents: FileContents) => Promise<void>
   /** Lists the files in a directory and its subdirectories, with their full names. */
   readonly list: (directory: string) => Promise<readonly StoredFile[]>
   /** Removes a file if it exists. Throws `permission-denied` if the store forbids deletions. */
   readonly remove: (name: string) => Promise<void>
   readonly close: () => Promise<void>
 }
+
+/** Bytes in memory, or the first `length` bytes of a file on a local disk that the caller keeps open. */
+export type FileContents = Uint8Array | { readonly fd: number; readonly length: number }
 
 export interface ByteRange {
   readonly offset: number

@@ -129,7 +129,7 @@ export function sha256(...parts: readonly Uint8Array[]): Uint8Array {
  */
 export function legacyDigest(
   algorithm: 'md5' | 'sha1',
-  parts: readonly (Uint8Array | string)[],
+  parts: Iterable<Uint8Array | string>,
 ): Buffer {
   const hash = createHash(algorithm)
   for (const part of parts) hash.update(part)

@@ -496,6 +496,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       'agent/containers/runtime/file-job-program.ts',
       // This file writes atomically and syncs, in a child process.
       'agent/base/path-files.ts',
+      // This file writes only temporary files without a name.
+      'agent/volume/stores/file-contents.ts',
       // This file writes data that is irrelevant after a reboot.
       'agent/base/volatile-file.ts',
       // These files write data that is recreated at each container start, and secrets, which stay
@@ -873,6 +875,8 @@ function cycles(texts: ReadonlyMap<string, SourceText>): string[] {
 const mayBlock: Readonly<Record<string, string>> = {
   'net/linux/kernel-files.ts': 'the kernel keeps these files in memory',
   'agent/base/startup-files.ts': 'nothing waits yet, and a later call is logged',
+  'agent/base/shared-file.ts': 'the kernel keeps the inode of an open local file in memory',
+  'agent/volume/stores/file-contents.ts': 'the main thread passes only files in memory',
   'net/base/assets.ts': 'it reads files only when the agent runs from source',
 }
 

@@ -4,7 +4,9 @@
 import { CodedError, type ErrorCode, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { accessPath } from '../../base/path-process.ts'
-import type { Store } from '../contracts.ts'
+import { shareFile } from '../../base/shared-file.ts'
+import type { ByteRange, Store } from '../contracts.ts'
+import { appendInMemory, readThroughFile, withMemoryFile } from './file-contents.ts'
 import {
   depthMax,
   fileBytesMax,
@@ -15,6 +17,11 @@ import {
   tooManyFiles,
   withoutTemporaryFiles,
 } from './store-files.ts'
+
+export interface DirectoryStore extends Store {
+  /** Like `read`, but fills an empty file, and returns the number of bytes. */
+  readonly readInto: (fd: number, name: string, range?: ByteRange) => Promise<number>
+}
 
 const errorCodes: Readonly<Record<string, ErrorCode>> = {
   ENOENT: 'not-found',
@@ -28,7 +35,7 @@ const errorCodes: Readonly<Record<string, ErrorCode>> = {
 /** The errors with which a file system reports a bad sector or a wrong checksum. */
 const damageCodes = ['EIO', 'EBADMSG']
 
-export function openDirectoryStore(root: string, repository: string): Store {
+export function openDirectoryStore(root: string, repository: string): DirectoryStore {
   /** After a timeout, the job's cleanup must not wait for the same directory again. */
   let timeout: CodedError | undefined
   /** A repository that a job has used is not created again, because its disk may have been unmounted. */
@@ -64,21 +71,27 @@ export function openDirectoryStore(root: string, repository: string): Store {
     }
     return files
   }
+  const readInto: DirectoryStore['readInto'] = (fd, name, range) =>
+    run('read', name, (path) => {
+      const part = { ...range, bytesMax: fileBytesMax }
+      const deadline = deadlineFor(range?.sizeBytes ?? 0)
+      return accessPath('readBelow', [root, path, shareFile(fd), part], deadline)
+    })
+  const writeFrom = (fd: number, name: string, sizeBytes: number): Promise<void> =>
+    run('write', name, (path) => {
+      const options = { sizeBytes, temporary: temporaryNameOf(path), base }
+      return accessPath('writeBelow', [root, path, shareFile(fd), options], deadlineFor(sizeBytes))
+    })
   return {
-    read: (name, range) =>
-      run('read', name, (path) => {
-        const part = { ...range, bytesMax: fileBytesMax }
-        return accessPath('readBelow', [root, path, part], deadlineFor(range?.sizeBytes ?? 0))
-      }),
-    write: (name, bytes) =>
-      run('write', name, (path) => {
-        const temporary = temporaryNameOf(path)
-        return accessPath(
-          'writeBelow',
-          [root, path, bytes, { temporary, base }],
-          deadlineFor(bytes.length),
-        )
-      }),
+    readInto,
+    read: (name, range) => readThroughFile((fd) => readInto(fd, name, range)),
+    write: (name, contents) => {
+      if ('fd' in contents) return writeFrom(contents.fd, name, contents.length)
+      return withMemoryFile((fd) => {
+        appendInMemory(fd, contents)
+        return writeFrom(fd, name, contents.length)
+      })
+    },
     list: async (name) => withoutTemporaryFiles(await list(name, []), remove),
     remove,
     close: async () => undefined,

@@ -9,16 +9,12 @@ import { decode, encode } from '../../../net/wire/codec.ts'
 import { decodeError, encodeError } from '../../../net/wire/messages.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { ByteRange, Store, StoredFile } from '../contracts.ts'
+import type { ByteRange, FileContents, Store, StoredFile } from '../contracts.ts'
 import { openDirectoryStore } from './directory-store.ts'
-import {
-  BodyReader,
-  createPacketParser,
-  encodePacket,
-  encodeString,
-  RequestChannel,
-} from './request-channel.ts'
+import { appendInMemory, withMemoryFile } from './file-contents.ts'
+import { encodePacket, encodeString, RequestChannel, readPacketHeader } from './request-channel.ts'
 import { fileBytesMax, filesMax } from './store-files.ts'
+import { StreamReader } from './stream-reader.ts'
 
 interface Request {
   readonly type: 'read' | 'write' | 'list' | 'remove'
@@ -28,7 +24,8 @@ interface Request {
 }
 
 const types = { request: 0, result: 1, error: 2 } as const
-const bytesMax = fileBytesMax + 4096
+const headerBytesMax = 4096
+const bytesMax = fileBytesMax + headerBytesMax
 const listingLimits = { bytesMax, depthMax: 4, itemsMax: 8 * filesMax }
 const nothing = new Uint8Array(0)
 
@@ -58,16 +55,16 @@ export function openRemoteStore(
   const channel =
     channels.get(stream) ?? new RequestChannel(stream, { bytesMax, firstId: 0, clock })
   channels.set(stream, channel)
-  const call = async (request: Omit<Request, 'repository'>, contents: Uint8Array = nothing) => {
+  const call = async (request: Omit<Request, 'repository'>, contents?: FileContents) => {
     const header = encodeString(encode({ ...request, repository }))
-    const { type, body } = await channel.request(types.request, [header, contents])
+    const { type, body } = await channel.request(types.request, [header], contents)
     if (type === types.result) return body
     const { code, message, detail } = decodeError(body)
     throw new CodedError(code, `on ${node}, ${message}`, { detail })
   }
   return {
     read: (name, range) => call({ type: 'read', name, range }),
-    write: async (name, bytes) => void (await call({ type: 'write', name }, bytes)),
+    write: async (name, contents) => void (await call({ type: 'write', name }, contents)),
     list: async (name) =>
       readFiles(decode(await call({ type: 'list', name }), listingLimits), 'files'),
     remove: async (name) => void (await call({ type: 'remove', name })),
@@ -81,32 +78,49 @@ export function openRemoteStore(
  */
 export async function serveDirectory(
   root: string,
-  stream: Pick<MuxStream, 'write' | 'end' | typeof Symbol.asyncIterator>,
+  stream: Pick<MuxStream, 'write' | 'end' | 'read'>,
   authorize: () => void,
 ): Promise<void> {
-  const parse = createPacketParser(bytesMax)
-  for await (const bytes of stream) {
-    for (const { id, body } of parse(bytes)) {
-      const response = await answer(root, new BodyReader(body), authorize).then(
-        (result) => encodePacket(types.result, id, [result]),
+  const reader = new StreamReader(() => stream.read())
+  while (await reader.hasMore()) {
+    const { id, bodyBytes } = await readPacketHeader(reader, bytesMax)
+    const headerBytes = (await reader.read(4)).readUInt32BE()
+    const length = bodyBytes - 4 - headerBytes
+    if (length < 0 || headerBytes > headerBytesMax) {
+      throw new CodedError(
+        'bad-request',
+        `a request of ${bodyBytes} bytes announces a header of ${headerBytes} bytes`,
+      )
+    }
+    const header = await reader.read(headerBytes)
+    await withMemoryFile(async (fd) => {
+      await reader.forward(length, (piece) => appendInMemory(fd, piece))
+      const response = await answer(root, header, { fd, length }, authorize).then(
+        (result) => encodePacket(types.result, id, [], result),
         (cause: unknown) => {
           const error =
             cause instanceof CodedError ? cause : new CodedError('internal', reasonOf(cause))
-          return encodePacket(types.error, id, [encodeError(error)])
+          return encodePacket(types.error, id, [], encodeError(error))
         },
       )
-      await stream.write(response)
-    }
+      for (const piece of response) await stream.write(piece)
+    })
   }
   stream.end()
 }
 
-async function answer(root: string, body: BodyReader, authorize: () => void): Promise<Uint8Array> {
+/** `file` has the contents of a write, and receives those of a read. */
+async function answer(
+  root: string,
+  header: Uint8Array,
+  file: Exclude<FileContents, Uint8Array>,
+  authorize: () => void,
+): Promise<FileContents> {
   authorize()
-  const { type, repository, name, range } = readRequest(decode(body.string()))
+  const { type, repository, name, range } = readRequest(decode(header))
   const store = openDirectoryStore(root, repository)
-  if (type === 'read') return await store.read(name, range)
+  if (type === 'read') return { fd: file.fd, length: await store.readInto(file.fd, name, range) }
   if (type === 'list') return encode(await store.list(name))
-  await (type === 'write' ? store.write(name, body.rest) : store.remove(name))
+  await (type === 'write' ? store.write(name, file) : store.remove(name))
   return nothing
 }

@@ -5,9 +5,11 @@
 
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
-import { createFrameParser } from '../../../net/wire/length-frames.ts'
 import type { Clock } from '../../base/clock.ts'
+import type { FileContents } from '../contracts.ts'
+import { piecesOf } from './file-contents.ts'
 import { silenceMsMax } from './store-files.ts'
+import { StreamReader } from './stream-reader.ts'
 
 export interface Packet {
   readonly type: number
@@ -16,12 +18,13 @@ export interface Packet {
 }
 
 const headerBytes = 5
-const chunkBytes = 256 * 1024
+const nothing = new Uint8Array(0)
 
 export class RequestChannel {
   readonly #stream: Duplex
   readonly #clock: Pick<Clock, 'after'>
   readonly #pending = new Map<number, PromiseWithResolvers<Packet>>()
+  #sending = Promise.resolve()
   #nextId: number
   #failure: CodedError | undefined
   #cancelTimer: (() => void) | undefined
@@ -40,18 +43,23 @@ export class RequestChannel {
     return this.#failure !== undefined
   }
 
-  /** Rejects with `unavailable` or `timeout`, or with the stream's error, if the stream fails. */
-  async request(type: number, parts: readonly Uint8Array[]): Promise<Packet> {
+  /**
+   * Sends a body that consists of `parts` and `contents`, which is not copied. Rejects with
+   * `unavailable` or `timeout`, or with the stream's error, if the stream fails.
+   */
+  async request(
+    type: number,
+    parts: readonly Uint8Array[],
+    contents: FileContents = nothing,
+  ): Promise<Packet> {
     if (this.#failure !== undefined) throw this.#failure
     const id = this.#nextId++
     const response = Promise.withResolvers<Packet>()
     this.#pending.set(id, response)
     this.#restartTimer()
-    // A large request is sent in chunks, so that progress on a slow link restarts the timer.
-    const packet = encodePacket(type, id, parts)
-    for (let at = 0; at < packet.length; at += chunkBytes) {
-      this.#stream.write(packet.subarray(at, at + chunkBytes), () => this.#restartTimer())
-    }
+    this.#sending = this.#sending
+      .then(() => this.#send(id, encodePacket(type, id, parts, contents)))
+      .catch((error: unknown) => this.close(error))
     return await response.promise
   }
 
@@ -66,16 +74,28 @@ export class RequestChannel {
     this.#stream.destroy()
   }
 
-  async #receive(bytesMax: number): Promise<void> {
-    const parse = createPacketParser(bytesMax)
-    for await (const bytes of this.#stream) {
-      for (const packet of parse(bytes)) {
-        const response = this.#pending.get(packet.id)
-        if (response === undefined) throw new Error('it sent an unexpected response')
-        this.#pending.delete(packet.id)
-        response.resolve(packet)
-      }
+  async #send(id: number, pieces: Iterable<Uint8Array>): Promise<void> {
+    for (const piece of pieces) {
+      // The caller of a request that has ended may have closed the file with the contents.
+      if (!this.#pending.has(id)) throw new Error('it responded to an incomplete request')
+      await new Promise((resolve) => this.#stream.write(piece, resolve))
       this.#restartTimer()
+    }
+  }
+
+  async #receive(bytesMax: number): Promise<void> {
+    const chunks = this.#stream[Symbol.asyncIterator]()
+    const reader = new StreamReader(async () => {
+      this.#restartTimer()
+      return (await chunks.next()).value
+    })
+    while (await reader.hasMore()) {
+      const { type, id, bodyBytes } = await readPacketHeader(reader, bytesMax)
+      const body = await reader.read(bodyBytes)
+      const response = this.#pending.get(id)
+      if (response === undefined) throw new Error('it sent an unexpected response')
+      this.#pending.delete(id)
+      response.resolve({ type, id, body })
     }
     this.close()
   }
@@ -90,25 +110,32 @@ export class RequestChannel {
   }
 }
 
-export function encodePacket(type: number, id: number, parts: readonly Uint8Array[]): Buffer {
-  const packet = Buffer.concat([Buffer.alloc(4 + headerBytes), ...parts])
-  packet.writeUInt32BE(id, packet.writeUInt8(type, packet.writeUInt32BE(packet.length - 4)))
-  return packet
+/** Yields a packet in pieces. Its body consists of `parts` and `contents`. */
+export function* encodePacket(
+  type: number,
+  id: number,
+  parts: readonly Uint8Array[],
+  contents: FileContents,
+): Generator<Uint8Array, void> {
+  const head = Buffer.concat([Buffer.alloc(4 + headerBytes), ...parts])
+  const length = head.length - 4 + contents.length
+  head.writeUInt32BE(id, head.writeUInt8(type, head.writeUInt32BE(length)))
+  yield head
+  yield* piecesOf(contents)
 }
 
-/** Returns a function that takes bytes of the stream and returns the packets that they complete. */
-export function createPacketParser(bytesMax: number): (bytes: Uint8Array) => readonly Packet[] {
-  const parser = createFrameParser(bytesMax)
-  return (bytes) =>
-    parser.push(bytes).map(({ buffer, byteOffset, length }) => {
-      if (length < headerBytes) throw new CodedError('bad-request', 'a packet is truncated')
-      const frame = Buffer.from(buffer, byteOffset, length)
-      return {
-        type: frame.readUInt8(),
-        id: frame.readUInt32BE(1),
-        body: frame.subarray(headerBytes),
-      }
-    })
+/** Reads a packet up to its body. Throws `too-large` or `bad-request`. */
+export async function readPacketHeader(
+  reader: StreamReader,
+  bytesMax: number,
+): Promise<Omit<Packet, 'body'> & { readonly bodyBytes: number }> {
+  const length = (await reader.read(4)).readUInt32BE()
+  if (length > bytesMax) {
+    throw new CodedError('too-large', `a packet has ${length} bytes, but the limit is ${bytesMax}`)
+  }
+  if (length < headerBytes) throw new CodedError('bad-request', 'a packet is truncated')
+  const header = await reader.read(headerBytes)
+  return { type: header.readUInt8(), id: header.readUInt32BE(1), bodyBytes: length - headerBytes }
 }
 
 /** Encodes an SFTP string, which is a length and that many bytes. */

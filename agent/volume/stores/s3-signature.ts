@@ -1,7 +1,9 @@
 // Signs requests to S3 with AWS Signature Version 4, in the Authorization header.
 
 import type { S3Location } from '../../../core/object/volume/backup-target.ts'
-import { hmacSha256, sha256 } from '../../../net/secure/crypto.ts'
+import { createSha256, hmacSha256, sha256 } from '../../../net/secure/crypto.ts'
+import type { FileContents } from '../contracts.ts'
+import { piecesOf } from './file-contents.ts'
 
 export interface UnsignedRequest {
   readonly method: string
@@ -9,7 +11,7 @@ export interface UnsignedRequest {
   readonly url: URL
   /** The names are in lower case. */
   readonly headers: Readonly<Record<string, string>>
-  readonly body: Uint8Array
+  readonly body: FileContents
   readonly region: string
   readonly atMs: number
 }
@@ -21,7 +23,9 @@ export function signRequest(
 ): Record<string, string> {
   const { keyId, secretKey, sessionToken } = credentials
   const time = new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')
-  const bodyHash = hexOf(sha256(body))
+  const hash = createSha256()
+  for (const piece of piecesOf(body)) hash.update(piece)
+  const bodyHash = hexOf(hash.digest())
   const signed: Record<string, string> = {
     ...headers,
     host: url.host,

@@ -2,21 +2,24 @@
 // store never names an object's version, so in a bucket with versioning or object lock a deletion
 // only hides the object, and the bucket keeps the data.
 
-import type { IncomingHttpHeaders } from 'node:http'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { dirname } from 'node:path'
 import { CodedError, type ErrorCode, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
 import type { S3Location } from '../../../core/object/volume/backup-target.ts'
 import { readBytes } from '../../../net/base/streams.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { legacyDigest } from '../../../net/secure/crypto.ts'
 import type { Clock } from '../../base/clock.ts'
 import { accessPath } from '../../base/path-process.ts'
+import { shareFile } from '../../base/shared-file.ts'
 import { ConnectionPool, sendRequest } from '../../outbound/connections.ts'
 import { registryOptions } from '../../outbound/docker-settings.ts'
 import { explainRequestFailure } from '../../outbound/outbound-http.ts'
 import type { ProxySettings } from '../../outbound/proxy-rules.ts'
 import { retryAfterMsOf } from '../../outbound/retry-after.ts'
-import type { ByteRange, Store, StoredFile } from '../contracts.ts'
+import type { ByteRange, FileContents, Store, StoredFile } from '../contracts.ts'
+import { piecesOf, readThroughFile } from './file-contents.ts'
 import { encodeUri, signRequest } from './s3-signature.ts'
 import {
   fileBytesMax,
@@ -35,7 +38,7 @@ interface Request {
   /** The query of a listing, which is a request for the bucket. */
   readonly query?: string
   readonly headers?: Readonly<Record<string, string>>
-  readonly body?: Uint8Array
+  readonly body?: FileContents
 }
 
 interface Response {
@@ -95,9 +98,9 @@ export class S3Store implements Store {
     return body.subarray(start, status === 416 ? start : start + sizeBytes)
   }
 
-  async write(name: string, body: Uint8Array): Promise<void> {
+  async write(name: string, body: FileContents): Promise<void> {
     // A bucket with object lock requires Content-MD5.
-    const headers = { 'content-md5': legacyDigest('md5', [body]).toString('base64') }
+    const headers = { 'content-md5': legacyDigest('md5', piecesOf(body)).toString('base64') }
     await this.#send({ method: 'PUT', key: pathBelow(this.#root, name), headers, body })
   }
 
@@ -145,7 +148,9 @@ export class S3Store implements Store {
     if (path === undefined) return new ConnectionPool(settings, policy)
     try {
       const part = { bytesMax: certificateBytesMax }
-      const bytes = await accessPath('readBelow', [dirname(path), path, part])
+      const bytes = await readThroughFile((fd) =>
+        accessPath('readBelow', [dirname(path), path, shareFile(fd), part]),
+      )
       const trustedRoots = Buffer.from(bytes).toString()
       return new ConnectionPool({ ...settings, trustedRoots }, policy)
     } catch (error) {
@@ -196,12 +201,10 @@ export class S3Store implements Store {
       signal.throwIfAborted()
       this.#connections ??= this.#openPool()
       const connection = await (await this.#connections).get(url, signal)
-      const options = { method, headers: signed, body: request.body, silenceMsMax, signal }
+      if (method === 'PUT') signed['content-length'] = String(body.length)
+      const options = { method, headers: signed, body: () => piecesOf(body), silenceMsMax, signal }
       const response = await sendRequest(connection, url, options)
-      const bytes = await readBytes(response, {
-        sizeMax: fileBytesMax,
-        error: () => tooLargeFile(key),
-      })
+      const bytes = await readBody(response, key)
       return { status: response.statusCode ?? 0, headers: response.headers, body: bytes }
     } catch (cause) {
       signal.throwIfAborted()
@@ -239,6 +242,22 @@ export class S3Store implements Store {
     const reason = message === '' ? summary : `${summary} (${message})`
     return new CodedError(code, `${method} ${origin}/${bucket}/${key} failed with status ${reason}`)
   }
+}
+
+/** A body of a known length goes directly into one buffer. Throws `too-large`. */
+async function readBody(response: IncomingMessage, key: string): Promise<Buffer> {
+  const sizeBytes = Number(response.headers['content-length'] ?? Infinity)
+  if (sizeBytes > fileBytesMax) {
+    return await readBytes(response, { sizeMax: fileBytesMax, error: () => tooLargeFile(key) })
+  }
+  const bytes = Buffer.allocUnsafe(sizeBytes)
+  let filled = 0
+  for await (const chunk of response) {
+    filled += chunk.copy(bytes, filled)
+    // The socket and the HTTP parser have each allocated a copy.
+    noteBuffer(3 * chunk.length)
+  }
+  return bytes.subarray(0, filled)
 }
 
 const entities: Readonly<Record<string, string>> = {

@@ -31,7 +31,7 @@ export function openSftpStore(location: SftpLocation, repository: string, clock:
   }
   return {
     read: (name, range) => run((store) => store.read(name, range)),
-    write: (name, bytes) => run((store) => store.write(name, bytes)),
+    write: (name, contents) => run((store) => store.write(name, contents)),
     list: (directory) => run((store) => store.list(directory)),
     remove: (name) => run((store) => store.remove(name)),
     close: () => {

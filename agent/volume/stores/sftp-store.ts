@@ -7,9 +7,11 @@ import { CodedError, type ErrorCode, hasCode } from '../../../core/base/error.ts
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
 import type { SftpLocation } from '../../../core/object/volume/backup-target.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { connectProgram } from '../../base/child.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { ByteRange, Store, StoredFile } from '../contracts.ts'
+import type { ByteRange, FileContents, Store, StoredFile } from '../contracts.ts'
+import { sliceOf } from './file-contents.ts'
 import { BodyReader, encodeString, encodeUint32, RequestChannel } from './request-channel.ts'
 import {
   depthMax,
@@ -72,7 +74,9 @@ export class SftpStore implements Store {
       const { offset = 0, sizeBytes = totalBytes } = range ?? {}
       if (sizeBytes > fileBytesMax) throw tooLargeFile(path)
       const bytes = Buffer.alloc(Math.max(0, Math.min(sizeBytes, totalBytes - offset)))
-      await forEachBlock(bytes, async (block, at) => {
+      noteBuffer(bytes.length)
+      await forEachBlock(bytes.length, async (at, end) => {
+        const block = bytes.subarray(at, end)
         for (let filled = 0; filled < block.length; ) {
           const part = [encodeUint64(offset + at + filled), encodeUint32(block.length - filled)]
           const data = await this.#call(path, 'read', [handle, ...part])
@@ -85,14 +89,14 @@ export class SftpStore implements Store {
     })
   }
 
-  async write(name: string, bytes: Uint8Array): Promise<void> {
+  async write(name: string, contents: FileContents): Promise<void> {
     const path = pathBelow(this.#root, name)
     const temporary = temporaryNameOf(path)
     try {
-      await this.#upload(temporary, bytes).catch(async (error: unknown) => {
+      await this.#upload(temporary, contents).catch(async (error: unknown) => {
         if (!hasCode(error, 'not-found')) throw error
         await this.#makeParents(path)
-        await this.#upload(temporary, bytes)
+        await this.#upload(temporary, contents)
       })
       const names = [encodeString(temporary), encodeString(path)]
       const isRenamed = await this.#callExtension(path, 'posix-rename@openssh.com', names)
@@ -145,12 +149,13 @@ export class SftpStore implements Store {
     await this.#exit.promise
   }
 
-  async #upload(path: string, bytes: Uint8Array): Promise<void> {
+  async #upload(path: string, contents: FileContents): Promise<void> {
     const opening = [encodeString(path), encodeUint32(openFlags.create), encodeMode(0o600)]
     await this.#withHandle(path, 'open', opening, async (handle) => {
-      await forEachBlock(bytes, (block, at) =>
-        this.#call(path, 'write', [handle, encodeUint64(at), encodeUint32(block.length), block]),
-      )
+      await forEachBlock(contents.length, (at, end) => {
+        const parts = [handle, encodeUint64(at), encodeUint32(end - at)]
+        return this.#call(path, 'write', parts, sliceOf(contents, at, end))
+      })
       await this.#callExtension(path, 'fsync@openssh.com', [handle])
     })
   }
@@ -209,12 +214,13 @@ export class SftpStore implements Store {
     path: string,
     type: keyof typeof types,
     parts: readonly Uint8Array[],
+    data?: Uint8Array,
   ): Promise<BodyReader> {
     this.#channel ??= this.#connect()
     this.#extensions ??= negotiate(this.#channel)
     await this.#extensions
     this.wasConnected = true
-    const response = await this.#channel.request(types[type], parts)
+    const response = await this.#channel.request(types[type], parts, data)
     const body = new BodyReader(response.body)
     if (response.type !== types.status) return body
     const status = body.uint32()
@@ -262,21 +268,21 @@ async function negotiate(channel: RequestChannel): Promise<ReadonlySet<string>> 
   return names
 }
 
-/** Calls `work` for each block of `bytes`, with several calls in flight. */
+/** Calls `work` for each block of a file, with several calls in flight. */
 async function forEachBlock(
-  bytes: Uint8Array,
-  work: (block: Uint8Array, offset: number) => Promise<unknown>,
+  sizeBytes: number,
+  work: (start: number, end: number) => Promise<unknown>,
 ): Promise<void> {
   let next = 0
   const lane = async (): Promise<void> => {
-    while (next < bytes.length) {
+    while (next < sizeBytes) {
       const offset = next
       next += blockBytes
-      await work(bytes.subarray(offset, next), offset)
+      await work(offset, Math.min(next, sizeBytes))
     }
   }
   await Promise.all(Array.from({ length: blocksMax }, lane)).finally(() => {
-    next = bytes.length
+    next = sizeBytes
   })
 }
 

@@ -10,7 +10,7 @@ const slowMs = 5_000
 export function watchStore(store: Store, clock: Clock, onSlow: () => void): Store {
   return {
     read: (name, range) => watchRequest(store.read(name, range), clock, onSlow),
-    write: (name, bytes) => watchRequest(store.write(name, bytes), clock, onSlow),
+    write: (name, contents) => watchRequest(store.write(name, contents), clock, onSlow),
     list: (directory) => watchRequest(store.list(directory), clock, onSlow),
     remove: (name) => watchRequest(store.remove(name), clock, onSlow),
     close: () => store.close(),

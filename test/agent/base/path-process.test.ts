@@ -1,9 +1,11 @@
 // Tests the access to paths from child processes. Opening a FIFO blocks as a hanging mount does.
 
 import { execFileSync } from 'node:child_process'
-import { readFileSync, symlinkSync } from 'node:fs'
+import { closeSync, openSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import t from 'tap'
 import { accessPath } from '../../../agent/base/path-process.ts'
+import { shareFile } from '../../../agent/base/shared-file.ts'
+import { withMemoryFile } from '../../../agent/volume/stores/file-contents.ts'
 import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -13,7 +15,9 @@ const [hung, healthy] = [scratchDirectory(t), scratchDirectory(t)]
 execFileSync('mkfifo', [`${hung}/fifo`])
 
 const block = (timeoutMs: number) =>
-  accessPath('readBelow', [hung, `${hung}/fifo`, { bytesMax: 1 }], { timeoutMs })
+  withMemoryFile((fd) =>
+    accessPath('readBelow', [hung, `${hung}/fifo`, shareFile(fd), { bytesMax: 1 }], { timeoutMs }),
+  )
 /** The children that other test files of this batch have left. */
 const others: string[] = []
 const children = () =>
@@ -31,6 +35,21 @@ t.test('a child returns results and errors, and exits when it is idle', async (t
   t.equal(await accessPath('realpath', [`${healthy}/link`]), healthy)
   await t.rejects(accessPath('realpath', [`${healthy}/absent`]), { code: 'ENOENT' })
   await awaitNoChildren()
+})
+
+t.test('a waiting operation never uses the file that has taken over its descriptor', async (t) => {
+  writeFileSync(`${healthy}/source`, 'x')
+  const fd = openSync(`${healthy}/first`, 'w')
+  const file = shareFile(fd)
+  const read = () => accessPath('readBelow', [healthy, `${healthy}/source`, file, { bytesMax: 1 }])
+  const [running, waiting] = [read(), read()]
+  closeSync(fd)
+  t.equal(openSync(`${healthy}/second`, 'w'), fd)
+  t.equal(await running, 1)
+  await t.rejects(waiting, { code: 'unavailable' })
+  closeSync(fd)
+  await t.rejects(read(), { code: 'unavailable' }, 'a closed descriptor fails as well')
+  t.equal(readFileSync(`${healthy}/second`, 'utf8'), '')
 })
 
 t.test('the operations on a hanging path share one child and one deadline', async (t) => {

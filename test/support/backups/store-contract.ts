@@ -2,6 +2,7 @@
 
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
+import { closeSync, openSync, writeFileSync } from 'node:fs'
 import { promisify } from 'node:util'
 import type { Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
@@ -11,6 +12,7 @@ import { dump } from '../../../agent/volume/restic/restore.ts'
 import { openStore } from '../../../agent/volume/stores/open-store.ts'
 import { type BackupTarget, parseTarget } from '../../../core/object/volume/backup-target.ts'
 import { listSnapshots, origin } from '../../agent/volume/restic/support.ts'
+import { scratchDirectory } from '../scratch.ts'
 
 export function targetAt(repository: string, more = ''): BackupTarget {
   return parseTarget(Buffer.from(`RESTIC_REPOSITORY=${repository}\nRESTIC_PASSWORD=pw\n${more}`))
@@ -45,11 +47,22 @@ export async function checkStore(t: Test, open: (repository: string) => Store): 
     t.equal(String(await read('data/00/b', 5, 100)), '00/b', 'a range ends with the file')
     t.equal((await read('data/00/b', 100, 5)).length, 0)
 
+    const fd = openSync(`${scratchDirectory(t)}/pack`, 'w+')
+    t.teardown(() => closeSync(fd))
+    writeFileSync(fd, pack)
+    await Promise.all([
+      store.write('data/11/file', { fd, length: 3_000_001 }),
+      store.write('data/11/view', pack.subarray(7, 600_000)),
+    ])
+    t.ok(pack.subarray(0, 3_000_001).equals(await store.read('data/11/file')), 'a file is a source')
+    t.ok(pack.subarray(7, 600_000).equals(await store.read('data/11/view')), 'a view is a source')
+
     await store.remove('data/00/a')
     await t.rejects(read('data/00/a', 0, 1), { code: 'not-found' })
     for (const name of ['../x', '/x', 'data/../../x', 'a\0b']) {
       await t.rejects(store.write(name, pack.subarray(0, 1)), { code: 'invalid-argument' })
     }
+    await t.rejects(store.write('short', { fd, length: pack.length + 1 }), { code: 'internal' })
   } finally {
     await Promise.all([store.close(), neighbor.close()])
   }

@@ -39,8 +39,8 @@ async function start(t: Test) {
 t.test('several repositories on another node share one stream', async (t) => {
   const { listed, server, target, connect } = await start(t)
   const stream = await connect(listed)
-  await checkStore(t, (name) => openStore(target, name, { stream }))
   await t.rejects(openStore(target, '..', { stream }).list('etc'), { code: 'invalid-argument' })
+  await checkStore(t, (name) => openStore(target, name, { stream }))
   t.equal(await connect(server), undefined, 'the node itself needs no stream')
 })
 
