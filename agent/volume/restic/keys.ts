@@ -5,7 +5,17 @@
 //   | IV, 16 | ciphertext | MAC, 16 |
 //   +--------+------------+---------+
 
-import { createCipheriv, createMac, hash, randomBytes, scryptSync } from 'node:crypto'
+import {
+  type Cipheriv,
+  createCipheriv,
+  createHash,
+  createMac,
+  type Hash,
+  hash,
+  type Mac,
+  randomBytes,
+  scryptSync,
+} from 'node:crypto'
 import { isEqual } from '../../../net/secure/crypto.ts'
 import { count, oneOf, refine, struct, text } from '../../../net/wire/check.ts'
 
@@ -14,10 +24,15 @@ export type Key = Buffer
 
 const ivBytes = 16
 const macBytes = 16
+/** Each encryption or decryption holds about this much outside the heap until a garbage collection. */
+export const cipherBytes = 4096
 /** These are restic's defaults. They need 32 MB of memory. */
 const scryptCost = { N: 32_768, r: 8, p: 1 }
 /** A key file is not authenticated, so its parameters must not exhaust the memory. */
 const scryptBytesMax = 272 * 1024 * 1024
+
+/** Creating a cipher takes longer than encrypting a small blob, and ECB has no state between blocks. */
+const padCiphers = new WeakMap<Key, Cipheriv>()
 
 export const base64 = refine(text(1 << 20), (value) => Buffer.from(value, 'base64'))
 
@@ -44,7 +59,7 @@ export function idOf(bytes: Uint8Array): string {
 
 export function encrypt(key: Key, plain: Uint8Array): Buffer {
   const iv = randomBytes(ivBytes)
-  const ciphertext = applyKeyStream(key, iv, plain)
+  const ciphertext = startKeyStream(key, iv).update(plain)
   return Buffer.concat([iv, ciphertext, macOf(key, iv, ciphertext)])
 }
 
@@ -54,7 +69,42 @@ export function decrypt(key: Key, sealed: Uint8Array): Buffer | undefined {
   const iv = sealed.subarray(0, ivBytes)
   const ciphertext = sealed.subarray(ivBytes, -macBytes)
   if (!isEqual(macOf(key, iv, ciphertext), sealed.subarray(-macBytes))) return undefined
-  return applyKeyStream(key, iv, ciphertext)
+  return startKeyStream(key, iv).update(ciphertext)
+}
+
+/** Works like `idOf` for data in parts. */
+export function createIdHash(): Hash {
+  return createHash('sha256')
+}
+
+export function* encryptParts(key: Key, parts: Iterable<Uint8Array>): Generator<Buffer> {
+  const iv = randomBytes(ivBytes)
+  const [cipher, mac] = [startKeyStream(key, iv), startMac(key, iv)]
+  yield iv
+  for (const part of parts) {
+    const ciphertext = cipher.update(part)
+    mac.update(ciphertext)
+    yield ciphertext
+  }
+  yield mac.final()
+}
+
+/** Works like `decrypt`, and checks all data first. The result can be iterated several times. */
+export function decryptParts(
+  key: Key,
+  sealed: { readonly length: number; parts(start: number, end: number): Iterable<Uint8Array> },
+): Iterable<Buffer> | undefined {
+  const end = sealed.length - macBytes
+  const iv = Buffer.concat([...sealed.parts(0, ivBytes)])
+  const mac = startMac(key, iv)
+  for (const part of sealed.parts(ivBytes, end)) mac.update(part)
+  if (!isEqual(mac.final(), Buffer.concat([...sealed.parts(end, sealed.length)]))) return undefined
+  return {
+    *[Symbol.iterator]() {
+      const cipher = startKeyStream(key, iv)
+      for (const part of sealed.parts(ivBytes, end)) yield cipher.update(part)
+    },
+  }
 }
 
 /** Generates a master key and its key file. */
@@ -77,13 +127,17 @@ export function openKey(file: ReturnType<typeof readKeyFile>, password: string):
   return Buffer.concat([master.encrypt, master.mac.k, master.mac.r], 64)
 }
 
-function applyKeyStream(key: Key, iv: Uint8Array, bytes: Uint8Array): Buffer {
-  return createCipheriv('aes-256-ctr', key.subarray(0, 32), iv).update(bytes)
+function startKeyStream(key: Key, iv: Uint8Array): Cipheriv {
+  return createCipheriv('aes-256-ctr', key.subarray(0, 32), iv)
+}
+
+function startMac(key: Key, iv: Uint8Array): Mac {
+  const cipher = padCiphers.get(key) ?? createCipheriv('aes-128-ecb', key.subarray(32, 48), null)
+  padCiphers.set(key, cipher)
+  const pad = cipher.update(iv)
+  return createMac('poly1305', Buffer.concat([key.subarray(48), pad]))
 }
 
 function macOf(key: Key, iv: Uint8Array, ciphertext: Uint8Array): Uint8Array {
-  const pad = createCipheriv('aes-128-ecb', key.subarray(32, 48), null).update(iv)
-  return createMac('poly1305', Buffer.concat([key.subarray(48), pad]))
-    .update(ciphertext)
-    .final()
+  return startMac(key, iv).update(ciphertext).final()
 }
