@@ -5,6 +5,7 @@
 // Access in the order of a key is several times faster than random access.
 
 import { statfsSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { DatabaseSync, type SQLInputValue } from 'node:sqlite'
 import { spaceOf } from './free-space.ts'
 
@@ -45,5 +46,15 @@ export class Scratch {
 
   close(): void {
     this.#database.close()
+  }
+}
+
+/** Returns the directory that the daemon has chosen for temporary files. */
+export function scratchDirectory(): string {
+  const scratch = new Scratch('')
+  try {
+    return scratch.prepare<[string]>('PRAGMA temp_store_directory').get()?.[0] ?? tmpdir()
+  } finally {
+    scratch.close()
   }
 }
