@@ -200,6 +200,7 @@ export const slowUnitTests: readonly string[] = [
   'test/agent/storage/raft-storage.test.ts',
   'test/agent/volume/restic/damage.test.ts',
   'test/agent/volume/restic/forget.test.ts',
+  'test/agent/volume/restic/large-trees.test.ts',
   'test/agent/volume/sync/faults.test.ts',
   'test/core/machine/address-failover.test.ts',
   'test/core/machine/volume/copy-property.test.ts',

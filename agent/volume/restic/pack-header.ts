@@ -8,7 +8,7 @@
 
 import { count, oneOf, optional, struct } from '../../../net/wire/check.ts'
 import { decrypt, encrypt, type Key } from './keys.ts'
-import { damaged, fileName, parsing, plainBytesMax, type Repository, readId } from './repository.ts'
+import { damaged, fileName, parsing, type Repository, readId } from './repository.ts'
 
 export type BlobType = 'data' | 'tree'
 
@@ -24,6 +24,8 @@ export interface IndexedBlob {
 
 /** The bytes that encryption adds to a blob or a header. */
 export const overheadBytes = 32
+/** Lengths have 32 bits. Version 0.3.0 treats a blob of more than 256 MiB as damaged. */
+export const blobBytesMax: number = 2 ** 32 - 1 - overheadBytes
 /** Restic has the same limit. */
 const headerBytesMax = 16 * 1024 * 1024
 const typeBits = { tree: 1, compressed: 2 } as const
@@ -32,8 +34,8 @@ export const readBlob = struct<IndexedBlob>('blob', {
   id: readId,
   type: oneOf('data', 'tree'),
   offset: count(0, 2 ** 32 - 1),
-  length: count(overheadBytes, plainBytesMax + overheadBytes),
-  uncompressed_length: optional(count(0, plainBytesMax)),
+  length: count(overheadBytes, blobBytesMax + overheadBytes),
+  uncompressed_length: optional(count(0, blobBytesMax)),
 })
 
 /** Returns the bytes that follow the blobs. */

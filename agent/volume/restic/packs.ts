@@ -1,18 +1,20 @@
 // Writes blobs into packs, and reads them back. A pack holds either data or trees.
 
 import { defined } from '../../../core/base/defined.ts'
-import { reasonOf } from '../../../core/base/error.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
-import { compressInto, decompressInto } from '../../../net/native/zstd.ts'
+import { compressInto } from '../../../net/native/zstd.ts'
 import { BlobIndex, ignoreDamage } from './blob-index.ts'
 import type { IndexedPack } from './index-file.ts'
-import { decrypt, encrypt, idOf } from './keys.ts'
+import { cipherBytes, encrypt, idOf } from './keys.ts'
+import { buildPack, openBlobFile } from './large-blobs.ts'
 import type { Lock } from './lock.ts'
+import { packBytes, releaseBuffer, takeBuffer } from './pack-buffers.ts'
 import { type BlobType, encodeHeader, type IndexedBlob } from './pack-header.ts'
-import { damaged, fileName, parsing, writeJsonFile } from './repository.ts'
+import { isLarge, type ReadBlob, readBlobs } from './pack-reader.ts'
+import { renewWhile } from './renewal.ts'
+import { fileName, writeJsonFile } from './repository.ts'
 
-/** A pack is built in memory, and is written when it reaches either limit. */
-const packBytes = 8 * 1024 * 1024
+/** A pack is built in memory, and is written when it has `packBytes` or this many blobs. */
 const packBlobs = 10_000
 /**
  * An index file is written when it reaches either limit. The limits keep the file below restic's
@@ -20,42 +22,17 @@ const packBlobs = 10_000
  */
 const indexBlobs = 10_000
 const indexPacks = 16
-/** Blobs are read in batches of this size, so that neighbouring blobs need only one request. */
-const batchBytes = 4 * 1024 * 1024
-const batchBlobs = 4096
-/** A request ends with the blob that reaches this size. */
-const rangeBytes = 2 * 1024 * 1024
-/** Reading a gap of this size is cheaper than sending another request. */
-const gapBytesMax = 256 * 1024
-const parallelReads = 4
-/** Restic's largest data blobs have this size. */
-const heldBlobBytesMax = 8 * 1024 * 1024
-/** Covers the header of a pack. */
-const slackBytes = 1024 * 1024
+/** A larger blob in parts gets a pack of its own. A directory with 10,000 entries has such a tree. */
+const joinedBytesMax = 3 * 1024 * 1024
 
-/**
- * Packs and batches reuse their buffers, because only a major garbage collection frees a buffer that
- * has lived so long. The part of a buffer that was never filled takes no memory.
- */
-const spareBuffers: Buffer[] = []
-
-function takeBuffer(): Buffer {
-  return spareBuffers.pop() ?? Buffer.allocUnsafeSlow(packBytes + heldBlobBytesMax + slackBytes)
-}
+/** `addParts` joins the parts here, and has copied them before it first waits. */
+let joined: Buffer | undefined
 
 interface OpenPack {
   readonly number: number
   readonly blobs: IndexedBlob[]
-  buffer: Buffer
+  readonly buffer: Buffer
   sizeBytes: number
-}
-
-/** Adjacent blobs of one pack. */
-interface Range {
-  readonly packId: string
-  readonly offset: number
-  readonly rows: number[]
-  end: number
 }
 
 /** The blobs of a locked repository. */
@@ -78,22 +55,42 @@ export class Packs {
   /** Adds a blob unless the repository has it intact, and returns its row. `flush` makes it durable. */
   async add(type: BlobType, plain: Uint8Array): Promise<number> {
     await this.lock.renew()
-    const id = idOf(plain)
-    const row = this.index.find(type, id)
-    return row === undefined || this.index.isDamaged(row) ? this.append(type, id, plain) : row
+    return this.#addNow(type, plain)
   }
 
-  /** Adds a blob even if another pack has it. */
+  /** Works like `add` for a blob of any size. A part need only be valid until the next. */
+  async addParts(type: BlobType, parts: IterableIterator<Buffer>): Promise<number> {
+    await this.lock.renew()
+    joined ??= Buffer.allocUnsafeSlow(joinedBytesMax)
+    let length = 0
+    for (const part of parts) {
+      if (length + part.length > joinedBytesMax) {
+        const start = Buffer.concat([joined.subarray(0, length), part])
+        return await this.#addLarge(type, prepend(start, parts), (id) => this.#findIntact(type, id))
+      }
+      length += part.copy(joined, length)
+    }
+    return this.#addNow(type, joined.subarray(0, length))
+  }
+
+  /** Stores the blobs again in new packs. */
+  async copy(rows: Iterable<number>): Promise<void> {
+    for await (const { row, parts } of this.read(rows)) {
+      const blob = this.index.positionOf(row)
+      if (isLarge(blob)) await this.#addLarge(blob.type, parts, () => undefined)
+      else for (const whole of parts) await this.append(blob.type, this.index.idOf(row), whole)
+    }
+  }
+
+  /** Adds a blob of at most `heldBlobBytesMax` even if another pack has it. */
   async append(type: BlobType, id: string, plain: Uint8Array): Promise<number> {
     const { key, version } = this.lock.repository
     const pack = this.#open.get(type) ?? this.#start(type)
-    const neededBytes = pack.sizeBytes + plain.length + slackBytes
-    if (neededBytes > pack.buffer.length) pack.buffer = Buffer.concat([pack.buffer], neededBytes)
     const room = pack.buffer.subarray(pack.sizeBytes, pack.sizeBytes + plain.length)
     const compressed = (version === 1 ? undefined : compressInto(room, plain)) ?? plain
     const isCompressed = compressed.length < plain.length
     const sealed = encrypt(key, isCompressed ? compressed : plain)
-    noteBuffer(2 * sealed.length + 4096)
+    noteBuffer(2 * sealed.length + cipherBytes)
     const blob = {
       id,
       type,
@@ -115,40 +112,19 @@ export class Packs {
     if (blobCount >= indexBlobs || this.#unlisted.length >= indexPacks) await this.#writeIndex()
   }
 
-  async flush(): Promise<void> {
+  /** Frees the memory of the packs that are not full yet. */
+  async writeOpenPacks(): Promise<void> {
     for (const [type, pack] of this.#open) await this.#write(type, pack)
+  }
+
+  async flush(): Promise<void> {
+    await this.writeOpenPacks()
     if (this.#unlisted.length > 0) await this.#writeIndex()
   }
 
-  /** Yields the contents of the blobs in the given order. Marks a damaged pack, and throws `damaged-data`. */
-  async *read(rows: Iterable<number>): AsyncGenerator<Buffer, void> {
-    const buffer = takeBuffer()
-    try {
-      for (const batch of this.#batchesOf(rows)) {
-        const sealed = await this.#fetch(batch, buffer)
-        for (const row of batch) {
-          await this.lock.renew()
-          yield await this.#decode(row, sealed.get(row)).catch(async (error: unknown) => {
-            await this.#markDamaged(this.index.positionOf(row).packId)
-            throw error
-          })
-        }
-      }
-    } finally {
-      spareBuffers.push(buffer)
-    }
-  }
-
-  *#batchesOf(rows: Iterable<number>): Generator<number[]> {
-    const batch: number[] = []
-    let sizeBytes = 0
-    for (const row of rows) {
-      sizeBytes += this.index.positionOf(row).sizeBytes
-      if (batch.push(row) < batchBlobs && sizeBytes < batchBytes) continue
-      yield batch.splice(0)
-      sizeBytes = 0
-    }
-    yield batch
+  /** See `readBlobs`. */
+  read(rows: Iterable<number>): AsyncGenerator<ReadBlob, void> {
+    return readBlobs(this.lock, this.index, rows)
   }
 
   /** Reads the blobs, marks every damaged pack among them, and reports whether all are intact. */
@@ -165,77 +141,38 @@ export class Packs {
     return isIntact
   }
 
-  async #markDamaged(packId: string): Promise<void> {
-    if (this.index.packs.find(packId)?.isDamaged) return
-    this.index.packs.mark(packId, 'isDamaged')
-    const { store, warn } = this.lock.repository
-    await store.write(fileName('damaged', packId), new Uint8Array(0)).catch((error: unknown) => {
-      warn?.(
-        `New backups may reuse a damaged pack, because it cannot be marked: ${reasonOf(error)}.`,
-      )
-    })
+  #addNow(type: BlobType, plain: Uint8Array): Promise<number> | number {
+    const id = idOf(plain)
+    return this.#findIntact(type, id) ?? this.append(type, id, plain)
   }
 
-  async #fetch(rows: readonly number[], buffer: Buffer): Promise<ReadonlyMap<number, Uint8Array>> {
-    const { store } = this.lock.repository
-    const sealed = new Map<number, Uint8Array>()
-    const ranges = this.#rangesOf(rows).values()
-    let filled = 0
-    const readRanges = async (): Promise<void> => {
-      for (const { packId, offset, end, rows } of ranges) {
-        const range = { offset, sizeBytes: end - offset }
-        const bytes = await store.read(fileName('data', packId), range).catch(ignoreDamage)
-        if (bytes === undefined) continue
-        for (const row of rows) {
-          const blob = this.index.positionOf(row)
-          const start = blob.offset - offset
-          const part = bytes.subarray(start, start + blob.sizeBytes)
-          if (part.length > heldBlobBytesMax) sealed.set(row, part)
-          else {
-            buffer.set(part, filled)
-            sealed.set(row, buffer.subarray(filled, filled + part.length))
-            filled += part.length
-          }
-        }
-        noteBuffer(bytes.length)
-      }
+  #findIntact(type: BlobType, id: string): number | undefined {
+    const row = this.index.find(type, id)
+    return row === undefined || this.index.isDamaged(row) ? undefined : row
+  }
+
+  /** Stores the blob in a pack of its own, unless `find` returns a row for its ID. */
+  async #addLarge(
+    type: BlobType,
+    parts: Iterable<Buffer>,
+    find: (id: string) => number | undefined,
+  ): Promise<number> {
+    const { lock, index } = this
+    const file = openBlobFile()
+    try {
+      const { packId, blob } = await buildPack(lock, file, type, parts)
+      const found = find(blob.id)
+      if (found !== undefined) return found
+      const upload = lock.repository.store.write(fileName('data', packId), file)
+      // The file must stay open during the upload, even if the lock is lost.
+      await renewWhile(lock, upload).finally(() => upload)
+      const number = index.packs.start()
+      const row = index.put(blob, number)
+      await this.#noteStored(number, { id: packId, blobs: [blob] }, file.length)
+      return row
+    } finally {
+      file.close()
     }
-    // No request may still fill the buffer after a failure has released it.
-    const readers = Array.from({ length: parallelReads }, readRanges)
-    await Promise.allSettled(readers)
-    await Promise.all(readers)
-    return sealed
-  }
-
-  #rangesOf(rows: readonly number[]): Range[] {
-    const blobs = [...new Set(rows)].map((row) => ({ row, ...this.index.positionOf(row) }))
-    const ranges: Range[] = []
-    const latest = new Map<string, Range>()
-    for (const { row, packId, offset, sizeBytes } of blobs.sort((a, b) => a.offset - b.offset)) {
-      let range = latest.get(packId)
-      if (!range || offset - range.end > gapBytesMax || offset - range.offset >= rangeBytes) {
-        range = { packId, offset, end: offset, rows: [] }
-        latest.set(packId, range)
-        ranges.push(range)
-      }
-      range.rows.push(row)
-      range.end = Math.max(range.end, offset + sizeBytes)
-    }
-    return ranges
-  }
-
-  async #decode(row: number, sealed: Uint8Array | undefined): Promise<Buffer> {
-    const { packId, plainBytes, isCompressed } = this.index.positionOf(row)
-    const subject = `a blob in pack ${packId}`
-    if (sealed === undefined) throw damaged(`${subject} cannot be read`)
-    const opened = decrypt(this.lock.repository.key, sealed)
-    const plain =
-      opened && isCompressed
-        ? parsing(subject, () => decompressInto(Buffer.allocUnsafe(plainBytes), opened))
-        : opened
-    noteBuffer(2 * plainBytes + 4096)
-    if (plain?.length === plainBytes && idOf(plain) === this.index.idOf(row)) return plain
-    throw damaged(`${subject} does not match its checksum`)
   }
 
   #start(type: BlobType): OpenPack {
@@ -255,10 +192,14 @@ export class Packs {
     const id = idOf(bytes)
     this.#open.delete(type)
     await store.write(fileName('data', id), bytes)
-    spareBuffers.push(buffer)
-    this.sentBytes += bytes.length
-    this.index.packs.finish(number, id)
-    await this.list({ id, blobs })
+    releaseBuffer(buffer)
+    await this.#noteStored(number, { id, blobs }, bytes.length)
+  }
+
+  #noteStored(number: number, pack: IndexedPack, sizeBytes: number): Promise<void> {
+    this.sentBytes += sizeBytes
+    this.index.packs.finish(number, pack.id)
+    return this.list(pack)
   }
 
   async #writeIndex(): Promise<void> {
@@ -268,4 +209,9 @@ export class Packs {
     for (const pack of this.#unlisted) this.index.packs.addListing(fileName('index', id), pack.id)
     this.#unlisted = []
   }
+}
+
+function* prepend(first: Buffer, rest: Iterable<Buffer>): Generator<Buffer> {
+  yield first
+  yield* rest
 }

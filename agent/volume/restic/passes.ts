@@ -1,170 +1,211 @@
 // Reads a directory in passes. Each pass describes all files, but reads only those that changed since
-// the previous pass. Within such a file, fast tags find the blobs that differ.
+// the previous pass, whose items it merges with its scan. A pass leaves those items as they are, so
+// the result of a pause that took too long can be discarded.
 
-import type { BlockTagger } from '../files/block-tags.ts'
-import type { ScannedEntry } from '../files/tree-entry.ts'
-import { type OpenFile, scanTree, stampOf, TreeReader } from '../files/tree-reader.ts'
-import type { BlobIndex } from './blob-index.ts'
-import { blockBytesMin, blockBytesOf, type Cutter, chunkBytesMax, isPaged } from './chunks.ts'
-import type { Item } from './contents.ts'
-import { idOf } from './keys.ts'
+import type { BigIntStats } from 'node:fs'
+import { present } from '../../../core/base/assert.ts'
+import type { Query, Scratch } from '../files/scratch.ts'
+import { addTable, ScratchList } from '../files/scratch-list.ts'
+import { comparePaths } from '../files/tree-entry.ts'
+import { linkIdOf, scanTree, stampOf, TreeReader } from '../files/tree-reader.ts'
+import { blockBytesMin } from './chunks.ts'
+import { type ContentOptions, FileContent } from './file-content.ts'
+import { type Item, inodeOf, itemOf, noBlobs, type Span, sizeOf } from './items.ts'
 
-export interface KnownItem extends Item {
-  /** The file still has this content if it still has this stamp. */
-  readonly stamp: string | undefined
-  /** One tag for each row. Small blobs and those of the previous snapshot are compared by ID. */
-  readonly tags: readonly string[]
+/** The result of a pass, or the previous snapshot. */
+export interface KnownItems {
+  /** Yields the items in the order of a scan. */
+  readonly values: () => IteratorObject<Item, undefined>
 }
 
-/** The result of a pass, by path. */
-export type KnownItems = ReadonlyMap<string, KnownItem>
-
-export interface PassOptions {
+export interface PassOptions extends ContentOptions {
   readonly directory: string
-  readonly known: KnownItems
+  readonly scratch: Scratch
+  readonly known: KnownItems | undefined
+  readonly inodes: Inodes
   /** The first pass compares with the previous snapshot, and the others with the previous pass. */
   readonly phase: 'first' | 'running' | 'paused'
-  readonly index: BlobIndex
-  readonly cutter: Cutter
-  /** Its blocks have `blockBytesMin` bytes, and its buffer has `chunkBytesMax` bytes. */
-  readonly tagger: BlockTagger
-  /** Stores a blob and returns its row. */
-  readonly add: (bytes: Uint8Array) => Promise<number> | number
-  /** Reports that more bytes were read, or that more bytes must be read. */
-  readonly count: (readBytes: number, totalBytes: number) => void
 }
 
-const holeTag = 'hole'
-/** Restic restores the holes of a file only if the file has a blob of exactly this many zeros. */
-const resticHoleBytes = 512 * 1024
-const none: readonly never[] = []
+/** A scan renews the locks after this many unchanged files. */
+const filesPerRenewal = 1000
 
 export async function runPass(options: PassOptions): Promise<KnownItems> {
-  const { directory, known, phase } = options
-  const items = new Map<string, KnownItem>()
-  const changed: ScannedEntry[] = []
-  const isUnchanged: Parameters<typeof scanTree>[1] = (path, stats) => {
-    const old = known.get(path)
-    if (old?.stamp === undefined || old.stamp !== stampOf(stats)) return false
-    if (phase === 'first' && old.rows.some((row) => options.index.isDamaged(row))) return false
+  const { steps, changed } = await scan(options)
+  const read = await readFiles(options, changed.values())
+  changed.clear()
+  return {
+    *values(): Generator<Item, undefined> {
+      const files = read.values()
+      const known = new Cursor(options.phase === 'first' ? undefined : options.known)
+      for (const step of steps.values()) {
+        if (Array.isArray(step)) {
+          for (let at = step[0]; at < step[1]; at++) yield known.seek(at)
+          continue
+        }
+        const item = step ?? files.next().value
+        if (item) yield item
+      }
+    },
+  }
+}
+
+/**
+ * The result of a pass is made of these steps. Null stands for the next file that was read. A pair
+ * stands for unchanged items of the previous pass, because copying them would prolong the pause.
+ */
+type Step = Item | null | [start: number, end: number]
+
+interface Scan {
+  readonly steps: ScratchList<Step>
+  /** The files that must be read, each with the blobs that it had in the previous pass. */
+  readonly changed: ScratchList<Item>
+}
+
+async function scan(options: PassOptions): Promise<Scan> {
+  const { directory, scratch, phase, inodes, renew } = options
+  const steps = new ScratchList<Step>(scratch)
+  const changed = new ScratchList<Item>(scratch)
+  const known = new Cursor(options.known)
+  let run: [start: number, end: number] | undefined
+  const endRun = (): void => {
+    if (run !== undefined) steps.push(run)
+    run = undefined
+  }
+  let [keptCount, totalBytes] = [0, 0]
+  let keptPath: string | undefined
+  const keep = (path: string, stats: BigIntStats): boolean => {
+    const old = known.find(path)
+    if (old === undefined || old.isRacy || old.stamp !== stampOf(stats)) return false
     // The identity of a hard link includes a device number, which may have changed at a reboot.
-    const linkId = old.entry.linkId && `${stats.dev} ${stats.ino}`
-    items.set(path, linkId === old.entry.linkId ? old : { ...old, entry: { ...old.entry, linkId } })
-    return true
+    const linkId = old.linkId && linkIdOf(stats)
+    if (phase === 'first') {
+      if (isDamaged(options, old)) return false
+      inodes.note(old)
+      steps.push(linkId === old.linkId ? old : { ...old, linkId })
+    } else {
+      if (linkId !== old.linkId) return false
+      if (run?.[1] !== known.position) endRun()
+      run = [run?.[0] ?? known.position, known.position + 1]
+    }
+    keptPath = path
+    // The loop below runs only for the entries that are not skipped.
+    return ++keptCount % filesPerRenewal !== 0
   }
-  for (const entry of scanTree(directory, isUnchanged)) {
-    if (entry.size > 0) changed.push(entry)
-    else items.set(entry.path, { entry, rows: none, stamp: entry.stamp, tags: none })
+  for (const entry of scanTree(directory, keep)) {
+    if (renew) await renew()
+    if (entry.path === keptPath) continue
+    const old = phase === 'first' || entry.size === 0 ? undefined : known.find(entry.path)
+    const span = old && inodeOf(old) === entry.inode ? old : noBlobs
+    const item = itemOf(entry, span, entry.stamp === undefined)
+    endRun()
+    steps.push(entry.size === 0 ? item : null)
+    if (entry.size > 0) changed.push(item)
+    totalBytes += entry.size
   }
-  options.count(
-    0,
-    changed.reduce((sum, { size }) => sum + size, 0),
-  )
-  // The inode also finds the earlier content of a file that has been renamed.
-  const inodes = new Set(phase === 'first' ? [] : changed.map(({ inode }) => inode))
-  const earlier = new Map<bigint, KnownItem>()
-  for (const item of known.values()) {
-    if (inodes.has(item.entry.inode)) earlier.set(item.entry.inode, item)
-  }
-  const reader = new TreeReader(directory)
+  endRun()
+  options.count(0, totalBytes)
+  return { steps, changed }
+}
+
+/** Returns each file with its blobs, or null if the file has disappeared since the scan. */
+async function readFiles(
+  options: PassOptions,
+  changed: Iterable<Item>,
+): Promise<ScratchList<Item | null>> {
+  const { phase, blobs, inodes } = options
+  const read = new ScratchList<Item | null>(options.scratch)
+  const reader = new TreeReader(options.directory)
   const zeroRows = new Map<number, number>()
   try {
-    for (const entry of changed) {
-      const file = reader.open(phase === 'paused' ? { ...entry, stamp: undefined } : entry)
-      if (file === undefined) continue
+    for (const item of changed) {
+      const stamp = phase === 'paused' || item.isRacy ? undefined : item.stamp
+      const file = reader.open({ path: item.path, stamp })
+      if (file === undefined) {
+        read.push(null)
+        continue
+      }
+      const start = blobs.length
       try {
-        const content = new FileContent(options, file, entry.size, zeroRows)
-        await content.read(earlier.get(entry.inode))
-        items.set(entry.path, { entry, rows: content.rows, stamp: file.stamp, tags: content.tags })
+        const old = item.end > item.start ? item : phase === 'first' ? undefined : inodes.find(item)
+        await new FileContent(options, file, sizeOf(item), zeroRows).read(old)
       } finally {
         file.close()
       }
+      const isRacy = file.stamp === undefined || undefined
+      const result = { ...item, isRacy, start, end: blobs.length }
+      read.push(result)
+      // The blobs of a pause are not in the repository, and are lost if the pause is discarded.
+      if (phase !== 'paused') inodes.note(result)
     }
   } finally {
     reader.close()
   }
-  return items
+  return read
 }
 
-/** Collects the blobs of one file, from its start to its end. */
-class FileContent {
-  readonly rows: number[] = []
-  readonly tags: string[] = []
-  readonly #pass: PassOptions
-  readonly #file: OpenFile
-  readonly #size: number
-  /** The rows of the blobs that consist of zeros, by length. */
-  readonly #zeroRows: Map<number, number>
-  #offset = 0
-  #hasResticHole = false
+/** Moves forward through known items. */
+class Cursor {
+  position = 0
+  readonly #items: IteratorObject<Item, undefined> | undefined
+  #item: Item | undefined
+  #isFound = false
 
-  constructor(pass: PassOptions, file: OpenFile, size: number, zeroRows: Map<number, number>) {
-    this.#pass = pass
-    this.#file = file
-    this.#size = size
-    this.#zeroRows = zeroRows
+  constructor(known: KnownItems | undefined) {
+    this.#items = known?.values()
+    this.#item = this.#items?.next().value
   }
 
-  /** Keeps the blobs of `old` that are unchanged, and cuts the changed ranges at fixed offsets. */
-  async read(old: KnownItem | undefined): Promise<void> {
-    const { index, cutter } = this.#pass
-    if (old === undefined)
-      return this.#addUntil(this.#size, isPaged(this.#size) ? undefined : cutter)
-    for (const [at, row] of old.rows.entries()) {
-      const length = index.positionOf(row).plainBytes
-      if (length > chunkBytesMax || this.#offset + length > this.#size) break
-      const { bytes, tag } = this.#load(length)
-      const oldTag = old.tags[at]
-      const isSame = oldTag ? oldTag === tag : tag !== holeTag && idOf(bytes) === index.idOf(row)
-      if (isSame) this.#push(row, tag, length)
-      else await this.#addUntil(this.#offset + length)
+  /** The paths must come in the order of a scan. */
+  find(path: string): Item | undefined {
+    while (this.#item !== undefined && this.#item.path !== path) {
+      if (!this.#isFound && comparePaths(this.#item.path, path) > 0) return undefined
+      this.#advance()
     }
-    await this.#addUntil(this.#size)
+    this.#isFound = true
+    return this.#item
   }
 
-  async #addUntil(end: number, cutter?: Cutter): Promise<void> {
-    const blockBytes = blockBytesOf(this.#size)
-    while (this.#offset < end) {
-      const lengthMax = cutter ? chunkBytesMax : blockBytes - (this.#offset % blockBytes)
-      const { bytes, tag } = this.#load(Math.min(lengthMax, end - this.#offset), cutter)
-      if (tag === holeTag) await this.#addHole(bytes.length, end)
-      else this.#push(await this.#pass.add(bytes), tag, bytes.length)
-    }
+  seek(position: number): Item {
+    while (this.position < position) this.#advance()
+    return present(this.#item, 'an item of the previous pass')
   }
 
-  async #addHole(usualBytes: number, end: number): Promise<void> {
-    const isResticHole =
-      !this.#hasResticHole &&
-      Math.min(end, this.#file.findData(this.#offset)) >= this.#offset + resticHoleBytes
-    this.#hasResticHole ||= isResticHole
-    const length = isResticHole ? resticHoleBytes : usualBytes
-    const row = this.#zeroRows.get(length) ?? (await this.#pass.add(new Uint8Array(length)))
-    this.#zeroRows.set(length, row)
-    this.#push(row, holeTag, length)
+  #advance(): void {
+    this.#item = this.#items?.next().value
+    this.#isFound = false
+    this.position++
+  }
+}
+
+function isDamaged({ index, blobs }: PassOptions, { start, end }: Span): boolean {
+  return blobs.values(start, end).some(([row]) => index.isDamaged(row))
+}
+
+/**
+ * Finds the earlier blobs of a file that has been renamed. The result is only a hint, because each
+ * blob is compared with the file. Small files have no tags, so a hint would not make them faster.
+ */
+export class Inodes {
+  readonly #put: Query<never>
+  readonly #get: Query<[start: number, end: number]>
+
+  constructor(scratch: Scratch) {
+    const table = addTable(scratch, 'inode INTEGER PRIMARY KEY, start, stop')
+    this.#put = scratch.prepare(`REPLACE INTO ${table} VALUES (?, ?, ?)`)
+    this.#get = scratch.prepare(`SELECT start, stop FROM ${table} WHERE inode = ?`)
   }
 
-  /** Reads the next blob into the tagger's buffer. A hole is not read, so its bytes are arbitrary. */
-  #load(lengthMax: number, cutter?: Cutter): { bytes: Uint8Array; tag: string } {
-    const { tagger } = this.#pass
-    const window = tagger.data.subarray(0, lengthMax)
-    if (
-      lengthMax >= blockBytesMin &&
-      this.#file.findData(this.#offset) >= this.#offset + lengthMax
-    ) {
-      return { bytes: window, tag: holeTag }
-    }
-    this.#file.read(window, this.#offset)
-    const length = cutter?.(window) ?? lengthMax
-    if (length < blockBytesMin) return { bytes: window.subarray(0, length), tag: '' }
-    const blocks = Math.ceil(length / blockBytesMin)
-    tagger.data.fill(0, length, blocks * blockBytesMin)
-    return { bytes: window.subarray(0, length), tag: String.fromCharCode(...tagger.tag(blocks)) }
+  note(item: Item): void {
+    if (sizeOf(item) >= blockBytesMin) this.#put.run(keyOf(item), item.start, item.end)
   }
 
-  #push(row: number, tag: string, length: number): void {
-    this.rows.push(row)
-    this.tags.push(tag)
-    this.#offset += length
-    this.#pass.count(length, 0)
+  find(item: Item): Span | undefined {
+    const row = sizeOf(item) >= blockBytesMin ? this.#get.get(keyOf(item)) : undefined
+    return row && { start: row[0], end: row[1] }
   }
+}
+
+function keyOf(item: Item): bigint {
+  return BigInt.asIntN(64, inodeOf(item))
 }

@@ -81,13 +81,7 @@ async function rewrite(
   const { index } = packs
   const step: string[] = []
   const finishStep = async (): Promise<void> => {
-    const rowsOfStep = (): IteratorObject<number, void> =>
-      step.values().flatMap((id) => usage.rowsOf(id))
-    const rows = rowsOfStep()
-    for await (const plain of packs.read(rowsOfStep())) {
-      const row = rows.next().value ?? 0
-      await packs.append(index.positionOf(row).type, index.idOf(row), plain)
-    }
+    await packs.copy(step.values().flatMap((id) => usage.rowsOf(id)))
     for (const id of step.splice(0)) index.packs.mark(id, 'isObsolete')
     await removeObsolete(packs)
   }

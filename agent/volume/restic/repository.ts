@@ -40,7 +40,7 @@ export interface Repository extends RepositoryAccess {
 
 type Directory = 'keys' | 'data' | 'index' | 'snapshots' | 'locks' | 'damaged' | 'checked'
 
-/** The limit for a blob or a JSON file. The tree of a directory with 600,000 files reaches it. */
+/** The limit for JSON that is parsed as a whole. */
 export const plainBytesMax = 256 * 1024 * 1024
 export const repairAdvice = 'see "Repair a repository" in docs/backup-targets.md'
 /** Each attempt to open a key takes a fraction of a second. Restic has the same limit. */

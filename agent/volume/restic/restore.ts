@@ -4,18 +4,24 @@ import { readdirSync, statfsSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { isSelected } from '../../../core/object/volume/selected-paths.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { paddingOf } from '../../containers/images/tar/tar-reader.ts'
 import { tarEnd, tarHeader } from '../../containers/images/tar/tar-writer.ts'
 import type { Progress } from '../contracts.ts'
+import { FirstNames } from '../files/first-names.ts'
 import { spaceOf } from '../files/free-space.ts'
+import type { Scratch } from '../files/scratch.ts'
+import { ScratchList, withScratch } from '../files/scratch-list.ts'
 import { bytesOf } from '../files/tree-entry.ts'
 import { TreeWriter } from '../files/tree-writer.ts'
-import { type Item, readContents, walkContents } from './contents.ts'
+import { Contents } from './contents.ts'
 import { reportDamage } from './damage.ts'
+import { type Entry, entryOf, type Item, typeOf } from './items.ts'
 import { withLock } from './lock.ts'
 import { Packs } from './packs.ts'
+import { renewWhile } from './renewal.ts'
 import { openRepository, type RepositoryAccess } from './repository.ts'
-import { findSnapshot, readListing, type Snapshot } from './snapshots.ts'
+import { findSnapshot, readListing } from './snapshots.ts'
 
 interface ReadOptions {
   readonly access: RepositoryAccess
@@ -25,21 +31,38 @@ interface ReadOptions {
   readonly onProgress?: (progress: Progress) => void
 }
 
-interface Member extends Item {
-  /** The path of an earlier member, if this member is a hard link to it. */
-  readonly linkedPath: string | undefined
-  /** An estimate of the disk space for the member's contents. */
+interface OpenSnapshot {
+  readonly packs: Packs
+  readonly scratch: Scratch
+  readonly contents: Contents
+}
+
+/** What must be known about a snapshot before its first file is written. */
+interface Plan {
+  /** For each item, its size, or the path of the earlier item to which it is a hard link. */
+  readonly sizesOrLinks: ScratchList<number | string>
+  /** The rows of all blobs, in the order in which they are needed. */
+  readonly rows: ScratchList<number>
+  readonly totalBytes: number
+  /** An estimate of the disk space for the contents of the files. */
   readonly diskBytes: number
 }
 
-/** Returns the next blob of the members' contents. */
-type NextBlob = () => Promise<Buffer>
+interface Member {
+  readonly item: Item
+  readonly entry: Entry
+  /** The path of an earlier member, if this member is a hard link to it. */
+  readonly linkedPath: string | undefined
+  /** Passes the file's content to `write` in parts, each of which is valid only during its call. */
+  readonly copy: (write: (bytes: Buffer) => Promise<void> | void) => Promise<void>
+}
 
 /** The free space is checked again after this much, because other programs use the disk too. */
 const spaceCheckBytes = 1024 * 1024
 const blockBytes = 4096
 /** A blob that compresses by this factor is almost certainly a hole, which needs no space. */
 const holeRatio = 500
+const entriesPerWrite = 200
 
 /**
  * Restores a snapshot durably into an empty directory, which is incomplete after a failure. Throws
@@ -53,27 +76,29 @@ export async function restore(
   }
   const writer = new TreeWriter(options.directory)
   try {
-    await readSnapshot(options, async (members, nextBlob) => {
-      const totalBytes = members.reduce((sum, { diskBytes }) => sum + diskBytes, 0)
-      let allowedBytes = checkSpace(options.directory, totalBytes)
+    await withSnapshot(options, async (snapshot) => {
+      const plan = await planOf(snapshot)
+      const directories = new ScratchList<Item>(snapshot.scratch)
+      let allowedBytes = checkSpace(options.directory, plan.diskBytes)
       const claim = (sizeBytes: number): void => {
         if (sizeBytes > allowedBytes) allowedBytes = checkSpace(options.directory, sizeBytes)
         allowedBytes -= sizeBytes
       }
-      for (const { entry, rows, linkedPath } of members) {
+      await readMembers(options, snapshot, plan, async ({ item, entry, linkedPath, copy }) => {
         claim(blockBytes)
         if (linkedPath === undefined) writer.create(entry)
         else writer.link(entry.path, linkedPath)
-        for (let offset = 0, left = rows.length; left > 0; left--) {
-          const bytes = await nextBlob()
+        let offset = 0
+        await copy((bytes) => {
           claim(bytes.length)
           writer.write(entry.path, offset, bytes)
           offset += bytes.length
-        }
-        if (entry.type !== 'directory' && linkedPath === undefined) writer.setMetadata(entry)
-      }
-      for (const { entry } of members.toReversed()) {
-        if (entry.type === 'directory') writer.setMetadata(entry)
+        })
+        if (entry.type === 'directory') directories.push(item)
+        else if (linkedPath === undefined) writer.setMetadata(entry)
+      })
+      for (let at = directories.length - 1; at >= 0; at--) {
+        writer.setMetadata(entryOf(directories.at(at)))
       }
     })
     writer.sync()
@@ -85,42 +110,60 @@ export async function restore(
 /**
  * Writes the content of a snapshot that holds a single file, such as a command's output, or of the
  * only selected file. Anything else is written as a tar archive, without extended attributes and devices.
+ * `write` must not keep the bytes after it has finished.
  */
 export function dump(
   options: ReadOptions & { readonly write: (bytes: Uint8Array) => Promise<void> | void },
 ): Promise<void> {
-  const { write } = options
-  return readSnapshot(options, async (members, nextBlob) => {
-    const paths = options.paths?.map(bytesOf)
-    const selected = members.filter(({ entry }) => isSelected(entry.path, paths))
-    const isFile = selected.length === 1 && selected[0]?.entry.type === 'file'
-    for (const { entry, rows, linkedPath } of members) {
-      const { type, mode, uid, gid } = entry
-      if (type === 'socket' || type === 'block' || type === 'character') continue
-      const head = { path: `./${entry.path}`, mode, uid, gid, mtime: Number(entry.mtimeNs) / 1e9 }
-      if (linkedPath !== undefined) {
-        await write(tarHeader({ ...head, type: 'hard-link', target: `./${linkedPath}` }))
-        continue
-      }
-      if (!isFile) await write(tarHeader({ ...head, type, size: entry.size, target: entry.target }))
-      for (let left = rows.length; left > 0; left--) await write(await nextBlob())
-      if (!isFile && paddingOf(entry.size) > 0) await write(Buffer.alloc(paddingOf(entry.size)))
+  return withSnapshot(options, async (snapshot) => {
+    const write = (bytes: Uint8Array): Promise<void> => {
+      noteBuffer(bytes.length)
+      return renewWhile(snapshot.packs.lock, options.write(bytes))
     }
+    const isFile = isSingleFile(snapshot.contents, options.paths?.map(bytesOf))
+    await readMembers(
+      options,
+      snapshot,
+      await planOf(snapshot),
+      async ({ entry, linkedPath, copy }) => {
+        const { type, mode, uid, gid } = entry
+        if (type === 'socket' || type === 'block' || type === 'character') return
+        const head = { path: `./${entry.path}`, mode, uid, gid, mtime: Number(entry.mtimeNs) / 1e9 }
+        if (linkedPath !== undefined) {
+          await write(tarHeader({ ...head, type: 'hard-link', target: `./${linkedPath}` }))
+          return
+        }
+        if (!isFile)
+          await write(tarHeader({ ...head, type, size: entry.size, target: entry.target }))
+        await copy(write)
+        if (!isFile && paddingOf(entry.size) > 0) await write(Buffer.alloc(paddingOf(entry.size)))
+      },
+    )
     if (!isFile) await write(Buffer.from(tarEnd))
   })
 }
 
-/** Passes the entries of each directory to `write`, without reading the contents of any file. */
+/** Passes the entries to `write` in the order of their paths, without reading any file. */
 export function listEntries(
-  options: ReadOptions & { readonly write: (entries: readonly Item['entry'][]) => Promise<void> },
+  options: ReadOptions & { readonly write: (entries: readonly Entry[]) => Promise<void> },
 ): Promise<void> {
   const paths = options.paths?.map(bytesOf)
-  return withSnapshot(options, async (packs, snapshot) => {
-    for await (const items of walkContents(packs, snapshot, paths)) {
-      const entries = items.map(({ entry }) => entry)
-      await options.write(entries.filter(({ path }) => path !== '' && isSelected(path, paths)))
+  return withSnapshot(options, async ({ contents }) => {
+    const entries: Entry[] = []
+    for (const item of contents.sortedByPath()) {
+      if (isSelected(item.path, paths)) entries.push(entryOf(item))
+      if (entries.length === entriesPerWrite) await options.write(entries.splice(0))
     }
+    await options.write(entries)
   })
+}
+
+function isSingleFile(contents: Contents, paths: readonly string[] | undefined): boolean {
+  let count = 0
+  for (const item of contents.values()) {
+    if (isSelected(item.path, paths) && (++count > 1 || typeOf(item) !== 'file')) return false
+  }
+  return count === 1
 }
 
 /** Throws `disk-full`, or returns how much may be written before the next check. */
@@ -135,53 +178,75 @@ function checkSpace(directory: string, neededBytes: number): number {
 }
 
 async function withSnapshot(
-  { access, snapshotId }: ReadOptions,
-  work: (packs: Packs, snapshot: Snapshot) => Promise<void>,
+  { access, snapshotId, paths }: ReadOptions,
+  work: (snapshot: OpenSnapshot) => Promise<void>,
 ): Promise<void> {
   const repository = await openRepository(access)
   await withLock(repository, 'read', async (lock) => {
     const snapshot = findSnapshot((await readListing(repository)).snapshots, snapshotId)
-    await work(await Packs.open(lock), snapshot)
+    const packs = await Packs.open(lock)
+    await withScratch(async (scratch) => {
+      const contents = new Contents(packs, scratch, paths?.map(bytesOf))
+      await contents.load(snapshot)
+      await work({ packs, scratch, contents })
+    })
   })
 }
 
-function readSnapshot(
-  options: ReadOptions,
-  work: (members: readonly Member[], nextBlob: NextBlob) => Promise<void>,
+/** Calls `work` for each item in the order of a scan. It must call `copy` once for each file. */
+async function readMembers(
+  { onProgress }: ReadOptions,
+  { packs, contents }: OpenSnapshot,
+  { sizesOrLinks, rows, totalBytes }: Plan,
+  work: (member: Member) => Promise<void>,
 ): Promise<void> {
-  return withSnapshot(options, async (packs, snapshot) => {
-    const paths = options.paths?.map(bytesOf)
-    const members = membersOf(packs, await readContents(packs, snapshot, paths))
-    const totalBytes = members.reduce((sum, { entry }) => sum + entry.size, 0)
-    const blobs = packs.read(members.flatMap(({ rows }) => rows))
-    let readBytes = 0
-    const nextBlob = async (): Promise<Buffer> => {
-      const bytes = (await blobs.next()).value ?? Buffer.alloc(0)
-      readBytes += bytes.length
-      options.onProgress?.({ readBytes, totalBytes, sentBytes: 0 })
-      return bytes
+  const blobs = packs.read(rows.values())
+  let [position, readBytes] = [0, 0]
+  try {
+    for (const item of contents.values()) {
+      await packs.lock.renew()
+      const planned = sizesOrLinks.at(position++)
+      const [size, linkedPath] = typeof planned === 'number' ? [planned] : [0, planned]
+      const copy: Member['copy'] = async (write) => {
+        for (let at = item.start; at < item.end && linkedPath === undefined; at++) {
+          for (const bytes of (await blobs.next()).value?.parts ?? []) {
+            readBytes += bytes.length
+            onProgress?.({ readBytes, totalBytes, sentBytes: 0 })
+            await write(bytes)
+          }
+        }
+      }
+      await work({ item, entry: { ...entryOf(item), size }, linkedPath, copy })
     }
-    await work(members, nextBlob)
-    reportDamage(packs, 'This backup is intact, but other backups may be affected')
-  })
+  } finally {
+    await blobs.return()
+  }
+  reportDamage(packs, 'This backup is intact, but other backups may be affected')
 }
 
 /** Resolves hard links, and takes each size from the blobs, as restic does. */
-function membersOf({ index }: Packs, items: readonly Item[]): Member[] {
-  const firstPaths = new Map<string, string>()
-  return items.map((item) => {
-    const { entry } = item
-    const link = entry.linkId && `${entry.type} ${entry.linkId}`
-    const linkedPath = link && firstPaths.get(link)
-    if (link && linkedPath === undefined) firstPaths.set(link, entry.path)
-    const rows = linkedPath === undefined ? item.rows : []
-    let [size, dataBytes] = [0, 0]
-    for (const row of rows) {
-      const { plainBytes, sizeBytes } = index.positionOf(row)
-      size += plainBytes
-      if (plainBytes < holeRatio * sizeBytes) dataBytes += plainBytes
+async function planOf({ packs, scratch, contents }: OpenSnapshot): Promise<Plan> {
+  const sizesOrLinks = new ScratchList<number | string>(scratch)
+  const rows = new ScratchList<number>(scratch)
+  const firstNames = new FirstNames()
+  let [totalBytes, diskBytes] = [0, 0]
+  try {
+    for (const item of contents.values()) {
+      await packs.lock.renew()
+      const linkedPath = firstNames.note(item.linkId && `${typeOf(item)} ${item.linkId}`, item.path)
+      let [size, dataBytes] = [0, 0]
+      for (const [row] of linkedPath ? [] : contents.blobs.values(item.start, item.end)) {
+        const { plainBytes, sizeBytes } = packs.index.positionOf(row)
+        rows.push(row)
+        size += plainBytes
+        if (plainBytes < holeRatio * sizeBytes) dataBytes += plainBytes
+      }
+      sizesOrLinks.push(linkedPath ?? size)
+      totalBytes += size
+      diskBytes += Math.ceil(dataBytes / blockBytes) * blockBytes
     }
-    const diskBytes = Math.ceil(dataBytes / blockBytes) * blockBytes
-    return { entry: size === entry.size ? entry : { ...entry, size }, rows, linkedPath, diskBytes }
-  })
+  } finally {
+    firstNames.close()
+  }
+  return { sizesOrLinks, rows, totalBytes, diskBytes }
 }

@@ -1,67 +1,58 @@
 // Holds the blobs that are read during a pause, so that the containers never wait for the network.
 
-import { closeSync, mkdirSync, openSync, statfsSync, unlinkSync } from 'node:fs'
+import { mkdirSync, statfsSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
-import { makeRandomBytes } from '../../../net/secure/crypto.ts'
-import { readPadded } from '../files/tree-reader.ts'
-import { writeFully } from '../files/tree-writer.ts'
-import type { Item } from './contents.ts'
-import { idOf } from './keys.ts'
+import type { Scratch } from '../files/scratch.ts'
+import { ScratchList } from '../files/scratch-list.ts'
+import { TemporaryFile } from '../files/temporary-file.ts'
 import type { Packs } from './packs.ts'
 
 /** The volumes and the cluster state may be on the same disk, and need the rest. */
 const freeShareMax = 0.1
 
 export class Spool {
-  readonly #directory: string
-  readonly #fd: number
-  readonly #bytesMax: number
-  /** The offset of each blob, followed by the end of the last blob. */
-  readonly #offsets = [0]
+  readonly #file: TemporaryFile
+  readonly #blobs: ScratchList<readonly [source: number, start: number, end: number]>
+  /** The rows of the blobs that have been uploaded. */
+  readonly #rows: ScratchList<number>
 
-  constructor(directory: string) {
+  constructor(directory: string, scratch: Scratch) {
     mkdirSync(directory, { recursive: true, mode: 0o700 })
     const { bavail, bsize } = statfsSync(directory)
-    this.#directory = directory
-    this.#bytesMax = Math.floor(bavail * bsize * freeShareMax)
-    const path = `${directory}/spool-${idOf(makeRandomBytes(16))}`
-    this.#fd = openSync(path, 'wx+', 0o600)
-    // The kernel frees a file without a name even if the agent is killed.
-    unlinkSync(path)
+    const bytesMax = Math.floor(bavail * bsize * freeShareMax)
+    this.#blobs = new ScratchList(scratch)
+    this.#rows = new ScratchList(scratch)
+    this.#file = new TemporaryFile(directory, (totalBytes) => {
+      if (totalBytes <= bytesMax) return
+      throw new CodedError(
+        'resource-exhausted',
+        `the latest changes need more than ${bytesMax} bytes, which is a tenth of the free space in ${directory}; free some disk space`,
+      )
+    })
   }
 
   /** Returns a negative placeholder for the blob's row. Throws `resource-exhausted`. */
-  add(bytes: Uint8Array): number {
-    const offset = this.#offsets.at(-1) ?? 0
-    if (offset + bytes.length > this.#bytesMax) {
-      throw new CodedError(
-        'resource-exhausted',
-        `the latest changes need more than ${this.#bytesMax} bytes, which is a tenth of the free space in ${this.#directory}; free some disk space`,
-      )
-    }
-    writeFully(this.#fd, bytes, offset)
-    return 1 - this.#offsets.push(offset + bytes.length)
+  add(source: number, bytes: Uint8Array): number {
+    this.#file.append(bytes)
+    this.#blobs.push([source, this.#file.length - bytes.length, this.#file.length])
+    return -this.#blobs.length
   }
 
-  /** Stores the blobs of the items in the repository, and replaces their placeholders. */
-  async upload(packs: Packs, items: Iterable<Item>, onAdded: () => void): Promise<Item[]> {
-    const stored = new Map<number, number>()
-    const uploaded: Item[] = []
-    for (const item of items) {
-      for (const placeholder of item.rows) {
-        if (placeholder >= 0 || stored.has(placeholder)) continue
-        const [start = 0, end = 0] = this.#offsets.slice(-placeholder - 1, 1 - placeholder)
-        const bytes = Buffer.allocUnsafe(end - start)
-        readPadded(this.#fd, bytes, start)
-        stored.set(placeholder, await packs.add('data', bytes))
-        onAdded()
-      }
-      uploaded.push({ entry: item.entry, rows: item.rows.map((row) => stored.get(row) ?? row) })
+  /** Stores the blobs of a source in its repository. Call this in the order of `add`. */
+  async upload(source: number, packs: Packs, onAdded: () => void): Promise<void> {
+    for (const [owner, start, end] of this.#blobs.values(this.#rows.length)) {
+      if (owner !== source) return
+      this.#rows.push(await packs.addParts('data', this.#file.parts(start, end)))
+      onAdded()
     }
-    return uploaded
+  }
+
+  /** Replaces the placeholder of an uploaded blob, and returns any other row unchanged. */
+  resolve(row: number): number {
+    return row < 0 ? this.#rows.at(-row - 1) : row
   }
 
   close(): void {
-    closeSync(this.#fd)
+    this.#file.close()
   }
 }

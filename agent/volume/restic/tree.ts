@@ -1,23 +1,25 @@
 // Converts between the entries of a directory and a tree, which is a JSON blob that lists them.
 
 import { isUtf8 } from 'node:buffer'
-import { defined } from '../../../core/base/defined.ts'
-import { CodedError } from '../../../core/base/error.ts'
 import { formatTime, parseTime } from '../../../core/base/time.ts'
 import type { Xattr } from '../../../net/linux/file-metadata.ts'
-import { count, invalid, list, readFields, text } from '../../../net/wire/check.ts'
-import { bytesOf, type EntryType, entryTypes, type ScannedEntry } from '../files/tree-entry.ts'
+import { count, invalid, list, readFields, type Schema, text } from '../../../net/wire/check.ts'
+import { bytesOf, type EntryType, entryTypes } from '../files/tree-entry.ts'
+import type { Entry } from './items.ts'
 import { base64 } from './keys.ts'
-import { parsing, plainBytesMax, readId } from './repository.ts'
+import { parsing, readId } from './repository.ts'
 
 export interface TreeNode {
   /** In a tree, the path is only the entry's name. */
-  readonly entry: Omit<ScannedEntry, 'stamp'>
+  readonly entry: Entry
   /** The IDs of a file's blobs. */
   readonly content: readonly string[]
   /** The ID of a directory's tree. */
-  readonly subtree?: string
+  readonly subtree: string | undefined
 }
+
+/** The last part of the entry's path becomes the node's name. */
+type NewNode = Omit<TreeNode, 'content'> & { readonly content: Iterable<string> }
 
 /** Restic's name for each type, and the type's bits in Go's fs.FileMode. */
 const types: Readonly<Record<EntryType, { readonly name: string; readonly bits: number }>> = {
@@ -38,100 +40,124 @@ const specialBits = [
 const escapes: Readonly<Record<string, number>> = { a: 7, b: 8, t: 9, n: 10, v: 11, f: 12, r: 13 }
 const nsPerSecond = 1_000_000_000n
 const itemsMax = 1 << 24
+const partCharacters = 32 * 1024
 
 const uint32 = count(0, 2 ** 32 - 1)
+const uint53 = count()
 const shortText = text(16_384)
-const readIds = list(readId, itemsMax)
+export const readIds: Schema<readonly string[]> = list(readId, itemsMax)
 const readXattrs = list((item): Xattr => {
   const { name, value } = readFields(item, 'attribute')
   return [bytesOf(shortText(name, 'name')), base64(value ?? '', 'value')]
 }, 4096)
 
-/** The nodes must be sorted by name. Throws `too-large`. */
-export function encodeTree(nodes: readonly TreeNode[]): Buffer {
-  const parts = nodes.map((node, at) => Buffer.from(`${at === 0 ? '' : ','}${encodeNode(node)}`))
-  const tree = Buffer.concat([Buffer.from('{"nodes":['), ...parts, Buffer.from(']}\n')])
-  if (tree.length <= plainBytesMax) return tree
-  throw new CodedError(
-    'too-large',
-    `the list of a directory with ${nodes.length} entries has ${tree.length} bytes, but the limit is ${plainBytesMax}; divide the directory into subdirectories`,
-  )
+/**
+ * Yields the tree of nodes that are sorted by name. Any change to these bytes would make the next
+ * backup upload all trees again.
+ */
+export function* encodeTree(nodes: Iterable<NewNode>): Generator<Buffer> {
+  let [json, nodeComma] = ['{"nodes":[', '']
+  const take = (): Buffer => {
+    const part = Buffer.from(json)
+    json = ''
+    return part
+  }
+  for (const node of nodes) {
+    json += nodeComma + encodeHead(node.entry)
+    nodeComma = ','
+    let idComma = ''
+    for (const id of node.content) {
+      json += `${idComma}"${id}"`
+      idComma = ','
+      if (json.length >= partCharacters) yield take()
+    }
+    json += encodeTail(node)
+    if (json.length >= partCharacters) yield take()
+  }
+  yield Buffer.from(`${json}]}\n`)
 }
 
 /** Throws `damaged-data`, also for a name that could lead out of the directory. */
-export function parseTree(tree: Buffer): readonly TreeNode[] {
+export function parseTree(tree: string): readonly TreeNode[] {
   return parsing('a tree', () => {
     // JSON.parse would round these 64-bit numbers.
-    const json = tree.toString().replace(/"(inode|device|device_id)":(\d+)/g, '"$1":"$2"')
-    const nodes = list(parseNode, itemsMax)(
-      readFields(JSON.parse(json), 'tree')['nodes'] ?? [],
-      'nodes',
-    )
-    if (new Set(nodes.map(({ entry }) => entry.path)).size === nodes.length) return nodes
-    throw invalid('nodes', 'has two entries with the same name')
+    const json = tree.replace(/"(inode|device|device_id)":(\d{16,})/g, '"$1":"$2"')
+    return list(parseNode, itemsMax)(readFields(JSON.parse(json), 'tree')['nodes'] ?? [], 'nodes')
   })
 }
 
-function encodeNode({ entry, content, subtree }: TreeNode): string {
-  const { type, mode, xattrs } = entry
+/** Returns the part of a node before the IDs of its blobs. */
+function encodeHead(entry: Entry): string {
+  const { path, type, mode, xattrs } = entry
   const special = specialBits.reduce((sum, [unix, go]) => sum + (mode & unix ? go : 0), 0)
-  const target = Buffer.from(entry.target, 'latin1')
+  const target = entry.target === '' ? undefined : Buffer.from(entry.target, 'latin1')
   const mtime = formatTimeNs(entry.mtimeNs)
   const json = JSON.stringify({
-    name: quote(entry.path),
+    name: quote(path.slice(path.lastIndexOf('/') + 1)),
     type: types[type].name,
     mode: types[type].bits + special + (mode & 0o777),
     mtime,
     atime: mtime,
-    ctime: formatTimeNs(entry.ctimeNs),
+    ctime: entry.ctimeNs === entry.mtimeNs ? mtime : formatTimeNs(entry.ctimeNs),
     uid: entry.uid,
     gid: entry.gid,
     size: entry.size || undefined,
     links: type === 'directory' ? undefined : entry.linkCount,
-    linktarget: target.toString() || undefined,
-    linktarget_raw: isUtf8(target) ? undefined : target.toString('base64'),
+    linktarget: target?.toString(),
+    linktarget_raw: target && !isUtf8(target) ? target.toString('base64') : undefined,
     extended_attributes: xattrs.map(([name, value]) => ({
       name: Buffer.from(name, 'latin1').toString(),
       value: Buffer.from(value).toString('base64'),
     })),
-    content: type === 'file' ? content : null,
-    subtree,
   })
+  return `${json.slice(0, -1)},"content":${type === 'file' ? '[' : 'null'}`
+}
+
+function encodeTail({ entry, subtree }: NewNode): string {
+  const start = entry.type === 'file' ? ']' : subtree ? `,"subtree":"${subtree}"` : ''
   // The number of the file system changes at a reboot, so it is stored only for hard links.
   const deviceId = entry.linkId?.split(' ')[0] ?? 0
-  return `${json.slice(0, -1)},"inode":${entry.inode},"device_id":${deviceId},"device":${entry.device}}`
+  return `${start},"inode":${entry.inode},"device_id":${deviceId},"device":${entry.device}}`
 }
 
 function parseNode(value: unknown): TreeNode {
   const fields = readFields(value, 'node')
   const textOf = (key: string): string => shortText(fields[key] ?? '', key)
+  const integerOf = (key: string): bigint => {
+    const value = fields[key]
+    return BigInt(typeof value === 'number' ? uint53(value, key) : textOf(key))
+  }
   const path = unquote(textOf('name'))
   if (/^\.{0,2}$|\//.test(path) || path.includes('\0')) throw invalid('name', 'is not a file name')
   const type = entryTypes.find((each) => types[each].name === fields['type'])
   if (type === undefined) throw invalid('type', 'is not a type of file')
   const mode = uint32(fields['mode'] ?? 0, 'mode')
-  const inode = BigInt(textOf('inode'))
+  const inode = integerOf('inode')
   const linkCount = uint32(fields['links'] ?? 1, 'links')
-  const rawTarget = Buffer.from(textOf('linktarget_raw'), 'base64').toString('latin1')
+  const [target, rawTarget] = [textOf('linktarget'), textOf('linktarget_raw')]
+  const mtimeNs = parseTimeNs(textOf('mtime'))
   const entry = {
     path,
     type,
     mode: specialBits.reduce((sum, [unix, go]) => sum + (mode & go ? unix : 0), mode & 0o777),
     uid: uint32(fields['uid'] ?? 0, 'uid'),
     gid: uint32(fields['gid'] ?? 0, 'gid'),
-    mtimeNs: parseTimeNs(textOf('mtime')),
-    ctimeNs: parseTimeNs(textOf('ctime')),
-    size: type === 'file' ? count()(fields['size'] ?? 0, 'size') : 0,
-    target: rawTarget || bytesOf(textOf('linktarget')),
-    device: BigInt(textOf('device')),
+    mtimeNs,
+    ctimeNs: fields['ctime'] === fields['mtime'] ? mtimeNs : parseTimeNs(textOf('ctime')),
+    size: type === 'file' ? uint53(fields['size'] ?? 0, 'size') : 0,
+    target: rawTarget
+      ? Buffer.from(rawTarget, 'base64').toString('latin1')
+      : target && bytesOf(target),
+    device: integerOf('device'),
     xattrs: readXattrs(fields['extended_attributes'] ?? [], 'extended_attributes'),
     inode,
     linkCount,
-    linkId: type !== 'directory' && linkCount > 1 ? `${textOf('device_id')} ${inode}` : undefined,
+    linkId:
+      type !== 'directory' && linkCount > 1 ? `${integerOf('device_id')} ${inode}` : undefined,
   }
   const content = type === 'file' ? readIds(fields['content'] ?? [], 'content') : []
   const subtree = type === 'directory' ? readId(fields['subtree'], 'subtree') : undefined
-  return { entry, content, ...defined({ subtree }) }
+  return { entry, content, subtree }
 }
 
 /** Restic stores a name as the inside of a Go string literal. */
@@ -143,6 +169,7 @@ function quote(name: string): string {
 }
 
 function unquote(name: string): string {
+  if (!/[^ -~]|\\/.test(name)) return name
   return bytesOf(name).replace(/\\(x\w{2}|u\w{4}|U\w{8}|.)/g, (_, code: string) => {
     if (code.length === 1) return String.fromCharCode(escapes[code] ?? code.charCodeAt(0))
     const character = String.fromCodePoint(Number(`0x${code.slice(1)}`))

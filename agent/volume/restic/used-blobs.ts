@@ -5,7 +5,7 @@ import type { BlobIndex } from './blob-index.ts'
 import { type BlobType, entryBytesOf } from './pack-header.ts'
 import type { Packs } from './packs.ts'
 import type { Snapshot } from './snapshots.ts'
-import { parseTree } from './tree.ts'
+import { parseTreeParts } from './tree-stream.ts'
 
 const scratchBytes = 1024 * 1024
 const treesPerReadMax = 4096
@@ -36,8 +36,9 @@ export async function flagUsedBlobs(
   for (;;) {
     const rows = Array.from(take.iterate(), ([row]) => row)
     if (rows.length === 0) return isComplete
-    for await (const tree of packs.read(rows)) {
-      for (const { subtree, content } of parseTree(tree)) {
+    for await (const { parts } of packs.read(rows)) {
+      for (const { subtree, content } of parseTreeParts(parts)) {
+        await lock.renew()
         if (subtree !== undefined) use('tree', subtree)
         for (const id of content) use('data', id)
       }

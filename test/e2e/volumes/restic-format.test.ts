@@ -8,9 +8,12 @@ import t, { type Test } from 'tap'
 import { backUpStream } from '../../../agent/volume/restic/backup.ts'
 import { withLock } from '../../../agent/volume/restic/lock.ts'
 import { openRepository } from '../../../agent/volume/restic/repository.ts'
+import { cheapenKeys } from '../../agent/volume/restic/cheap-key.ts'
+import { backUpWhileEditing, editRounds } from '../../agent/volume/restic/edits.ts'
 import {
   describeTree,
   expire,
+  fillLargeDirectory,
   fillTree,
   keepNothing,
   listSnapshots,
@@ -18,6 +21,7 @@ import {
   origin,
   writeAt,
 } from '../../agent/volume/restic/support.ts'
+import { fc } from '../../support/fast-check.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const program = process.env['RESTIC'] ?? 'restic'
@@ -78,12 +82,25 @@ t.test('restic checks, restores, continues and prunes a repository of Skep', asy
   t.same(describe(await site.restore(id)), before)
 })
 
+t.test('restic restores the state of the pause, whatever changed during the passes', async (t) => {
+  const site = openResticSite(t)
+  await site.backUp()
+  cheapenKeys(site.repository, site.access.password)
+  for (const rounds of fc.sample(editRounds, 3)) {
+    const { id, expected } = await backUpWhileEditing(site, `${site.root}/edited`, rounds)
+    site.restic('restore', id, '--target', id)
+    t.same(describeTree(`${site.root}/${id}/data`), expected)
+  }
+  t.match(site.restic('check', '--read-data'), /no errors/)
+})
+
 for (const version of ['1', '2']) {
   t.test(
     `Skep restores, continues and prunes restic's repository version ${version}`,
     async (t) => {
       const site = openResticSite(t)
       const { restic, access, directory } = site
+      fillLargeDirectory(`${directory}/large`)
       restic('init', '--repository-version', version)
       restic('backup', version === '1' ? directory : 'volume')
       t.same(describe(await site.restore()), describe(directory))

@@ -153,7 +153,11 @@ t.test('a stream becomes a snapshot only if it ends without an error', async (t)
   const expected = Buffer.concat(parts)
   t.match(snapshot, { isStream: true, sizeBytes: expected.length })
   const output: Uint8Array[] = []
-  await dump({ access, snapshotId: snapshot.id, write: (bytes) => void output.push(bytes) })
+  await dump({
+    access,
+    snapshotId: snapshot.id,
+    write: (bytes) => void output.push(Buffer.from(bytes)),
+  })
   t.ok(Buffer.concat(output).equals(expected))
   t.ok(fs.readFileSync(`${await restore()}/dump`).equals(expected))
 })

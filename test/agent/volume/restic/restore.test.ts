@@ -47,7 +47,7 @@ t.test('a listing reads no file and no other directory', async (t) => {
     paths: ['größe'],
     write: async (entries) => void sizes.push(...entries.map(({ size }) => size)),
   })
-  t.same(sizes, [0, 0, 2_000_000, 6])
+  t.same(sizes, [0, 0, 6, 2_000_000])
   t.ok(readBytes < 10_000, `${readBytes} bytes were read`)
 })
 
@@ -56,7 +56,12 @@ t.test(
   async (t) => {
     const save = async (...paths: string[]): Promise<string> => {
       const parts: Uint8Array[] = []
-      await dump({ access, snapshotId, paths, write: (bytes) => void parts.push(bytes) })
+      await dump({
+        access,
+        snapshotId,
+        paths,
+        write: (bytes) => void parts.push(Buffer.from(bytes)),
+      })
       return Buffer.concat(parts).toString()
     }
     t.equal(await save('größe/deep/note'), 'wanted')

@@ -1,5 +1,6 @@
 // Provides a volume and a repository in scratch directories.
 
+import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import * as fs from 'node:fs'
 import type { Test } from 'tap'
@@ -166,4 +167,19 @@ export function fillTree(directory: string, random: (count: number) => Uint8Arra
   fs.chmodSync(at('sub/deep'), 0o1777)
   fs.utimesSync(at('sub-x'), new Date(-1500), new Date(-1500))
   fs.chmodSync(directory, 0o750)
+}
+
+/** Creates a directory whose tree has 10 MB, which is too large to be held in memory. */
+export function fillLargeDirectory(directory: string): void {
+  fs.mkdirSync(directory)
+  // JSON needs six bytes for each of these characters.
+  for (let at = 0; at < 420; at++) fs.symlinkSync('\x01'.repeat(4000), `${directory}/${at}`)
+}
+
+/** Runs small-heap.program.ts, which fails if it needs a larger heap than this. */
+export function runInSmallHeap({ root, access }: ReturnType<typeof openSite>, ...words: string[]) {
+  const flags = ['--max-old-space-size=32', '--max-semi-space-size=2', '--no-warnings']
+  const program = `${import.meta.dirname}/small-heap.program.ts`
+  const args = [...flags, program, root, access.password, ...words]
+  return JSON.parse(execFileSync(process.execPath, args, { encoding: 'utf8' }))
 }

@@ -1,0 +1,67 @@
+// Tests that backups stay consistent and locked while their passes run.
+
+import { deepStrictEqual } from 'node:assert'
+import * as fs from 'node:fs'
+import t from 'tap'
+import { backUpStream } from '../../../../agent/volume/restic/backup.ts'
+import { listEntries } from '../../../../agent/volume/restic/restore.ts'
+import { minuteMs } from '../../../../core/base/time.ts'
+import { fc } from '../../../support/fast-check.ts'
+import { waitFor } from '../../../support/wait.ts'
+import { backUpWhileEditing, editRounds } from './edits.ts'
+import { describeTree, openQuickSite, origin } from './support.ts'
+
+t.setTimeout(300_000)
+
+t.test('a snapshot holds the state of its last pause, whatever changed before', async (t) => {
+  const site = openQuickSite(t)
+  const property = fc.asyncProperty(editRounds, editRounds, async (...backups) => {
+    const directory = fs.mkdtempSync(`${site.root}/volume-`)
+    for (const rounds of backups) {
+      const { id, expected } = await backUpWhileEditing(site, directory, rounds)
+      const restored = await site.restore(id)
+      deepStrictEqual(describeTree(restored), expected)
+      const listed: string[] = []
+      const write = async (entries) => void listed.push(...entries.map(({ path }) => path))
+      await listEntries({ access: site.access, snapshotId: id, write })
+      deepStrictEqual(listed, fs.readdirSync(restored, { recursive: true }).sort())
+    }
+  })
+  await t.resolves(fc.assert(property, { numRuns: 8, endOnFailure: true }))
+})
+
+t.test('the locks of all volumes are renewed during a scan of unchanged files', async (t) => {
+  const [site, other] = [openQuickSite(t), openQuickSite(t)]
+  for (let at = 0; at < 1001; at++) fs.writeFileSync(`${site.directory}/${at}`, '')
+  site.time.aheadMs = minuteMs
+  await site.backUp()
+  // The first progress follows the scan of the other volume, and the second follows this scan.
+  let [reports, renewals] = [0, 0]
+  const steadyMs = () => (other.time.aheadMs += reports === 1 ? 6 * minuteMs : 0)
+  const write = (name, bytes) => {
+    if (reports === 1 && name.startsWith('locks/')) renewals++
+    return other.access.store.write(name, bytes)
+  }
+  const access = { ...other.through({ write }), clock: { ...other.access.clock, steadyMs } }
+  await site.backUp({
+    sources: [{ ...other.source, access }, site.source],
+    onProgress: () => reports++,
+  })
+  t.equal(renewals, 2, 'once for the directory, and once among its files')
+})
+
+t.test('the lock is renewed while a command prints nothing', async (t) => {
+  const site = openQuickSite(t)
+  const { clock, store } = site.access
+  const access = { ...site.access, clock: { ...clock, after: (_, act) => clock.after(1, act) } }
+  async function* stream() {
+    const [first] = await store.list('locks')
+    site.time.aheadMs += 6 * minuteMs
+    await waitFor({ what: 'a new lock', timeoutMs: 60_000 }, async () =>
+      (await store.list('locks')).some(({ name }) => name !== first.name),
+    )
+    yield Buffer.from('rows')
+  }
+  await t.resolves(backUpStream({ origin, access, fileName: 'dump', stream: stream() }))
+  t.same(await store.list('locks'), [])
+})
