@@ -47,6 +47,13 @@ interface List {
   readonly form: ListForm
   readonly format: string
   readonly rows: readonly ListRow[]
+  readonly progress?: ListProgress
+}
+
+/** The parts of a long table share this, so that it has one heading and its columns never narrow. */
+export interface ListProgress {
+  hasHeading: boolean
+  readonly widths: number[]
 }
 
 /** Writes rows in the given format. Nothing is written if the template is invalid. */
@@ -58,7 +65,7 @@ export function writeList(output: CliOutput, list: List): void {
  * Formats rows. People read a table, so its cells lose their control characters,
  * and only the template can begin a row or a column. Programs read the other formats.
  */
-export function formatList({ form, format, rows }: List): string {
+export function formatList({ form, format, rows, progress }: List): string {
   const template = withTemplateError(() => compileTemplate(templateText(format)))
   const isTable = isTableFormat(format)
   const lines = (isTable ? rows.map(sanitizeRow) : rows)
@@ -68,7 +75,9 @@ export function formatList({ form, format, rows }: List): string {
   const heading = withTemplateError(() =>
     runTemplate(template, form.headings, { functions: headingFunctions }),
   )
-  return alignColumns(`${heading}\n${lines.join('')}`, listShape)
+  const start = progress?.hasHeading ? '' : `${heading}\n`
+  if (progress) progress.hasHeading = true
+  return alignColumns(start + lines.join(''), listShape, progress?.widths)
 }
 
 function sanitizeRow({ fields, methods = {} }: ListRow): ListRow {

@@ -20,11 +20,14 @@ export const listShape: TableShape = { widthMin: 10, padding: 3 }
 /** The column layout of the `version` command. */
 export const versionShape: TableShape = { widthMin: 20, padding: 1 }
 
-/** Replaces tabs with spaces so that the columns align. Lines are separated by \n. */
-export function alignColumns(text: string, shape: TableShape): string {
+/**
+ * Replaces tabs with spaces so that the columns align. Lines are separated by \n. `widest` holds the
+ * widths of the earlier parts of the table, and is updated.
+ */
+export function alignColumns(text: string, shape: TableShape, widest?: number[]): string {
   const lines = text.split('\n').map((line) => line.split('\t'))
   const output: string[] = []
-  alignBlock({ lines, shape, output, widths: [] }, 0, lines.length)
+  alignBlock({ lines, shape, output, widths: [], widest }, 0, lines.length)
   return output.join('\n')
 }
 
@@ -33,6 +36,7 @@ interface Work {
   readonly shape: TableShape
   readonly output: string[]
   readonly widths: readonly number[]
+  readonly widest: number[] | undefined
 }
 
 function alignBlock(work: Work, from: number, to: number): void {
@@ -47,10 +51,11 @@ function alignBlock(work: Work, from: number, to: number): void {
     }
     writeLines(work, written, at)
     const start = at
-    let width = work.shape.widthMin
+    let width = work.widest?.[column] ?? work.shape.widthMin
     for (; at < to && hasCell(at); at++) {
       width = Math.max(width, displayWidth(work.lines[at]?.[column] ?? '') + work.shape.padding)
     }
+    if (work.widest) work.widest[column] = width
     alignBlock({ ...work, widths: [...work.widths, width] }, start, at)
     written = at
   }

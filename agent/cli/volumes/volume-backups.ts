@@ -12,9 +12,9 @@ import { readJsonLines } from '../json-lines.ts'
 import { writeWarning } from '../messages.ts'
 import {
   type ListForm,
+  type ListProgress,
   type ListRow,
   listFormat,
-  writeFormatted,
   writeList,
 } from '../output/list.ts'
 import { progressWriter } from '../output/progress-lines.ts'
@@ -30,6 +30,7 @@ interface MessageJson {
   readonly Warning?: string
   readonly Data?: string
   readonly File?: FileJson
+  readonly Sorted?: boolean
   readonly Error?: string
 }
 
@@ -72,6 +73,9 @@ const fileForm: ListForm = {
   table: 'table {{.Type}}\t{{.Size}}\t{{.ModifiedAt}}\t{{.Path}}',
 }
 
+/** A backup can have millions of files, so a longer list is printed in parts. */
+const filesPerPart = 2000
+
 /** The flags of `volume restore` that exclude each other. */
 const exclusions = {
   undo: ['from', 'output', 'path', 'target', 'verify'],
@@ -107,10 +111,6 @@ export async function listBackups(context: CommandContext): Promise<undefined> {
 
 async function listFiles(context: CommandContext): Promise<undefined> {
   const { flags, io } = context
-  const files: FileJson[] = []
-  for await (const { File } of follow(context, 'files', { path: flags.all('path') })) {
-    if (File !== undefined) files.push(File)
-  }
   const rowOf = ({ Path, Type, Size, ModifiedAt }: FileJson): ListRow => ({
     fields: {
       // A container chooses the names, and --quiet and templates print their fields unchanged.
@@ -120,9 +120,22 @@ async function listFiles(context: CommandContext): Promise<undefined> {
       ModifiedAt: formatDate(ModifiedAt),
     },
   })
-  const rows = files.sort((a, b) => (a.Path < b.Path ? -1 : 1)).map(rowOf)
-  const format = flags.text('format') || (flags.isOn('quiet') ? '{{.Path}}' : '')
-  writeFormatted(io.stdout, { form: fileForm, format, rows })
+  const chosen = flags.text('format') || (flags.isOn('quiet') ? '{{.Path}}' : '')
+  const format = listFormat(fileForm, { format: chosen, isQuiet: false })
+  const files: FileJson[] = []
+  const progress: ListProgress = { hasHeading: false, widths: [] }
+  const writePart = (): Promise<void> => {
+    const rows = files
+      .splice(0)
+      .sort((a, b) => (a.Path < b.Path ? -1 : 1))
+      .map(rowOf)
+    writeList(io.stdout, { form: fileForm, format, rows, progress })
+    return io.stdout.drained()
+  }
+  for await (const { File, Sorted } of follow(context, 'files', { path: flags.all('path') })) {
+    if (File !== undefined && files.push(File) >= filesPerPart && Sorted) await writePart()
+  }
+  await writePart()
   return undefined
 }
 

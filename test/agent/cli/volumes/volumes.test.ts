@@ -61,3 +61,22 @@ t.test('the default table fits 120 columns, and keeps the problems visible', asy
   for (const format of ['table', 'json'])
     t.match((await list('--format', format)).join(), texts.join(', '))
 })
+
+t.test('a long list of files is one table, which starts before the list has ended', async (t) => {
+  const files = Array.from({ length: 4500 }, (_, at) => ({
+    Path: `${10_000 + at}`,
+    Type: at === 0 ? 'directory' : 'file',
+    Size: 1,
+    ModifiedAt: '2027-01-01T00:00:00Z',
+  }))
+  const list = async (messages: object[]) => {
+    const body = Buffer.from(messages.map((each) => `${JSON.stringify(each)}\n`).join(''))
+    const server = await startApiServer({ 'POST /skep/volumes/data/files': () => ({ body }) })
+    t.teardown(server.close)
+    return (await run(['-H', server.host, 'volume', 'backups', '--files', 'data'])).out
+  }
+  const sorted = files.map((File) => ({ File, Sorted: true }))
+  const fromRelease = await list(files.toReversed().map((File) => ({ File })))
+  t.ok((await list(sorted)) === fromRelease)
+  t.match(await list([...sorted, { Error: 'the connection was lost' }]), /^TYPE.*\n.* 10000\n/)
+})
