@@ -107,6 +107,7 @@ export class TreeWriter {
 
   /** Moves an entry of this or another tree to `path`. Fails with EXDEV between file systems. */
   take(path: string, source: { readonly root: string; readonly path: string }): void {
+    this.#closeFile()
     const sources = new TreeCursor(source.root)
     try {
       renameSync(sources.locate(source.path) ?? refuse(source.path, noParent), this.#locate(path))
@@ -164,13 +165,14 @@ export class TreeWriter {
 
   /** Calls `work` with a path that leads to the entry itself, even if it is a symbolic link. */
   #withInode<T>(path: string, bits: number, work: (inode: Buffer, stats: Stats) => T): T {
-    const fd = openSync(this.#locate(path), O_PATH | constants.O_NOFOLLOW)
+    const held = this.#file?.path === path ? this.#file.fd : undefined
+    const fd = held ?? openSync(this.#locate(path), O_PATH | constants.O_NOFOLLOW)
     try {
       const stats = fstatSync(fd)
       if ((stats.mode & constants.S_IFMT) !== bits) refuse(path, 'it is another type of file')
       return work(Buffer.from(`/proc/self/fd/${fd}`), stats)
     } finally {
-      closeSync(fd)
+      if (held === undefined) closeSync(fd)
     }
   }
 
