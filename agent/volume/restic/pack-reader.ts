@@ -58,7 +58,7 @@ export async function* readBlobs(
             throw await noteDamage(lock, index, blob, 'cannot be read')
           const parts = file
             ? await fetchBlob(lock, file, { ...blob, id })
-            : decode(lock.repository.key, { ...blob, id }, buffer.subarray(start), room)
+            : decode(lock.repository.key, id, blob, buffer.subarray(start), room)
           if (!parts) throw await noteDamage(lock, index, blob, 'does not match its checksum')
           yield { row, parts }
         } finally {
@@ -121,11 +121,12 @@ async function fetchBatch(
 
 function rangesOf(index: BlobIndex, rows: readonly number[]): Range[] {
   const blobs = [...new Set(rows)]
-    .map((row) => ({ row, ...index.positionOf(row) }))
-    .filter((blob) => !isLarge(blob))
+    .map((row) => ({ row, blob: index.positionOf(row) }))
+    .filter(({ blob }) => !isLarge(blob))
   const ranges: Range[] = []
   const latest = new Map<string, Range>()
-  for (const { row, packId, offset, sizeBytes } of blobs.sort((a, b) => a.offset - b.offset)) {
+  for (const { row, blob } of blobs.sort((a, b) => a.blob.offset - b.blob.offset)) {
+    const { packId, offset, sizeBytes } = blob
     let range = latest.get(packId)
     if (!range || offset - range.end > gapBytesMax || offset - range.offset >= rangeBytes) {
       range = { packId, offset, end: offset, rows: [] }
@@ -141,7 +142,8 @@ function rangesOf(index: BlobIndex, rows: readonly number[]): Range[] {
 /** Opens the blob at the start of `bytes`, and returns undefined if it is damaged. */
 function decode(
   key: Key,
-  { id, sizeBytes, plainBytes, isCompressed }: BlobPosition & { readonly id: string },
+  id: string,
+  { sizeBytes, plainBytes, isCompressed }: BlobPosition,
   bytes: Buffer,
   room: Buffer,
 ): [Buffer] | undefined {

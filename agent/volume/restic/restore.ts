@@ -216,7 +216,13 @@ async function readMembers(
           }
         }
       }
-      await work({ item, entry: { ...entryOf(item), size }, linkedPath, copy })
+      const entry = entryOf(item)
+      await work({
+        item,
+        entry: size === entry.size ? entry : { ...entry, size },
+        linkedPath,
+        copy,
+      })
     }
   } finally {
     await blobs.return()

@@ -177,14 +177,22 @@ function unquote(name: string): string {
   })
 }
 
+/** Neighbouring files have often changed in the same second, which is therefore converted only once. */
+let formatted = { ms: Number.NaN, text: '' }
+let parsed: { readonly text: string; readonly ms?: number | undefined } = { text: '' }
+
 function formatTimeNs(ns: bigint): string {
   const fraction = ((ns % nsPerSecond) + nsPerSecond) % nsPerSecond
-  const seconds = formatTime(Number((ns - fraction) / 1_000_000n)).slice(0, 19)
-  return `${seconds}.${String(fraction).padStart(9, '0')}Z`
+  const ms = Number((ns - fraction) / 1_000_000n)
+  if (ms !== formatted.ms) formatted = { ms, text: formatTime(ms).slice(0, 19) }
+  return `${formatted.text}.${String(fraction).padStart(9, '0')}Z`
 }
 
 /** A missing or invalid time becomes 1970, because a time must not make a backup unusable. */
 function parseTimeNs(time: string): bigint {
-  const belowMs = /\.\d{3}(\d{1,6})/.exec(time)?.[1] ?? ''
-  return BigInt(parseTime(time) ?? 0) * 1_000_000n + BigInt(belowMs.padEnd(6, '0'))
+  const [, seconds = '', fraction = '', zone = ''] =
+    /^(.{19})(?:\.(\d{1,9})\d*)?(.*)/.exec(time) ?? []
+  const text = seconds + zone
+  if (text !== parsed.text) parsed = { text, ms: parseTime(text) }
+  return BigInt(parsed.ms ?? 0) * 1_000_000n + BigInt(fraction.padEnd(9, '0'))
 }
