@@ -65,3 +65,11 @@ t.test('the lock is renewed while a command prints nothing', async (t) => {
   await t.resolves(backUpStream({ origin, access, fileName: 'dump', stream: stream() }))
   t.same(await store.list('locks'), [])
 })
+
+t.test('without a pause, a file that disappears after the scan is left out', async (t) => {
+  const site = openQuickSite(t)
+  fs.mkdirSync(`${site.directory}/b`)
+  for (const path of ['a', 'b/c', 'd']) fs.writeFileSync(`${site.directory}/${path}`, path)
+  await site.backUp({ onProgress: () => fs.rmSync(`${site.directory}/a`, { force: true }) })
+  t.same(describeTree(await site.restore()).slice(1), describeTree(site.directory).slice(1))
+})

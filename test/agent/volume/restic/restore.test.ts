@@ -70,3 +70,16 @@ t.test(
       await t.rejects(save('first', path), { code: 'not-found' })
   },
 )
+
+t.test('the trees of one level are read together', async (t) => {
+  const wide = openQuickSite(t)
+  for (let at = 0; at < 200; at++) fs.mkdirSync(`${wide.directory}/${at}/a/b`, { recursive: true })
+  const { id } = await wide.backUp()
+  let requests = 0
+  const read = (name, range) => {
+    if (name.startsWith('data/')) requests++
+    return wide.access.store.read(name, range)
+  }
+  t.same(describeTree(await wide.restore(id, wide.through({ read }))), describeTree(wide.directory))
+  t.equal(requests, 5)
+})
