@@ -30,7 +30,6 @@ interface MessageJson {
   readonly Warning?: string
   readonly Data?: string
   readonly File?: FileJson
-  readonly Sorted?: boolean
   readonly Error?: string
 }
 
@@ -127,13 +126,13 @@ async function listFiles(context: CommandContext): Promise<undefined> {
   const writePart = (): Promise<void> => {
     const rows = files
       .splice(0)
-      .sort((a, b) => (a.Path < b.Path ? -1 : 1))
+
       .map(rowOf)
     writeList(io.stdout, { form: fileForm, format, rows, progress })
     return io.stdout.drained()
   }
-  for await (const { File, Sorted } of follow(context, 'files', { path: flags.all('path') })) {
-    if (File !== undefined && files.push(File) >= filesPerPart && Sorted) await writePart()
+  for await (const { File } of follow(context, 'files', { path: flags.all('path') })) {
+    if (File !== undefined && files.push(File) >= filesPerPart) await writePart()
   }
   await writePart()
   return undefined

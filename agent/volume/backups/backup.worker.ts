@@ -190,7 +190,7 @@ async function writeEntries(entries: readonly TreeEntry[]): Promise<void> {
       Size: size,
       ModifiedAt: formatTime(Number(mtimeNs / 1_000_000n)),
     }
-    return `${JSON.stringify({ File, Sorted: true } satisfies BackupMessage)}\n`
+    return `${JSON.stringify({ File } satisfies BackupMessage)}\n`
   })
   if (lines.length > 0) await writeOutput(Buffer.from(lines.join('')))
 }

@@ -109,8 +109,6 @@ export interface BackupMessage {
   readonly Restored?: Restored
   /** One entry of a backup. */
   readonly File?: FileJson
-  /** True if the entries arrive in the order of their paths. Version 0.3.0 sends them level by level. */
-  readonly Sorted?: boolean
   /** One entry of a list. */
   readonly Backup?: BackupJson
   /** A part of a download, in base64. */
@@ -176,7 +174,6 @@ export const readBackupMessage = struct<BackupMessage>('message', {
       ModifiedAt: shown(wordCharactersMax),
     }),
   ),
-  Sorted: optional(flag),
   Backup: optional(
     struct<BackupJson>('backup', {
       ID: shown(64),

@@ -1,5 +1,5 @@
 // Reads the trees of a snapshot into a scratch. Reading them level by level needs few requests, and
-// leaves the entries of each directory next to each other, so they can then be walked in any order.
+// leaves the entries of each directory next to each other, so they can then be walked depth first.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { isNeeded } from '../../../core/object/volume/selected-paths.ts'
@@ -79,19 +79,6 @@ export class Contents {
       else yield item
       if (item?.directory !== undefined) open.push(this.#itemsOf(item.directory))
     }
-  }
-
-  /** Yields the items below the root in the order of their whole paths: a, a.txt, a/b. */
-  *sortedByPath(directory = 0): Generator<Item> {
-    const waiting: StoredItem[] = []
-    for (const item of this.#itemsOf(directory)) {
-      while (waiting.length > 0 && `${waiting.at(-1)?.path}/` < item.path) {
-        yield* this.sortedByPath(waiting.pop()?.directory)
-      }
-      yield item
-      if (item.directory !== undefined) waiting.push(item)
-    }
-    for (const item of waiting.reverse()) yield* this.sortedByPath(item.directory)
   }
 
   /** Frees the items, and keeps the blobs. */

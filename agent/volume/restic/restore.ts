@@ -143,15 +143,15 @@ export function dump(
   })
 }
 
-/** Passes the entries to `write` in the order of their paths, without reading any file. */
+/** Passes the entries to `write` in the order of a scan, without reading any file. */
 export function listEntries(
   options: ReadOptions & { readonly write: (entries: readonly Entry[]) => Promise<void> },
 ): Promise<void> {
   const paths = options.paths?.map(bytesOf)
   return withSnapshot(options, async ({ contents }) => {
     const entries: Entry[] = []
-    for (const item of contents.sortedByPath()) {
-      if (isSelected(item.path, paths)) entries.push(entryOf(item))
+    for (const item of contents.values()) {
+      if (item.path !== '' && isSelected(item.path, paths)) entries.push(entryOf(item))
       if (entries.length === entriesPerWrite) await options.write(entries.splice(0))
     }
     await options.write(entries)

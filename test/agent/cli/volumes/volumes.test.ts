@@ -75,8 +75,9 @@ t.test('a long list of files is one table, which starts before the list has ende
     t.teardown(server.close)
     return (await run(['-H', server.host, 'volume', 'backups', '--files', 'data'])).out
   }
-  const sorted = files.map((File) => ({ File, Sorted: true }))
-  const fromRelease = await list(files.toReversed().map((File) => ({ File })))
-  t.ok((await list(sorted)) === fromRelease)
-  t.match(await list([...sorted, { Error: 'the connection was lost' }]), /^TYPE.*\n.* 10000\n/)
+  const messages = files.map((File) => ({ File }))
+  const [heading, ...rows] = (await list(messages)).trimEnd().split('\n')
+  const column = heading.indexOf('PATH')
+  t.ok(rows.map((row) => row.slice(column)).join() === files.map(({ Path }) => Path).join())
+  t.match(await list([...messages, { Error: 'the connection was lost' }]), /^TYPE.*\n.* 10000\n/)
 })

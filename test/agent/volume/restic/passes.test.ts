@@ -3,6 +3,7 @@
 import { deepStrictEqual } from 'node:assert'
 import * as fs from 'node:fs'
 import t from 'tap'
+import { comparePaths } from '../../../../agent/volume/files/tree-entry.ts'
 import { backUpStream } from '../../../../agent/volume/restic/backup.ts'
 import { listEntries } from '../../../../agent/volume/restic/restore.ts'
 import { minuteMs } from '../../../../core/base/time.ts'
@@ -24,7 +25,7 @@ t.test('a snapshot holds the state of its last pause, whatever changed before', 
       const listed: string[] = []
       const write = async (entries) => void listed.push(...entries.map(({ path }) => path))
       await listEntries({ access: site.access, snapshotId: id, write })
-      deepStrictEqual(listed, fs.readdirSync(restored, { recursive: true }).sort())
+      deepStrictEqual(listed, fs.readdirSync(restored, { recursive: true }).sort(comparePaths))
     }
   })
   await t.resolves(fc.assert(property, { numRuns: 8, endOnFailure: true }))
