@@ -10,7 +10,6 @@ import {
   runInSmallHeap,
 } from '../../agent/volume/restic/support.ts'
 
-t.setTimeout(3_600_000)
 const count = Number(process.env['ENTRIES'] ?? 1_000_000)
 
 t.test('Skep and restic restore the huge directory that the other has stored', async (t) => {
