@@ -73,8 +73,13 @@ async function backUpSources(options: BackupOptions, scratch: Scratch): Promise<
   const sources: Source[] = []
   const tagger = new BlockTagger(makeTagKey(), blockBytesMin, chunkBytesMax / blockBytesMin)
   try {
-    for (const { access, directory, name, ...author } of options.sources) {
-      const lock = new JointLock(await openOrCreateRepository(access), locks)
+    // Opening a key takes 32 MB, so all keys are opened before the job holds anything else.
+    const opened = []
+    for (const { access, ...source } of options.sources) {
+      opened.push({ ...source, repository: await openOrCreateRepository(access) })
+    }
+    for (const { repository, directory, name, ...author } of opened) {
+      const lock = new JointLock(repository, locks)
       await lock.acquire()
       const { snapshots } = await readListing(lock.repository)
       const packs = await Packs.open(lock)

@@ -16,6 +16,7 @@ import {
   randomBytes,
   scryptSync,
 } from 'node:crypto'
+import { libc } from '../../../net/native/ffi.ts'
 import { isEqual } from '../../../net/secure/crypto.ts'
 import { count, oneOf, refine, struct, text } from '../../../net/wire/check.ts'
 
@@ -112,7 +113,7 @@ export function createKey(password: string, created: string): { key: Key; file: 
   const [key, salt] = [randomBytes(64), randomBytes(64)]
   const part = (from: number, to: number): string => key.toString('base64', from, to)
   const master = JSON.stringify({ mac: { k: part(32, 48), r: part(48, 64) }, encrypt: part(0, 32) })
-  const userKey = scryptSync(password, salt, 64, { ...scryptCost, maxmem: scryptBytesMax })
+  const userKey = deriveKey(password, salt, scryptCost)
   const data = encrypt(userKey, Buffer.from(master)).toString('base64')
   const file = { created, kdf: 'scrypt', ...scryptCost, salt: salt.toString('base64'), data }
   return { key, file: Buffer.from(JSON.stringify(file)) }
@@ -120,11 +121,21 @@ export function createKey(password: string, created: string): { key: Key; file: 
 
 /** Returns the master key, or undefined if the key file has another password. */
 export function openKey(file: ReturnType<typeof readKeyFile>, password: string): Key | undefined {
-  const { N, r, p, salt, data } = file
-  const plain = decrypt(scryptSync(password, salt, 64, { N, r, p, maxmem: scryptBytesMax }), data)
+  const plain = decrypt(deriveKey(password, file.salt, file), file.data)
   if (plain === undefined) return undefined
   const master = readMasterKey(JSON.parse(plain.toString()))
   return Buffer.concat([master.encrypt, master.mac.k, master.mac.r], 64)
+}
+
+/**
+ * Malloc keeps the memory that the previous thread has freed, and scrypt would add its own on top. It
+ * would also keep scrypt's memory if that is less than 32 MB, as with restic's keys on slow machines.
+ */
+function deriveKey(password: string, salt: Buffer, { N, r, p }: typeof scryptCost): Key {
+  libc().malloc_trim(0n)
+  const key = scryptSync(password, salt, 64, { N, r, p, maxmem: scryptBytesMax })
+  libc().malloc_trim(0n)
+  return key
 }
 
 function startKeyStream(key: Key, iv: Uint8Array): Cipheriv {
