@@ -40,6 +40,8 @@ const attributeFlags = { size: 1, owner: 2, mode: 4, times: 8, extended: 0x80000
 const blockBytes = 32 * 1024
 /** The number of blocks in flight, which fills the 2 MiB window of OpenSSH. */
 const blocksMax = 64
+/** Packs are in 256 directories, and listing one takes four round trips. */
+const listingsMax = 16
 
 export class SftpStore implements Store {
   wasConnected = false
@@ -114,7 +116,7 @@ export class SftpStore implements Store {
     const files: ListedFile[] = []
     const directories = [directory]
     let entryCount = 0
-    for (const prefix of directories) {
+    const listOne = async (prefix: string): Promise<void> => {
       const path = prefix === '' ? this.#root : pathBelow(this.#root, prefix)
       await this.#withHandle(path, 'opendir', [encodeString(path)], async (handle) => {
         for (;;) {
@@ -134,6 +136,8 @@ export class SftpStore implements Store {
         }
       }).catch(ignoreAbsent)
     }
+    while (directories.length > 0)
+      await Promise.all(directories.splice(0, listingsMax).map(listOne))
     return await withoutTemporaryFiles(files, (name) => this.remove(name))
   }
 
