@@ -19,7 +19,12 @@ export function s3Error(status: number, code: string, more = ''): Reply {
   return { status, body: `<Error><Code>${code}</Code><Message>No.</Message>${more}</Error>` }
 }
 
-export async function startS3Server({ host = '127.0.0.1', port = 0, region = 'us-east-1' } = {}) {
+export async function startS3Server({
+  host = '127.0.0.1',
+  port = 0,
+  region = 'us-east-1',
+  pageKeys = 3,
+} = {}) {
   const objects = new Map<string, Buffer>()
   const state = {
     objects,
@@ -33,7 +38,7 @@ export async function startS3Server({ host = '127.0.0.1', port = 0, region = 'us
     const reply =
       authenticate(request, body, region) ??
       state.intercept(request) ??
-      answer(request, body, { objects, region })
+      answer(request, body, { objects, region, pageKeys })
     if (reply === 'reset') return void request.socket.destroy()
     const length = Buffer.byteLength(reply.body ?? '')
     response.writeHead(reply.status, { 'content-length': length, ...reply.headers }).end(reply.body)
@@ -44,6 +49,7 @@ export async function startS3Server({ host = '127.0.0.1', port = 0, region = 'us
 }
 
 const writtenAt = new Map<string, string>()
+const loadedAt = new Date().toISOString()
 const hash = (data: string | Buffer) => createHash('sha256').update(data).digest('hex')
 const encode = (text: string) =>
   [...Buffer.from(text)]
@@ -91,7 +97,7 @@ function authenticate(request: IncomingMessage, body: Buffer, region: string): R
 function answer(
   { method, url: target, headers }: IncomingMessage,
   body: Buffer,
-  { objects, region }: { objects: Map<string, Buffer>; region: string },
+  { objects, region, pageKeys }: { pageKeys: number; objects: Map<string, Buffer>; region: string },
 ): Reply {
   const url = new URL(`http://s3${target}`)
   const [, bucket, ...parts] = decodeURIComponent(url.pathname).split('/')
@@ -100,7 +106,7 @@ function answer(
   if (url.searchParams.has('location')) {
     return { status: 200, body: `<LocationConstraint>${region}</LocationConstraint>` }
   }
-  if (key === '') return { status: 200, body: list(objects, url.searchParams) }
+  if (key === '') return { status: 200, body: list(objects, url.searchParams, pageKeys) }
   if (method === 'DELETE') {
     objects.delete(key)
     return { status: 204 }
@@ -125,19 +131,19 @@ function answer(
   return { status: 206, body: part, headers: common }
 }
 
-/** The pages are short, so that every test reads more than one. */
-function list(objects: Map<string, Buffer>, query: URLSearchParams): string {
+/** The pages are short by default, so that every test reads more than one. */
+function list(objects: Map<string, Buffer>, query: URLSearchParams, pageKeys: number): string {
   const after = Buffer.from(query.get('continuation-token') ?? '', 'base64').toString()
   const keys = [...objects.keys()].filter(
     (key) => key.startsWith(query.get('prefix') ?? '') && key > after,
   )
-  const page = keys.sort().slice(0, 3)
+  const page = keys.sort().slice(0, pageKeys)
   const entries = page.map(
     (key) =>
-      `<Contents><Key>${key.replaceAll('&', '&amp;').replaceAll("'", '&#39;')}</Key><Size>${objects.get(key)?.length}</Size><LastModified>${writtenAt.get(key) ?? new Date().toISOString()}</LastModified></Contents>`,
+      `<Contents><Key>${key.replaceAll('&', '&amp;').replaceAll("'", '&#39;')}</Key><Size>${objects.get(key)?.length}</Size><LastModified>${writtenAt.get(key) ?? loadedAt}</LastModified></Contents>`,
   )
   const token = Buffer.from(page.at(-1) ?? '').toString('base64')
-  return `<ListBucketResult><IsTruncated>${keys.length > 3}</IsTruncated><NextContinuationToken>${token}</NextContinuationToken>${entries.join('')}</ListBucketResult>`
+  return `<ListBucketResult><IsTruncated>${keys.length > pageKeys}</IsTruncated><NextContinuationToken>${token}</NextContinuationToken>${entries.join('')}</ListBucketResult>`
 }
 
 function joinChunks(body: Buffer): Buffer {
