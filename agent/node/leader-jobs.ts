@@ -87,7 +87,15 @@ export function createLeaderJobs(options: NodeOptions, parts: LeaderJobParts): L
     open: async (scope) => {
       const { StateBackups } = await import('../volume/cluster/state-backups.ts')
       const makeFile = (key: Uint8Array): Uint8Array => makeBackup(parts.copyState(), key)
-      return new StateBackups({ ...common, ...scope, isScheduled, makeFile, directories })
+      const cacheDirectory = `${options.stateDirectory}/worker/backup-cache`
+      return new StateBackups({
+        ...common,
+        ...scope,
+        isScheduled,
+        makeFile,
+        directories,
+        cacheDirectory,
+      })
     },
   })
   add<ImageChecks>({

@@ -244,6 +244,7 @@ export class NodeStorage {
         this.#copies.ifOpen((copies) => copies.assign(this.#orders.groups, this.#from, changed)),
       stagingPath: this.#stagingPath,
       spool: join(stateDirectory, 'worker', 'volume-spool'),
+      cacheDirectory: join(stateDirectory, 'worker', 'backup-cache'),
       access,
       reports,
       directories,

@@ -514,6 +514,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['agent/containers/images/spool.ts', 'agent/containers/images/unpack.worker.ts'],
       // A partial layer is verified against its digest before it is used.
       'agent/containers/images/partial-layer.ts',
+      // A cached file is verified against its hash before it is used.
+      'agent/volume/restic/file-cache.ts',
       // The initial files of a volume are synced before the volume is marked as populated.
       'agent/containers/runtime/volume-fill.ts',
       // A directory is moved into a volume relative to an open directory, which is then synced.

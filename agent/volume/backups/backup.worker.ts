@@ -15,6 +15,7 @@ import { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { TreeEntry } from '../files/tree-entry.ts'
 import { type Job, serveJob } from '../job-thread.ts'
 import { backUp, backUpStream } from '../restic/backup.ts'
+import { type CacheOptions, openCache } from '../restic/file-cache.ts'
 import { forget, type Removal } from '../restic/forget.ts'
 import { Lock } from '../restic/lock.ts'
 import { findRepository, type RepositoryAccess } from '../restic/repository.ts'
@@ -30,7 +31,12 @@ import { commandOutput } from './task-containers.ts'
 export type JobStep =
   | { readonly type: 'list' }
   | { readonly type: 'unlock' }
-  | { readonly type: 'expire'; readonly keep: Retention; readonly isConfirmed: boolean }
+  | {
+      readonly type: 'expire'
+      readonly keep: Retention
+      readonly isConfirmed: boolean
+      readonly mayPostpone: boolean
+    }
   | { readonly type: 'forget'; readonly removals: readonly Removal[] }
   | { readonly type: 'files'; readonly directories: readonly string[]; readonly spool: string }
   | { readonly type: 'state'; readonly bytes: Uint8Array }
@@ -59,6 +65,7 @@ export interface JobInput {
   /** Whether the job's stream leads to the node that has the target's directory. */
   readonly isRemote: boolean
   readonly nodeId: string
+  readonly cacheDirectory?: string
   readonly subjects: readonly Subject[]
   /** The repositories that the target is known to have had. A new one needs any of them to exist. */
   readonly known?: readonly string[]
@@ -79,8 +86,14 @@ export interface JobResult {
 
 type Source = Subject & Pick<JobInput, 'isShrinkAccepted'> & { readonly access: RepositoryAccess }
 
+const cacheJobs: Partial<Record<JobStep['type'], CacheOptions['job']>> = {
+  files: 'backup',
+  expire: 'prune',
+  forget: 'prune',
+}
+
 serveJob(async (input: JobInput, job): Promise<JobResult> => {
-  const { step, target, isRemote, nodeId, isShrinkAccepted } = input
+  const { step, target, isRemote, nodeId, isShrinkAccepted, cacheDirectory: root } = input
   const stream = isRemote ? job.stream : undefined
   const place = { location: target.location, stream, onSlow: job.noteSlow }
   const common = { password: target.password, nodeId, hostname: hostname(), clock }
@@ -90,7 +103,16 @@ serveJob(async (input: JobInput, job): Promise<JobResult> => {
     for (const subject of input.subjects) {
       const store = openStore(target, await locateRepository(place, subject.repository), place)
       const warn = (message: string): void => void warnings.push({ name: subject.name, message })
-      const source = { ...subject, isShrinkAccepted, access: { ...common, store, warn } }
+      const cache =
+        root === undefined
+          ? undefined
+          : openCache({
+              store,
+              root,
+              repository: subject.repository,
+              job: cacheJobs[step.type] ?? 'other',
+            })
+      const source = { ...subject, isShrinkAccepted, access: { ...common, store, cache, warn } }
       sources.push(source)
       await checkPresent(source, input, place)
     }
@@ -111,6 +133,7 @@ serveJob(async (input: JobInput, job): Promise<JobResult> => {
     for (const [at, source] of sources.entries()) results.push(await runStep(step, source, at, job))
     return { results, warnings }
   } finally {
+    for (const { access } of sources) access.cache?.close()
     await Promise.allSettled(sources.map(({ access }) => access.store.close()))
   }
 })
@@ -140,6 +163,7 @@ async function runStep(
       return forget({
         access,
         select: (all, hasDamage) => (hasDamage ? [] : expiredOf(all, policy)),
+        mayPostpone: step.mayPostpone,
       })
     }
     case 'forget':
@@ -200,6 +224,7 @@ async function checkPresent(source: Source, input: JobInput, place: Place): Prom
   const { name, isExpected, access } = source
   const { target, known = [] } = input
   if ((!isExpected && known.length === 0) || (await hasKeys(access.store))) return
+  access.cache?.clear()
   for (const other of isExpected ? [] : known) {
     if (await hasRepository(place, await locateRepository(place, other))) return
   }

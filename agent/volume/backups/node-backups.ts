@@ -18,6 +18,7 @@ import { removeAll } from '../../base/large-directories.ts'
 import { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { ReportSender } from '../report-sender.ts'
+import { pathBelow } from '../stores/store-files.ts'
 import { KnownRepositories } from './known-repositories.ts'
 import { type BackupClient, type BackupRequest, isRestore, type SendMessage } from './messages.ts'
 import {
@@ -34,7 +35,7 @@ import { removeTestContainer } from './test-container.ts'
 export interface NodeBackupsOptions
   extends Pick<
     OperationParts,
-    'ownId' | 'clusterId' | 'access' | 'directories' | 'clock' | 'updateCopies'
+    'ownId' | 'clusterId' | 'access' | 'directories' | 'clock' | 'updateCopies' | 'cacheDirectory'
   > {
   readonly schedulePath: string
   readonly repositoriesPath: string
@@ -93,6 +94,7 @@ export class NodeBackups {
       staging,
       client,
       spool,
+      cacheDirectory: options.cacheDirectory,
       testName,
       clock,
       updateCopies: options.updateCopies,
@@ -102,6 +104,7 @@ export class NodeBackups {
   }
 
   assign(groups: readonly GroupOrder[], { isRestored }: { readonly isRestored: boolean }): void {
+    this.#deleteCaches(groups).catch(() => undefined)
     this.#groups = groups
     this.#areOrdersRestored = isRestored
     this.#schedule.setOrders(groups)
@@ -128,6 +131,18 @@ export class NodeBackups {
     this.#closing.abort(new CodedError('unavailable', 'the agent is stopping'))
     this.#cancelCheck?.()
     await this.#turns.run(() => this.#parts.client.close(), new AbortController().signal)
+  }
+
+  /** Deletes the caches of the repositories that the next orders no longer name. */
+  async #deleteCaches(next: readonly GroupOrder[]): Promise<void> {
+    const namesOf = (groups: readonly GroupOrder[]): string[] =>
+      groups
+        .flatMap((order) => (order.type === 'primary' ? order.backups : []))
+        .map(({ repository }) => repository)
+    const kept = new Set(namesOf(next))
+    for (const name of namesOf(this.#groups).filter((each) => !kept.has(each))) {
+      await removeAll(pathBelow(this.#options.cacheDirectory, name))
+    }
   }
 
   /** A released agent has recorded that its backups succeeded, but not where it stored them. */

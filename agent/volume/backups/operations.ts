@@ -64,6 +64,7 @@ export interface OperationParts extends RestoreParts {
   readonly client: DockerClient
   /** The directory that holds the changes of a pause until they are uploaded. */
   readonly spool: string
+  readonly cacheDirectory: string
   readonly testName: string
 }
 
@@ -134,7 +135,7 @@ class Operation {
     subjects: readonly Subject[],
     { send, signal, isConfirmed }: OperationClient,
   ) {
-    const { ownId: nodeId, directories } = parts
+    const { ownId: nodeId, directories, cacheDirectory } = parts
     const { type, isShrinkAccepted, isRepositoryNew } = request
     const backups = repositoryOrders(request)
     const first = present(backups[0], 'the volume of a request')
@@ -151,7 +152,7 @@ class Operation {
     this.#names = backups.map(({ name }) => name)
     this.#target = target
     this.#repositories = new Repositories({
-      input: { target, nodeId, subjects, known, isShrinkAccepted },
+      input: { target, nodeId, subjects, known, isShrinkAccepted, cacheDirectory },
       source: first,
       connect: (limit) => directories.connect(target, first.targetNodeId, limit),
       onSlow: () => this.#noteSlowTarget(),

@@ -82,17 +82,24 @@ export class Repositories {
     retention: { readonly keep: Retention; readonly isConfirmed: () => boolean } | undefined,
   ): Promise<StoredBackups> {
     const { send, signal } = this.#options
-    const expire = async (): Promise<readonly StepResult[]> =>
+    const expire = async (mayPostpone: boolean): Promise<readonly StepResult[]> =>
       retention === undefined
         ? []
-        : this.run({ type: 'expire', keep: retention.keep, isConfirmed: retention.isConfirmed() })
+        : this.run({
+            type: 'expire',
+            keep: retention.keep,
+            isConfirmed: retention.isConfirmed(),
+            mayPostpone,
+          })
     const stored = await this.#inTurn(store).catch(async (error: unknown) => {
       if (retention === undefined || !hasCode(error, 'disk-full')) throw error
       // This also removes the data of the failed attempt, which would keep the target full.
-      await expire().catch(() => Promise.reject(error))
+      await expire(false).catch(() => Promise.reject(error))
       return await store()
     })
-    const [expired] = await Promise.allSettled([this.#inTurn(expire)])
+    // Pruning completes the repair of any damage that the backup has warned about.
+    const mayPostpone = this.#warnings.size === 0
+    const [expired] = await Promise.allSettled([this.#inTurn(() => expire(mayPostpone))])
     signal.throwIfAborted()
     const isDeletionForbidden =
       expired.status === 'fulfilled' && expired.value.some((each) => each.isDeletionForbidden)

@@ -42,6 +42,7 @@ export interface StateBackupsOptions {
   readonly isScheduled: () => boolean
   readonly makeFile: (key: Uint8Array) => Uint8Array
   readonly directories: () => Promise<BackupDirectories>
+  readonly cacheDirectory: string
   readonly clock: Clock
   readonly log: Log
   readonly signal: AbortSignal
@@ -202,7 +203,7 @@ export class StateBackups {
     json: StateBackupJson,
     work: (repositories: Repositories) => Promise<T>,
   ): Promise<T> {
-    const { nodeId, directories, clock } = this.#options
+    const { nodeId, directories, cacheDirectory, clock } = this.#options
     const target = targetOf(view, backup.targetName)
     const targetNodeId = directoryNodeOf(view, target)
     // A released leader records no location, but a change of the target resets `succeededAtMs`.
@@ -225,7 +226,7 @@ export class StateBackups {
     return await withDeadline({ clock, timeoutMs, reason }, (deadline) => {
       const signal = AbortSignal.any([this.#options.signal, deadline])
       const repositories = new Repositories({
-        input: { target, nodeId, subjects: [subject], isShrinkAccepted },
+        input: { target, nodeId, subjects: [subject], isShrinkAccepted, cacheDirectory },
         source: { secretId: view.named('secret', backup.targetName)?.id, targetNodeId },
         connect: async (limit) => (await directories()).connect(target, targetNodeId, limit),
         send: async ({ Message, Warning }) => {

@@ -14,7 +14,13 @@ import {
 } from './pack-header.ts'
 import { type Pack, PackTable } from './pack-table.ts'
 import { readAhead } from './read-ahead.ts'
-import { damaged, listFiles, type Repository, readPlainFile } from './repository.ts'
+import {
+  damaged,
+  listCachedFiles,
+  listFiles,
+  type Repository,
+  readPlainFile,
+} from './repository.ts'
 
 export interface BlobPosition {
   readonly type: BlobType
@@ -44,13 +50,15 @@ export class BlobIndex {
   static async load(lock: Lock): Promise<BlobIndex> {
     const { repository } = lock
     const index = lock.own(new BlobIndex())
-    const files = await listFiles(repository.store, 'index')
+    const files = [...(await listCachedFiles(repository, 'index')).values()]
     await index.#listPacks(
       repository,
       files.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0),
     )
-    const contents = readAhead(files, ({ name }) =>
-      readPlainFile(repository, name).catch(ignoreDamage),
+    const contents = readAhead(files, (file) =>
+      readPlainFile(repository, file.name, repository.cache?.read('index', file)).catch(
+        ignoreDamage,
+      ),
     )
     for await (const [{ name }, plain] of contents) {
       await lock.renew()
@@ -141,7 +149,7 @@ export class BlobIndex {
     this.#blobs.set(row, columns.plain, blob.uncompressed_length ?? 0)
   }
 
-  async #listPacks({ store }: Repository, indexBytes: number): Promise<void> {
+  async #listPacks({ store, cache }: Repository, indexBytes: number): Promise<void> {
     const count = indexBytes > smallIndexBytesMax ? packDirectoryCount : 1
     const parts = Array.from({ length: count }, (_, at) => ({
       prefix: count === 1 ? undefined : at.toString(16).padStart(2, '0'),
@@ -150,9 +158,10 @@ export class BlobIndex {
     for await (const [, files] of readAhead(parts, ({ prefix }) =>
       listFiles(store, 'data', prefix),
     )) {
-      for (const { id, sizeBytes } of files) this.packs.add(id, sizeBytes)
+      for (const { id, sizeBytes, modifiedMs } of files) this.packs.add(id, sizeBytes, modifiedMs)
     }
     for (const { id } of await listFiles(store, 'damaged')) this.packs.mark(id, 'isDamaged')
+    cache?.retain('data', (id) => this.packs.findIntactFile(id))
   }
 
   /** Reports whether the file is valid. */

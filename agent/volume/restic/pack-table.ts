@@ -2,8 +2,10 @@
 // 100,000 packs, so the table is in a scratch.
 
 import { present } from '../../../core/base/assert.ts'
+import type { StoredFile } from '../contracts.ts'
 import { Scratch } from '../files/scratch.ts'
 import type { IndexedPack } from './index-file.ts'
+import { fileName } from './repository.ts'
 
 export interface Pack {
   readonly number: number
@@ -11,6 +13,7 @@ export interface Pack {
   readonly id: string
   /** The size in the store's listing, or zero if the pack was not in that listing. */
   readonly storedBytes: number
+  readonly modifiedMs: number
   /** The pack is missing, truncated or marked as damaged. */
   readonly isDamaged: boolean
   /** A backup has searched the other packs for damage since this pack was damaged. */
@@ -19,7 +22,13 @@ export interface Pack {
   readonly isObsolete: boolean
 }
 
-type Row = [number: number, id: string | null, storedBytes: number, flags: number]
+type Row = [
+  number: number,
+  id: string | null,
+  storedBytes: number,
+  modifiedMs: number,
+  flags: number,
+]
 
 const flagBits = { isDamaged: 1, isChecked: 2, isObsolete: 4 } as const
 const filters = {
@@ -29,7 +38,7 @@ const filters = {
   obsolete: `flags & ${flagBits.isObsolete}`,
 } as const
 const schema = `
-  CREATE TABLE packs (number INTEGER PRIMARY KEY AUTOINCREMENT, id UNIQUE, storedBytes, flags);
+  CREATE TABLE packs (number INTEGER PRIMARY KEY AUTOINCREMENT, id UNIQUE, storedBytes, modifiedMs, flags);
   CREATE TABLE listings (file, pack INTEGER);
   CREATE INDEX listingsByFile ON listings (file);
   CREATE INDEX listingsByPack ON listings (pack);
@@ -39,7 +48,7 @@ const recentPacksMax = 2048
 
 export class PackTable {
   readonly #scratch = new Scratch(schema, scratchBytes)
-  readonly #insert = this.#scratch.prepare('INSERT INTO packs VALUES (NULL, ?, ?, 0)')
+  readonly #insert = this.#scratch.prepare('INSERT INTO packs VALUES (NULL, ?, ?, ?, 0)')
   readonly #setId = this.#scratch.prepare('UPDATE packs SET id = ? WHERE number = ?')
   readonly #setFlag = this.#scratch.prepare('UPDATE packs SET flags = flags | ? WHERE id = ?')
   readonly #delete = this.#scratch.prepare('DELETE FROM packs WHERE id = ?')
@@ -53,13 +62,15 @@ export class PackTable {
   readonly #recent = new Map<number, Pack>()
 
   /** Returns the number of the pack, which is added unless it is known. */
-  add(id: string, storedBytes: number): number {
-    return this.find(id)?.number ?? Number(this.#insert.run(id, storedBytes).lastInsertRowid)
+  add(id: string, storedBytes: number, modifiedMs = 0): number {
+    return (
+      this.find(id)?.number ?? Number(this.#insert.run(id, storedBytes, modifiedMs).lastInsertRowid)
+    )
   }
 
   /** Returns the number for a pack whose ID is not known yet. */
   start(): number {
-    return Number(this.#insert.run(null, 0).lastInsertRowid)
+    return Number(this.#insert.run(null, 0, 0).lastInsertRowid)
   }
 
   finish(number: number, id: string): void {
@@ -79,6 +90,13 @@ export class PackTable {
   find(id: string): Pack | undefined {
     const row = this.#byId.get(id)
     return row && packOf(row)
+  }
+
+  /** Returns the pack as the store has listed it, unless the pack is new or damaged. */
+  findIntactFile(id: string): StoredFile | undefined {
+    const pack = this.find(id)
+    if (pack === undefined || pack.isDamaged || pack.storedBytes === 0) return undefined
+    return { name: fileName('data', id), sizeBytes: pack.storedBytes, modifiedMs: pack.modifiedMs }
   }
 
   /** Ignores an unknown pack. */
@@ -133,11 +151,12 @@ export class PackTable {
   }
 }
 
-function packOf([number, id, storedBytes, flags]: Row): Pack {
+function packOf([number, id, storedBytes, modifiedMs, flags]: Row): Pack {
   return {
     number,
     id: id ?? '',
     storedBytes,
+    modifiedMs,
     isDamaged: (flags & flagBits.isDamaged) !== 0,
     isChecked: (flags & flagBits.isChecked) !== 0,
     isObsolete: (flags & flagBits.isObsolete) !== 0,

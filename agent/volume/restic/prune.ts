@@ -8,7 +8,14 @@ import { type IndexedPack, parseIndexFile } from './index-file.ts'
 import type { IndexedBlob } from './pack-header.ts'
 import type { Pack } from './pack-table.ts'
 import type { Packs } from './packs.ts'
-import { damaged, fileName, listFiles, readPlainFile, repairAdvice } from './repository.ts'
+import {
+  damaged,
+  fileName,
+  listCachedFiles,
+  listFiles,
+  readPlainFile,
+  repairAdvice,
+} from './repository.ts'
 import type { Snapshot } from './snapshots.ts'
 import { flagUsedBlobs, PackUsage } from './used-blobs.ts'
 
@@ -17,8 +24,11 @@ const usedShareMin = 0.6
 /** Each step of rewriting needs free space, so the steps start with one pack and grow to this size. */
 const packsPerStepMax = 32
 
-/** Deletes before it rewrites, so that it also frees space in a store that is full. */
-export async function prune(packs: Packs, snapshots: readonly Snapshot[]): Promise<void> {
+/**
+ * Deletes before it rewrites, so that it also frees space in a store that is full. Reports whether the
+ * data of all snapshots is present.
+ */
+export async function prune(packs: Packs, snapshots: readonly Snapshot[]): Promise<boolean> {
   const { index, lock } = packs
   const isComplete = await flagUsedBlobs(packs, snapshots)
   const isIntact = (await checkDoubtful(packs)) && isComplete
@@ -51,6 +61,7 @@ export async function prune(packs: Packs, snapshots: readonly Snapshot[]): Promi
       if (!index.packs.find(id)?.isDamaged) await remove(packs, name)
     }
   }
+  return isIntact
 }
 
 /** Reports whether the blobs in damaged packs, and those that will lose a duplicate, are intact. */
@@ -124,13 +135,22 @@ async function* remainingPacks(
   { index, lock }: Packs,
   names: readonly string[],
 ): AsyncGenerator<IndexedPack, void> {
+  if (names.length === 0) return
+  const { repository } = lock
+  const files = await listCachedFiles(repository, 'index')
   // An interrupted prune leaves packs that several index files list.
   const seen = new Scratch('CREATE TABLE seen (listing PRIMARY KEY) WITHOUT ROWID')
   const addNew = seen.prepare<[1]>('INSERT OR IGNORE INTO seen VALUES (?) RETURNING 1')
   const parts: (readonly IndexedBlob[])[] = []
   try {
     for (const name of names) {
-      for await (const part of parseIndexFile(name, await readPlainFile(lock.repository, name))) {
+      const file = files.get(name.slice(-64))
+      const plain = await readPlainFile(
+        repository,
+        name,
+        file && repository.cache?.read('index', file),
+      )
+      for await (const part of parseIndexFile(name, plain)) {
         if (index.packs.find(part.id)?.isObsolete) continue
         parts.push(part.blobs)
         if (!part.isLast) continue

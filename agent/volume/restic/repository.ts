@@ -20,10 +20,12 @@ import { count, field, invalid, type Reader } from '../../../net/wire/check.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Store, StoredFile } from '../contracts.ts'
 import { createPolynomial } from './chunks.ts'
+import type { FileCache } from './file-cache.ts'
 import { createKey, decrypt, encrypt, idOf, type Key, openKey, readKeyFile } from './keys.ts'
 
 export interface RepositoryAccess {
   readonly store: Store
+  readonly cache?: FileCache | undefined
   readonly password: string
   /** Identifies this node's locks. A node must run only one job at a time in a repository. */
   readonly nodeId: string
@@ -59,7 +61,7 @@ export async function openRepository(access: RepositoryAccess): Promise<Reposito
 /** Returns undefined if the store holds no repository. */
 export async function findRepository(access: RepositoryAccess): Promise<Repository | undefined> {
   const config = await readConfig(access.store)
-  if (config === undefined) return undefined
+  if (config === undefined) return void access.cache?.clear()
   for (const { name } of (await listFiles(access.store, 'keys')).slice(0, keysMax)) {
     const file = await access.store.read(name)
     const key = parsing(name, () => openKey(readKeyFile(parseJson(file)), access.password))
@@ -114,6 +116,16 @@ export async function listFiles(
     .filter(({ id, name }) => idPattern.test(id) && name === fileName(directory, id))
 }
 
+/** Lists the files by their IDs, and deletes the cached files that are gone. */
+export async function listCachedFiles(
+  { store, cache }: Repository,
+  directory: 'index' | 'snapshots',
+): Promise<Map<string, StoredFile>> {
+  const files = new Map((await listFiles(store, directory)).map((file) => [file.id, file]))
+  cache?.retain(directory, (id) => files.get(id))
+  return files
+}
+
 export function fileName(directory: Directory, id: string): string {
   return directory === 'data' ? `data/${id.slice(0, 2)}/${id}` : `${directory}/${id}`
 }
@@ -129,9 +141,16 @@ export async function removeIfAllowed(store: Store, name: string): Promise<boole
   }
 }
 
-/** Reads and decrypts an index, a snapshot or a lock. Throws `not-found` or `damaged-data`. */
-export async function readPlainFile({ store, key }: Repository, name: string): Promise<Buffer> {
-  const sealed = await store.read(name)
+/**
+ * Reads and decrypts an index, a snapshot or a lock. `cached` replaces the request to the store.
+ * Throws `not-found` or `damaged-data`.
+ */
+export async function readPlainFile(
+  { store, key }: Repository,
+  name: string,
+  cached?: Promise<Uint8Array>,
+): Promise<Buffer> {
+  const sealed = await (cached ?? store.read(name))
   noteBuffer(2 * sealed.length)
   const plain = name.endsWith(idOf(sealed)) ? decrypt(key, sealed) : undefined
   if (plain === undefined) throw damaged(`${name} does not match its checksum`)
@@ -143,8 +162,9 @@ export async function readJsonFile<T>(
   repository: Repository,
   name: string,
   read: Reader<T>,
+  cached?: Promise<Uint8Array>,
 ): Promise<T> {
-  const plain = await readPlainFile(repository, name)
+  const plain = await readPlainFile(repository, name, cached)
   return parsing(name, () =>
     read(parseJson(plain[0] === compressedMark ? decompress(plain.subarray(1)) : plain)),
   )

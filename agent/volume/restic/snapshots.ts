@@ -10,9 +10,12 @@ import {
 } from '../../../core/object/volume/retention.ts'
 import * as check from '../../../net/wire/check.ts'
 import { version } from '../../base/version.ts'
+import type { StoredFile } from '../contracts.ts'
 import type { Packs } from './packs.ts'
+import { readAhead } from './read-ahead.ts'
 import {
   findRepository,
+  listCachedFiles,
   listFiles,
   type Repository,
   type RepositoryAccess,
@@ -41,6 +44,8 @@ export interface Listing {
 /** Agents without stamps expire every snapshot that has this tag, so new snapshots must not have it. */
 const releasedTag = 'skep'
 const streamTag = 'stream'
+/** Every listing reads the latest snapshot of this many origins from the target. */
+const freshOriginsMax = 3
 const texts = check.list(check.text(4096), 100_000)
 const readTotal = check.field('summary', 'total_bytes_processed', check.optional(check.count()))
 
@@ -69,18 +74,68 @@ export function findSnapshot<T extends Pick<Snapshot, 'id'>>(
   throw new CodedError('invalid-argument', problem)
 }
 
-export async function readListing(repository: Repository): Promise<Listing> {
-  const snapshots: Snapshot[] = []
+/** `selectVital` chooses the snapshots that must be intact at the target, and not only in the cache. */
+export async function readListing(
+  repository: Repository,
+  selectVital: (listing: Listing) => readonly Snapshot[] = latestOfOrigins,
+): Promise<Listing> {
+  const files = await listCachedFiles(repository, 'snapshots')
+  const snapshots = new Map<string, Snapshot>()
   const damagedIds: string[] = []
-  for (const { id, name } of await listFiles(repository.store, 'snapshots')) {
-    try {
-      snapshots.push(await readJsonFile(repository, name, (value) => parseSnapshot(id, value)))
-    } catch (error) {
-      if (hasCode(error, 'damaged-data')) damagedIds.push(id)
-      else if (!hasCode(error, 'not-found')) throw error
+  const readAll = async (some: Iterable<StoredFile>, isFresh: boolean): Promise<Listing> => {
+    const results = readAhead(some, (file) =>
+      Promise.allSettled([readFile(repository, file, isFresh)]),
+    )
+    for await (const [{ name }, [result]] of results) {
+      const id = name.slice(-64)
+      if (result.status === 'fulfilled') snapshots.set(id, result.value)
+      else {
+        snapshots.delete(id)
+        if (hasCode(result.reason, 'damaged-data')) damagedIds.push(id)
+        else if (!hasCode(result.reason, 'not-found')) throw result.reason
+      }
     }
+    return { snapshots: [...snapshots.values()].sort(compareBackups), damagedIds }
   }
-  return { snapshots: snapshots.sort(compareBackups), damagedIds }
+  const listing = await readAll(files.values(), false)
+  if (repository.cache === undefined) return listing
+  return await readAll(
+    selectVital(listing).flatMap(({ id }) => files.get(id) ?? []),
+    true,
+  )
+}
+
+/** Reads one snapshot from the target. Throws like `findSnapshot`, or `damaged-data`. */
+export async function fetchSnapshot(repository: Repository, prefix: string): Promise<Snapshot> {
+  return readFile(
+    repository,
+    findSnapshot(await listFiles(repository.store, 'snapshots'), prefix),
+    true,
+  )
+}
+
+/** Groups the snapshots that succeed each other: those of one origin, with either files or a stream. */
+export function seriesOf(snapshots: readonly Snapshot[]): Snapshot[][] {
+  const keyOf = ({ stamp, isStream }: Snapshot): string =>
+    `${stamp?.origin.clusterId} ${stamp?.origin.id} ${isStream}`
+  return [...Map.groupBy(snapshots, keyOf).values()]
+}
+
+function latestOfOrigins({ snapshots }: Listing): Snapshot[] {
+  return seriesOf(snapshots)
+    .flatMap((series) => series.slice(-1))
+    .sort((a, b) => (b.stamp?.sequence ?? 0) - (a.stamp?.sequence ?? 0))
+    .slice(0, freshOriginsMax)
+}
+
+function readFile(repository: Repository, file: StoredFile, isFresh: boolean): Promise<Snapshot> {
+  const parse = (value: unknown): Snapshot => parseSnapshot(file.name.slice(-64), value)
+  return readJsonFile(
+    repository,
+    file.name,
+    parse,
+    repository.cache?.read('snapshots', file, isFresh),
+  )
 }
 
 /** Returns the path that the snapshots of a volume, a directory or a single file have. */

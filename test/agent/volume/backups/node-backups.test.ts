@@ -49,6 +49,7 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
     repositoriesPath: `${root}/repositories`,
     stagingPath: `${root}/staging`,
     spool: `${root}/spool`,
+    cacheDirectory: `${root}/cache`,
     socketPath: `${root}/socket`,
     reports: { report: (report) => void reports.push(report) },
     isLeaseOver: () => state.isLeaseOver,
@@ -90,6 +91,17 @@ t.test('an earlier epoch expires only under a fresh order from a reachable manag
   state.isLeaseOver = false
   await run()
   t.equal(count(), 1)
+})
+
+t.test('the cache of a repository is deleted with its order', async (t) => {
+  const { root, node, begin } = openNode(t)
+  await begin()
+  t.same(readdirSync(`${root}/cache`), ['db'])
+  node.assign([], { isRestored: false })
+  await waitFor(
+    { what: 'the deletion', timeoutMs: 120_000 },
+    () => readdirSync(`${root}/cache`).length === 0,
+  )
 })
 
 t.test('no snapshot is written if the data or the order is lost during the backup', async (t) => {
