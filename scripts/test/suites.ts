@@ -198,7 +198,9 @@ export const unitTestsWithPrograms: readonly string[] = [
 /** Unit tests that need too much CPU time for the short suite. */
 export const slowUnitTests: readonly string[] = [
   'test/agent/storage/raft-storage.test.ts',
+  'test/agent/volume/restic/blob-index.test.ts',
   'test/agent/volume/restic/damage.test.ts',
+  'test/agent/volume/restic/file-cache.test.ts',
   'test/agent/volume/restic/forget.test.ts',
   'test/agent/volume/restic/large-trees.test.ts',
   'test/agent/volume/sync/faults.test.ts',

@@ -4,6 +4,7 @@ import { reasonOf } from '../../../core/base/error.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { decompressInto } from '../../../net/native/zstd.ts'
 import { type BlobIndex, type BlobPosition, ignoreDamage } from './blob-index.ts'
+import type { FileCache } from './file-cache.ts'
 import { cipherBytes, decrypt, idOf, type Key } from './keys.ts'
 import { fetchBlob, openBlobFile } from './large-blobs.ts'
 import type { Lock } from './lock.ts'
@@ -38,16 +39,20 @@ interface Range {
   end: number
 }
 
-/** Yields the blobs in the given order. Marks a damaged pack, and throws `damaged-data`. */
+/**
+ * Yields the blobs in the given order. Trees may come from `cache`. Marks a damaged pack, and throws
+ * `damaged-data`.
+ */
 export async function* readBlobs(
   lock: Lock,
   index: BlobIndex,
   rows: Iterable<number>,
+  cache?: FileCache,
 ): AsyncGenerator<ReadBlob, void> {
   const buffer = takeBuffer()
   try {
     for (const batch of batchesOf(index, rows)) {
-      await fetchBatch(lock, index, batch, buffer)
+      await fetchBatch(lock, index, batch, buffer, cache)
       const room = buffer.subarray(batch.sizeBytes)
       for (const row of batch.rows) {
         await lock.renew()
@@ -93,6 +98,7 @@ async function fetchBatch(
   index: BlobIndex,
   batch: Batch,
   buffer: Buffer,
+  cache: FileCache | undefined,
 ): Promise<void> {
   const { store } = lock.repository
   const ranges = rangesOf(index, batch.rows).values()
@@ -100,7 +106,11 @@ async function fetchBatch(
   const readRanges = async (): Promise<void> => {
     for (const { packId, offset, end, rows } of ranges) {
       const range = { offset, sizeBytes: end - offset }
-      const bytes = await store.read(fileName('data', packId), range).catch(ignoreDamage)
+      const trees =
+        index.positionOf(rows[0] ?? 0).type === 'tree' && index.packs.findIntactFile(packId)
+      const reading =
+        cache && trees ? cache.readTrees(trees, range) : store.read(fileName('data', packId), range)
+      const bytes = await reading.catch(ignoreDamage)
       if (bytes === undefined) continue
       for (const row of rows) {
         const blob = index.positionOf(row)

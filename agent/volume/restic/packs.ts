@@ -124,15 +124,15 @@ export class Packs {
 
   /** See `readBlobs`. */
   read(rows: Iterable<number>): AsyncGenerator<ReadBlob, void> {
-    return readBlobs(this.lock, this.index, rows)
+    return readBlobs(this.lock, this.index, rows, this.lock.repository.cache)
   }
 
-  /** Reads the blobs, marks every damaged pack among them, and reports whether all are intact. */
+  /** Reads the blobs from the target, marks every damaged pack, and reports whether all are intact. */
   async check(rows: readonly number[]): Promise<boolean> {
     let isIntact = true
     for (const group of Map.groupBy(rows, (row) => this.index.positionOf(row).packId).values()) {
       try {
-        for await (const _ of this.read(group));
+        for await (const _ of readBlobs(this.lock, this.index, group));
       } catch (error) {
         ignoreDamage(error)
         isIntact = false

@@ -21,7 +21,7 @@ import { withLock } from './lock.ts'
 import { Packs } from './packs.ts'
 import { renewWhile } from './renewal.ts'
 import { openRepository, type RepositoryAccess } from './repository.ts'
-import { findSnapshot, readListing } from './snapshots.ts'
+import { fetchSnapshot } from './snapshots.ts'
 
 interface ReadOptions {
   readonly access: RepositoryAccess
@@ -183,7 +183,7 @@ async function withSnapshot(
 ): Promise<void> {
   const repository = await openRepository(access)
   await withLock(repository, 'read', async (lock) => {
-    const snapshot = findSnapshot((await readListing(repository)).snapshots, snapshotId)
+    const snapshot = await fetchSnapshot(repository, snapshotId)
     const packs = await Packs.open(lock)
     await withScratch(async (scratch) => {
       const contents = new Contents(packs, scratch, paths?.map(bytesOf))
