@@ -2,14 +2,16 @@
 //
 //   node test/bench/volumes/backup.bench.ts      SCALE=0.1 uses a tenth of the data
 
-import { execFileSync } from 'node:child_process'
+import { execFile, execFileSync } from 'node:child_process'
 import { randomBytes, randomInt } from 'node:crypto'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
+import { promisify } from 'node:util'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { backUp } from '../../../agent/volume/restic/backup.ts'
 import { restore } from '../../../agent/volume/restic/restore.ts'
 import { openDirectoryStore } from '../../../agent/volume/stores/directory-store.ts'
+import { addSnapshots, serveHistory } from '../../agent/volume/restic/long-history.ts'
 import { listSnapshots, origin } from '../../agent/volume/restic/support.ts'
 import { type Measurement, printMeasurements } from '../support/measurements.ts'
 
@@ -130,6 +132,53 @@ async function measureFiles(): Promise<void> {
   await subject.restore()
 }
 
+/** Measures one cycle of pruning over S3, with warm caches. Each backup replaces the oldest snapshot. */
+async function measureHistory(last: number): Promise<void> {
+  const base = fs.mkdtempSync(`${root}/history-`)
+  const store = openDirectoryStore(base, 'repository')
+  const access = { store, password, nodeId: 'bench', hostname: 'bench', clock: systemClock }
+  const site = { root: base, directory: fs.mkdtempSync(`${base}/volume-`), access }
+  const change = (): void => fs.writeFileSync(`${site.directory}/file`, makePage())
+  await addSnapshots(site, last)
+  change()
+  const target = await serveHistory(site)
+  await target.backUp(last)
+  const counts: number[] = []
+  const cpu = await cpuOf(async () => {
+    while (counts.length < 16) {
+      change()
+      counts.push(await target.countReads(() => target.backUp(last)))
+    }
+  })
+  const env = [
+    ...target.secret.split('\n'),
+    `RESTIC_REPOSITORY=${target.location}/repository`,
+    `RESTIC_CACHE_DIR=${root}/cache`,
+  ]
+  const runRestic = (): Promise<unknown> => {
+    change()
+    const script = `restic backup ${site.directory} && restic forget --group-by '' --keep-last ${last} --prune`
+    return promisify(execFile)('env', [...env, 'sh', '-c', script])
+  }
+  await runRestic()
+  measurements.push(
+    {
+      what: `${last} snapshots: backup and retention, most reads`,
+      value: Math.max(...counts),
+      unit: 'reads',
+      beside: { name: 'restic', value: await target.countReads(runRestic) },
+      budget: { of: 'value', max: 100 },
+    },
+    {
+      what: `${last} snapshots: backup and retention, mean CPU`,
+      value: cpu / counts.length,
+      unit: 's',
+      beside: { name: 'restic', value: await cpuOf(runRestic) },
+    },
+  )
+  target.close()
+}
+
 try {
   await measureDatabase()
   await measureFiles()
@@ -138,6 +187,7 @@ try {
     value: process.resourceUsage().maxRSS / 1e3,
     unit: 'MB',
   })
+  for (const count of [10, 1000]) await measureHistory(count)
   const sizeMb = Math.round((pageCount * pageBytes) / 1e6)
   printMeasurements(`Backups of a database of ${sizeMb} MB and of ${fileCount} files`, measurements)
 } finally {
