@@ -1,4 +1,4 @@
-// Runs programs in a cgroup with a memory limit, and reads their anonymous memory.
+// Runs programs in a cgroup with a memory limit, and reads their memory and CPU time.
 
 import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -7,15 +7,24 @@ export interface MemoryCap {
   /** Returns a command that starts in the cgroup, so that V8 sizes its heap as on a small machine. */
   readonly wrap: (command: readonly string[]) => readonly string[]
   readonly anonymousBytes: () => number
+  /** The size of files in memory, which the kernel cannot evict either. */
+  readonly sharedBytes: () => number
+  /** Includes the processes that have ended. */
+  readonly cpuMs: () => number
   /** Removes the cgroup, whose processes must have ended. */
   readonly close: () => void
 }
 
+let capsOpened = 0
+
 export function openMemoryCap(limitBytes: number): MemoryCap {
-  const ownV1 = /^\d+:memory:(.*)$/m.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1]
-  const parent = ownV1 === undefined ? '/sys/fs/cgroup' : join('/sys/fs/cgroup/memory', ownV1)
-  const directory = join(parent, `skep-bench-${process.pid}`)
-  mkdirSync(directory)
+  const name = `skep-bench-${process.pid}-${capsOpened++}`
+  const [directory, cpuDirectory] = [
+    join(parentOf('memory'), name),
+    join(parentOf('cpuacct'), name),
+  ]
+  const directories = new Set([directory, cpuDirectory])
+  for (const each of directories) mkdirSync(each)
   const settings = {
     'memory.limit_in_bytes': limitBytes,
     'memory.memsw.limit_in_bytes': limitBytes,
@@ -28,14 +37,29 @@ export function openMemoryCap(limitBytes: number): MemoryCap {
     wrap: (command) => [
       'sh',
       '-c',
-      'echo 0 >"$0/cgroup.procs" && exec "$@"',
+      'echo 0 >"$0/cgroup.procs" && echo 0 >"$1/cgroup.procs" && shift && exec "$@"',
       directory,
+      cpuDirectory,
       ...command,
     ],
-    anonymousBytes: () => {
-      const stat = readFileSync(join(directory, 'memory.stat'), 'utf8')
-      return Number(/^(?:total_rss|anon) (\d+)$/m.exec(stat)?.[1])
+    anonymousBytes: () => readNumber(`${directory}/memory.stat`, /^(?:total_rss|anon) (\d+)$/m),
+    sharedBytes: () => readNumber(`${directory}/memory.stat`, /^shmem (\d+)$/m),
+    cpuMs: () =>
+      cpuDirectory === directory
+        ? readNumber(`${directory}/cpu.stat`, /^usage_usec (\d+)$/m) / 1e3
+        : readNumber(`${cpuDirectory}/cpuacct.usage`, /(\d+)/) / 1e6,
+    close: () => {
+      for (const each of directories) rmdirSync(each)
     },
-    close: () => rmdirSync(directory),
   }
+}
+
+function parentOf(controller: string): string {
+  const line = new RegExp(`^\\d+:[^:]*${controller}[^:]*:(.*)$`, 'm')
+  const ownV1 = line.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1]
+  return ownV1 === undefined ? '/sys/fs/cgroup' : join('/sys/fs/cgroup', controller, ownV1)
+}
+
+function readNumber(path: string, pattern: RegExp): number {
+  return Number(pattern.exec(readFileSync(path, 'utf8'))?.[1])
 }
