@@ -12,6 +12,9 @@ export const exhaustedBytes = 25e6
 /** A command ends after this many checks in a row. Concurrent commands differ, so that one may remain. */
 const checks = { min: 10, spread: 10, everyMs: 2_000 } as const
 
+let isMemoryPreferred = false
+let optimizedJobs = 0
+
 export function isSmallMachine(): boolean {
   return totalmem() < smallBytesMax
 }
@@ -23,6 +26,20 @@ export function isSmallMachine(): boolean {
 export function preferMemoryToSpeed(): void {
   const { setFlagsFromString } = process.getBuiltinModule('node:v8')
   setFlagsFromString('--semi-space-growth-factor=1 --no-turbofan --no-maglev')
+  isMemoryPreferred = true
+}
+
+/**
+ * Turns one optimizing compiler back on until the result is called. Without it, a loop over the bytes
+ * of a file is 20 times slower. TurboFan compiles only the hottest functions, so it needs little memory.
+ */
+export function optimizeHotLoops(): () => void {
+  if (!isMemoryPreferred) return () => undefined
+  const { setFlagsFromString } = process.getBuiltinModule('node:v8')
+  if (optimizedJobs++ === 0) setFlagsFromString('--turbofan')
+  return () => {
+    if (--optimizedJobs === 0) setFlagsFromString('--no-turbofan')
+  }
 }
 
 /**

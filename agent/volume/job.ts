@@ -8,6 +8,7 @@ import { untilAborted } from '../../net/base/abort.ts'
 import { startWorker } from '../../net/base/assets.ts'
 import { collectEagerly, noteBuffer } from '../../net/native/gc-pressure.ts'
 import { relayPathMessage } from '../base/path-process.ts'
+import { optimizeHotLoops } from '../base/small-machine.ts'
 import type { Progress } from './contracts.ts'
 import {
   errorOf,
@@ -43,6 +44,7 @@ export async function runJob<Result>(
   const resourceLimits = { maxYoungGenerationSizeMb: 6 }
   const stdout = readOutput !== undefined
   const worker = startWorker(program, { workerData: input, resourceLimits, stdout })
+  worker.once('exit', optimizeHotLoops())
   const post = (message: MainMessage): void => worker.postMessage(message)
   const outcome = Promise.withResolvers<Result>()
   let resume = Promise.withResolvers<void>()

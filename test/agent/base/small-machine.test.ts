@@ -5,19 +5,25 @@ import { watchExhaustion } from '../../../agent/base/small-machine.ts'
 import { run } from '../../../scripts/process.ts'
 
 const source = new URL('../../../agent/base/small-machine.ts', import.meta.url)
+const jobs = new URL('../../../agent/volume/job.ts', import.meta.url)
 
-t.test('a hot function is optimized only until memory is preferred', async (t) => {
+t.test('a hot function is optimized only in a job once memory is preferred', async (t) => {
   const trace = async (call: string): Promise<string> => {
     const script = `const small = await import('${source}'); ${call}
       function hot(n) { return n * 3 + 1 }
       for (let n = 0; n < 1e6; n++) hot(n)`
-    const flags = ['--trace-opt', '--disable-warning=ExperimentalWarning', '--input-type=module']
+    const flags = ['--trace-opt', '--disable-warning=ExperimentalWarning']
     const ended = await run(process.execPath, [...flags, '-e', script], { timeoutMs: 60_000 })
     t.strictSame([ended.code, ended.stderr], [0, ''])
     return ended.stdout
   }
   t.match(await trace(''), /JSFunction hot/)
   t.notMatch(await trace('small.preferMemoryToSpeed();'), /JSFunction hot/)
+  const withJob = await trace(`small.preferMemoryToSpeed()
+    const { runJob } = await import('${jobs}')
+    await runJob('test/agent/volume/job.program.ts', 'spin', { signal: AbortSignal.any([]) });`)
+  t.match(withJob, /JSFunction spin/)
+  t.notMatch(withJob, /JSFunction hot/, 'the compiler is off again after the job')
 })
 
 t.test('a command ends only if memory stays exhausted', async (t) => {

@@ -9,6 +9,11 @@ const jobs: Record<string, (job: Job) => Promise<unknown>> = {
   fill: async () => writeFileSync('/dev/full', 'data'),
   // The pause lasts until the test writes to the stream.
   pause: ({ paused, stream }) => paused(async () => `${(await stream.iterator().next()).value}`),
+  spin: async function spin() {
+    let sum = 0
+    for (let count = 0; count < 1e7; count++) sum ^= count
+    return sum
+  },
   flood: async ({ stream }) => {
     for (let count = 0; count < 32; count++) stream.write(Buffer.alloc(1024 * 1024))
   },
