@@ -1,6 +1,7 @@
 // Makes a lab host resemble a machine with little memory, and measures the work in its cgroup.
 
 import { writeFileSync } from 'node:fs'
+import { daemonEnvironment } from '../../../agent/daemon/service-unit.ts'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import type { Host } from '../../support/lab.ts'
 import { builtAgent } from './contenders.ts'
@@ -33,7 +34,7 @@ export async function startSmallNode(
   signal.addEventListener('abort', () => clearInterval(timer))
   const { code, stderr } = await host.run(['mount', '--bind', path, '/proc/meminfo'])
   if (code !== 0) throw new Error(stderr)
-  return await startAgent(host, { command: cap.wrap([builtAgent()]) })
+  return await startAgent(host, { command: cap.wrap([builtAgent()]), env: daemonEnvironment })
 }
 
 /** Returns the usage of each cgroup during `work`. */
