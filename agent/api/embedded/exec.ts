@@ -6,6 +6,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { list, number, record, text } from '../../../core/base/loose-json.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { encodeFrame } from '../../base/log-frames.ts'
 import type { Execution } from '../../containers/runtime/exec.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
@@ -155,6 +156,7 @@ async function copyOutput(
 ): Promise<void> {
   try {
     for await (const bytes of from) {
+      noteBuffer(2 * bytes.length)
       await to.write(framed === undefined ? bytes : encodeFrame(framed, bytes))
     }
   } catch (error) {

@@ -14,6 +14,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { CodedError } from '../../../core/base/error.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { joinSockets } from '../../base/join-sockets.ts'
 import { type RequestContext, readBody } from '../http/request-context.ts'
 import { pathForEngine, requireParameters } from '../http/version.ts'
@@ -85,7 +86,7 @@ export async function passThrough(
     }
     response.writeHead(answer.statusCode ?? 502, reasonPhraseOf(answer), responseHeaders(answer))
     response.flushHeaders()
-    answer.pipe(response)
+    answer.on('data', (bytes: Buffer) => noteBuffer(2 * bytes.length)).pipe(response)
     // Destroy the connection so that the client does not mistake a truncated response for a
     // complete one.
     answer.on('error', () => response.destroy())

@@ -4,6 +4,7 @@ import { hasCode, reasonOf } from '../../../core/base/error.ts'
 import { printableJson, sanitizeText } from '../../../core/base/text.ts'
 import { formatHumanDuration, minuteMs, parseTime } from '../../../core/base/time.ts'
 import { readBytes } from '../../../net/base/streams.ts'
+import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
 import type { Query } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { copyBytes } from '../containers/conversation.ts'
@@ -179,7 +180,9 @@ export async function restoreVolume(context: CommandContext): Promise<undefined>
   const suffix = flags.isSet('from', 'path') ? '-selection' : ''
   const download = async function* (): AsyncGenerator<Uint8Array> {
     for await (const { Data } of follow(context, `download${suffix}`, selection)) {
-      if (Data !== undefined) yield Buffer.from(Data, 'base64')
+      if (Data === undefined) continue
+      noteFileChunk(Data.length)
+      yield Buffer.from(Data, 'base64')
     }
   }
   if (!flags.isSet('output')) {

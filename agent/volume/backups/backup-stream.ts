@@ -6,6 +6,7 @@ import type { NodeId } from '../../../core/base/id.ts'
 import { parseJson } from '../../../core/base/loose-json.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { readBytes, readLines, type SizeLimit } from '../../../net/base/streams.ts'
+import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
 import { decode, encode } from '../../../net/wire/codec.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import type { NodeStreams } from '../../peers/node-streams.ts'
@@ -53,6 +54,7 @@ async function exchange(
   await stream.write(encode(request))
   stream.end()
   for await (const line of readLines(stream, limitOf(messageCharactersMax))) {
+    noteFileChunk(line.length)
     await send(readBackupMessage(parseJson(line)))
   }
 }

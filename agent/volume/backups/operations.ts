@@ -19,6 +19,7 @@ import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { isWithin } from '../../../core/object/volume/task-storage.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
 import { readLines } from '../../../net/base/streams.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { accessPath } from '../../base/path-process.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { Snapshot } from '../restic/snapshots.ts'
@@ -262,8 +263,9 @@ class Operation {
     const readOutput = async (output: AsyncIterable<Uint8Array>): Promise<void> => {
       for await (const chunk of output) {
         for (let at = 0; at < chunk.length; at += dataBytesMax) {
-          const part = Buffer.from(chunk.subarray(at, at + dataBytesMax))
-          await this.#send({ Data: part.toString('base64') })
+          const part = chunk.subarray(at, at + dataBytesMax)
+          noteBuffer(4 * part.length)
+          await this.#send({ Data: part.toBase64() })
         }
       }
     }

@@ -7,6 +7,7 @@ import { sanitizeText } from '../../../core/base/text.ts'
 import { hourMs } from '../../../core/base/time.ts'
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { cleanPath } from '../../../core/object/volume/task-storage.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import { nodeLabel } from '../../containers/labels.ts'
@@ -65,6 +66,7 @@ export async function* commandOutput(
   const decoder = new FrameDecoder()
   let [errors, sizeBytes, cancel] = ['', 0, clock.after(silenceMsMax, expire)]
   for await (const chunk of output.body) {
+    noteBuffer(2 * chunk.length)
     for (const { stream, bytes } of decoder.push(chunk)) {
       if (stream === 'stdout') {
         sizeBytes += bytes.length
