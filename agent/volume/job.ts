@@ -6,6 +6,7 @@ import type { Worker } from 'node:worker_threads'
 import { CodedError } from '../../core/base/error.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { startWorker } from '../../net/base/assets.ts'
+import { libc } from '../../net/native/ffi.ts'
 import { collectEagerly, noteBuffer } from '../../net/native/gc-pressure.ts'
 import { relayPathMessage } from '../base/path-process.ts'
 import { optimizeHotLoops } from '../base/small-machine.ts'
@@ -41,6 +42,8 @@ export async function runJob<Result>(
   { signal, onProgress, onSlow, paused, stream, readOutput }: JobOptions,
 ): Promise<Result> {
   signal.throwIfAborted()
+  // Memory that earlier work has freed would add to the peak of this job.
+  libc().malloc_trim(0n)
   const resourceLimits = { maxYoungGenerationSizeMb: 6 }
   const stdout = readOutput !== undefined
   const worker = startWorker(program, { workerData: input, resourceLimits, stdout })
@@ -92,6 +95,7 @@ export async function runJob<Result>(
     await worker.terminate()
     resume.resolve()
     await pausing
+    libc().malloc_trim(0n)
     await reading
   }
 }
