@@ -159,6 +159,7 @@ export class NodeStorage {
         new BackupDirectories({
           ownId,
           streams: services.streams,
+          spoolDirectory: join(this.#options.stateDirectory, 'worker', 'volume-spool'),
           orders: () => this.#orders,
           isManager: (id) => services.isManager(id),
         }),

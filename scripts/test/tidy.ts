@@ -496,7 +496,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       'agent/containers/runtime/file-job-program.ts',
       // This file writes atomically and syncs, in a child process.
       'agent/base/path-files.ts',
-      // This file writes only temporary files without a name.
+      // These files write only temporary files without a name.
+      'agent/volume/stores/received-file.ts',
       'agent/volume/stores/file-contents.ts',
       // This file writes data that is irrelevant after a reboot.
       'agent/base/volatile-file.ts',

@@ -8,6 +8,7 @@ import type { NodeId } from '../../../core/base/id.ts'
 import { type BackupTarget, describeTarget } from '../../../core/object/volume/backup-target.ts'
 import type { StorageOrders } from '../../../core/object/volume/storage-order.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
+import { collectEagerly } from '../../../net/native/gc-pressure.ts'
 import { id, optional, struct, text } from '../../../net/wire/check.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import type { NodeStreams } from '../../peers/node-streams.ts'
@@ -18,6 +19,8 @@ import { serveDirectory } from './remote-store.ts'
 export interface BackupDirectoriesOptions {
   readonly ownId: NodeId
   readonly streams: Pick<NodeStreams, 'open'>
+  /** A directory on a local disk, for the writes that are too large for memory. */
+  readonly spoolDirectory: string
   readonly orders: () => StorageOrders
   readonly isManager: (nodeId: NodeId) => boolean
 }
@@ -94,8 +97,12 @@ export class BackupDirectories {
     }
     authorize()
     const accept = (): Promise<void> => stream.write(Uint8Array.of(0))
-    if (userId === undefined) await accept().then(() => serveDirectory(path, stream, authorize))
-    else await this.#granting(header, () => accept().then(() => stream.closed()))
+    if (userId !== undefined) {
+      return await this.#granting(header, () => accept().then(() => stream.closed()))
+    }
+    await accept()
+    const places = { root: path, spoolDirectory: this.#options.spoolDirectory }
+    await serveDirectory(places, stream, authorize).finally(collectEagerly())
   }
 
   async #granting<T>(grant: Header, work: () => Promise<T>): Promise<T> {

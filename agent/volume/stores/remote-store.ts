@@ -11,7 +11,7 @@ import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { ByteRange, FileContents, Store, StoredFile } from '../contracts.ts'
 import { openDirectoryStore } from './directory-store.ts'
-import { appendInMemory, withMemoryFile } from './file-contents.ts'
+import { withReceivedFile } from './received-file.ts'
 import { encodePacket, encodeString, RequestChannel, readPacketHeader } from './request-channel.ts'
 import { fileBytesMax, filesMax } from './store-files.ts'
 import { StreamReader } from './stream-reader.ts'
@@ -77,13 +77,13 @@ export function openRemoteStore(
  * runs before each request, and refuses the request if it throws.
  */
 export async function serveDirectory(
-  root: string,
+  { root, spoolDirectory }: { readonly root: string; readonly spoolDirectory: string },
   stream: Pick<MuxStream, 'write' | 'end' | 'read'>,
   authorize: () => void,
 ): Promise<void> {
   const reader = new StreamReader(() => stream.read())
   while (await reader.hasMore()) {
-    const { id, bodyBytes } = await readPacketHeader(reader, bytesMax)
+    const { id, bodyBytes } = await readPacketHeader(reader, Infinity)
     const headerBytes = (await reader.read(4)).readUInt32BE()
     const length = bodyBytes - 4 - headerBytes
     if (length < 0 || headerBytes > headerBytesMax) {
@@ -93,8 +93,7 @@ export async function serveDirectory(
       )
     }
     const header = await reader.read(headerBytes)
-    await withMemoryFile(async (fd) => {
-      await reader.forward(length, (piece) => appendInMemory(fd, piece))
+    await withReceivedFile(reader, { length, spoolDirectory }, async (fd) => {
       const response = await answer(root, header, { fd, length }, authorize).then(
         (result) => encodePacket(types.result, id, [], result),
         (cause: unknown) => {
@@ -118,6 +117,9 @@ async function answer(
 ): Promise<FileContents> {
   authorize()
   const { type, repository, name, range } = readRequest(decode(header))
+  if (type !== 'write' && file.length > 0) {
+    throw new CodedError('bad-request', `a request to ${type} must not have contents`)
+  }
   const store = openDirectoryStore(root, repository)
   if (type === 'read') return { fd: file.fd, length: await store.readInto(file.fd, name, range) }
   if (type === 'list') return encode(await store.list(name))

@@ -26,7 +26,7 @@ export class StreamReader {
   /** Passes the next `sizeBytes` bytes to `consume` as they arrive. Throws `unavailable`. */
   async forward(
     sizeBytes: number,
-    consume: (piece: Uint8Array, offset: number) => void,
+    consume: (piece: Uint8Array, offset: number) => Promise<void> | void,
   ): Promise<void> {
     for (let at = 0; at < sizeBytes; ) {
       if (!(await this.hasMore())) {
@@ -36,7 +36,7 @@ export class StreamReader {
         )
       }
       const piece = this.#take(Math.min(sizeBytes - at, this.#rest.length))
-      consume(piece, at)
+      await consume(piece, at)
       at += piece.length
     }
   }

@@ -1,5 +1,7 @@
 // Tests who may use a backup directory on another node.
 
+import { randomBytes } from 'node:crypto'
+import { existsSync, readdirSync } from 'node:fs'
 import t, { type Test } from 'tap'
 import { BackupDirectories } from '../../../../agent/volume/stores/directory-streams.ts'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
@@ -14,12 +16,14 @@ const refusal = { message: /may not use the directory/ }
 /** Connects a manager and two workers to the node that has the directory. One worker is listed. */
 async function start(t: Test) {
   const path = scratchDirectory(t)
+  const spoolDirectory = `${scratchDirectory(t)}/spool`
   const nodes = [makeMemoryNode(1, 'manager'), ...[2, 3, 4].map((n) => makeMemoryNode(n, 'worker'))]
   const [manager, listed, other, server] = nodes
   const orders = { groups: [], directories: [{ path, nodeIds: [listed.id] }] }
   const on = (node: MemoryNode, ownId = node.id) =>
     new BackupDirectories({
       ownId,
+      spoolDirectory,
       streams: { open: (id, { kind, header }) => node.peers.openStream(id, kind, header) },
       orders: () => orders,
       isManager: (id) => id === manager.id,
@@ -33,7 +37,7 @@ async function start(t: Test) {
   const target = targetAt(path, 'SKEP_NODE=n4')
   const connect = (node: MemoryNode, ownId = node.id, to = target) =>
     on(node, ownId).connect(to, server.id, signal)
-  return { manager, listed, other, server, orders, target, on, connect }
+  return { manager, listed, other, server, orders, target, on, connect, spoolDirectory }
 }
 
 t.test('several repositories on another node share one stream', async (t) => {
@@ -42,6 +46,17 @@ t.test('several repositories on another node share one stream', async (t) => {
   await t.rejects(openStore(target, '..', { stream }).list('etc'), { code: 'invalid-argument' })
   await checkStore(t, (name) => openStore(target, name, { stream }))
   t.equal(await connect(server), undefined, 'the node itself needs no stream')
+})
+
+t.test('only a huge pack waits on the disk of the node that has the directory', async (t) => {
+  const { listed, target, connect, spoolDirectory } = await start(t)
+  const store = openStore(target, 'db', { stream: await connect(listed) })
+  const pack = randomBytes(21_000_000)
+  await store.write('ordinary', pack.subarray(0, 10_000_000))
+  t.notOk(existsSync(spoolDirectory))
+  await store.write('huge', pack)
+  t.same(readdirSync(spoolDirectory), [])
+  t.ok(pack.equals(await store.read('huge')))
 })
 
 t.test('an error names the node that has the directory', async (t) => {
