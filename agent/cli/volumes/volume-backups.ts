@@ -4,7 +4,8 @@ import { hasCode, reasonOf } from '../../../core/base/error.ts'
 import { printableJson, sanitizeText } from '../../../core/base/text.ts'
 import { formatHumanDuration, minuteMs, parseTime } from '../../../core/base/time.ts'
 import { readBytes } from '../../../net/base/streams.ts'
-import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
+import { collectEagerly, noteBuffer } from '../../../net/native/gc-pressure.ts'
+import { preferMemoryToSpeed } from '../../base/small-machine.ts'
 import type { Query } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { copyBytes } from '../containers/conversation.ts'
@@ -179,9 +180,12 @@ export async function restoreVolume(context: CommandContext): Promise<undefined>
   const selection = { from: flags.all('from').at(-1), path: flags.all('path') }
   const suffix = flags.isSet('from', 'path') ? '-selection' : ''
   const download = async function* (): AsyncGenerator<Uint8Array> {
+    // The command may share a small machine with the job. It ends with the download.
+    preferMemoryToSpeed()
+    collectEagerly()
     for await (const { Data } of follow(context, `download${suffix}`, selection)) {
       if (Data === undefined) continue
-      noteFileChunk(Data.length)
+      noteBuffer(3 * Data.length)
       yield Buffer.from(Data, 'base64')
     }
   }
