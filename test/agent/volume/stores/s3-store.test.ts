@@ -4,6 +4,7 @@ import dns from 'node:dns'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { createServer } from 'node:https'
+import { createServer as createTcpServer } from 'node:net'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
@@ -148,4 +149,20 @@ t.test('a bucket can be a host name with a certificate from RESTIC_CACERT', asyn
   await t.rejects(read(), { message: /certificate.*RESTIC_CACERT=\S+ cannot be read/ })
   writeFileSync(path, testAuthority)
   t.equal(String(await read()), `reg.example:${port}/site/db/config`)
+})
+
+t.test('an upload ends when the server refuses it before it is complete', async (t) => {
+  const server = createTcpServer({ pauseOnConnect: true }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const target = targetAt(`s3:http://127.0.0.1:${server.address().port}/bucket`, s3Credentials)
+  const store = openStore(target, 'db')
+  t.teardown(() => store.close().then(() => server.close()))
+  const pack = Buffer.alloc(30_000_000)
+  const refused = t.rejects(store.write('a', pack), { code: 'permission-denied' })
+  const [socket] = await once(server, 'connection')
+  await once(socket, 'readable')
+  socket.write('HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n')
+  await refused
+  await once(socket.resume(), 'close')
+  t.ok(socket.bytesRead < pack.length)
 })
