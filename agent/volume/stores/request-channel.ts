@@ -129,13 +129,13 @@ export async function readPacketHeader(
   reader: StreamReader,
   bytesMax: number,
 ): Promise<Omit<Packet, 'body'> & { readonly bodyBytes: number }> {
-  const length = (await reader.read(4)).readUInt32BE()
+  const header = await reader.read(4 + headerBytes)
+  const length = header.readUInt32BE()
   if (length > bytesMax) {
     throw new CodedError('too-large', `a packet has ${length} bytes, but the limit is ${bytesMax}`)
   }
   if (length < headerBytes) throw new CodedError('bad-request', 'a packet is truncated')
-  const header = await reader.read(headerBytes)
-  return { type: header.readUInt8(), id: header.readUInt32BE(1), bodyBytes: length - headerBytes }
+  return { type: header.readUInt8(4), id: header.readUInt32BE(5), bodyBytes: length - headerBytes }
 }
 
 /** Encodes an SFTP string, which is a length and that many bytes. */

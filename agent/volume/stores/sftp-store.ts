@@ -157,8 +157,10 @@ export class SftpStore implements Store {
     const opening = [encodeString(path), encodeUint32(openFlags.create), encodeMode(0o600)]
     await this.#withHandle(path, 'open', opening, async (handle) => {
       await forEachBlock(contents.length, (at, end) => {
-        const parts = [handle, encodeUint64(at), encodeUint32(end - at)]
-        return this.#call(path, 'write', parts, sliceOf(contents, at, end))
+        const block = sliceOf(contents, at, end)
+        // Copying a block into its packet is cheaper than a second write to ssh.
+        noteBuffer(block.length)
+        return this.#call(path, 'write', [handle, encodeUint64(at), encodeUint32(end - at), block])
       })
       await this.#callExtension(path, 'fsync@openssh.com', [handle])
     })
@@ -218,13 +220,12 @@ export class SftpStore implements Store {
     path: string,
     type: keyof typeof types,
     parts: readonly Uint8Array[],
-    data?: Uint8Array,
   ): Promise<BodyReader> {
     this.#channel ??= this.#connect()
     this.#extensions ??= negotiate(this.#channel)
     await this.#extensions
     this.wasConnected = true
-    const response = await this.#channel.request(types[type], parts, data)
+    const response = await this.#channel.request(types[type], parts)
     const body = new BodyReader(response.body)
     if (response.type !== types.status) return body
     const status = body.uint32()
