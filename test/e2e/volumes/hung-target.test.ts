@@ -58,7 +58,8 @@ for (const words of selectVariants(commands, commands.slice(0, 1))) {
     const pid = await awaitBlockedChild()
     const files = readdirSync(`/proc/${pid}/fd`).map((fd) => readlinkSync(`/proc/${pid}/fd/${fd}`))
     const shared = files.filter((file) => !/^(pipe:|anon_inode:|\/dev\/null)/.test(file))
-    t.match(shared.join(), /^socket:\[\d+\]$/, 'the child inherits only its channel')
+    const expected = /^(\/memfd:pack \(deleted\),)?socket:\[\d+\],socket:\[\d+\]$/
+    t.match(shared.sort().join(), expected, 'the child has only its channels and its shared file')
     await agent.mustCli('node', 'update', '--label-add', `child=${pid}`, 'n1')
     t.match((await host.run(['curl', '--silent', 'http://127.0.0.1:8000'])).stdout, '1.0')
     const other = words.includes('on-n1') ? 'on-n2' : 'on-n1'
