@@ -207,7 +207,11 @@ class Backup {
       } catch (error) {
         spool.close()
         if (attempt === pausesMax || !hasCode(error, 'timeout', 'resource-exhausted')) throw error
+        timeMs = clock.nowMs()
         await this.#passWhileRunning('running')
+        // Even the scan of many files can outlast a pause. If nothing has changed between two passes,
+        // they both hold the state of one moment, and no pause is needed.
+        if (this.#sources.every(({ known }) => known?.isUnchanged)) return this.#finish(timeMs)
         continue
       }
       for (const [source, known] of results) source.known = known

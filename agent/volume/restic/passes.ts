@@ -16,6 +16,8 @@ import { type Item, inodeOf, itemOf, noBlobs, type Span, sizeOf } from './items.
 export interface KnownItems {
   /** Yields the items in the order of a scan. */
   readonly values: () => IteratorObject<Item, undefined>
+  /** True if every entry, including each directory, had the same stamp as in the previous pass. */
+  readonly isUnchanged?: boolean
 }
 
 export interface PassOptions extends ContentOptions {
@@ -31,10 +33,11 @@ export interface PassOptions extends ContentOptions {
 const filesPerRenewal = 1000
 
 export async function runPass(options: PassOptions): Promise<KnownItems> {
-  const { steps, changed } = await scan(options)
+  const { steps, changed, isUnchanged } = await scan(options)
   const read = await readFiles(options, changed.values())
   changed.clear()
   return {
+    isUnchanged,
     *values(): Generator<Item, undefined> {
       const files = read.values()
       const known = new Cursor(options.phase === 'first' ? undefined : options.known)
@@ -60,6 +63,7 @@ interface Scan {
   readonly steps: ScratchList<Step>
   /** The files that must be read, each with the blobs that it had in the previous pass. */
   readonly changed: ScratchList<Item>
+  readonly isUnchanged: boolean
 }
 
 async function scan(options: PassOptions): Promise<Scan> {
@@ -73,6 +77,7 @@ async function scan(options: PassOptions): Promise<Scan> {
     run = undefined
   }
   let [keptCount, totalBytes] = [0, 0]
+  let [otherCount, sameCount] = [0, 0]
   let keptPath: string | undefined
   const keep = (path: string, stats: BigIntStats): boolean => {
     const old = known.find(path)
@@ -95,9 +100,11 @@ async function scan(options: PassOptions): Promise<Scan> {
   for (const entry of scanTree(directory, keep)) {
     if (renew) await renew()
     if (entry.path === keptPath) continue
-    const old = phase === 'first' || entry.size === 0 ? undefined : known.find(entry.path)
-    const span = old && inodeOf(old) === entry.inode ? old : noBlobs
+    const old = phase === 'first' ? undefined : known.find(entry.path)
+    const span = old && entry.size > 0 && inodeOf(old) === entry.inode ? old : noBlobs
     const item = itemOf(entry, span, entry.stamp === undefined)
+    if (entry.size === 0 && old?.stamp === item.stamp && !old.isRacy) sameCount++
+    else otherCount++
     endRun()
     steps.push(entry.size === 0 ? item : null)
     if (entry.size > 0) changed.push(item)
@@ -105,7 +112,8 @@ async function scan(options: PassOptions): Promise<Scan> {
   }
   endRun()
   options.count(0, totalBytes)
-  return { steps, changed }
+  const isUnchanged = otherCount === 0 && known.count() === keptCount + sameCount
+  return { steps, changed, isUnchanged }
 }
 
 /** Returns each file with its blobs, or null if the file has disappeared since the scan. */
@@ -164,6 +172,11 @@ class Cursor {
     }
     this.#isFound = true
     return this.#item
+  }
+
+  count(): number {
+    while (this.#item !== undefined) this.#advance()
+    return this.position
   }
 
   seek(position: number): Item {

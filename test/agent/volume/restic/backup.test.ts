@@ -131,7 +131,10 @@ t.test('a file from the previous snapshot may first change just before the pause
 
 t.test('a backup whose pauses all take too long writes no snapshot', async (t) => {
   const site = openSite(t)
-  const paused = () => Promise.reject(new CodedError('timeout', 'the pause took too long'))
+  const paused = async () => {
+    fs.appendFileSync(`${site.directory}/log`, 'line')
+    throw new CodedError('timeout', 'the pause took too long')
+  }
   await t.rejects(site.backUp({ paused }), { code: 'timeout' })
   t.same(await listSnapshots(site.access), [])
   t.same(await site.access.store.list('locks'), [])

@@ -3,9 +3,11 @@
 import { deepStrictEqual } from 'node:assert'
 import * as fs from 'node:fs'
 import t from 'tap'
+import { systemClock } from '../../../../agent/base/clock.ts'
 import { comparePaths } from '../../../../agent/volume/files/tree-entry.ts'
 import { backUpStream } from '../../../../agent/volume/restic/backup.ts'
 import { listEntries } from '../../../../agent/volume/restic/restore.ts'
+import { CodedError } from '../../../../core/base/error.ts'
 import { minuteMs } from '../../../../core/base/time.ts'
 import { fc } from '../../../support/fast-check.ts'
 import { waitFor } from '../../../support/wait.ts'
@@ -74,3 +76,30 @@ t.test('without a pause, a file that disappears after the scan is left out', asy
   await site.backUp({ onProgress: () => fs.rmSync(`${site.directory}/a`, { force: true }) })
   t.same(describeTree(await site.restore()).slice(1), describeTree(site.directory).slice(1))
 })
+
+const changes = {
+  nothing: () => undefined,
+  'a write': (root) => fs.appendFileSync(`${root}/1`, 'more'),
+  'a removal': (root, count) => fs.rmSync(`${root}/${count}`),
+  'a new directory': (root, count) => fs.mkdirSync(`${root}/new${count}`),
+}
+for (const [name, change] of Object.entries(changes)) {
+  const isQuiet = name === 'nothing'
+  t.test(
+    `a backup whose pauses are too short ${isQuiet ? 'succeeds' : 'fails'} if ${name} follows each`,
+    async (t) => {
+      t.capture(systemClock, 'nowMs', () => Date.now() + minuteMs)
+      const site = openQuickSite(t)
+      for (const file of ['1', '2', '3']) fs.writeFileSync(`${site.directory}/${file}`, file)
+      fs.symlinkSync('1', `${site.directory}/link`)
+      let count = 0
+      const paused = async () => {
+        change(site.directory, ++count)
+        throw new CodedError('timeout', 'the pause ended')
+      }
+      if (!isQuiet) return await t.rejects(site.backUp({ paused }), { code: 'timeout' })
+      await site.backUp({ paused })
+      t.same(describeTree(await site.restore()), describeTree(site.directory))
+    },
+  )
+}
