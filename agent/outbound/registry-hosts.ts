@@ -9,7 +9,7 @@ import { readdir, readFile } from 'node:fs/promises'
 import type { SecureContext } from 'node:tls'
 import { containsIp, type Ip, isLoopback, parseCidr, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf, shortReasonOf } from '../../core/base/error.ts'
-import { startWorker } from '../../net/base/assets.ts'
+import { readAuthorities } from './authorities.ts'
 import { hostAndPortOf } from './proxy-rules.ts'
 
 /** Where Docker looks for certificates of private registries. */
@@ -99,24 +99,13 @@ export async function secureContextFor(
   }
 }
 
-/** Node reads the machine's CAs only once in each process, so a second thread would find no news. */
+/** Reads the machine's CAs once, because they are in several hundred files. */
 function machineAuthorities(): Promise<readonly string[]> {
   authoritiesRead ??= readAuthorities().catch((error: unknown) => {
     authoritiesRead = undefined
     throw error
   })
   return authoritiesRead
-}
-
-function readAuthorities(): Promise<readonly string[]> {
-  return new Promise((resolve, reject) => {
-    const worker = startWorker('agent/outbound/authorities.worker.ts')
-    worker.once('message', resolve)
-    worker.once('error', reject)
-    worker.once('exit', () =>
-      reject(new CodedError('internal', 'the trusted CA certificates could not be read')),
-    )
-  })
 }
 
 interface GivenFiles {
