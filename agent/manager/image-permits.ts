@@ -11,11 +11,7 @@
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
-import { groupPolicyOf } from '../../core/control/volume/group-policy.ts'
-import { volumeUses } from '../../core/control/volume/volume-uses.ts'
-import { isEnded, isWanted, type Task } from '../../core/object/task.ts'
-import { type ImageReference, parseImage } from '../../core/spec/image.ts'
-import type { View } from '../../core/store/view.ts'
+import { parseImage } from '../../core/spec/image.ts'
 import { field, flag, id, struct, text } from '../../net/wire/check.ts'
 import { askManagers, type ManagerRequestOptions } from '../peers/ask-managers.ts'
 import type { ImagePermits } from '../peers/node-images.ts'
@@ -44,6 +40,7 @@ export function createImagePermits(
     const leaderClient = options.leaderClient()
     try {
       if (leaderClient !== undefined) {
+        const { needsImage } = await import('./image-needs.ts')
         return (
           needsImage(leaderClient.stale().view, nodeId, asked) ||
           needsImage(await leaderClient.read(), nodeId, asked)
@@ -71,29 +68,4 @@ export function createImagePermits(
       },
     },
   }
-}
-
-/** Reports whether a task that the node runs, or would run after a move or failover, uses the image. */
-function needsImage(view: View, nodeId: NodeId, asked: ImageReference): boolean {
-  const own = view
-    .tasksOfNode(nodeId)
-    .filter((task) => isWanted(task) || !isEnded(task.status.state))
-  if (own.some((task) => isMadeOf(task, asked))) return true
-  const groups = view
-    .all('volume-group')
-    .filter(({ copies }) => copies.some((copy) => copy.nodeId === nodeId))
-  const uses = groups.length === 0 ? [] : volumeUses(view)
-  return groups.some((group) =>
-    groupPolicyOf(view, group, uses).uses.some(({ task }) => isMadeOf(task, asked)),
-  )
-}
-
-function isMadeOf({ spec, imageId }: Task, asked: ImageReference): boolean {
-  const image = parseImage(spec.container.image)
-  if (image?.domain !== asked.domain || image.path !== asked.path) return false
-  const { tag = 'latest', digest } = asked
-  // A requested digest can also be the task's image ID. That ID was resolved from the image name
-  // when the service was created.
-  if (digest !== undefined) return digest === image.digest || digest === imageId
-  return tag === (image.tag ?? 'latest')
 }

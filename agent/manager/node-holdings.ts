@@ -4,11 +4,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
-import {
-  holdingsOf,
-  type NodeHoldings,
-  type OwnedVolume,
-} from '../../core/status/volume/node-holdings.ts'
+import type { NodeHoldings, OwnedVolume } from '../../core/status/volume/node-holdings.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import type { PeerHandlers } from '../../net/cluster/connection.ts'
 import { flag, list, struct, text } from '../../net/wire/check.ts'
@@ -53,6 +49,8 @@ export function createHoldings(options: HoldingsOptions): Holdings {
     const leader = leaderClient()
     if (leader === undefined)
       throw new CodedError('unavailable', 'this node is no longer a manager')
+    // This module needs the scheduler, which a worker does not load.
+    const { holdingsOf } = await import('../../core/status/volume/node-holdings.ts')
     return holdingsOf(await leader.read(), nodeId)
   }
   return {

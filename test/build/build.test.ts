@@ -77,6 +77,8 @@ t.test('the daemon and the commands are separate programs behind a small entry',
   t.ok(atStart.includes('function startDaemon('), 'the daemon keeps the names of its functions')
   t.notOk(atStart.includes('function openManager('), "a worker does not load the manager's code")
   t.notOk(atStart.includes('function listServices('), 'API handlers are loaded on first use')
+  t.notOk(atStart.includes('function scheduleTasks('), 'a worker does not load the scheduler')
+  t.notOk(atStart.includes('function readForeignRoutes('), 'nor the parsers of proxy labels')
   t.ok(atStart.length < 2_000_000, `every daemon loads ${atStart.length} bytes of code`)
 })
 
