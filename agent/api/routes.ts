@@ -4,7 +4,7 @@
 
 import type { AccessRole } from '../../core/object/access/author.ts'
 import type { ApiContext } from './cluster-context.ts'
-import { createRouter, type Route, type Router } from './http/router.ts'
+import { createRouter, lazy, type Route, type Router } from './http/router.ts'
 import { configs, secrets } from './secrets-configs.ts'
 import { createLogin, listLogins, removeLogin } from './skep/logins.ts'
 import { showMetrics } from './skep/metrics.ts'
@@ -276,14 +276,6 @@ function route(
 ): ClusterRoute {
   const [method = '', path = ''] = request.split(' ')
   return { role, method, path, handle }
-}
-
-/** Returns a handler that loads a module and calls the module's export with the given name. */
-function lazy<Name extends string>(
-  load: () => Promise<Readonly<Record<NoInfer<Name>, Handler>>>,
-  name: Name,
-): Handler {
-  return async (call) => (await load())[name](call)
 }
 
 const clusterWords = new Set(['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'])

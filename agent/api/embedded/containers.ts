@@ -263,7 +263,10 @@ export async function updateContainer(call: EngineRequestContext): Promise<void>
 }
 
 /** POST /containers/{id}/pause and /unpause */
-export function freezeContainer(isFrozen: boolean): (call: EngineRequestContext) => Promise<void> {
+export const pauseContainer = freezeContainer(true)
+export const unpauseContainer = freezeContainer(false)
+
+function freezeContainer(isFrozen: boolean): (call: EngineRequestContext) => Promise<void> {
   return async (call) => {
     const { config } = requireContainer(call, param(call))
     call.parts.runtime.containers.freeze(config.id, isFrozen)

@@ -3,57 +3,24 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { param, sendJson } from '../http/request-context.ts'
-import { createRouter, type Route, type Router } from '../http/router.ts'
-import { attachContainer } from './attach.ts'
-import { listChanges } from './container-changes.ts'
-import { listContainers } from './container-list.ts'
-import { containerLogs } from './container-logs.ts'
-import { containerStats, topContainer } from './container-stats.ts'
-import {
-  createContainer,
-  freezeContainer,
-  inspectContainer,
-  killContainer,
-  pruneContainers,
-  removeContainer,
-  renameContainer,
-  resizeContainer,
-  restartContainer,
-  startContainer,
-  stopContainer,
-  updateContainer,
-  waitContainer,
-} from './containers.ts'
-import { copyIn, copyOut, exportFiles, statPath } from './copy.ts'
-import { diskUse } from './disk-use.ts'
+import { createRouter, lazy, type Route, type Router } from '../http/router.ts'
 import { streamEvents } from './event-history.ts'
-import { createExec, inspectExec, resizeExec, startExec } from './exec.ts'
-import {
-  createImage,
-  imageHistory,
-  inspectImage,
-  listImages,
-  loadImages,
-  logIn,
-  lookUpImage,
-  pruneBuilds,
-  pruneImages,
-  removeImage,
-  saveImages,
-  tagImage,
-} from './images.ts'
-import {
-  connectNetwork,
-  createNetwork,
-  disconnectNetwork,
-  inspectNetwork,
-  listNetworks,
-  pruneNetworks,
-  removeNetwork,
-} from './networks.ts'
 import type { EngineParts, EngineRequestContext } from './request-context.ts'
-import { info, ping, version } from './system.ts'
-import { createVolume, inspectVolume, listVolumes, pruneVolumes, removeVolume } from './volumes.ts'
+
+// Tasks do not use this API, so most nodes never load these modules.
+const attach = () => import('./attach.ts')
+const changes = () => import('./container-changes.ts')
+const list = () => import('./container-list.ts')
+const logs = () => import('./container-logs.ts')
+const stats = () => import('./container-stats.ts')
+const containers = () => import('./containers.ts')
+const copy = () => import('./copy.ts')
+const diskUse = () => import('./disk-use.ts')
+const exec = () => import('./exec.ts')
+const images = () => import('./images.ts')
+const networks = () => import('./networks.ts')
+const system = () => import('./system.ts')
+const volumes = () => import('./volumes.ts')
 
 const loadInstead = 'use a machine with Docker, and transfer the image with save and load'
 
@@ -65,79 +32,91 @@ type Shared = { readonly parts: EngineParts }
  * be an image name with slashes.
  */
 export const engineRoutes: readonly Route<Shared>[] = [
-  { method: 'GET', path: '/_ping', handle: ping },
-  { method: 'HEAD', path: '/_ping', handle: ping },
-  { method: 'GET', path: '/version', handle: version },
-  { method: 'GET', path: '/info', handle: info },
+  { method: 'GET', path: '/_ping', handle: lazy(system, 'ping') },
+  { method: 'HEAD', path: '/_ping', handle: lazy(system, 'ping') },
+  { method: 'GET', path: '/version', handle: lazy(system, 'version') },
+  { method: 'GET', path: '/info', handle: lazy(system, 'info') },
   { method: 'GET', path: '/events', handle: streamEvents },
-  { method: 'GET', path: '/system/df', handle: diskUse },
-  { method: 'POST', path: '/auth', handle: logIn },
+  { method: 'GET', path: '/system/df', handle: lazy(diskUse, 'diskUse') },
+  { method: 'POST', path: '/auth', handle: lazy(images, 'logIn') },
 
-  { method: 'GET', path: '/containers/json', handle: listContainers },
-  { method: 'POST', path: '/containers/create', handle: createContainer },
-  { method: 'POST', path: '/containers/prune', handle: pruneContainers },
-  { method: 'GET', path: '/containers/{id*}/json', handle: inspectContainer },
-  { method: 'POST', path: '/containers/{id}/start', handle: startContainer },
-  { method: 'POST', path: '/containers/{id}/stop', handle: stopContainer },
-  { method: 'POST', path: '/containers/{id}/restart', handle: restartContainer },
-  { method: 'POST', path: '/containers/{id}/kill', handle: killContainer },
-  { method: 'POST', path: '/containers/{id}/update', handle: updateContainer },
-  { method: 'POST', path: '/containers/{id}/pause', handle: freezeContainer(true) },
-  { method: 'POST', path: '/containers/{id}/unpause', handle: freezeContainer(false) },
-  { method: 'POST', path: '/containers/{id}/rename', handle: renameContainer },
-  { method: 'POST', path: '/containers/{id}/resize', handle: resizeContainer },
-  { method: 'POST', path: '/containers/{id}/wait', handle: waitContainer },
+  { method: 'GET', path: '/containers/json', handle: lazy(list, 'listContainers') },
+  { method: 'POST', path: '/containers/create', handle: lazy(containers, 'createContainer') },
+  { method: 'POST', path: '/containers/prune', handle: lazy(containers, 'pruneContainers') },
+  { method: 'GET', path: '/containers/{id*}/json', handle: lazy(containers, 'inspectContainer') },
+  { method: 'POST', path: '/containers/{id}/start', handle: lazy(containers, 'startContainer') },
+  { method: 'POST', path: '/containers/{id}/stop', handle: lazy(containers, 'stopContainer') },
+  {
+    method: 'POST',
+    path: '/containers/{id}/restart',
+    handle: lazy(containers, 'restartContainer'),
+  },
+  { method: 'POST', path: '/containers/{id}/kill', handle: lazy(containers, 'killContainer') },
+  { method: 'POST', path: '/containers/{id}/update', handle: lazy(containers, 'updateContainer') },
+  { method: 'POST', path: '/containers/{id}/pause', handle: lazy(containers, 'pauseContainer') },
+  {
+    method: 'POST',
+    path: '/containers/{id}/unpause',
+    handle: lazy(containers, 'unpauseContainer'),
+  },
+  { method: 'POST', path: '/containers/{id}/rename', handle: lazy(containers, 'renameContainer') },
+  { method: 'POST', path: '/containers/{id}/resize', handle: lazy(containers, 'resizeContainer') },
+  { method: 'POST', path: '/containers/{id}/wait', handle: lazy(containers, 'waitContainer') },
   {
     method: 'POST',
     path: '/containers/{id}/attach',
-    handle: attachContainer,
+    handle: lazy(attach, 'attachContainer'),
     canUpgrade: true,
   },
-  { method: 'GET', path: '/containers/{id}/logs', handle: containerLogs },
-  { method: 'GET', path: '/containers/{id}/top', handle: topContainer },
-  { method: 'GET', path: '/containers/{id}/stats', handle: containerStats },
-  { method: 'GET', path: '/containers/{id}/changes', handle: listChanges },
-  { method: 'HEAD', path: '/containers/{id}/archive', handle: statPath },
-  { method: 'GET', path: '/containers/{id}/archive', handle: copyOut },
-  { method: 'PUT', path: '/containers/{id}/archive', handle: copyIn },
-  { method: 'GET', path: '/containers/{id}/export', handle: exportFiles },
-  { method: 'POST', path: '/containers/{id}/exec', handle: createExec },
-  { method: 'POST', path: '/exec/{id}/start', handle: startExec, canUpgrade: true },
-  { method: 'GET', path: '/exec/{id}/json', handle: inspectExec },
-  { method: 'POST', path: '/exec/{id}/resize', handle: resizeExec },
-  { method: 'DELETE', path: '/containers/{id}', handle: removeContainer },
+  { method: 'GET', path: '/containers/{id}/logs', handle: lazy(logs, 'containerLogs') },
+  { method: 'GET', path: '/containers/{id}/top', handle: lazy(stats, 'topContainer') },
+  { method: 'GET', path: '/containers/{id}/stats', handle: lazy(stats, 'containerStats') },
+  { method: 'GET', path: '/containers/{id}/changes', handle: lazy(changes, 'listChanges') },
+  { method: 'HEAD', path: '/containers/{id}/archive', handle: lazy(copy, 'statPath') },
+  { method: 'GET', path: '/containers/{id}/archive', handle: lazy(copy, 'copyOut') },
+  { method: 'PUT', path: '/containers/{id}/archive', handle: lazy(copy, 'copyIn') },
+  { method: 'GET', path: '/containers/{id}/export', handle: lazy(copy, 'exportFiles') },
+  { method: 'POST', path: '/containers/{id}/exec', handle: lazy(exec, 'createExec') },
+  { method: 'POST', path: '/exec/{id}/start', handle: lazy(exec, 'startExec'), canUpgrade: true },
+  { method: 'GET', path: '/exec/{id}/json', handle: lazy(exec, 'inspectExec') },
+  { method: 'POST', path: '/exec/{id}/resize', handle: lazy(exec, 'resizeExec') },
+  { method: 'DELETE', path: '/containers/{id}', handle: lazy(containers, 'removeContainer') },
 
-  { method: 'GET', path: '/volumes', handle: listVolumes },
-  { method: 'POST', path: '/volumes/create', handle: createVolume },
-  { method: 'POST', path: '/volumes/prune', handle: pruneVolumes },
-  { method: 'GET', path: '/volumes/{name*}', handle: inspectVolume },
-  { method: 'DELETE', path: '/volumes/{name}', handle: removeVolume },
-  { method: 'GET', path: '/networks', handle: listNetworks },
-  { method: 'GET', path: '/networks/{id*}', handle: inspectNetwork },
-  { method: 'POST', path: '/networks/prune', handle: pruneNetworks },
-  { method: 'POST', path: '/networks/create', handle: createNetwork },
-  { method: 'DELETE', path: '/networks/{id}', handle: removeNetwork },
-  { method: 'POST', path: '/networks/{id}/connect', handle: connectNetwork },
-  { method: 'POST', path: '/networks/{id}/disconnect', handle: disconnectNetwork },
+  { method: 'GET', path: '/volumes', handle: lazy(volumes, 'listVolumes') },
+  { method: 'POST', path: '/volumes/create', handle: lazy(volumes, 'createVolume') },
+  { method: 'POST', path: '/volumes/prune', handle: lazy(volumes, 'pruneVolumes') },
+  { method: 'GET', path: '/volumes/{name*}', handle: lazy(volumes, 'inspectVolume') },
+  { method: 'DELETE', path: '/volumes/{name}', handle: lazy(volumes, 'removeVolume') },
+  { method: 'GET', path: '/networks', handle: lazy(networks, 'listNetworks') },
+  { method: 'GET', path: '/networks/{id*}', handle: lazy(networks, 'inspectNetwork') },
+  { method: 'POST', path: '/networks/prune', handle: lazy(networks, 'pruneNetworks') },
+  { method: 'POST', path: '/networks/create', handle: lazy(networks, 'createNetwork') },
+  { method: 'DELETE', path: '/networks/{id}', handle: lazy(networks, 'removeNetwork') },
+  { method: 'POST', path: '/networks/{id}/connect', handle: lazy(networks, 'connectNetwork') },
+  {
+    method: 'POST',
+    path: '/networks/{id}/disconnect',
+    handle: lazy(networks, 'disconnectNetwork'),
+  },
 
   { method: 'GET', path: '/plugins', handle: async (call) => sendJson(call, 200, []) },
   { method: 'GET', path: '/plugins/{name*}/json', handle: inspectPlugin },
 
-  { method: 'GET', path: '/images/json', handle: listImages },
-  { method: 'POST', path: '/images/create', handle: createImage },
-  { method: 'POST', path: '/images/load', handle: loadImages },
-  { method: 'POST', path: '/images/prune', handle: pruneImages },
-  { method: 'GET', path: '/images/get', handle: saveImages },
+  { method: 'GET', path: '/images/json', handle: lazy(images, 'listImages') },
+  { method: 'POST', path: '/images/create', handle: lazy(images, 'createImage') },
+  { method: 'POST', path: '/images/load', handle: lazy(images, 'loadImages') },
+  { method: 'POST', path: '/images/prune', handle: lazy(images, 'pruneImages') },
+  { method: 'GET', path: '/images/get', handle: lazy(images, 'saveImages') },
   { method: 'GET', path: '/images/search', handle: missing('searching a registry') },
-  { method: 'GET', path: '/images/{name*}/json', handle: inspectImage },
-  { method: 'GET', path: '/images/{name*}/history', handle: imageHistory },
-  { method: 'GET', path: '/images/{name*}/get', handle: saveImages },
-  { method: 'POST', path: '/images/{name*}/tag', handle: tagImage },
+  { method: 'GET', path: '/images/{name*}/json', handle: lazy(images, 'inspectImage') },
+  { method: 'GET', path: '/images/{name*}/history', handle: lazy(images, 'imageHistory') },
+  { method: 'GET', path: '/images/{name*}/get', handle: lazy(images, 'saveImages') },
+  { method: 'POST', path: '/images/{name*}/tag', handle: lazy(images, 'tagImage') },
   { method: 'POST', path: '/images/{name*}/push', handle: missing('pushing images') },
-  { method: 'DELETE', path: '/images/{name*}', handle: removeImage },
-  { method: 'GET', path: '/distribution/{name*}/json', handle: lookUpImage },
+  { method: 'DELETE', path: '/images/{name*}', handle: lazy(images, 'removeImage') },
+  { method: 'GET', path: '/distribution/{name*}/json', handle: lazy(images, 'lookUpImage') },
   { method: 'POST', path: '/build', handle: missing('building images', loadInstead) },
-  { method: 'POST', path: '/build/prune', handle: pruneBuilds },
+  { method: 'POST', path: '/build/prune', handle: lazy(images, 'pruneBuilds') },
   { method: 'POST', path: '/session', handle: missing('building images', loadInstead) },
   {
     method: 'POST',

@@ -52,6 +52,14 @@ export function createRouter<Shared>(routes: readonly Route<Shared>[]): Router<S
   }
 }
 
+/** Returns a handler that loads a module and calls the module's export with the given name. */
+export function lazy<Name extends string, Call>(
+  load: () => Promise<Readonly<Record<NoInfer<Name>, (call: NoInfer<Call>) => Promise<void>>>>,
+  name: Name,
+): (call: Call) => Promise<void> {
+  return async (call) => (await load())[name](call)
+}
+
 function keyOf(method: string, path: string): string {
   return `${method} ${path.endsWith('/') ? path.slice(0, -1) : path}`
 }
