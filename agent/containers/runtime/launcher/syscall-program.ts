@@ -184,9 +184,10 @@ export const failureAddress = dataBase
 /** Assembles a program, instruction by instruction. */
 export class ProgramBuilder {
   readonly #numbers: ReadonlyMap<string, number>
-  #instructions: Buffer = Buffer.alloc(64 * 1024)
+  // Both buffers start small and grow, because every health check builds a program.
+  #instructions: Buffer = Buffer.alloc(4 * 1024)
   #count = 0
-  #data: Buffer = Buffer.alloc(32 * 1024)
+  #data: Buffer = Buffer.alloc(1024)
   #dataLength = 16
   #spaceLength = 0
   readonly #jumps: { readonly at: number; readonly label: Label }[] = []
