@@ -24,6 +24,7 @@ import { Memory } from '../native/memory.ts'
 import { syscallBatch } from '../native/syscall-batch.ts'
 import { writeMac } from './ethernet.ts'
 import { ownNode, solicitationBytes } from './forwarding-table.ts'
+import { IdleCollector } from './idle-collector.ts'
 import { Inbound, type OpenedDatagram, type Origin } from './inbound.ts'
 import { writeNeighborAnswer } from './neighbor-responder.ts'
 import { AttachedNetwork, type OutboundFrame } from './network.ts'
@@ -66,6 +67,7 @@ export class PacketEngine {
   readonly #syscalls = syscallBatch()
   readonly #memory = new Memory(memoryBytes)
   readonly #epoll = new Epoll()
+  readonly #collector = new IdleCollector(steadyMs())
   readonly #socket: UdpSocket
   readonly #batch: SendBatch
   readonly #outbound: Outbound
@@ -178,6 +180,7 @@ export class PacketEngine {
       this.#batch.flush()
       paths.links.flush()
     }
+    this.#collector.noteTurn(nowMs)
   }
 
   #serve(index: number): void {
