@@ -17,6 +17,7 @@ import { systemClock } from '../base/clock.ts'
 import { parseDaemonConfig } from '../base/config.ts'
 import { forbidCoreDumps } from '../base/core-dump.ts'
 import { makeDirectory } from '../base/directories.ts'
+import { limitHeapGrowth, omitBaselineCode } from '../base/heap-flags.ts'
 import { createLog } from '../base/log.ts'
 import { discountCpu, isShortOfMemory, ownCpuMs } from '../base/memory.ts'
 import { findReadOnly } from '../base/read-only-disk.ts'
@@ -75,7 +76,10 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   process.stderr.on('error', () => undefined)
   forbidCoreDumps()
   preferThisThread()
+  limitHeapGrowth()
+  // A small machine needs the baseline compiler, because it does without the others.
   if (isSmallMachine()) preferMemoryToSpeed()
+  else omitBaselineCode()
   const recentLog = createRecentLog()
   const logFile = openLogFile({ path: logPathIn(config.stateDirectory), fd: 2 })
   const log = createLog({

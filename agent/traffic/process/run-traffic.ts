@@ -12,6 +12,7 @@ import { watchPermanently } from '../../../net/native/ffi.ts'
 import { systemClock } from '../../base/clock.ts'
 import { forbidCoreDumps } from '../../base/core-dump.ts'
 import { withoutSteps } from '../../base/date-watch.ts'
+import { omitBaselineCode } from '../../base/heap-flags.ts'
 import { startTrimming } from '../../base/memory.ts'
 import { becomeUnprivileged } from '../../base/unprivileged.ts'
 import { trafficName } from '../mailbox.ts'
@@ -49,6 +50,7 @@ export async function runTraffic([socketPath, build]: readonly string[]): Promis
     server.link.log('warn', 'traffic.privileges-kept', { reason: reasonOf(error) })
   }
   forbidCoreDumps()
+  omitBaselineCode()
   startTrimming({ clock, quorumRole: () => 'leader' })
   const readMailbox = (): void => {
     try {
