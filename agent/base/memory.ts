@@ -63,6 +63,11 @@ const quietCpuMs = idleCheckMs / 25
  * after a few minutes.
  */
 const workCpuMs = 3_000
+/**
+ * An idle agent also releases memory when it has grown by this factor, as after a short burst or with
+ * light traffic. It waits for a minute after the last release, so that its pauses stay rare.
+ */
+const idleGrowth = { factor: 1.1, checksMin: 6 } as const
 /** An agent that is not idle is paused for a release only if its heap has grown by this factor. */
 const heapGrowthMin = 1.5
 /**
@@ -85,7 +90,7 @@ const anonymousPattern = /^Anonymous:\s+(\d+) kB$/
 
 /**
  * Checks the agent's CPU usage every ten seconds. Memory is released when the agent first becomes
- * idle after startup or after a burst of work. If the agent never becomes idle, memory is released
+ * idle after startup, a burst of work or growth. If the agent never becomes idle, memory is released
  * when its CPU usage has fallen to half of the peak. A steady load causes a release only if the
  * machine is short of memory. Returns a function that stops the checks.
  */
@@ -99,6 +104,7 @@ export function startTrimming(options: TrimOptions): () => void {
   let released = { cpuMs: lastCheckMs, heapBytes: heapBytes() }
   /** The lowest anonymous memory since the last release. */
   let lowestBytes = Number.POSITIVE_INFINITY
+  let checksSinceRelease = 0
   let isRetry = false
   let cancel = clock.after(idleCheckMs, () => attempt(check))
   return () => cancel()
@@ -120,12 +126,16 @@ export function startTrimming(options: TrimOptions): () => void {
     const cpuMs = cpuUsedMs()
     const usedMs = cpuMs - lastCheckMs
     peakMs = Math.max(peakMs, usedMs)
-    const isDue =
-      usedMs < quietCpuMs
-        ? peakMs >= quietCpuMs || cpuMs - released.cpuMs >= workCpuMs
-        : usedMs < peakMs / 2 && heapBytes() > released.heapBytes * heapGrowthMin
+    // V8's compilers leave megabytes in malloc's free lists, and returning them needs no collection.
+    libc().malloc_trim(0n)
     const { availableBytes, ownBytes } = readMemory()
     lowestBytes = Math.min(lowestBytes, ownBytes)
+    const hasGrown =
+      ++checksSinceRelease >= idleGrowth.checksMin && ownBytes > lowestBytes * idleGrowth.factor
+    const isDue =
+      usedMs < quietCpuMs
+        ? peakMs >= quietCpuMs || cpuMs - released.cpuMs >= workCpuMs || hasGrown
+        : usedMs < peakMs / 2 && heapBytes() > released.heapBytes * heapGrowthMin
     const isShort =
       availableBytes < shortage.availableBytes && ownBytes > lowestBytes + shortage.growthBytes
     if (!isDue && !isShort) return
@@ -147,6 +157,7 @@ export function startTrimming(options: TrimOptions): () => void {
 
   function noteRelease(): void {
     peakMs = 0
+    checksSinceRelease = 0
     lowestBytes = readMemory().ownBytes
     released = { cpuMs: cpuUsedMs(), heapBytes: heapBytes() }
   }

@@ -88,10 +88,17 @@ t.test('memory is released once after startup and once after each burst', async 
     'a small amount of work does not trigger a release',
   )
   t.same(
-    intervalsTrimmed([10, ...Array(25).fill(300)]),
+    intervalsTrimmed([10, ...Array(25).fill(300)], { heapBytesPerMs: 0 }),
     [0, 10, 20],
     'accumulated work triggers a release',
   )
+})
+
+t.test('an idle agent releases its growth, at most once a minute', async (t) => {
+  t.same(intervalsTrimmed([10, 390, ...Array(14).fill(10)]), [0, 6], 'a short burst')
+  t.same(intervalsTrimmed(Array(14).fill(150)), [0, 6, 12], 'light traffic')
+  t.same(intervalsTrimmed(Array(14).fill(150), { heapBytesPerMs: 500 }), [0], 'little growth')
+  t.same(intervalsTrimmed(Array(14).fill(3_000)), [], 'a steady load')
 })
 
 t.test('an agent that is never idle releases memory when its load has fallen', async (t) => {
