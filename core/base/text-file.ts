@@ -34,11 +34,20 @@ function decode(bytes: Uint8Array): readonly [string, string] {
   return isBig ? ['UTF-16', decodeAs('utf-16be', bytes)] : ['UTF-8', decodeAs('utf-8', bytes)]
 }
 
-function decodeAs(encoding: string, bytes: Uint8Array): string {
+type DecoderOptions = ConstructorParameters<typeof TextDecoder>[1]
+
+/** The build checks that the executable has each encoding, so the names must be literals. */
+const decoders = {
+  'utf-8': (options: DecoderOptions) => new TextDecoder('utf-8', options),
+  'utf-16le': (options: DecoderOptions) => new TextDecoder('utf-16le', options),
+  'utf-16be': (options: DecoderOptions) => new TextDecoder('utf-16be', options),
+}
+
+function decodeAs(encoding: keyof typeof decoders, bytes: Uint8Array): string {
   try {
-    return new TextDecoder(encoding, { fatal: true }).decode(bytes)
+    return decoders[encoding]({ fatal: true }).decode(bytes)
   } catch {
-    const text = new TextDecoder(encoding, { ignoreBOM: true }).decode(bytes)
+    const text = decoders[encoding]({ ignoreBOM: true }).decode(bytes)
     if (encoding !== 'utf-8') {
       throw invalid(
         text.slice(0, text.indexOf('\ufffd')),

@@ -56,7 +56,7 @@ export async function printTasks(
   named.sort(
     (one, other) =>
       compareNatural(one.name, other.name) ||
-      (other.task.CreatedAt ?? '').localeCompare(one.task.CreatedAt ?? ''),
+      (other.task.CreatedAt ?? '').localeCompare(one.task.CreatedAt ?? '', 'en'),
   )
   // Programs parse the output of --format, so only the default table shows progress.
   const hasProgress = flags.text('format') === ''
