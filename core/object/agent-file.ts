@@ -17,5 +17,5 @@ export interface AgentFile {
 /** The part of an executable's description that is known without reading the whole file. */
 export type AgentBuild = Omit<AgentFile, 'sha256' | 'sizeBytes'>
 
-/** The largest executable that an upgrade accepts. An executable has about 120 MB today. */
+/** The largest executable that an upgrade accepts. An executable has about 95 MB today. */
 export const agentFileBytesMax = 512 * 1024 * 1024

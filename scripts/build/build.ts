@@ -2,7 +2,7 @@
 // dist/agent-client.mjs, the client for other systems (client.ts).
 //
 //   the agent's code (bundle.ts) -------------------+
-//   a code cache of its commands (code-cache.ts) ---+--node --build-sea--> dist/agent
+//   a code cache of its commands (code-cache.ts) ---+--node --build-sea--trim-icu.ts--> dist/agent
 //   node-linux-ARCH --strip-------------------------+
 //
 // A code cache for a foreign architecture must be created by that architecture's Node, which runs
@@ -26,11 +26,12 @@ import {
   nodeFlags,
   strippedNode,
 } from './node-binary.ts'
+import { trimIcu } from './trim-icu.ts'
 
 const root = join(import.meta.dirname, '../..')
 const dist = join(root, 'dist')
 const codeCache = join(root, 'scripts/build/code-cache.ts')
-const bytesMax = 125_000_000
+const bytesMax = 95_000_000
 
 async function archive(
   arch: Architecture,
@@ -122,7 +123,7 @@ async function makeExecutable(plan: {
   await (isForeign && emulator === undefined
     ? must(process.execPath, [...nodeFlags, '--build-sea', config])
     : runNode('--build-sea', config))
-  const elf = readFileSync(partial)
+  const elf = trimIcu(readFileSync(partial))
   keepWrites(elf)
   sealExecutable(elf)
   writeFileSync(partial, elf)

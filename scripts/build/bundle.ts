@@ -23,6 +23,7 @@ import { stateLevel } from '../../agent/base/version.ts'
 import { encodeStamp } from '../../agent/upgrade/files/stamp.ts'
 import { scriptOfChunk } from './chunks.ts'
 import { bundleClient } from './client.ts'
+import { checkIcuUse } from './icu-use.ts'
 import { licenseFile, licenseText } from './licenses.ts'
 import { must } from './node-binary.ts'
 
@@ -61,6 +62,7 @@ export async function bundle(work: string): Promise<Bundle> {
     const outfile = join(work, name)
     const { metafile } = await build({ ...options, ...own, outfile, metafile: true })
     for (const input of Object.keys(metafile.inputs)) packages.add(packageOf(input))
+    checkIcuUse(name, readFileSync(outfile, 'utf8'))
     return outfile
   }
   const assets: Record<string, string> = {}
@@ -146,6 +148,7 @@ async function bundleDaemon(
   const assets: Record<string, string> = {}
   for (const { path, text } of outputFiles) {
     const name = basename(path)
+    checkIcuUse(name, text)
     const imports = metafile.outputs[relative(root, path)]?.imports ?? []
     const importCount = imports.filter(({ kind }) => kind === 'import-statement').length
     const script = scriptOfChunk(name, text, importCount)

@@ -72,7 +72,7 @@ function printSizes(agent: string): void {
       what: 'stripped',
       value: statSync(agent).size / 1e6,
       unit: 'MB',
-      budget: { of: 'value', max: 120 },
+      budget: { of: 'value', max: 95 },
     },
     { what: 'zstd -19', value: packed / 1e6, unit: 'MB', budget: { of: 'value', max: 32 } },
   ])

@@ -4,8 +4,10 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { emulatorOf } from '../../scripts/build/build.ts'
 import { checkArm64 } from '../../scripts/build/check-arm64.ts'
 import { hiddenWrites, Image } from '../../scripts/build/elf.ts'
+import { compareIcu } from './icu-comparison.ts'
 import { build, bytesMax, root } from './run-build.ts'
 
 t.setTimeout(600_000)
@@ -29,3 +31,9 @@ t.test('dist/agent-arm64 runs under emulation', { skip: reasonToSkip() }, async 
   if (check.absent.length === 0) t.match(check.nodes, 'Leader')
   else t.comment(`not in this build: ${check.absent.join(', ')}`)
 })
+
+t.test(
+  'the trimmed ICU data of arm64 gives the same results',
+  { skip: reasonToSkip() },
+  async (t) => compareIcu(t, 'arm64', await emulatorOf('arm64')),
+)

@@ -7,13 +7,13 @@ import { join } from 'node:path'
 import { zstdDecompressSync } from 'node:zlib'
 import t from 'tap'
 import { bundle } from '../../scripts/build/bundle.ts'
-import { Image } from '../../scripts/build/elf.ts'
+import { Image, segmentTypes } from '../../scripts/build/elf.ts'
 import { build, bytesMax, root } from './run-build.ts'
 
 // The build can take longer than tap's default limit of 30 seconds.
 t.setTimeout(600_000)
 
-t.test('dist/agent is one file of at most 125 MB that prints its version', async (t) => {
+t.test('dist/agent is one file of at most 95 MB that prints its version', async (t) => {
   const built = build(process.arch)
   t.equal(built.status, 0, built.output)
   const path = join(root, 'dist/agent')
@@ -39,6 +39,14 @@ t.test('dist/agent is one file of at most 125 MB that prints its version', async
     (name) => /^(lib|ld-)?(.+?)\.so/.exec(name)?.[2],
   )
   t.same(wanted.slice(0, -1), common, 'it needs only libraries that a minimal Debian has')
+})
+
+t.test('the program headers are where Linux before 5.18 expects them', async (t) => {
+  const { segments } = new Image(readFileSync(join(root, 'dist/agent')))
+  const [headers, first] = [segmentTypes.headers, segmentTypes.load].map((wanted) =>
+    segments.find(({ type }) => type === wanted),
+  )
+  t.equal(headers.address, first.address - first.offset + segments[0].headerAt)
 })
 
 t.test('the executable prints the licences of all bundled packages', async (t) => {
