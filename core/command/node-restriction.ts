@@ -74,6 +74,8 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
   // This field causes only warnings about the task's own service.
   storage: own,
   portCheck: own,
+  // A false report changes only how soon the slot's next task is checked.
+  hasBeenHealthy: own,
   // Other nodes send this port number to the worker when they forward client connections to the
   // worker. An incorrect port number is harmless, because the worker itself chooses the destination
   // address.

@@ -1,5 +1,6 @@
 // Applies the task status reports that workers send.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { Task, TaskStatus } from '../object/task.ts'
 import { isEnded, stateRank } from '../object/task.ts'
@@ -22,7 +23,9 @@ export function reportTasks(
     if (task === undefined || task.nodeId !== command.nodeId) continue
     const status = acceptedStatus(draft, task, said)
     if (status === undefined || !isNewer(task.status, status)) continue
-    draft.put<Task>({ ...task, status: withStart(task.status, status) })
+    // A power failure may have made the node forget the task's health.
+    const health = defined({ hasBeenHealthy: task.status.hasBeenHealthy })
+    draft.put<Task>({ ...task, status: { ...health, ...withStart(task.status, status) } })
   }
   return { id: command.nodeId, warnings: [] }
 }
@@ -51,6 +54,7 @@ function isNewer(had: TaskStatus, said: TaskStatus): boolean {
   if (stateRank(said.state) > stateRank(had.state)) return true
   if (said.state !== had.state) return false
   if (said.storage !== undefined && !equal(said.storage, had.storage)) return true
+  if (said.hasBeenHealthy === true && had.hasBeenHealthy !== true) return true
   if (!equal(said.portCheck, had.portCheck)) return true
   // A different container ID means that the node restarted the task while it was disconnected.
   // A different process means that a client has restarted the container.

@@ -9,6 +9,7 @@ import { lookUp } from '../base/look-up.ts'
 import { dockerSocketLabel, socketOfTask } from '../object/docker-socket.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
 import type { Labels } from '../object/meta.ts'
+import { findHealthyNode } from '../object/prior-health.ts'
 import {
   isHostMode,
   type PortConfig,
@@ -161,6 +162,10 @@ export function putTask(
   const imageId = lookUp(service.imageIds, spec.container.image)
   const next = desiredState === 'running' ? goalOf(service) : desiredState
   const hold = holdOf(pass, service, { specVersion: from?.specVersion, next })
+  const earlier = slotTasksOnce(pass, service.id, () =>
+    Map.groupBy(pass.draft.tasksOfService(service.id), slotKey),
+  )
+  const healthyOn = findHealthyNode(spec, earlier.get(slotKey(slot)) ?? [])
   return pass.draft.put<Task>({
     kind: 'task',
     id: makeId<TaskId>(pass.random),
@@ -184,11 +189,14 @@ export function putTask(
     desiredState: hold === undefined ? next : 'ready',
     ...defined({ hold }),
     ...(service.job === undefined ? {} : { jobIteration: service.job.iteration }),
-    ...defined({ restarts, startAtMs }),
+    ...defined({ restarts, startAtMs, healthyOn }),
     ...(isHeldBack === true ? { isHeldBack } : {}),
     ...defined({ registryAuth: service.registryAuth, imageId }),
   })
 }
+
+/** Caches the tasks of each slot. The tasks that a pass adds know nothing new about the slot's health. */
+const slotTasksOnce = oncePerPass<ReadonlyMap<string, readonly Task[]>>()
 
 /**
  * Caches whether a service version has ever run. The answer cannot change during a controller pass,

@@ -119,6 +119,7 @@ const rules: Rules<Task> = {
   directories: clear,
   keepsImageVolumes: clear,
   hasClusterSocket: clear,
+  healthyOn: clear,
   status: {
     state: clear,
     atMs: clear,
@@ -137,6 +138,7 @@ const rules: Rules<Task> = {
     listening: clear,
     portCheck: clear,
     storage: clear,
+    hasBeenHealthy: clear,
   },
   desiredState: clear,
   startAtMs: clear,

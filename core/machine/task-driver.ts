@@ -73,7 +73,8 @@ export type OperationName = 'prepare' | 'start' | 'restart' | 'stop' | 'remove'
 
 export type OperationResult =
   | { readonly type: 'prepared'; readonly containerId: string }
-  | { readonly type: 'started'; readonly started: StartedFacts }
+  /** `wasHealthy` means that this is not the replica's first start on its data (prior-health.ts). */
+  | { readonly type: 'started'; readonly started: StartedFacts; readonly wasHealthy?: boolean }
   | { readonly type: 'stopped' }
   | { readonly type: 'removed' }
   /** `isEngineLost` means that the engine did not respond, so the task's state is unknown. */
@@ -318,16 +319,18 @@ export function end(driver: TaskDriver, result: OperationResult, nowMs: number):
   switch (result.type) {
     case 'prepared':
       return settle(move({ ...idle, isPrepared: true }, 'ready', 'prepared', nowMs), nowMs)
-    case 'started':
+    case 'started': {
+      const next = operation === 'restart' ? restarted(idle, result.started) : idle
       return settle(
         {
-          ...(operation === 'restart' ? restarted(idle, result.started) : idle),
+          ...(result.started.hasHealthCheck ? noteHealth(next, result.wasHealthy === true) : next),
           started: result.started,
           health:
             idle.health === 'none' && result.started.hasHealthCheck ? 'starting' : idle.health,
         },
         nowMs,
       )
+    }
     case 'stopped':
       return settle({ ...idle, exit: idle.exit ?? { exitCode: 0, isOomKilled: false } }, nowMs)
     case 'removed':
@@ -491,7 +494,8 @@ export function adopt(
 }
 
 /** Advances the task's status to match the known state of its container. */
-function settle(driver: TaskDriver, nowMs: number): TaskDriver {
+function settle(known: TaskDriver, nowMs: number): TaskDriver {
+  const driver = known.health === 'healthy' ? noteHealth(known, true) : known
   if (!driver.isSeen || isEnded(driver.status.state)) return driver
   if (driver.exit !== undefined) return finish(driver, driver.exit, nowMs)
   if (mustEnd(driver)) {
@@ -511,6 +515,12 @@ function settle(driver: TaskDriver, nowMs: number): TaskDriver {
     return withContainer(move(driver, 'starting', 'starting', nowMs), driver.started.container)
   }
   return move(driver, 'running', 'started', nowMs)
+}
+
+function noteHealth(driver: TaskDriver, hasBeenHealthy: boolean): TaskDriver {
+  const { status } = driver
+  if (status.hasBeenHealthy === hasBeenHealthy || isEnded(status.state)) return driver
+  return { ...driver, status: { ...status, hasBeenHealthy } }
 }
 
 /** Reports the container of a starting task, so that managers can route `exec` and logs to it. */
@@ -576,7 +586,7 @@ function move(
   const before = driver.status
   if (stateRank(state) <= stateRank(before.state)) return driver
   const { started, exit } = driver
-  const { listening } = before
+  const { listening, hasBeenHealthy } = before
   const runningSinceMs = before.runningSinceMs ?? (state === 'running' ? nowMs : undefined)
   const isBegun = stateRank(state) >= stateRank('starting')
   const failedCheck = driver.fault === undefined ? undefined : before.failedCheck
@@ -588,7 +598,7 @@ function move(
       state,
       atMs: nowMs,
       message,
-      ...defined({ error: keptError, cause, failedCheck, runningSinceMs }),
+      ...defined({ error: keptError, cause, failedCheck, runningSinceMs, hasBeenHealthy }),
       ...(listening === undefined || isEnded(state) ? {} : { listening }),
       ...defined({ storage: started?.storage ?? before.storage }),
       ...(started === undefined
@@ -614,7 +624,8 @@ function move(
 export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
   const fresh = newDriver(driver.task)
   const message = 'restarted locally while no manager was reachable'
-  const restarted: TaskStatus = { state: 'assigned', atMs: nowMs, message }
+  const health = defined({ hasBeenHealthy: driver.status.hasBeenHealthy })
+  const restarted: TaskStatus = { state: 'assigned', atMs: nowMs, message, ...health }
   const renewed = {
     ...fresh,
     isPrepared: false,

@@ -15,6 +15,7 @@ import { withKnownParts } from '../dispatch/redact-task.ts'
 import { noSites } from '../dispatch/sites.ts'
 import { joinKeyOf, networkOwnerOf } from '../object/host-access.ts'
 import { isLeased } from '../object/lease.ts'
+import { withOwnHealth } from '../object/prior-health.ts'
 import {
   type ContainerStatus,
   isEnded,
@@ -244,6 +245,7 @@ export class WorkerMachine {
     this.#updateOverlay(effects)
     this.#report(effects)
     this.#release(effects)
+    this.#storeHealth(effects)
     this.#before.clear()
     const ports = this.#ports.next(this.#drivers)
     if (ports !== undefined) effects.push({ type: 'serve', ...ports })
@@ -635,7 +637,8 @@ export class WorkerMachine {
     const owner = operation === 'prepare' ? findOwner(task, this.#drivers.values()) : undefined
     const joined = defined({ joined: owner && joinKeyOf(owner) })
     this.#update(task.id, (ready) => begin({ ...ready, ...joined }, operation, nowMs))
-    return { type: 'run', operation, task: owner === undefined ? task : { ...task, owner } }
+    const current = withOwnHealth(task, this.#drivers.get(task.id)?.status)
+    return { type: 'run', operation, task: owner === undefined ? current : { ...current, owner } }
   }
 
   #report(effects: WorkerEffect[]): void {
@@ -668,6 +671,16 @@ export class WorkerMachine {
     return this.#driversOf(this.#before.keys())
       .filter(isNews)
       .map((driver) => ({ id: driver.task.id, status: driver.status }))
+  }
+
+  /** After a reboot without managers, only the disk knows that a task has been healthy. */
+  #storeHealth(effects: WorkerEffect[]): void {
+    const isChanged = this.#driversOf(this.#before.keys()).some(({ task, status }) => {
+      const was = this.#before.get(task.id)?.status ?? status
+      return Boolean(was.hasBeenHealthy) !== Boolean(status.hasBeenHealthy)
+    })
+    // Restored assignments may lack their confidential parts, so they are never written back.
+    if (isChanged && this.#isAssigned) effects.push({ type: 'store', ...this.#stored() })
   }
 
   #release(effects: WorkerEffect[]): void {

@@ -78,6 +78,8 @@ export const agentCapabilities = {
   'data-identity': plugin,
   'device-cgroup-rules': plugin,
   'domain-name': plugin,
+  /** The node knows the field `healthyOn` of a task. */
+  'early-checks': plugin,
   links: plugin,
   'namespace-modes': plugin,
   'port-addresses': plugin,

@@ -148,6 +148,12 @@ export interface TaskStatus {
    * and if it has no such data. Older workers never report it, and older managers ignore it.
    */
   readonly storage?: TaskStorage
+  /**
+   * Whether the replica has passed its health check on the data of this task, in this task or an
+   * earlier one (prior-health.ts). Absent until a container with a health check has started. Older
+   * workers never report it, and older managers ignore it.
+   */
+  readonly hasBeenHealthy?: boolean
 }
 
 /** The TCP ports on which a container accepts connections, in ascending order. */
@@ -309,6 +315,8 @@ export interface Task extends Meta<TaskId> {
   readonly keepsImageVolumes?: true
   /** Asks the node to mount its own paths in place of Docker's (docker-socket.ts). */
   readonly hasClusterSocket?: true
+  /** The node on which the replica was last healthy with the same data mounts (prior-health.ts). */
+  readonly healthyOn?: NodeId
   readonly status: TaskStatus
   readonly desiredState: DesiredState
   /** The earliest time at which a waiting task (desired state `ready`) may be started. */

@@ -116,6 +116,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'early-checks',
+    label: 'early health checks',
+    key: 'healthcheck',
+    // An older agent can run the task, and only checks it later.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'port-checks',
     label: 'checks of the ports on which a task listens',
     key: 'ports',

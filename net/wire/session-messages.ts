@@ -526,6 +526,7 @@ const taskStatus = struct<TaskStatus>('status', {
   ),
   portCheck: optional(readPortCheck),
   storage: optional(taskStorage),
+  hasBeenHealthy: optional(flag),
 })
 
 const taskReports = list(struct<TaskReport>('report', { id, status: taskStatus }), reportsMax)

@@ -45,6 +45,7 @@ import type {
   OutsideAddress,
 } from '../../../../core/object/node.ts'
 import { levelOfKind } from '../../../../core/object/object.ts'
+import { mountsToExamine } from '../../../../core/object/prior-health.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
 import type { Listening, Task } from '../../../../core/object/task.ts'
 import { isDataMount, type TaskStorage } from '../../../../core/object/volume/task-storage.ts'
@@ -68,6 +69,8 @@ export interface Container {
   readonly volumes: readonly string[]
   state: 'created' | 'running' | 'ended'
   exitCode: number
+  /** Whether the agent would check the container early, provided that its volumes have files. */
+  wasHealthy?: boolean
 }
 
 /** Describes a node with one LAN and full support for overlay networks. */
@@ -779,7 +782,9 @@ export class SmallCluster {
       report('unhealthy', ms)
     }
     const hasHealthCheck = ['sick', 'well', 'fading', 'doomed'].includes(behaviour)
-    return { type: 'started', started: { ...startedFacts(task), hasHealthCheck } }
+    container.wasHealthy = mountsToExamine(task) !== undefined
+    const { wasHealthy } = container
+    return { type: 'started', started: { ...startedFacts(task), hasHealthCheck }, wasHealthy }
   }
 
   #at(atMs: number, run: () => void): void {
