@@ -1,7 +1,7 @@
 // Looks at the directory that holds a volume's files, for core/object/volume/data-record.ts.
 
 import { opendir, realpath, stat } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { dirname, join } from 'node:path'
 import { codeOf } from '../../core/base/system-faults.ts'
 import type { Observation } from '../../core/object/volume/data-record.ts'
 import { fileSystemId } from '../../net/linux/file-metadata.ts'
@@ -33,6 +33,27 @@ export async function observeDirectory(given: string): Promise<Observation> {
     const parent = await observeDirectory(dirname(given))
     return parent.type === 'seen' ? { type: 'absent', mountPoint: parent.mark.mountPoint } : parent
   }
+}
+
+/** `containsFile` gives up after this many directory entries. */
+const entriesMax = 256
+
+/**
+ * Reports whether the path is a file or has one below it. Directories and hidden files do not count,
+ * because an image, a skeleton or a checkout (.gitkeep) provides them before any program has run.
+ */
+export async function containsFile(path: string): Promise<boolean> {
+  if (!(await stat(path)).isDirectory()) return true
+  const directories = [path]
+  let count = 0
+  for (const directory of directories) {
+    for await (const entry of await opendir(directory)) {
+      if (entry.isFile() && !entry.name.startsWith('.')) return true
+      if (++count > entriesMax) break
+      if (entry.isDirectory()) directories.push(join(directory, entry.name))
+    }
+  }
+  return false
 }
 
 async function hasEntries(path: string): Promise<boolean> {

@@ -9,7 +9,7 @@ import { statIfAny } from './async-files.ts'
 import { readConfined } from './confined-path.ts'
 import { placeOfPath } from './data-place.ts'
 import { isLocalData } from './local-data.ts'
-import { observeDirectory } from './observe-directory.ts'
+import { containsFile, observeDirectory } from './observe-directory.ts'
 import {
   isEmptyDirectory,
   listBelow,
@@ -47,6 +47,7 @@ const operations = {
   readConfined,
   isEmptyDirectory,
   isLocalData,
+  containsFile,
   listDirectories,
   syncDirectory,
   syncFilesOn,

@@ -79,6 +79,8 @@ export interface Executor {
   readonly remove: (id: TaskId, signal: AbortSignal, task?: Task | 'unknown') => Promise<void>
   /** Returns the current health of the task's container. Throws `not-found`. */
   readonly health: (id: TaskId, signal: AbortSignal) => Promise<CheckState>
+  /** Begins the early checks of a starting container (early-checks.ts). `watch` reports a success. */
+  readonly checkEarly: (id: TaskId, container: ContainerStatus) => void
   /** Lists the running and stopped containers that have this node's label. */
   readonly list: (signal: AbortSignal) => Promise<readonly ExistingContainer[]>
   /**

@@ -322,7 +322,10 @@ export class VolumeKeeper implements NamedVolumes {
     return this.#listed.has(name)
   }
 
-  /** Returns the path of a pinned directory, or of the directory to which a listed volume is bound. */
+  directoryOf(name: string): string | undefined {
+    return this.#listed.get(name)?.directory ?? this.#known.get(name)?.folder
+  }
+
   hostPathOf(name: string): string | undefined {
     return isDirectoryName(name) ? name : this.#listed.get(name)?.device
   }
@@ -332,7 +335,7 @@ export class VolumeKeeper implements NamedVolumes {
     if (hostPath !== undefined) {
       return await accessPath('observeDirectory', [hostPath]).catch(() => ({ type: 'unreadable' }))
     }
-    const path = this.#listed.get(name)?.directory ?? this.#known.get(name)?.folder
+    const path = this.directoryOf(name)
     return path ? await observeDirectory(path) : { type: 'absent' }
   }
 

@@ -26,6 +26,10 @@ export interface NamedVolumes {
   readonly forget: (names: readonly string[]) => Promise<void>
   /** Returns the volumes and pinned directories that tasks, copies or restores have used on this node. */
   readonly usedNames: () => readonly string[]
+  /** Returns the path of a pinned directory, or of the directory to which a listed volume is bound. */
+  readonly hostPathOf: (name: string) => string | undefined
+  /** Returns the engine's directory with a volume's files, unless they are mounted only on demand. */
+  readonly directoryOf: (name: string) => string | undefined
   /** Returns the volumes and directories that containers must not use and users must not remove. */
   readonly reservations: () => readonly Reservation[]
   /** Ends the reservation of a copy that the user has abandoned. Throws `disk-full`. */

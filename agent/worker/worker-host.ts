@@ -21,6 +21,7 @@ import type {
 import type { LocalTask } from '../../core/object/host-access.ts'
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
 import type { RefusingTask } from '../../core/object/port-check.ts'
+import { hasNewVolumes } from '../../core/object/prior-health.ts'
 import type { FailureCause, Task, TaskReport } from '../../core/object/task.ts'
 import type { SecondWriter } from '../../core/object/volume/second-writer.ts'
 import type { StorageOrders } from '../../core/object/volume/storage-order.ts'
@@ -42,6 +43,7 @@ import type { StopContainer, TaskControl } from '../containers/task-control.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
 import { DownloadWatch } from './download-watch.ts'
+import { isFirstStart } from './first-start.ts'
 import { HealthWatch } from './health-watch.ts'
 import { ListenerWatch } from './listener-watch.ts'
 import { PortWatch } from './port-watch.ts'
@@ -458,6 +460,7 @@ export class WorkerHost implements TaskControl {
       const containers = new Map(found.map((container) => [container.taskId, container]))
       for (const { taskId, started, health } of found) {
         if (health === 'starting') this.#health.follow(taskId)
+        if (health === 'starting' && started) this.#resumeEarlyChecks(taskId, started)
         await this.#turn()
         this.#follow(taskId, started)
       }
@@ -469,6 +472,15 @@ export class WorkerHost implements TaskControl {
       this.#options.log('warn', 'engine.list-failed', { error: reasonOf(error) })
       void this.#relist()
     }
+  }
+
+  /** Docker does not remember that a container has passed an early check of the previous agent. */
+  #resumeEarlyChecks(taskId: TaskId, { container }: Started): void {
+    const { machine, executor } = this.#options
+    const status = machine.drivers.get(taskId)?.status
+    const isSameRun =
+      status?.container?.id === container.id && status.container.pid === container.pid
+    if (isSameRun && status.hasBeenHealthy) executor.checkEarly(taskId, container)
   }
 
   /**
@@ -571,25 +583,26 @@ export class WorkerHost implements TaskControl {
     // The machine may have rebooted since the task was prepared, which removes the bridges.
     await this.#options.overlay.ready(networksOf(task), signal)
     await this.#options.ingress.whenServing?.()
-    await this.#gate.enter(this.#expanded(task), signal, (reason) => {
+    const { executor, clock } = this.#options
+    const expanded = this.#expanded(task)
+    await this.#gate.enter(expanded, signal, (reason) => {
       // A task that counts as running cannot wait, so its replacement does.
       if (options.isAgain) throw new CodedError('conflict', `the task ${reason}`)
       this.#dispatch({ type: 'waitSeen', nowMs: this.#nowMs(), taskId: task.id, reason })
     })
+    const isFirst = await isFirstStart(expanded, executor.volumes, clock)
     await this.#turn()
     signal.throwIfAborted()
     // The engine would complete a canceled start, and the container would then run unnoticed.
-    const started = await this.#options.executor.start(
-      this.#expanded(task),
-      this.#closing.signal,
-      options,
-    )
+    const started = await executor.start(expanded, this.#closing.signal, options)
     // Network setup has its own queue. This container is already running and needs DNS, so it
     // must not wait behind containers that have yet to start.
     await this.#networkTurn()
     this.#follow(task.id, started)
     if (started.hasHealthCheck) this.#health.follow(task.id)
-    return { type: 'started', started }
+    const wasHealthy = !isFirst && !hasNewVolumes(expanded, started.storage)
+    if (wasHealthy && started.hasHealthCheck) executor.checkEarly(task.id, started.container)
+    return { type: 'started', started, wasHealthy }
   }
 
   /** Creates the task's networks, and waits while Docker Swarm has one of their subnets. */

@@ -95,6 +95,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/services/building.test.ts',
   'test/e2e/services/daily-commands.test.ts',
   'test/e2e/services/docker-socket.test.ts',
+  'test/e2e/services/early-checks.test.ts',
   'test/e2e/services/replaced-mounts.test.ts',
   'test/e2e/services/waiting.test.ts',
   'test/e2e/services/stack-revisions.test.ts',

@@ -193,6 +193,6 @@ printMeasurements(
       side.stack === hostStack
         ? { name: 'Swarm', value: medianOf(swarm, 'seconds') }
         : { name: 'Swarm, until healthy', value: medianOf(swarm, 'untilHealthySeconds') },
-    budget: { of: 'ratio', max: 1 },
+    budget: side.stack === hostStack ? { of: 'ratio', max: 1 } : { of: 'value', max: 1.5 },
   })),
 )

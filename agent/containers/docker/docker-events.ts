@@ -91,7 +91,7 @@ export class EngineEvents {
         const body = await this.#open(signal)
         retryMs = retryMsMin
         this.#state = 'up'
-        this.#emit({ type: 'connected' })
+        this.emit({ type: 'connected' })
         for await (const line of parseJsonLines(body)) this.#receive(line)
       } catch (error) {
         reason = reasonOf(error)
@@ -123,7 +123,7 @@ export class EngineEvents {
     this.#state = 'down'
     this.#reason = reason
     this.#log('warn', 'engine.lost', { reason })
-    this.#emit({ type: 'lost', reason })
+    this.emit({ type: 'lost', reason })
   }
 
   #receive(line: JsonRecord): void {
@@ -135,16 +135,16 @@ export class EngineEvents {
     if (attributes[nodeLabel] !== this.#nodeId || taskId === '') return
     if (action === 'die') {
       const exitCode = number(Number(attributes['exitCode']))
-      this.#emit({ type: 'died', taskId, containerId, exitCode })
+      this.emit({ type: 'died', taskId, containerId, exitCode })
     } else if (action === 'destroy') {
-      this.#emit({ type: 'destroyed', taskId, containerId })
+      this.emit({ type: 'destroyed', taskId, containerId })
     } else if (action.startsWith('health_status')) {
       const health = parseHealth(action.slice('health_status:'.length).trim())
-      this.#emit({ type: 'health', taskId, containerId, health })
+      this.emit({ type: 'health', taskId, containerId, health })
     }
   }
 
-  #emit(event: EngineEvent): void {
+  emit(event: EngineEvent): void {
     for (const listener of [...this.#listeners]) listener(event)
   }
 }

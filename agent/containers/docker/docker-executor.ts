@@ -55,6 +55,7 @@ import { DockerClient } from './docker-client.ts'
 import type { ContainerRequest } from './docker-container.ts'
 import { containerRootOf, parseDescription } from './docker-describe.ts'
 import { EngineEvents } from './docker-events.ts'
+import { DockerHealth } from './docker-health.ts'
 import { dockerImages } from './docker-images.ts'
 import {
   existing,
@@ -129,6 +130,7 @@ class DockerExecutor {
   readonly #options: DockerExecutorOptions
   readonly #client: DockerClient
   readonly #events: EngineEvents
+  readonly #health: DockerHealth
   readonly #images: ImagePulls
   readonly #networks: HelperNetworks
   readonly #volumes: VolumeKeeper
@@ -148,6 +150,12 @@ class DockerExecutor {
     this.#options = options
     this.#client = client
     this.#events = new EngineEvents({ ...options, client })
+    this.#health = new DockerHealth({
+      client,
+      events: this.#events,
+      clock: options.clock,
+      signal: this.#closing.signal,
+    })
     this.#images = createImagePulls({ ...options, source: dockerImages(client, options.clock) })
     this.#networks = new HelperNetworks(client, options.nodeId, options.forwarding)
     const memory = options.volumeMemory
@@ -195,6 +203,7 @@ class DockerExecutor {
           async () => this.#mustInspect(id, await this.#idOf(id, signal), signal),
           signal,
         ),
+      checkEarly: (id, container) => this.#health.checkEarly(id, container),
       list: (signal) => this.#list(signal),
       logs: (id, logOptions, signal) => this.#logs(id, logOptions, signal),
       watch: (signal) => this.#watch(signal),
@@ -697,7 +706,8 @@ class DockerExecutor {
       const answer = await this.#client.call({ method: 'GET', path }, signal)
       const found = parseInspect(answer, defaultGatewaysOf)
       const storage = found.state === 'created' ? undefined : await storageOf(answer)
-      return { ...found, started: { ...found.started, ...defined({ storage }) } }
+      const health = this.#health.healthOf(found)
+      return { ...found, health, started: { ...found.started, ...defined({ storage }) } }
     })
   }
 

@@ -106,7 +106,7 @@ function readConfig(json: JsonRecord): ImageConfig {
   }
 }
 
-function readHealth(json: JsonRecord): HealthConfig {
+export function readHealth(json: JsonRecord): HealthConfig {
   return {
     test: words(json['Test']),
     intervalNs: number(json['Interval']),

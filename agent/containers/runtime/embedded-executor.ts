@@ -133,6 +133,10 @@ class EmbeddedExecutor {
         await files?.remove(taskId)
       },
       health: async (id) => this.#existingOf(this.#containerOf(id)),
+      checkEarly: (id) => {
+        const container = this.#find(id)
+        if (container !== undefined) runtime.health.checkEarly(container)
+      },
       list: () => this.#list(),
       logs: (id, logOptions, signal) => this.#logs(id, logOptions, signal),
       watch: (signal) => watch(runtime, (each) => this.#isOfTask(each), signal),

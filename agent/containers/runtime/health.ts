@@ -9,13 +9,13 @@
 import { join } from 'node:path'
 import { reasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
-import { nsPerMs } from '../../../core/base/time.ts'
 import { type FailedCheck, failedCheckOf } from '../../../core/object/failed-check.ts'
 import type { HealthConfig } from '../../../core/object/service.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
 import type { Clock } from '../../base/clock.ts'
 import { readFileSync } from '../../base/startup-files.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
+import { repeatEarly, timingOf } from '../early-checks.ts'
 import type { ContainerHealth } from '../executor.ts'
 import type { Container, Containers } from './containers.ts'
 
@@ -43,13 +43,6 @@ export interface HealthOptions {
   readonly onChange: (container: Container, status: ContainerHealth) => void
 }
 
-/** The defaults are the same as Docker's. */
-const defaults = {
-  intervalMs: 30_000,
-  timeoutMs: 30_000,
-  startIntervalMs: 5_000,
-  retries: 3,
-} as const
 const logEntriesMax = 5
 const outputBytesMax = 4_096
 const fileName = 'health.json'
@@ -92,6 +85,21 @@ export class HealthChecks {
     this.#run(container, health, stop.signal).catch(() => undefined)
   }
 
+  /** Adds early checks (early-checks.ts) to those of a watched container. */
+  checkEarly(container: Container): void {
+    const { id, health } = container.config
+    const signal = this.#running.get(id)?.signal
+    if (health === undefined || signal === undefined) return
+    const isOver = (): boolean => signal.aborted || this.statusOf(id) !== 'starting'
+    const check = async (): Promise<boolean> => {
+      const result = isOver() ? undefined : await this.#check(container, health, signal)
+      if (result?.exitCode === 0 && !isOver())
+        this.#take(container, result, { isExcused: true, retries: timingOf(health).retries })
+      return isOver()
+    }
+    repeatEarly(health, check, { clock: this.#options.clock, signal }).catch(() => undefined)
+  }
+
   forget(id: string): void {
     this.#running.get(id)?.abort()
     this.#running.delete(id)
@@ -103,35 +111,34 @@ export class HealthChecks {
 
   async #run(container: Container, health: HealthConfig, signal: AbortSignal): Promise<void> {
     const { clock } = this.#options
-    const interval = ms(health.intervalNs) ?? defaults.intervalMs
-    const startInterval = ms(health.startIntervalNs) ?? defaults.startIntervalMs
-    const startPeriod = ms(health.startPeriodNs) ?? 0
+    const { intervalMs, startIntervalMs, startPeriodMs, retries } = timingOf(health)
     // The rest of the start period is measured on the monotonic clock, because the date may be
     // stepped soon after a boot.
     const ranMs = Math.max(0, clock.nowMs() - (container.state.startedAtMs ?? Infinity))
-    const earlyUntilMs = clock.steadyMs() + startPeriod - ranMs
-    const isEarly = (): boolean => clock.steadyMs() < earlyUntilMs
+    const periodEndMs = clock.steadyMs() + startPeriodMs - ranMs
+    const isStarting = (): boolean => this.statusOf(container.config.id) === 'starting'
+    const isInPeriod = (): boolean => isStarting() && clock.steadyMs() < periodEndMs
     for (;;) {
-      const isStarting = this.statusOf(container.config.id) === 'starting' && isEarly()
-      await clock.sleep(isStarting ? Math.min(startInterval, interval) : interval, signal)
-      const wasEarly = isEarly()
+      await clock.sleep(isInPeriod() ? Math.min(startIntervalMs, intervalMs) : intervalMs, signal)
+      const [wasStarting, wasInPeriod] = [isStarting(), isInPeriod()]
       const result = await this.#check(container, health, signal)
       signal.throwIfAborted()
+      // An early check may have succeeded while this check was waiting for its timeout.
+      const isExcused = wasInPeriod || (wasStarting && !isStarting())
       if (result === undefined) this.#options.onShortage()
-      else this.#take(container, result, { wasEarly, retries: health.retries || defaults.retries })
+      else this.#take(container, result, { isExcused, retries })
     }
   }
 
   #take(
     container: Container,
     result: HealthResult,
-    { wasEarly, retries }: { readonly wasEarly: boolean; readonly retries: number },
+    { isExcused, retries }: { readonly isExcused: boolean; readonly retries: number },
   ): void {
     const { id } = container.config
     const before = this.#states.get(id) ?? { status: 'starting', failures: 0, log: [] }
     const isGood = result.exitCode === 0
-    const isIgnored = !isGood && wasEarly && before.status === 'starting'
-    const failures = isGood ? 0 : before.failures + (isIgnored ? 0 : 1)
+    const failures = isGood ? 0 : before.failures + (isExcused ? 0 : 1)
     const status = isGood ? 'healthy' : failures >= retries ? 'unhealthy' : before.status
     const log = [...before.log, result].slice(-logEntriesMax)
     this.#states.set(id, { status, failures, log })
@@ -158,7 +165,7 @@ export class HealthChecks {
   ): Promise<HealthResult | undefined> {
     const { containers, clock, isAtProcessLimit } = this.#options
     const startedAtMs = clock.nowMs()
-    const timeoutMs = ms(health.timeoutNs) ?? defaults.timeoutMs
+    const { timeoutMs } = timingOf(health)
     const end = (exitCode: number, output: string): HealthResult => ({
       startedAtMs,
       endedAtMs: clock.nowMs(),
@@ -193,14 +200,6 @@ export class HealthChecks {
       return isShortage ? undefined : end(-1, reasonOf(error))
     }
   }
-}
-
-/**
- * Converts nanoseconds to milliseconds. Returns undefined for an unset or zero value, which selects
- * the default.
- */
-function ms(ns: number | undefined): number | undefined {
-  return ns === undefined || ns <= 0 ? undefined : ns / nsPerMs
 }
 
 function argsOf({ test = [] }: HealthConfig): readonly string[] {

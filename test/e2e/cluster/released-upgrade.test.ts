@@ -6,6 +6,7 @@ import t from 'tap'
 import packageJson from '../../../package.json' with { type: 'json' }
 import { builtAgent, startInstalled } from '../../support/executables.ts'
 import { importImage, webImage } from '../../support/images/images.ts'
+import { trafficOf } from '../../support/images/transfers.ts'
 import { openLab } from '../../support/lab.ts'
 import {
   isAtLeast,
@@ -44,7 +45,8 @@ for (const release of selectReleases(...upgradableReleases)) {
     await cluster.must(1, 'join', await cluster.must(0, 'token', 'manager', '-q'))
     await cluster.must(2, 'join', await cluster.must(0, 'token', 'worker', '-q'))
     const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
-    await cluster.must(0, ...create, 'db', '--mount', 'type=volume,source=data,target=/data', web1)
+    const check = ['--health-cmd', 'true', '--health-interval', '2s']
+    await cluster.must(0, ...create, 'db', ...check, '--mount', 'src=data,dst=/data', web1)
     await cluster.must(0, 'swarm', 'update', '--acme', 'off')
     await cluster.must(0, 'network', 'create', '--driver', 'overlay', 'net')
     await cluster.must(
@@ -77,6 +79,7 @@ for (const release of selectReleases(...upgradableReleases)) {
     }
 
     const releasedPids = await trafficPids(n3)
+    const idle = await trafficOf(n3)
     const trial = cluster.cli(0, 'upgrade', '--monitor', '60s', current)
     await waitFor(
       {
@@ -90,6 +93,7 @@ for (const release of selectReleases(...upgradableReleases)) {
         return pids.some((pid) => !releasedPids.includes(pid))
       },
     )
+    t.comment(`n3 has received ${(await trafficOf(n3)).received - idle.received} bytes`)
     await n3.run(['kill', '-KILL', String(agents[2]?.daemonPid())])
     t.match(await trial, { code: 1, stdout: /n3: .*Rolled back/ })
     await awaitTrafficCount(n3, trafficCount)
