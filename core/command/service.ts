@@ -10,11 +10,12 @@ import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import { findCycle } from '../control/dependencies.ts'
+import { isHealthy } from '../control/healthy-spec.ts'
 import { imageIdsAfter, restoredImageIds } from '../control/image-ids.ts'
 import { withImageRollback, withoutStaleCheck } from '../control/image-rollback.ts'
 import { newJob } from '../control/jobs.ts'
 import { withLeftVolumes } from '../control/replica-volumes.ts'
-import { isHealthy, putSpec } from '../control/spec-change.ts'
+import { putSpec } from '../control/spec-change.ts'
 import { removeTasks } from '../control/stop-order.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { socketDefaultAfter } from '../object/docker-socket.ts'
@@ -160,9 +161,7 @@ export function updateService(
   const { registryAuth: auth, previousRegistryAuth: before = auth } = service
   const kept = command.registryAuthFrom === 'previous-spec' ? before : auth
   const registryAuth = command.registryAuth ?? kept
-  const healthySpec = isHealthy(service, draft.tasksOfService(service.id), draft.nowMs)
-    ? service.spec
-    : service.healthySpec
+  const healthySpec = isHealthy(draft, service, draft.nowMs) ? service.spec : service.healthySpec
   const isFollowed = draft.get('stack', spec.labels[namespaceLabel] ?? '')?.source !== undefined
   // An update that changes nothing, or only stops or starts the service, must not destroy the target
   // of a rollback.

@@ -4,17 +4,13 @@ import { allocateVips } from '../allocate/addresses.ts'
 import { allocatePorts } from '../allocate/ports.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
-import { nsPerMs } from '../base/time.ts'
 import { isHostLabel } from '../object/domains/host-labels.ts'
 import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
-import type { Task } from '../object/task.ts'
 import { portsOf } from '../spec/bound-ports.ts'
-import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { Draft } from '../store/draft.ts'
 import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
-import { isDirty, isTaskChange, slotsOf } from './slots.ts'
-import { forwardConfigOf } from './update-settings.ts'
+import { isTaskChange } from './slots.ts'
 
 /** Stores a new spec. The update controller notices the change through `specVersion`. */
 export function putSpec(
@@ -80,25 +76,4 @@ export function withoutTakenHosts(
 /** Reports whether an update is running or paused. */
 function isOpen(status: UpdateStatus | undefined): status is UpdateStatus {
   return status !== undefined && !/completed$/.test(status.state)
-}
-
-/**
- * Reports whether every slot has run the current spec for the monitoring period, which makes the
- * spec a safe rollback target.
- */
-export function isHealthy(service: Service, tasks: readonly Task[], nowMs: number): boolean {
-  const { monitorNs } = forwardConfigOf(service)
-  const slots = slotsOf(tasks)
-  return (
-    slots.length > 0 &&
-    slots.every((slot) =>
-      slot.active.some(
-        (task) =>
-          !isDirty(service, task) &&
-          task.status.state === 'running' &&
-          !isAwaitingHealth(task.status.message) &&
-          nowMs - (task.status.runningSinceMs ?? nowMs) >= monitorNs / nsPerMs,
-      ),
-    )
-  )
 }

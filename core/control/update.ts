@@ -17,6 +17,7 @@ import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { allProtections, withProtections } from '../spec/protections.ts'
+import { isAwaitingNodes } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import { restoredImageIds } from './image-ids.ts'
@@ -102,6 +103,18 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   const slots = dropObsoleteReplacements(pass, service).filter((slot) =>
     isSlotAvailable(pass, service, slot),
   )
+  // Without a node, the update stays open, so that the first node to return is monitored.
+  if (
+    slots.length === 0 &&
+    status?.state !== 'rollback_started' &&
+    isAwaitingNodes(pass.draft, service)
+  ) {
+    const isDue = slotsOf(pass.draft.tasksOfService(service.id)).some((slot) =>
+      isWaiting(service, slot),
+    )
+    if (status === undefined && isDue) startUpdate(pass, service)
+    return
+  }
   // Return early in the common case that nothing needs updating. Computing the update's progress
   // here would trigger a second controller pass for every new task.
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return

@@ -39,6 +39,11 @@ export function isJob({ type }: ServiceMode): boolean {
   return type === 'replicated-job' || type === 'global-job'
 }
 
+/** Reports whether the service has one task on each node. */
+export function isGlobal({ type }: ServiceMode): boolean {
+  return type === 'global' || type === 'global-job'
+}
+
 export interface UpdateConfig {
   /** The number of tasks to update at a time. 0 means all tasks. */
   readonly parallelism: number
@@ -336,7 +341,7 @@ export interface Service extends Meta<ServiceId> {
    */
   readonly specVersion: number
   readonly previousSpec?: ServiceSpec
-  /** The last spec whose tasks were all healthy. An automatic rollback returns to this spec. */
+  /** The last spec that has proved itself. An automatic rollback returns to this spec. */
   readonly healthySpec?: ServiceSpec
   readonly endpoint: ServiceEndpoint
   readonly updateStatus?: UpdateStatus

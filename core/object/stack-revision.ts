@@ -90,6 +90,8 @@ export interface Rollout {
   readonly awaited: Readonly<Record<string, number>>
   /** True if an awaited service was changed by hand, so that the revision cannot become good. */
   readonly isAltered?: true
+  /** True while all nodes of an awaited service are absent. `sinceMs` starts again when one returns. */
+  readonly isAwaitingNodes?: true
   /** True if the stack returns to its last good revision after a failure. */
   readonly isGuarded: boolean
   /** True for the return to what ran immediately before, which needs no grants. */

@@ -36,6 +36,8 @@ export interface HistoryJson {
     readonly State: 'applying' | 'watching' | 'failed' | 'finished'
     readonly Failure: string
     readonly ReturnProblem: string
+    /** Present while the revision cannot be judged, because all nodes of a service are down. */
+    readonly AwaitsNodes?: true
     readonly Warnings: readonly string[]
   }
 }
@@ -89,6 +91,7 @@ export function formatHistory(
       State: states[phaseOf(rollout).type],
       Failure: shown(failure),
       ReturnProblem: shown(returnProblem),
+      ...(rollout.isAwaitingNodes && { AwaitsNodes: true }),
       Warnings: (rollout.warnings ?? []).map(redactWarning).map(shown),
     },
   }

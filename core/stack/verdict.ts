@@ -1,11 +1,13 @@
 // Judges whether a service of a revision works. A failing health check is a failure under both sets of
-// rules, and a service is good when each of its tasks has been healthy for the monitoring period.
+// rules, and a service is good when each of its present tasks, and at least one, has been healthy for the
+// monitoring period.
 
+import { attendanceOf, isAwaitingNodes, isSlotAbsent } from '../control/absence.ts'
 import { hasCompleted, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
 import { isUnderWay } from '../control/update.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import { scheduleLabel } from '../object/schedule.ts'
-import type { Service } from '../object/service.ts'
+import { isGlobal, type Service } from '../object/service.ts'
 import { isEnded, isExcused, isUp, type Task } from '../object/task.ts'
 import { withoutTaskPrefix } from '../object/task-failure.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
@@ -15,6 +17,8 @@ import type { View } from '../store/view.ts'
 
 export type ServiceVerdict =
   | { readonly type: 'good' | 'unproven' }
+  /** The service cannot prove itself until one of its nodes returns. */
+  | { readonly type: 'absent' }
   | { readonly type: 'failed'; readonly reason: string }
 
 /** A new service has no update that could fail, so it fails with this many restarts of one task. */
@@ -47,13 +51,21 @@ export function judgeService(
     !isDirty(service, task) &&
     !isAwaitingHealth(task.status.message) &&
     (task.status.runningSinceMs ?? Infinity) <= provedMs
-  const open = slots.filter(
-    ({ tasks, active }) => !active.some(isProved) && !tasks.some(hasCompleted),
-  )
+  const isDone = ({ tasks, active }: TaskSlot): boolean =>
+    active.some(isProved) || tasks.some(hasCompleted)
+  const hasProof = slots.some((slot) => isDone(slot) || hasRunOnce(service, slot))
+  if (!hasProof && isAwaitingNodes(view, service)) return { type: 'absent' }
+  // A replicated job must finish all its work, wherever that was begun.
+  const isAbsenceIgnored = isGlobal(spec.mode) || (hasProof && job === undefined)
+  const present = slots.filter((slot) => !(isAbsenceIgnored && isSlotAbsent(view, slot)))
+  const open = present.filter((slot) => !isDone(slot))
   const failures = open.flatMap((slot) => slotFailure(service, slot) ?? [])
-  if (failures.length > slots.length * fullUpdate(spec.update).maxFailureRatio)
+  if (failures.length > present.length * fullUpdate(spec.update).maxFailureRatio)
     return { type: 'failed', reason: `${spec.name}: ${failures[0]}` }
+  const { presentCount, excusedCount } = attendanceOf(view, service)
+  const isMeantToRun = isGlobal(spec.mode) ? presentCount + excusedCount > 0 : slots.length > 0
   const isWaiting =
+    (isMeantToRun && !hasProof) ||
     isUnderWay(updateStatus) ||
     (spec.mode.type === 'replicated' && slots.length < spec.mode.replicas) ||
     open.some((slot) => slot.active.length > 0 && slotFailure(service, slot) === undefined)
@@ -64,6 +76,12 @@ export function judgeService(
 export function updateFailure({ spec, updateStatus }: Service): ServiceVerdict {
   const noise = / due to failure or early termination of task \w+(: task)?/
   return { type: 'failed', reason: `${spec.name}: ${updateStatus?.message.replace(noise, '')}` }
+}
+
+/** Reports whether the slot's program has succeeded, and is not meant to be restarted. */
+function hasRunOnce(service: Service, { tasks, active }: TaskSlot): boolean {
+  const last = tasks.at(-1)
+  return active.length === 0 && last?.status.state === 'complete' && !isDirty(service, last)
 }
 
 function slotFailure(service: Service, { tasks, active }: TaskSlot): string | undefined {

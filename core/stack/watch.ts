@@ -21,7 +21,7 @@ export interface Watched {
 }
 
 export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs: number): Watched {
-  const { rollout } = history
+  const { isAwaitingNodes: wasAwaiting, ...rollout } = history.rollout
   const { services } = contentOf(
     draft,
     present(revisionOf(history, history.current), 'the revision'),
@@ -57,14 +57,23 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
   const awaited = Object.fromEntries(open.map(({ entry }) => entry))
   const isAltered = judged.some(({ verdict }) => verdict === undefined)
   const failed = open.map(({ verdict }) => verdict).find((verdict) => verdict?.type === 'failed')
-  const { sinceMs, timeoutMs = Infinity } = rollout
+  const isAwaitingNodes = open.some(({ verdict }) => verdict?.type === 'absent')
+  const sinceMs = wasAwaiting && !isAwaitingNodes ? draft.nowMs : rollout.sinceMs
+  const { timeoutMs = Infinity } = rollout
   // The limit is for starting. It includes neither the monitoring nor the time without a leader.
   const overdueMs = draft.nowMs - Math.max(sinceMs + timeoutMs, leadingSinceMs + recheckMsMax)
   const late = open
+    .filter(({ verdict }) => verdict?.type !== 'absent')
     .flatMap(({ entry: [id] }) => draft.get('service', id) ?? [])
     .find((service) => overdueMs >= monitorMsOf(forwardConfigOf(service)))
   return {
-    rollout: { ...rollout, awaited, ...(isAltered && { isAltered }) },
+    rollout: {
+      ...rollout,
+      sinceMs,
+      awaited,
+      ...(isAltered && { isAltered }),
+      ...(isAwaitingNodes && { isAwaitingNodes }),
+    },
     failure:
       failed?.reason ??
       (late && `${late.spec.name}: it was not ready within ${formatDuration(timeoutMs * nsPerMs)}`),

@@ -1,0 +1,50 @@
+// Tells present nodes from absent ones. An absent node counts neither for nor against a version of a
+// service, and nothing waits for that node while another one can do the work.
+
+import type { Node } from '../object/node.ts'
+import { isGlobal, type Service } from '../object/service.ts'
+import { isEnded, type Task } from '../object/task.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import type { View } from '../store/view.ts'
+
+/** The nodes that satisfy the constraints of a global service or job. Other services have none. */
+export interface Attendance {
+  readonly presentCount: number
+  readonly absentCount: number
+  /** The nodes that are drained or paused. */
+  readonly excusedCount: number
+}
+
+export function attendanceOf(view: View, { spec }: Pick<Service, 'spec'>): Attendance {
+  const constraints = parseConstraints(spec.task.placement?.constraints ?? [])
+  const nodes = isGlobal(spec.mode)
+    ? view.all('node').filter((node) => matchesNode(constraints, node))
+    : []
+  const active = nodes.filter((node) => node.spec.availability === 'active')
+  const presentCount = active.filter(isPresent).length
+  return {
+    presentCount,
+    absentCount: active.length - presentCount,
+    excusedCount: nodes.length - active.length,
+  }
+}
+
+/** Reports whether all nodes of a global service or job are absent. */
+export function isAwaitingNodes(view: View, service: Service): boolean {
+  const { presentCount, absentCount } = attendanceOf(view, service)
+  return presentCount === 0 && absentCount > 0
+}
+
+/** Reports whether a slot belongs to an absent node, or has found no other node since it lost that one. */
+export function isSlotAbsent(view: View, { tasks }: { readonly tasks: readonly Task[] }): boolean {
+  const placed = tasks.filter(({ nodeId }) => nodeId !== undefined)
+  const last = placed.findLast(({ status }) => !isEnded(status.state)) ?? placed.at(-1)
+  if (last === undefined) return false
+  const node = view.get('node', last.nodeId ?? '')
+  return node === undefined ? last.slot === 0 : !isPresent(node)
+}
+
+/** A node whose agent is restarting is present, because its containers keep running. */
+function isPresent({ status }: Node): boolean {
+  return status.state !== 'down'
+}

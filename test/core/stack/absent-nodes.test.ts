@@ -1,0 +1,73 @@
+// An absent node counts neither for nor against a version.
+
+import t from 'tap'
+import { everywhere, Fleet } from './support/fleet.ts'
+import { historyJson, outcomeOf } from './support/outcome.ts'
+
+const web = (image: string) => ({ web: everywhere(image) })
+
+t.test('a rollback restores the last good version while a node is down', async (t) => {
+  const fleet = new Fleet('a', 'b').settle(web('good:1')).settle(web('good:2')).cut('b').run(30)
+  fleet.settle(web('good:3')).settle(web('good:4')).settle(web('crash:500'))
+  t.same(fleet.actual(), ['good:4', 'good:2'])
+  t.same(fleet.repair('b').run(30).actual(), ['good:4', 'good:4'])
+})
+
+t.test(
+  'a replica that waits for the node with its volume does not hide a good version',
+  async (t) => {
+    const rest = { ...everywhere('').rest, mode: { type: 'replicated', replicas: 2 } } as const
+    const db = (image: string) => ({
+      web: { ...everywhere(image), data: ['d{{.Task.Slot}}'], rest },
+    })
+    const fleet = new Fleet('a', 'b').settle(db('good:1')).settle(db('good:2')).cut('b').run(60)
+    fleet.settle(db('good:3')).settle(db('crash:500'))
+    t.same(fleet.actual(), ['good:3', 'good:2'])
+    t.equal(outcomeOf(fleet), 'deploy to 4 failed: good, good, good, failed')
+  },
+)
+
+for (const isReboot of [false, true]) {
+  t.test(
+    `versions deployed without any node are judged when one returns${isReboot ? ' after a reboot' : ''}`,
+    async (t) => {
+      const fleet = new Fleet('a', 'b')
+        .settle(web('good:1'))
+        .settle(web('good:2'))
+        .cut('a', 'b')
+        .run(30)
+      fleet.settle(web('crash:400')).settle(web('crash:500'))
+      t.equal(outcomeOf(fleet), 'deploy to 4 watching: good, good, unproven, deploying')
+      t.equal(historyJson(fleet).Rollout.AwaitsNodes, true)
+      fleet.cluster.restart('a', { isReboot })
+      t.same(fleet.repair('a').run(30).actual(), ['good:2', 'good:2'])
+      t.equal(outcomeOf(fleet), 'deploy to 4 failed: good, good, unproven, failed')
+    },
+  )
+}
+
+t.test('an update whose only node drops out is not completed', async (t) => {
+  const fleet = new Fleet('a').settle(web('good:1')).cut('a')
+  fleet.settle(web('crash:500'), { isGuarded: true })
+  t.equal(fleet.service('web').updateStatus?.state, 'updating')
+  t.equal(outcomeOf(fleet.repair('a').run(40)), 'return to 1 finished: good, failed')
+})
+
+for (const [image, outcome] of [
+  ['slow:15000', 'deploy to 2 finished: good, good'],
+  ['slow:900000', 'return to 1 finished: good, failed'],
+]) {
+  t.test(`the time limit for ${image} starts when a node returns`, async (t) => {
+    const fleet = new Fleet('a').settle(web('good:1')).cut('a').run(30)
+    fleet.settle(web(image), { isGuarded: true, timeoutMs: 30_000 }).run(700)
+    t.equal(outcomeOf(fleet), 'deploy to 2 watching: good, deploying')
+    t.equal(outcomeOf(fleet.repair('a').run(90)), outcome)
+  })
+}
+
+t.test(
+  'a service that no node is meant to run does not keep a revision from being good',
+  async (t) => {
+    t.equal(outcomeOf(new Fleet().settle(web('good:1'))), 'deploy to 1 finished: good')
+  },
+)
