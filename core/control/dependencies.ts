@@ -8,8 +8,11 @@
 // power failure), to optional dependencies, and to the dependency condition `started`. A plain
 // depends_on list in a Compose file produces that condition. The wait is limited because a service
 // that has run before must not stay down just because another service is down.
+//
+// Between global services and jobs, each node is judged alone, because each has its own data.
 
 import { defined } from '../base/defined.ts'
+import type { NodeId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import {
   type Dependency,
@@ -17,10 +20,19 @@ import {
   dependsOnLabel,
   knownDependencies,
 } from '../object/dependency.ts'
+import type { Node } from '../object/node.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
-import type { Service } from '../object/service.ts'
-import { isEnded, isWanted, type RestartHistory, slotKey, type Task } from '../object/task.ts'
+import { isGlobal, type Service } from '../object/service.ts'
+import {
+  compareInSlot,
+  isEnded,
+  isWanted,
+  type RestartHistory,
+  slotKey,
+  type Task,
+} from '../object/task.ts'
 import { formatTaskWait, type TaskWait } from '../object/task-wait.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import type { View } from '../store/view.ts'
@@ -32,6 +44,8 @@ export interface Wait {
   readonly text: string
   /** True if the dependency has failed and may never become ready. */
   readonly isFailing: boolean
+  /** True if only the task's own node lacks the dependency. */
+  readonly isLocal: boolean
 }
 
 /** The state of a dependency that is not yet satisfied. */
@@ -69,12 +83,13 @@ const dependencyStateOnce = oncePerPass<DependencyState | undefined>()
 
 /**
  * Returns what the service must wait for, or undefined if it can start. `isAgain` is true if this
- * version of the service has run before.
+ * version of the service has run before. `nodeId` is the node of the task that would wait.
  */
 export function findWait(
   pass: ControlPass,
   { spec }: Pick<Service, 'spec'>,
   isAgain: boolean,
+  nodeId: NodeId | undefined,
 ): Wait | undefined {
   const waits = knownDependencies(spec.labels).flatMap((dependency) => {
     const { condition, isOptional } = dependency
@@ -82,16 +97,41 @@ export function findWait(
     // its work. There is no need to wait for the job again.
     if (isAgain && condition === 'completed') return []
     const isOrder = isAgain || isOptional
-    const key = `${dependency.service} ${condition} ${isOrder}`
+    const node = sharedNode(pass.draft, spec, dependency, nodeId)
+    const key = `${dependency.service} ${condition} ${isOrder} ${node?.id}`
     const dependencyState = dependencyStateOnce(pass, key, () =>
-      dependencyStateOf(pass, dependency, isOrder),
+      dependencyStateOf(pass, dependency, isOrder, node),
     )
     if (dependencyState === undefined || closesCycle(pass, spec, dependency)) return []
     if (isOrder && !dependencyState.isComing) return []
     const text = formatTaskWait(waitOn(dependency, dependencyState))
-    return [{ text, isFailing: dependencyState.isFailing && !isOrder }]
+    return [{ text, isFailing: dependencyState.isFailing && !isOrder, isLocal: node !== undefined }]
   })
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
+}
+
+/** Reports whether the service waits for a global service or job that also runs on this node. */
+export function hasLocalDependency(
+  view: View,
+  { spec }: Service,
+  nodeId: NodeId | undefined,
+): boolean {
+  return knownDependencies(spec.labels).some((each) => sharedNode(view, spec, each, nodeId))
+}
+
+/** Returns the node if both the service and its dependency are meant to have a task there. */
+function sharedNode(
+  view: View,
+  spec: Service['spec'],
+  dependency: Dependency,
+  nodeId: NodeId | undefined,
+): Node | undefined {
+  if (nodeId === undefined || !isGlobal(spec.mode)) return undefined
+  const [node, other] = [view.get('node', nodeId), view.named('service', dependency.service)?.spec]
+  if (node === undefined || other === undefined || !isGlobal(other.mode)) return undefined
+  return matchesNode(parseConstraints(other.task.placement?.constraints ?? []), node)
+    ? node
+    : undefined
 }
 
 const hasCycleOnce = oncePerPass<boolean>()
@@ -163,14 +203,16 @@ function dependencyStateOf(
   pass: ControlPass,
   { service: name, condition }: Dependency,
   isOrder: boolean,
+  node: Node | undefined,
 ): DependencyState | undefined {
   const service = pass.draft.named('service', name)
   if (service === undefined) {
     return { isComing: false, isFailing: false, reason: 'but that service does not exist yet' }
   }
-  const tasks = tasksOfCurrentRun(pass, service)
+  const tasks = tasksOfCurrentRun(pass, service, node)
   const reached = tasks.filter(
-    (task) => hasReached(service, task, condition) && (isOrder || !isBeingReplaced(service, task)),
+    (task) =>
+      hasReached(service, task, condition) && (isOrder || !isBeingReplaced(service, task, node)),
   )
   if (condition === 'completed' ? isComplete(service, tasks, reached) : reached.length > 0) {
     if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
@@ -179,12 +221,35 @@ function dependencyStateOf(
     pass.wake(pass.draft.nowMs + lookMs)
     return { isComing: true, isFailing: false }
   }
-  return progressOf(pass, service, tasks)
+  if (node === undefined) return progressOf(pass, service, tasks, service.updatedAtMs)
+  // A node that has just joined or returned is about to get its task.
+  const isDue = isVacant(service, tasks)
+  return progressOf(
+    pass,
+    service,
+    isDue ? [] : tasks,
+    Math.max(service.updatedAtMs, node.updatedAtMs),
+  )
+}
+
+/** Reports whether a node has no task of the service, although the current spec has not ended there. */
+function isVacant({ spec }: Service, tasks: readonly Task[]): boolean {
+  const last = tasks.toSorted(compareInSlot).at(-1)
+  if (last === undefined || tasks.some((task) => isWanted(task) && !isEnded(task.status.state)))
+    return false
+  const { state } = last.status
+  return state === 'orphaned' || state === 'shutdown' || !isSameTask(last.spec, spec.task)
 }
 
 /** Returns the service's tasks. For a job, only the tasks of the current run are returned. */
-function tasksOfCurrentRun({ draft }: ControlPass, { id, job }: Service): readonly Task[] {
-  const tasks = draft.tasksOfService(id)
+function tasksOfCurrentRun(
+  { draft }: ControlPass,
+  { id, job }: Service,
+  node: Node | undefined,
+): readonly Task[] {
+  const tasks = node
+    ? draft.tasksOfNode(node.id).filter(({ serviceId }) => serviceId === id)
+    : draft.tasksOfService(id)
   return job === undefined ? tasks : tasks.filter((task) => task.jobIteration === job.iteration)
 }
 
@@ -205,8 +270,16 @@ function hasReached(service: Service, task: Task, condition: DependencyCondition
  * its replacement. For example, a migration must not start while its database task is about to be
  * stopped.
  */
-function isBeingReplaced({ spec, updateStatus }: Service, task: Task): boolean {
-  return updateStatus?.state === 'updating' && !isSameTask(task.spec, spec.task)
+function isBeingReplaced(
+  { spec, updateStatus }: Service,
+  task: Task,
+  node: Node | undefined,
+): boolean {
+  // A node that returns takes an update that has long been completed.
+  const isUpdating = node
+    ? !updateStatus?.state.endsWith('paused')
+    : updateStatus?.state === 'updating'
+  return isUpdating && !isSameTask(task.spec, spec.task)
 }
 
 function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: readonly Task[]) {
@@ -226,7 +299,12 @@ function isCertain({ isHeard }: ControlPass, task: Task): boolean {
   return isEnded(task.status.state) || isHeard(task)
 }
 
-function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[]): DependencyState {
+function progressOf(
+  pass: ControlPass,
+  service: Service,
+  tasks: readonly Task[],
+  sinceMs: number,
+): DependencyState {
   const { mode } = service.spec
   if (mode.type === 'replicated' && mode.replicas === 0) {
     return { isComing: false, isFailing: true, reason: 'which has 0 replicas' }
@@ -240,7 +318,7 @@ function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[])
   if (nextRunMs !== undefined && tasks.every(({ status }) => status.state === 'complete')) {
     return { isComing: false, isFailing: false, nextRunMs }
   }
-  if (tasks.length === 0) return until(service.updatedAtMs + patienceMs)
+  if (tasks.length === 0) return until(sinceMs + patienceMs)
   // A task of the dependency has finished, but the controllers have not yet decided whether another
   // task follows it.
   if (tasks.some(isUndecided) || isBetweenTasks(service, tasks)) return until(nowMs + lookMs)

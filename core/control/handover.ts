@@ -27,6 +27,7 @@ import { createSlotSummary, type SlotSummary } from './slot-summary.ts'
 import {
   fitsAfterStopping,
   goalOf,
+  isMissedJob,
   isPlaced,
   isUnschedulable,
   putShutdown,
@@ -102,6 +103,8 @@ function startWhenAllowed(
     if (waitsForOtherSlot(pass, { service, slot, task, summary })) return
     endOlder(pass, slot, task)
   }
+  // A node that has prepared this task has also reported whether it is still running the lost one.
+  if (task.status.state !== 'ready' && slot.tasks.some(isMissedJob)) return
   const isInTheWay = (other: Task | undefined): boolean =>
     other !== undefined && !isEnded(other.status.state) && !isAhead(service, slot, other, task)
   const others = slot.tasks.filter(({ id }) => id !== task.id)
@@ -123,7 +126,7 @@ function isHeld(
   { service, slot, task }: Omit<Handover, 'newest' | 'summary'> & { readonly task: Task },
 ): boolean {
   if (task.hold === undefined) return false
-  const wait = findWait(pass, service, task.hold.isAgain)
+  const wait = findWait(pass, service, task.hold.isAgain, task.nodeId)
   const { hold, status, ...rest } = task
   if (wait !== undefined) {
     // Until the task is ready, its status shows the task's own progress. The message that says what

@@ -19,7 +19,15 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
-import { affordableCount, hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
+import {
+  affordableCount,
+  hasCompleted,
+  isActive,
+  isMissedJob,
+  putShutdown,
+  putTask,
+  slotsOf,
+} from './slots.ts'
 
 /** A run that seems to have been missed for longer is skipped, because the clock is likely wrong. */
 const missedMsMax = 366 * dayMs
@@ -120,11 +128,17 @@ export function runJob(pass: ControlPass, service: Service): void {
     // A task that was considered lost may turn out to have completed. Its replacement is then
     // stopped.
     if (slot.tasks.some(hasCompleted)) for (const task of slot.active) putShutdown(pass, task)
+    // If it is still running on its node, the replacement must neither interrupt nor repeat it.
+    else if (slot.number === 0)
+      for (const task of slot.active.slice(1))
+        pass.draft.put<Task>({ ...task, desiredState: 'remove' })
   }
-  // A task that was stopped, for example by a drain, has not done its work, so its slot needs a new
-  // task. The command of a one-off job must not run twice.
+  // A task that was stopped, for example by a drain, or that never reached its node, has not done its
+  // work, so its slot needs a new task. The command of a one-off job must not run twice.
   const begun = slots.filter(
-    ({ tasks }) => isOneOff(spec.labels) || tasks.some(({ status }) => status.state !== 'shutdown'),
+    ({ tasks }) =>
+      isOneOff(spec.labels) ||
+      tasks.some((task) => task.status.state !== 'shutdown' && !isMissedJob(task)),
   )
   if (spec.mode.type === 'global-job') {
     coverNodes(pass, service, new Set(begun.map(({ tasks }) => tasks[0]?.nodeId)))
@@ -173,7 +187,9 @@ function putJobTasks(
 ): void {
   if (slots.length === 0) return
   const tasks = pass.draft.tasksOfService(service.id)
-  const taken = new Set(tasks.filter(({ status }) => !isEnded(status.state)).map(slotKey))
+  const taken = new Set(
+    tasks.filter((task) => !isEnded(task.status.state) || isMissedJob(task)).map(slotKey),
+  )
   for (const slot of slots.slice(0, affordableCount(pass, service, slots.length))) {
     putTask(pass, service, { slot, desiredState: taken.has(slotKey(slot)) ? 'ready' : 'running' })
   }

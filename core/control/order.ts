@@ -7,10 +7,10 @@
 // The first deployment of a service is paused in the same way, so that a waiting client learns
 // about the failure.
 
-import type { Service } from '../object/service.ts'
+import { isGlobal, type Service } from '../object/service.ts'
 import { isHeldNewVersion } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
-import { findWait } from './dependencies.ts'
+import { findWait, type Wait } from './dependencies.ts'
 import { isActive, isDirty } from './slots.ts'
 import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
 
@@ -24,8 +24,15 @@ export function haltOnFailedDependency(pass: ControlPass, service: Service): voi
   const tasks = pass.draft.tasksOfService(service.id).filter(isActive)
   const hasOlderTasks = (): boolean =>
     service.job === undefined && tasks.some((task) => isDirty(service, task))
+  const held = tasks.filter((task) => isHeldNewVersion(task) && !isDirty(service, task))
+  const nodeIds =
+    isGlobal(service.spec.mode) && held.length > 0 ? held.map(({ nodeId }) => nodeId) : [undefined]
+  const findFailures = (): readonly Wait[] =>
+    nodeIds
+      .flatMap((id) => findWait(pass, service, false, id) ?? [])
+      .filter(({ isFailing }) => isFailing)
   if (status?.isWaiting === true) {
-    if (findWait(pass, service, false)?.isFailing === true) return
+    if (findFailures().length > 0) return
     const { isWaiting: _over, ...before } = status
     const message = 'update in progress'
     pass.draft.put<Service>(
@@ -34,9 +41,16 @@ export function haltOnFailedDependency(pass: ControlPass, service: Service): voi
     return
   }
   const isOpen = status === undefined || isUnderWay(status) || /completed$/.test(status.state)
-  if (!isOpen || !tasks.some((task) => isHeldNewVersion(task) && !isDirty(service, task))) return
-  const wait = findWait(pass, service, false)
-  if (wait?.isFailing !== true) return
+  if (!isOpen || held.length === 0) return
+  // A node that joins or returns after the deployment must not pause it or roll it back for all others.
+  const isLate = (): boolean =>
+    !isUnderWay(status) &&
+    (status !== undefined ||
+      pass.draft
+        .tasksOfService(service.id)
+        .some((task) => task.status.container !== undefined && !isDirty(service, task)))
+  const wait = findFailures().find(({ isLocal }) => !(isLocal && isLate()))
+  if (wait === undefined) return
   // A service that is only being scaled up has no update to roll back, so the scale-up is paused
   // instead.
   const stop = isUnderWay(status) || hasOlderTasks() ? stopUpdate : pauseUpdate

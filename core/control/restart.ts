@@ -32,7 +32,7 @@ export function restartTasks(pass: ControlPass, service: Service): void {
       }
       isReplaced = replaceTask(pass, service, {
         task,
-        isKept: others.length > 0 || keepsSpec(pass, service),
+        isKept: others.length > 0 || keepsSpec(pass, service, task),
       })
     }
   }
@@ -105,7 +105,7 @@ function delayText(
  * is running, paused or waiting for dependencies. Otherwise a crash would move the slot to the new
  * spec before the update has reached that slot.
  */
-function keepsSpec(pass: ControlPass, service: Service): boolean {
+function keepsSpec(pass: ControlPass, service: Service, { nodeId }: Task): boolean {
   switch (service.updateStatus?.state) {
     case 'updating':
     case 'paused':
@@ -113,6 +113,6 @@ function keepsSpec(pass: ControlPass, service: Service): boolean {
     case 'rollback_paused':
       return true
     default:
-      return findWait(pass, service, false) !== undefined
+      return findWait(pass, service, false, nodeId) !== undefined
   }
 }

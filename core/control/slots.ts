@@ -4,7 +4,7 @@
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
-import { makeId, type TaskId } from '../base/id.ts'
+import { makeId, type NodeId, type TaskId } from '../base/id.ts'
 import { lookUp } from '../base/look-up.ts'
 import { dockerSocketLabel, socketOfTask } from '../object/docker-socket.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
@@ -33,7 +33,7 @@ import { portsOf } from '../spec/bound-ports.ts'
 import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
 import { taskCountOf, workloadShareOf } from '../spec/workload.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
-import { findWait } from './dependencies.ts'
+import { findWait, hasLocalDependency } from './dependencies.ts'
 
 export interface TaskSlot {
   readonly key: string
@@ -94,6 +94,16 @@ export function isPlaced({ status: { state } }: Task): boolean {
 /** Reports whether the task belongs to a job and has completed successfully. */
 export function hasCompleted(task: Task): boolean {
   return task.jobIteration !== undefined && task.status.state === 'complete'
+}
+
+/** Reports whether a global job's node was lost before it reported the start of this task. */
+export function isMissedJob({ slot, jobIteration, status }: Task): boolean {
+  return (
+    slot === 0 &&
+    jobIteration !== undefined &&
+    status.state === 'orphaned' &&
+    status.container === undefined
+  )
 }
 
 /** Reports whether the task differs from what the service's current spec would create. */
@@ -161,7 +171,7 @@ export function putTask(
   const spec: TaskSpec = from?.spec ?? service.spec.task
   const imageId = lookUp(service.imageIds, spec.container.image)
   const next = desiredState === 'running' ? goalOf(service) : desiredState
-  const hold = holdOf(pass, service, { specVersion: from?.specVersion, next })
+  const hold = holdOf(pass, service, { specVersion: from?.specVersion, next, nodeId: slot.nodeId })
   const earlier = slotTasksOnce(pass, service.id, () =>
     Map.groupBy(pass.draft.tasksOfService(service.id), slotKey),
   )
@@ -211,31 +221,56 @@ const hasRunOnce = oncePerPass<boolean>()
 function holdOf(
   pass: ControlPass,
   service: Service,
-  { specVersion, next }: { readonly specVersion: number | undefined; readonly next: DesiredState },
+  task: {
+    readonly specVersion: number | undefined
+    readonly next: DesiredState
+    readonly nodeId: NodeId | undefined
+  },
 ): TaskHold | undefined {
-  if (findWait(pass, service, false) === undefined) return undefined
-  const isBack = /^rollback/.test(service.updateStatus?.state ?? '')
+  const { specVersion, next, nodeId } = task
+  if (findWait(pass, service, false, nodeId) === undefined) return undefined
+  const onlyOn = hasLocalDependency(pass.draft, service, nodeId) ? nodeId : undefined
+  const key = `${specVersion} ${service.specVersion} ${service.job?.iteration} ${service.updateStatus?.state} ${onlyOn}`
+  const isAgain = hasRunOnce(pass, key, () => hasVersionRun(pass, service, specVersion, onlyOn))
+  return isAgain && findWait(pass, service, true, nodeId) === undefined
+    ? undefined
+    : { next, isAgain }
+}
+
+/** Reports whether a version, by default the current one, has run in the cluster or on one node. */
+function hasVersionRun(
+  { draft }: ControlPass,
+  service: Service,
+  specVersion: number | undefined,
+  nodeId: NodeId | undefined,
+): boolean {
   const isSame = (task: Task): boolean =>
     specVersion === undefined ? !isDirty(service, task) : task.specVersion === specVersion
+  const newestOther = (tasks: readonly Task[]): number =>
+    Math.max(0, ...tasks.map((task) => (isSame(task) ? 0 : task.specVersion)))
   // A service version is considered to have run as soon as one of its containers has started, even
   // if the container never became healthy. At that point, the version has already replaced the
   // previous version.
-  const hasRun = ({ status, hold }: Task): boolean =>
-    status.container !== undefined || hold?.isAgain === true
-  const iteration = service.job?.iteration
-  const isAgain =
-    isBack ||
-    hasRunOnce(pass, `${specVersion} ${service.specVersion} ${iteration}`, () => {
-      const ran = pass.draft
-        .tasksOfService(service.id)
-        .filter((task) => hasRun(task) && task.jobIteration === iteration)
-      // A version that is deployed again after another one needs its migration again.
-      const otherVersion = Math.max(0, ...ran.map((task) => (isSame(task) ? 0 : task.specVersion)))
-      const isCurrent = (task: Task): boolean =>
-        specVersion !== undefined || isActive(task) || task.specVersion > otherVersion
-      return ran.some((task) => isSame(task) && isCurrent(task))
-    })
-  return isAgain && findWait(pass, service, true) === undefined ? undefined : { next, isAgain }
+  const ran = (nodeId === undefined ? draft.tasksOfService(service.id) : draft.tasksOfNode(nodeId))
+    .filter((task) => task.serviceId === service.id && task.jobIteration === service.job?.iteration)
+    .filter(({ status, hold }) => status.container !== undefined || hold?.isAgain === true)
+  const otherVersion = newestOther(ran)
+  const { state = '' } = service.updateStatus ?? {}
+  if (state.startsWith('rollback')) {
+    if (nodeId === undefined || ran.some(isSame)) return true
+    // A node that has run neither the target nor the failed version still lacks the migration.
+    return (
+      state !== 'rollback_completed' &&
+      otherVersion > 0 &&
+      otherVersion === newestOther(draft.tasksOfService(service.id))
+    )
+  }
+  // A version that is deployed again after another one needs its migration again.
+  return ran.some(
+    (task) =>
+      isSame(task) &&
+      (specVersion !== undefined || isActive(task) || task.specVersion > otherVersion),
+  )
 }
 
 /**

@@ -10,7 +10,7 @@
 import { nsPerMs } from '../base/time.ts'
 import { describeCheck } from '../object/failed-check.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
-import { isEnded, isExcused, isUp, slotKey, type Task } from '../object/task.ts'
+import { isEnded, isExcused, isHeldNewVersion, isUp, slotKey, type Task } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { isEligible } from '../schedule/ranking.ts'
@@ -19,6 +19,7 @@ import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { allProtections, withProtections } from '../spec/protections.ts'
 import { isAwaitingNodes } from './absence.ts'
 import type { ControlPass } from './controller.ts'
+import { findWait } from './dependencies.ts'
 import { takesNewTasks } from './global.ts'
 import { restoredImageIds } from './image-ids.ts'
 import { withImageRollback } from './image-rollback.ts'
@@ -231,6 +232,8 @@ function progressOf(
       if (isUnderWay(service.updateStatus)) continue
     }
     if (isDirty(service, newest)) waiting.push(slot)
+    // A late node whose own migration fails must not hold up the other late nodes.
+    else if (!isUnderWay(service.updateStatus) && isStuckAlone(pass, service, newest)) continue
     else if (isWaitingForNode(pass, newest)) {
       const isAlone = slot.active.every(({ status }) => status.state !== 'running')
       const others = slot.active.filter((task) => task !== newest)
@@ -253,6 +256,11 @@ function progressOf(
     else watched.push(...slot.tasks.filter((task) => task.createdAtMs >= sinceMs))
   }
   return { waiting, moving, failed, watched, placeless, slotCount: slots.length }
+}
+
+function isStuckAlone(pass: ControlPass, service: Service, task: Task): boolean {
+  const wait = isHeldNewVersion(task) ? findWait(pass, service, false, task.nodeId) : undefined
+  return wait?.isLocal === true && wait.isFailing
 }
 
 /**

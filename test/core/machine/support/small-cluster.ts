@@ -701,7 +701,7 @@ export class SmallCluster {
   }
 
   #perform(worker: Worker, operation: string, task: Task): void {
-    const [behaviour = 'good', number = '0'] = task.spec.container.image.split(/[:@]/)
+    const [behaviour = 'good', number = '0'] = task.spec.container.image.split(/[:@_]/)
     const end = (ms: number, result: () => OperationResult): void =>
       this.#at(this.nowMs + ms, () => {
         if (worker.isOver) return

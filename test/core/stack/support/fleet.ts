@@ -18,11 +18,11 @@ export function everywhere(image: string, dependsOn?: string): Entry {
 export function release(version: number, { web = 'good:0', job = 'done:3000' } = {}): Services {
   return {
     job: {
-      image: `${job}:${version}`,
+      image: `${job}_${version}`,
       task: { placement, restart: { condition: 'none' } },
       rest: { mode: { type: 'global-job' } },
     },
-    web: everywhere(`${web}:${version}`, 'shop_job:completed'),
+    web: everywhere(`${web}_${version}`, 'shop_job:completed'),
   }
 }
 
@@ -73,7 +73,7 @@ export class Fleet extends Site {
 
   #observe(box: string): void {
     const containers = [...this.cluster.worker(box).containers.values()]
-    const versionOf = ({ task }): number => Number(task.spec.container.image.split(':')[2] ?? 0)
+    const versionOf = ({ task }): number => Number(task.spec.container.image.split('_')[1] ?? 0)
     const migrations = containers.filter(
       ({ task }) =>
         this.cluster.worker(box).machine.drivers.get(task.id)?.status.state === 'complete',

@@ -1,0 +1,82 @@
+// Each node runs a global job before the global service that waits for that job.
+//
+//   SEEDS=200 node test/core/stack/node-migrations.test.ts     tries more stories
+
+import t from 'tap'
+import { below, numberedRandom } from '../../../core/base/random.ts'
+import { chance, pick } from '../../support/fuzz/corrupt.ts'
+import { seeds } from '../../support/seeds.ts'
+import { Fleet, release } from './support/fleet.ts'
+
+t.setTimeout(600_000)
+
+for (const awaySeconds of [0, 30]) {
+  t.test(
+    `a node that left ${awaySeconds} s before a deployment migrates first, like a new one`,
+    async (t) => {
+      const fleet = new Fleet('a', 'b').settle(release(1)).cut('b').run(awaySeconds)
+      fleet.settle(release(2)).repair('b').join('c').run(30)
+      t.same(fleet.actual(), ['good:0_2', 'good:0_2', 'good:0_2'])
+      t.same([...fleet.unmigrated], [])
+    },
+  )
+}
+
+t.test('a migration that started unnoticed is neither interrupted nor repeated', async (t) => {
+  const fleet = new Fleet('a')
+  fleet.deploy(release(1, { job: 'done:60000' }))
+  fleet.cluster.advance(50)
+  fleet.cut('a').run(30).cluster.restart('a', { isReboot: false, listMs: 3_000 })
+  t.same(fleet.repair('a').run(20).actual('job'), ['done:60000_1'])
+  t.equal(fleet.cluster.worker('a').startCount, 1)
+})
+
+t.test('a late node whose migration fails keeps its version, and affects no other', async (t) => {
+  const fleet = new Fleet('a', 'b', 'c').settle(release(1)).cut('b', 'c').run(30)
+  fleet.settle(release(2)).repair('b').run(2)
+  fleet.cluster.kill('shop_job.0', 1)
+  t.same(fleet.run(30).repair('c').run(30).actual(), ['good:0_2', 'good:0_1', 'good:0_2'])
+})
+
+t.test('a migration that fails during the deployment rolls the service back', async (t) => {
+  const fleet = new Fleet('a', 'b').settle(release(1)).settle(release(2, { job: 'crash:500' }))
+  t.same(fleet.actual(), ['good:0_1', 'good:0_1'])
+  t.equal(fleet.service('web').updateStatus?.state, 'rollback_completed')
+})
+
+t.test('whichever nodes are absent, all end on the last version that ran well', async (t) => {
+  for (const seed of seeds(Number(process.env['SEEDS'] ?? 3))) {
+    const random = numberedRandom(seed)
+    const fleet = new Fleet('a', 'b').settle(release(1))
+    const away = new Set<string>()
+    const story: string[] = []
+    let [good, latest] = ['good:0_1', 'good:0_1']
+    for (let step = 2; step < 20; step++) {
+      const box = pick(random, fleet.boxes)
+      const action = pick(random, ['toggle', 'toggle', 'toggle', 'reboot', 'leader', 'nothing'])
+      if (step === 12) fleet.join('c')
+      else if (action === 'reboot') fleet.cluster.restart(box, { isReboot: true })
+      else if (action === 'leader') fleet.cluster.changeLeader()
+      else if (action === 'toggle' && away.delete(box)) fleet.repair(box)
+      else if (action === 'toggle' && away.add(box)) fleet.cut(box)
+      story.push(`${step} ${action} ${box}`)
+      if (chance(random, 2)) {
+        const web = chance(random, 2) ? 'crash:500' : 'good:0'
+        const isGuarded = chance(random, 2)
+        fleet.run(below(random, 3)).deploy(release(step, { web }), { isGuarded })
+        latest = `${web}_${step}`
+        story.push(`${latest} ${isGuarded}`)
+      }
+      fleet.run(70)
+      if (away.size < fleet.boxes.length && latest.startsWith('good')) good = latest
+      const wrong = fleet
+        .actual()
+        .filter((image, at) => !away.has(fleet.boxes[at]) && image !== good)
+      if (wrong.length > 0) {
+        t.fail(`seed ${seed}: expected ${good}, found ${wrong} after ${story.join(', ')}`)
+        break
+      }
+    }
+    t.same([...fleet.unmigrated], [], `seed ${seed}`)
+  }
+})
