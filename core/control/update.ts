@@ -17,7 +17,7 @@ import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { allProtections, withProtections } from '../spec/protections.ts'
-import { isAwaitingNodes } from './absence.ts'
+import { attendanceOf } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { takesNewTasks } from './global.ts'
@@ -104,18 +104,15 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   const slots = dropObsoleteReplacements(pass, service).filter((slot) =>
     isSlotAvailable(pass, service, slot),
   )
-  // Without a node, the update stays open, so that the first node to return is monitored.
+  // Without a node, the update stays open, so that the first node to return or join is monitored.
+  if (status === undefined && isUntried(pass, service))
+    return updateTasks(pass, startUpdate(pass, service))
   if (
+    status?.state === 'updating' &&
     slots.length === 0 &&
-    status?.state !== 'rollback_started' &&
-    isAwaitingNodes(pass.draft, service)
-  ) {
-    const isDue = slotsOf(pass.draft.tasksOfService(service.id)).some((slot) =>
-      isWaiting(service, slot),
-    )
-    if (status === undefined && isDue) startUpdate(pass, service)
+    attendanceOf(pass.draft, service).absentCount > 0
+  )
     return
-  }
   // Return early in the common case that nothing needs updating. Computing the update's progress
   // here would trigger a second controller pass for every new task.
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
@@ -177,6 +174,19 @@ function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly
   if (needless.length === 0) return slots
   for (const task of needless) putShutdown(pass, task)
   return slotsOf(pass.draft.tasksOfService(service.id))
+}
+
+/** Reports whether a global service with absent nodes has a new spec that has not started anywhere. */
+function isUntried({ draft }: ControlPass, service: Service): boolean {
+  if (service.spec.mode.type !== 'global') return false
+  const started = draft
+    .tasksOfService(service.id)
+    .filter(({ status }) => status.container !== undefined)
+  return (
+    started.length > 0 &&
+    started.every((task) => isDirty(service, task)) &&
+    attendanceOf(draft, service).absentCount > 0
+  )
 }
 
 /** Reports whether an update or a rollback is in progress. */

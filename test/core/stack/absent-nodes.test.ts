@@ -71,3 +71,16 @@ t.test(
     t.equal(outcomeOf(new Fleet().settle(web('good:1'))), 'deploy to 1 finished: good')
   },
 )
+
+for (const isEarly of [true, false]) {
+  t.test(
+    `a node that joins ${isEarly ? 'during' : 'after'} an update that no node has tried is monitored`,
+    async (t) => {
+      const fleet = new Fleet('a').settle(web('good:1')).cut('a').run(30)
+      if (isEarly) fleet.join('b')
+      fleet.settle(web('crash:500'))
+      if (!isEarly) fleet.join('b').run(30)
+      t.same(fleet.actual(), ['good:1', 'good:1'])
+    },
+  )
+}
