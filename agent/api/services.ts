@@ -5,6 +5,7 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
 import { lookUp } from '../../core/base/look-up.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
+import { attendanceOf } from '../../core/control/absence.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
 import { hasHostLabel } from '../../core/object/domains/host-labels.ts'
 import { namespaceLabel } from '../../core/object/name-scope.ts'
@@ -51,7 +52,10 @@ import { placementWarnings } from './skep/placement.ts'
 import { portStats } from './skep/port-stats.ts'
 import { listedIndexOf, lossesOf, noteListing, noteRemoval } from './stack-listing.ts'
 
-/** GET /services. With `status=true` (API 1.41), the response includes task counts. */
+/**
+ * GET /services. With `status=true` (API 1.41), the response includes task counts. `nodes=true` adds
+ * the Skep field `Nodes`, which counts the nodes of a global service or job.
+ */
 export async function listServices(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   const isCounted = !isOlder(call.version, '1.41') && readFlag(call, 'status')
@@ -61,7 +65,11 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
     : (service: Service) => formatText(service, isCounted ? countTasks(view, service) : undefined)
   const services = servicesOf(view, filters)
   noteListing(call, services)
-  await sendList(call, services, toText)
+  const withNodes = (service: Service): string => {
+    const { presentCount: Present, absentCount: Absent } = attendanceOf(view, service)
+    return `${toText(service).slice(0, -1)},"Nodes":${JSON.stringify({ Present, Absent })}}`
+  }
+  await sendList(call, services, readFlag(call, 'nodes') ? withNodes : toText)
 }
 
 /**

@@ -279,6 +279,7 @@ export interface ServiceJson {
     readonly CompletedAt?: string
     readonly Message?: string
   }
+  readonly Nodes?: { readonly Present: number; readonly Absent: number }
   readonly ServiceStatus?: {
     readonly RunningTasks?: number
     readonly DesiredTasks?: number

@@ -11,6 +11,7 @@ import type { Node } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { isRebalanced, returnsDisplaced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
+import { isGlobal } from '../object/service.ts'
 import { isEnded } from '../object/task.ts'
 import { homeOf } from '../spec/project-home.ts'
 import { writtenData } from '../spec/writers.ts'
@@ -166,13 +167,10 @@ function markNode(view: View, { id }: Node, dirty: Set<ServiceId>): void {
       returnsDisplaced(service) &&
       view.tasksOfService(service.id).some(({ restarts }) => restarts?.displacedFrom === id)
     const isHome = homeOf(service.spec.labels) === id
-    if (isGlobal(service) || isRebalanced(service) || isDisplaced || isHome) dirty.add(service.id)
+    if (isGlobal(service.spec.mode) || isRebalanced(service) || isDisplaced || isHome)
+      dirty.add(service.id)
   }
   dirty.add(allPending)
-}
-
-function isGlobal(service: Service): boolean {
-  return service.spec.mode.type === 'global' || service.spec.mode.type === 'global-job'
 }
 
 /**

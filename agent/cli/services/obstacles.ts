@@ -30,7 +30,7 @@ export interface Obstacle {
 const seriesMs = 10 * minuteMs
 
 /** Returns the most serious obstacle among the slots of a service. */
-export function findObstacle({ service, tasks }: ServiceSnapshot): Obstacle | undefined {
+export function findObstacle({ service, tasks, nodes }: ServiceSnapshot): Obstacle | undefined {
   const { JobStatus: job } = service
   const current = tasks
     .filter(({ DesiredState }) => DesiredState !== 'remove')
@@ -38,6 +38,7 @@ export function findObstacle({ service, tasks }: ServiceSnapshot): Obstacle | un
   const isGlobal = (service.Spec?.Mode?.Global ?? service.Spec?.Mode?.GlobalJob) !== undefined
   const slots = Map.groupBy(oldestFirst(current), (task) => (isGlobal ? task.NodeID : task.Slot))
   return [...slots.values()]
+    .filter(([task]) => !isGlobal || nodes.has(task?.NodeID ?? ''))
     .flatMap((slot) => obstacleIn(slot) ?? [])
     .toSorted((one, other) => types.indexOf(one.type) - types.indexOf(other.type))[0]
 }

@@ -110,11 +110,12 @@ function globalView(write: ProgressWriter): ProgressView {
   let isDone = false
   return ({ service, tasks, nodes, isRollback }) => {
     // A node that is drained or down keeps its last task, but gets no new one. During a rollback,
-    // such a task stands for a node whose turn has not come yet.
+    // a stopped task stands for a node whose turn has not come yet.
     const isVacated = (task: TaskJson): boolean =>
-      service.UpdateStatus?.State !== 'rollback_started' &&
-      isEnded(task.DesiredState) &&
-      (task.Status?.State === 'shutdown' || !nodes.has(task.NodeID ?? ''))
+      !nodes.has(task.NodeID ?? '') ||
+      (service.UpdateStatus?.State !== 'rollback_started' &&
+        isEnded(task.DesiredState) &&
+        task.Status?.State === 'shutdown')
     const byNode = currentTaskByKey(tasks, {
       keyOf: (task) => task.NodeID ?? '',
       isSeen: () => true,
@@ -129,12 +130,11 @@ function globalView(write: ProgressWriter): ProgressView {
       isDrawn = true
     }
     if (isDone) isDone = byNode.every(isSettled)
-    const seen = byNode.filter((task) => nodes.has(task.NodeID ?? ''))
-    for (const task of isDone || total > linesMax ? [] : seen) {
+    for (const task of isDone || total > linesMax ? [] : byNode) {
       writeTask(write, { id: truncateId(task.NodeID ?? ''), task, total: serviceTotal })
     }
-    const running = seen.filter(isSettled).length
-    if (!isDone) writeOverall(write, { running, total, isRollback, tasks: seen })
+    const running = byNode.filter(isSettled).length
+    if (!isDone) writeOverall(write, { running, total, isRollback, tasks: byNode })
     isDone ||= running === total
     return total > 0 && running === total
   }
@@ -280,7 +280,7 @@ function globalJobView(job: ServiceJson, write: ProgressWriter): ProgressView {
     const byNode = new Map<string, TaskJson>()
     for (const task of tasks) {
       const node = task.NodeID ?? ''
-      if (isOfIteration(task, iteration) && jobNodes.has(node)) {
+      if (isOfIteration(task, iteration) && jobNodes.has(node) && isKnown(task)) {
         byNode.set(node, earlier(byNode.get(node), task))
       }
     }
@@ -288,10 +288,14 @@ function globalJobView(job: ServiceJson, write: ProgressWriter): ProgressView {
       writeTask(write, { id: node, task, total: jobTotal, isJob: true })
     }
     const complete = [...byNode.values()].filter((task) => task.Status?.State === 'complete').length
-    writeComplete(write, { complete, total: jobNodes.size })
+    // A node that is down runs the job when it returns.
+    const isPutOff = (node: string): boolean =>
+      !nodes.has(node) && numberOf(byNode.get(node)?.Status?.State) < jobTotal
+    const total = jobNodes.size - [...jobNodes].filter(isPutOff).length
+    writeComplete(write, { complete, total })
     const failed = [...byNode.values()].filter(hasFailed).length
-    checkFailed({ complete, failed, total: jobNodes.size })
-    return complete === jobNodes.size
+    checkFailed({ complete, failed, total })
+    return complete === total
   }
 }
 

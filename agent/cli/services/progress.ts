@@ -78,6 +78,7 @@ export async function waitOnServices(
   const ending = isStopped ? 'stopped' : polled
   if (!isStopped) for (const watch of watches) display.conclude(watch)
   for (const watch of watches.filter(hasConverged)) warnOfPorts(context, watch)
+  warnOfAbsence(context, watches.filter(hasConverged))
   // If the caller's rollback has restored a failed service, that service appears to have converged.
   const suspects = watches.filter(
     (each) => !hasConverged(each) || (isStopped && each.change.isChanged),
@@ -105,6 +106,20 @@ export function checkWait({ ending, errors }: WaitResult): void {
 function warnOfPorts({ io }: CommandContext, watch: Watch): void {
   for (const text of watch.portWarnings?.slice(0, portWarningsMax) ?? []) {
     writeWarning(io, `${nameOf(watch)}: ${text}`)
+  }
+}
+
+/** Services that lack the same number of nodes share one warning. */
+function warnOfAbsence({ io }: CommandContext, watches: readonly Watch[]): void {
+  const byText = Map.groupBy(watches, ({ service }) => {
+    const { Present = 0, Absent = 0 } = service?.Nodes ?? {}
+    if (Absent === 0) return undefined
+    return Present === 0
+      ? `all nodes are down (${Absent}), so the change has not been tried. It is applied when a node returns.`
+      : `${Absent} of ${Present + Absent} nodes ${Absent === 1 ? 'is' : 'are'} down. A node gets the change when it returns.`
+  })
+  for (const [text, group] of byText) {
+    if (text !== undefined) writeWarning(io, `${group.map(nameOf).join(', ')}: ${text}`)
   }
 }
 

@@ -25,10 +25,12 @@ export async function readSnapshots(
   { tasks, signal }: { readonly tasks: 'up-to-date' | 'all'; readonly signal: AbortSignal },
 ): Promise<ReadonlyMap<string, ServiceSnapshot>> {
   const headers = { 'skep-read': 'strict' }
-  const list = <T>(path: string, filters: FilterValues): Promise<readonly T[]> =>
-    api.get(path, { query: { filters: formatFilters(filters) }, headers, signal })
+  const list = <T>(path: string, filters: FilterValues, more = {}): Promise<readonly T[]> =>
+    api.get(path, { query: { filters: formatFilters(filters), ...more }, headers, signal })
   const isFiltered = ids.length <= filteredIdsMax
-  const services = await list<ServiceJson>('/services', isFiltered ? { id: ids } : {})
+  const services = await list<ServiceJson>('/services', isFiltered ? { id: ids } : {}, {
+    nodes: 'true',
+  })
   if (services.length === 0) return new Map()
   const allTasks = await list<TaskJson>('/tasks', {
     ...(isFiltered ? { service: services.map(({ ID }) => ID) } : {}),

@@ -108,6 +108,11 @@ function judge(watch: Watch, snapshot: ServiceSnapshot, nowMs: number): Verdict 
   }
   readUpdateStatus(watch, service)
   if (isRolledBack(watch) && state === 'rollback_completed') return { type: 'rolled-back' }
+  if (service.Nodes?.Present === 0 && service.Nodes.Absent > 0) {
+    return isRolledBack(watch)
+      ? { type: 'rolled-back' }
+      : { type: 'converged', line: { id: '', message: 'no node is available' } }
+  }
   checkRetry(watch, snapshot)
   checkData(watch, snapshot)
   if (service.JobStatus === undefined) checkStuck(service, tasks)

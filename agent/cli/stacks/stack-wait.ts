@@ -99,6 +99,11 @@ async function adviceAfter(
   return canUndo ? [`To undo the whole deployment, run "agent stack rollback ${stack}".`] : []
 }
 
+/** Reports whether the leader has its verdict, or cannot have one until a node returns. */
+function isSettled({ Rollout: { State, AwaitsNodes } }: HistoryJson): boolean {
+  return State === 'finished' || State === 'failed' || AwaitsNodes === true
+}
+
 async function followGuarded(
   context: CommandContext,
   { stack, revision, changes }: Deployed,
@@ -130,7 +135,7 @@ async function followGuarded(
     shouldStop: check(isLost),
   })
   if (result.ending === 'interrupted') checkWait(result)
-  const judged = await until((now) => isLost(now) || now.Rollout.State === 'finished')
+  const judged = await until((now) => isLost(now) || isSettled(now))
   // The leader's limit leaves out the monitoring, so it may accept what took too long for the client.
   if (!isLost(judged)) return result.ending === 'timeout' ? undefined : checkWait(result)
   const { Current, Rollout, Revisions } = judged
@@ -152,8 +157,7 @@ async function followGuarded(
     `Revision ${revision} failed: ${reason}\nRolling stack ${stack} back to revision ${Current}`,
   )
   writePlanWarnings(io, Rollout)
-  const { Failure } = (await until((now) => ['failed', 'finished'].includes(now.Rollout.State)))
-    .Rollout
+  const { Failure } = (await until(isSettled)).Rollout
   const outcome =
     Failure === ''
       ? `the stack runs revision ${Current} again`

@@ -3,7 +3,7 @@
 // chooses a node with a placement constraint.
 
 import { type Node, nodeName } from '../../object/node.ts'
-import type { Service } from '../../object/service.ts'
+import { isGlobal } from '../../object/service.ts'
 import type { Volume, VolumePlace } from '../../object/volume/volume.ts'
 import { serviceOfSlot } from '../../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
@@ -33,7 +33,7 @@ function otherCopy(
   const service = view.named('service', serviceOfSlot(slot))
   const used = view.get('node', place.nodeId)
   // A global service has a separate volume on each node by design.
-  if (service === undefined || used === undefined || isGlobal(service)) return []
+  if (service === undefined || used === undefined || isGlobal(service.spec.mode)) return []
   const constraints = parseConstraints(service.spec.task.placement?.constraints ?? [])
   const other = volume.places
     .flatMap(({ nodeId, isUnclaimed }) => (isUnclaimed ? (view.get('node', nodeId) ?? []) : []))
@@ -59,8 +59,4 @@ function otherCopy(
       ]),
     },
   ]
-}
-
-function isGlobal({ spec: { mode } }: Service): boolean {
-  return mode.type === 'global' || mode.type === 'global-job'
 }

@@ -117,6 +117,30 @@ const endings: readonly (readonly [string, Scenario, number, number])[] = [
     0,
     0,
   ],
+  [
+    'a global service ignores the tasks of a node that is down',
+    {
+      services: { web: () => [task('running'), { ...task('pending'), NodeID: 'down' }] },
+      fields: { Spec: { Mode: { Global: {} } } },
+    },
+    5,
+    0,
+  ],
+  [
+    'a global job does not wait for a node that has dropped out',
+    {
+      services: {
+        job: () =>
+          [task('complete'), { ...task('orphaned'), NodeID: 'down' }].map((each) => ({
+            ...each,
+            JobIteration: {},
+          })),
+      },
+      fields: { Spec: { Mode: { GlobalJob: {} } }, JobStatus: {} },
+    },
+    0,
+    0,
+  ],
   ['the third failure ends the wait', { services: { web: failsAt(backoff) } }, 12, 1],
   [
     'failures of last week do not count',
@@ -288,4 +312,23 @@ t.test('a timeout names the limit and the cause, even if the log cannot be read'
   t.strictSame(result.errors, [
     'web: service did not converge within 90s (--timeout): web.1 has failed: non-zero exit (1)\nThe deployment of web continues in the background. Run "agent service ps --no-trunc web" to see the task errors.',
   ])
+})
+
+t.test('a wait says how many nodes are absent, and ends at once if all are', async (t) => {
+  const Spec = { Mode: { Global: {} } }
+  const some = await wait(t, {
+    services: many(2, runsAt(0)),
+    fields: { Spec, Nodes: { Present: 1, Absent: 2 } },
+  })
+  t.match(some.err, /^WARNING: s0, s1: 2 of 3 nodes are down\./)
+  const old = { ...task('failed', -600, exit1), NodeID: 'down' }
+  const all = await wait(t, {
+    services: { web: () => [old] },
+    fields: { Spec, Nodes: { Present: 0, Absent: 3 } },
+  })
+  t.same([all.seconds, all.errors], [0, []])
+  t.match(
+    all.err,
+    /^WARNING: web: all nodes are down \(3\), so the change has not been tried[^\n]*\n$/,
+  )
 })
