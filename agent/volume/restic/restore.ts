@@ -1,6 +1,6 @@
 // Reads a snapshot into a directory or a stream. Every blob is checked against its hash.
 
-import { readdirSync, statfsSync } from 'node:fs'
+import { statfsSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { isSelected } from '../../../core/object/volume/selected-paths.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
@@ -13,6 +13,7 @@ import { spaceOf } from '../files/free-space.ts'
 import type { Scratch } from '../files/scratch.ts'
 import { ScratchList, withScratch } from '../files/scratch-list.ts'
 import { bytesOf } from '../files/tree-entry.ts'
+import { isEmptyTree } from '../files/tree-reader.ts'
 import { TreeWriter } from '../files/tree-writer.ts'
 import { Contents } from './contents.ts'
 import { reportDamage } from './damage.ts'
@@ -71,7 +72,7 @@ const entriesPerWrite = 200
 export async function restore(
   options: ReadOptions & { readonly directory: string },
 ): Promise<void> {
-  if (readdirSync(options.directory).length > 0) {
+  if (!isEmptyTree(options.directory)) {
     throw new CodedError('conflict', `cannot restore into ${options.directory}: it is not empty`)
   }
   const writer = new TreeWriter(options.directory)
