@@ -1,14 +1,14 @@
 // The operations of path-operations.ts that move and remove the contents of a user's directory.
 // Each can be repeated after a crash.
 
-import { constants } from 'node:fs'
+import { constants, lstatSync, renameSync } from 'node:fs'
 import { chmod, chown, link, lstat, mkdir, open, rename, stat } from 'node:fs/promises'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { readAttribute, setAttribute, syncFileSystem } from '../../net/linux/file.ts'
 import { isPortableXattr, readXattrs, replaceXattrs } from '../../net/linux/file-metadata.ts'
 import { mountEntries, mountPoints } from '../../net/linux/mount-points.ts'
-import { ignoreAbsent, lstatIfAny } from './async-files.ts'
+import { lstatIfAny } from './async-files.ts'
 import { findContainingMount } from './containing-mount.ts'
 import { drainDirectory, pathIn, removeAll, removeContents } from './large-directories.ts'
 import { syncDirectory } from './path-files.ts'
@@ -26,12 +26,13 @@ export async function renameAll(from: string, to: string): Promise<boolean> {
   const mounts = mountEntries('self')
   if (findContainingMount(from, mounts) !== findContainingMount(to, mounts)) return false
   for await (const { name, path } of drainDirectory(from)) {
-    if ((await lstat(pathIn(to, name)).catch(ignoreAbsent)) !== undefined) {
+    // The tasks are stopped meanwhile, and the thread pool would take longer than the calls themselves.
+    if (lstatSync(pathIn(to, name), { throwIfNoEntry: false }) !== undefined) {
       const text = `cannot move ${name} from ${from}, because ${to} has a file with that name; move or remove one of the files`
       throw new CodedError('conflict', text)
     }
     try {
-      await rename(path, pathIn(to, name))
+      renameSync(path, pathIn(to, name))
     } catch (error) {
       // Subvolumes and project quotas can separate two directories of one mount.
       if (codeOf(error) === 'EXDEV') return false
