@@ -6,7 +6,7 @@ import type { Task, TaskStatus } from '../../../core/object/task.ts'
 import { healthMessages } from '../../../core/spec/lifecycle-labels.ts'
 import { withStop } from '../../../core/spec/stopped.ts'
 import { judgeService } from '../../../core/stack/verdict.ts'
-import { service, task, viewOf } from '../status/objects.ts'
+import { service, task, viewOf, worker } from '../status/objects.ts'
 
 const provedMs = 1_000
 const web = service('web', {}, { specVersion: 2 })
@@ -126,5 +126,62 @@ for (const [what, subject, tasks, expected] of cases) {
       judgeService(viewOf([subject, ...tasks]), subject, provedMs),
       type === 'failed' ? { type, reason: expected } : { type },
     )
+  })
+}
+
+const everywhere = withSpec({ mode: { type: 'global' } })
+const twoRuns: Service = {
+  ...job,
+  spec: { ...job.spec, mode: { type: 'replicated-job', maxConcurrent: 2, totalCompletions: 2 } },
+}
+const globalJob: Service = { ...job, spec: { ...job.spec, mode: { type: 'global-job' } } }
+const up = worker('up')
+const down = { ...worker('down'), status: { state: 'down' } }
+const drained = { ...up, spec: { ...up.spec, availability: 'drain' } }
+const on = ({ id }, each: Task, slot = 0): Task => ({ ...each, nodeId: id, slot })
+const [complete, starting] = [{ state: 'complete' }, { state: 'starting' }] as const
+
+for (const [what, subject, objects, type] of [
+  ['only an absent node', everywhere, [down], 'absent'],
+  ['only a drained node', everywhere, [drained], 'unproven'],
+  ['a node without a task', everywhere, [up], 'unproven'],
+  ['no node', everywhere, [], 'good'],
+  ['no replicas', withSpec({ mode: { type: 'replicated', replicas: 0 } }), [up], 'good'],
+  ['only a stopped replica', web, [task(web, { state: 'shutdown' })], 'unproven'],
+  ['only a finished task of its old spec', web, [task(oldWeb, complete)], 'unproven'],
+  [
+    'a run that a now absent node has completed',
+    globalJob,
+    [down, on(down, run(complete))],
+    'good',
+  ],
+  ['a crash on an absent node', everywhere, [up, down, on(down, task(web, crashed))], 'unproven'],
+  [
+    'one proved and one absent replica',
+    pair,
+    [down, task(web, proved), on(down, task(web, starting), 2)],
+    'good',
+  ],
+  [
+    'only a replica that crashed before its node left',
+    web,
+    [down, on(down, task(web, crashed), 1)],
+    'failed',
+  ],
+  [
+    'a run left on an absent node',
+    twoRuns,
+    [down, run(complete), on(down, run(starting), 2)],
+    'unproven',
+  ],
+  [
+    'an exit beside an older task on an absent node',
+    everywhere,
+    [down, on(down, task(oldWeb, proved)), on(down, task(web, complete))],
+    'absent',
+  ],
+] as const) {
+  t.test(`a service with ${what} counts as ${type}`, async (t) => {
+    t.equal(judgeService(viewOf([subject, ...objects]), subject, provedMs).type, type)
   })
 }
