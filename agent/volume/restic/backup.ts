@@ -210,9 +210,10 @@ class Backup {
         timeMs = clock.nowMs()
         await this.#passWhileRunning('running')
         // Even the scan of many files can outlast a pause. If nothing has changed between two passes,
-        // they both hold the state of one moment, and no pause is needed.
-        if (this.#sources.every(({ known }) => known?.isUnchanged)) return this.#finish(timeMs)
-        continue
+        // they both hold the state of one moment. An empty pause then only lets the caller check the volumes.
+        if (!this.#sources.every(({ known }) => known?.isUnchanged)) continue
+        await paused?.(() => undefined)
+        return this.#finish(timeMs)
       }
       for (const [source, known] of results) source.known = known
       return this.#finish(timeMs, spool).finally(() => spool.close())

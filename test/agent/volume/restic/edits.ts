@@ -64,12 +64,20 @@ export async function backUpWhileEditing(
     }
     return 0
   }
+  let hasScanned = false
+  const onProgress = () => {
+    hasScanned = true
+  }
   const paused = async (work) => {
     for (const each of pending.shift()) apply(each)
-    expected = describeTree(directory)
+    const state = describeTree(directory)
+    hasScanned = false
     isPaused = true
     await work()
     isPaused = false
+    // The passes around the previous pause have agreed, so the snapshot holds that state.
+    if (!hasScanned) return
+    expected = state
     if (pending.length > 0) throw new CodedError('timeout', 'the pause took too long')
     apply(rounds[0][0])
   }
@@ -78,7 +86,7 @@ export async function backUpWhileEditing(
   Object.assign(systemClock, { nowMs: () => nowMs() + 60_000 })
   const access = { ...site.access, clock: { ...site.access.clock, steadyMs } }
   const { id } = await site
-    .backUp({ sources: [{ ...site.source, access, directory }], paused })
+    .backUp({ sources: [{ ...site.source, access, directory }], paused, onProgress })
     .finally(() => Object.assign(systemClock, { nowMs }))
   return { id, expected }
 }

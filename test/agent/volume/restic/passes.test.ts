@@ -92,13 +92,19 @@ for (const [name, change] of Object.entries(changes)) {
       const site = openQuickSite(t)
       for (const file of ['1', '2', '3']) fs.writeFileSync(`${site.directory}/${file}`, file)
       fs.symlinkSync('1', `${site.directory}/link`)
-      let count = 0
-      const paused = async () => {
-        change(site.directory, ++count)
-        throw new CodedError('timeout', 'the pause ended')
+      let [count, hasScanned] = [0, false]
+      const onProgress = () => {
+        hasScanned = true
       }
-      if (!isQuiet) return await t.rejects(site.backUp({ paused }), { code: 'timeout' })
-      await site.backUp({ paused })
+      const paused = async (work) => {
+        hasScanned = false
+        await work()
+        change(site.directory, ++count)
+        if (hasScanned) throw new CodedError('timeout', 'the pause ended')
+      }
+      if (!isQuiet) return await t.rejects(site.backUp({ paused, onProgress }), { code: 'timeout' })
+      await site.backUp({ paused, onProgress })
+      t.equal(count, 2, 'the caller checks the identity of the data in an empty pause')
       t.same(describeTree(await site.restore()), describeTree(site.directory))
     },
   )
