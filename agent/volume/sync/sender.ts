@@ -118,13 +118,16 @@ class Sender {
   /** Returns the error of the last pause if no pause was long enough. */
   async #sendLastPass(): Promise<CodedError | undefined> {
     for (let attempt = 1; ; attempt++) {
+      // Even the scan of many files can outlast a pause. If a pass has since found no change, the copy
+      // holds the state of one moment, and an empty pause only lets the caller check the volumes.
+      const isSettled = attempt > 1 && this.#lastPass.sizeBytes === 0
       const discardPass = this.#index.entries.mark()
       const path = `${this.#input.stateDirectory}/spool`
       const fd = openSync(path, 'w+', 0o600)
       try {
         unlinkSync(path)
         const timeout = await this.#job
-          .paused(() => this.#spool(fd))
+          .paused(() => (isSettled ? undefined : this.#spool(fd)))
           .catch((error: unknown) => {
             if (hasCode(error, 'timeout')) return error
             throw error

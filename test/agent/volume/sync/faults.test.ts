@@ -7,6 +7,7 @@ import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import type { Job } from '../../../../agent/volume/job-thread.ts'
 import { Copy } from '../../../../agent/volume/sync/copy.ts'
+import { Differences } from '../../../../agent/volume/sync/differences.ts'
 import { receive } from '../../../../agent/volume/sync/receiver.ts'
 import {
   compressRecords,
@@ -115,6 +116,19 @@ t.test('a first copy keeps its data, but is incomplete, without a successful pau
   await t.rejects(runRound(pair, { paused: late }), { code: 'timeout' })
   t.equal(await finish(pair.copy), 'incomplete')
   await checkRound(t, pair, 0)
+})
+
+t.test('a copy of files that rest is completed although their scan outlasts a pause', async (t) => {
+  trustStamps(t)
+  const pair = withFile(t)
+  const scans = t.capture(Differences.prototype, 'find', Differences.prototype.find)
+  const paused: Job['paused'] = async (work) => {
+    scans()
+    await work()
+    if (scans().length > 0) throw new CodedError('timeout', 'the pause ended')
+  }
+  t.match(await runRound(pair, { paused }), { isComplete: true })
+  t.same(describeTrees(pair.copy.directories), describeTrees(pair.primary.directories))
 })
 
 t.test('a precopy does not change a complete copy without a successful pause', async (t) => {

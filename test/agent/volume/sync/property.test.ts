@@ -62,17 +62,23 @@ async function runStory(directory: string, seed: number): Promise<void> {
   change(20)
   for (let round = 0; round < 20; round++) {
     change(below(random, 8))
-    let sent = describeTrees(pair.primary.directories)
+    let sent = [describeTrees(pair.primary.directories)]
+    let passed: string[][] = []
     const fault = pick(random, ['none', 'none', 'none', 'cut', 'crash', 'crash', 'index', 'late'])
-    let isPaused = false
+    let [isPaused, passCount] = [false, 0]
     const paused: Job['paused'] = async (work) => {
       change(below(random, 8))
-      sent = describeTrees(pair.primary.directories)
+      const state = describeTrees(pair.primary.directories)
+      const before = passCount
       isPaused = true
-      const result = await work()
+      // The work is synchronous, so the receiver makes no call meanwhile.
+      const result = work()
       isPaused = false
+      // After an empty pause, the copy may hold any state that a pass has found unchanged.
+      sent = passCount > before ? [state] : [...passed]
       if (fault !== 'late' && !chance(random, 3)) return result
       change(3)
+      passed = [describeTrees(pair.primary.directories)]
       throw new CodedError('timeout', 'the pause ended')
     }
     if (fault === 'index') rmSync(pair.primary.stateDirectory, { recursive: true, force: true })
@@ -82,7 +88,10 @@ async function runStory(directory: string, seed: number): Promise<void> {
     let racesLeft = options.paused ? below(random, 6) : 0
     TreeCursor.prototype.locate = function (path) {
       const place = locate.call(this, path)
-      if (!isPaused && chance(random, 12) && racesLeft-- > 0) change(2)
+      if (path === '') passCount++
+      if (isPaused || !chance(random, 12) || racesLeft-- <= 0) return place
+      change(2)
+      passed.push(describeTrees(pair.primary.directories))
       return place
     }
     const isSent = await runRound(pair, options).then(
@@ -97,7 +106,8 @@ async function runStory(directory: string, seed: number): Promise<void> {
     const where = `seed ${seed}, round ${round}, fault ${fault}`
     if (isSent || held !== undefined) deepStrictEqual(state, 'complete', where)
     if (state !== 'complete') continue
-    if (isSent || found.join() !== held?.join()) deepStrictEqual(found, sent, where)
+    const expected = sent.find((each) => each.join() === found.join()) ?? sent[0]
+    if (isSent || found.join() !== held?.join()) deepStrictEqual(found, expected, where)
     held = found
   }
   ok(held !== undefined, `seed ${seed} completed a round`)
