@@ -23,6 +23,7 @@ import { dump, listEntries, restore } from '../restic/restore.ts'
 import { type Listing, listBackups, type Snapshot } from '../restic/snapshots.ts'
 import { openStore } from '../stores/open-store.ts'
 import { describeSubject, type Subject } from './catalog.ts'
+import { withJoinedWrites } from './joined-writes.ts'
 import { hasKeys, hasRepository, locateRepository, type Place } from './locate-repository.ts'
 import type { BackupMessage } from './messages.ts'
 import { commandOutput } from './task-containers.ts'
@@ -180,7 +181,7 @@ async function runStep(
       return store('output', output()).finally(() => client.close())
     }
     case 'download':
-      await dump({ ...step, access, onProgress, write: writeOutput })
+      await withJoinedWrites(writeOutput, (write) => dump({ ...step, access, onProgress, write }))
       return {}
     case 'entries':
       await listEntries({ ...step, access, write: writeEntries })
