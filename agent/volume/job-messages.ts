@@ -1,5 +1,6 @@
 // The messages between a job's thread (job-thread.ts) and the main thread (job.ts).
 
+import { hostname } from 'node:os'
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { hasErrno } from '../../net/native/ffi.ts'
@@ -42,8 +43,7 @@ export function failureOf(error: unknown, fallback: ErrorCode = 'internal'): Fai
   if (full.includes(codeOf(error)) || hasErrno(error, ...full))
     return { code: 'disk-full', message }
   if (isScratchFull(error)) {
-    const text =
-      "the disk of the agent's state directory has no room for the list of files; free space on that disk"
+    const text = `the agent's state directory on ${hostname()} has no room for the list of files; free space on that disk`
     return { code: 'disk-full', message: text }
   }
   return { code: error instanceof CodedError ? error.code : fallback, message }
