@@ -3,6 +3,7 @@
 // during a deployment, so it counts as a problem only after the service has stopped making progress.
 
 import { minuteMs, nsPerMs } from '../base/time.ts'
+import { isAwaitingNodes } from '../control/absence.ts'
 import { takesNewTasks } from '../control/global.ts'
 import { hasCompleted, isDirty, type TaskSlot } from '../control/slots.ts'
 import { isUnderWay } from '../control/update.ts'
@@ -170,7 +171,10 @@ function serviceDeviationOf({ view, service }: Subject, missingCount: number): s
     view.get('node', task.nodeId ?? '')?.status.state === 'ready'
   const surplusCount = view.tasksOfService(service.id).filter(isStopping).length - missingCount
   if (surplusCount > 0) return `${formatCount(surplusCount, 'task')} must still stop`
-  return isUnderWay(service.updateStatus) ? 'the new tasks are being monitored' : undefined
+  if (!isUnderWay(service.updateStatus)) return undefined
+  return isAwaitingNodes(view, service)
+    ? 'all its nodes are down, so the new version has not been tried'
+    : 'the new tasks are being monitored'
 }
 
 /**

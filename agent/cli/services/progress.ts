@@ -14,6 +14,7 @@ import { readSnapshots, type ServiceSnapshot } from './service-snapshots.ts'
 import {
   isRolledBack,
   isStalled,
+  lacksAllNodes,
   observe,
   recoveryMs,
   type ServiceChange,
@@ -135,7 +136,7 @@ async function poll(wait: Wait, signal: AbortSignal): Promise<boolean> {
   const nowMs = context.io.now()
   for (const watch of open) observe(watch, snapshots.get(watch.change.id), nowMs)
   const converged = watches.filter(hasConverged)
-  display.summarize(converged.length)
+  display.summarize(converged.filter(({ service }) => !lacksAllNodes(service)).length)
   await Promise.all(
     open.map(async (watch) => {
       const task = taskToExplain(watch, snapshots.get(watch.change.id)?.tasks ?? [], nowMs)

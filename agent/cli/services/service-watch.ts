@@ -108,7 +108,7 @@ function judge(watch: Watch, snapshot: ServiceSnapshot, nowMs: number): Verdict 
   }
   readUpdateStatus(watch, service)
   if (isRolledBack(watch) && state === 'rollback_completed') return { type: 'rolled-back' }
-  if (service.Nodes?.Present === 0 && service.Nodes.Absent > 0) {
+  if (lacksAllNodes(service)) {
     return isRolledBack(watch)
       ? { type: 'rolled-back' }
       : { type: 'converged', line: { id: '', message: 'no node is available' } }
@@ -184,6 +184,11 @@ export function isRolledBack({ service, change, hasSeenUpdate }: Watch): boolean
   if (change.before === undefined) return change.isChanged || hasSeenUpdate === true
   const earlier = change.before.UpdateStatus
   return !isRollbackState(earlier?.State) || earlier?.StartedAt !== status?.StartedAt
+}
+
+/** Reports whether all nodes of a global service or job are down. */
+export function lacksAllNodes(service: ServiceJson | undefined): boolean {
+  return service?.Nodes?.Present === 0 && service.Nodes.Absent > 0
 }
 
 function isRollbackState(state = ''): boolean {
