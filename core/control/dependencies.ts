@@ -87,17 +87,18 @@ const dependencyStateOnce = oncePerPass<DependencyState | undefined>()
  */
 export function findWait(
   pass: ControlPass,
-  { spec }: Pick<Service, 'spec'>,
+  { spec, updateStatus }: Service,
   isAgain: boolean,
   nodeId: NodeId | undefined,
 ): Wait | undefined {
   const waits = knownDependencies(spec.labels).flatMap((dependency) => {
     const { condition, isOptional } = dependency
-    // This version of the service has run before, so the job that it depends on has already done
-    // its work. There is no need to wait for the job again.
-    if (isAgain && condition === 'completed') return []
-    const isOrder = isAgain || isOptional
     const node = sharedNode(pass.draft, spec, dependency, nodeId)
+    // This version of the service has run before, so the job that it depends on has already done
+    // its work. However, a node may have missed the version to which a rollback returns.
+    const isReturning = node !== undefined && updateStatus?.state === 'rollback_started'
+    if (isAgain && condition === 'completed' && !isReturning) return []
+    const isOrder = isAgain || isOptional
     const key = `${dependency.service} ${condition} ${isOrder} ${node?.id}`
     const dependencyState = dependencyStateOnce(pass, key, () =>
       dependencyStateOf(pass, dependency, isOrder, node),

@@ -3,10 +3,11 @@
 
 import type { Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
-import { slotKey } from '../object/task.ts'
+import { isHeldNewVersion, slotKey, type Task } from '../object/task.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
+import { findWait } from './dependencies.ts'
 import { isDirty, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 
 /**
@@ -23,10 +24,32 @@ export function coverNodes(pass: ControlPass, service: Service): void {
     if (!takesNewTasks(node) || !matchesNode(constraints, node)) continue
     const key = slotKey({ slot: 0, nodeId: node.id })
     const slot = slots.get(key)
+    const from = slot && findInterrupted(pass, service, slot)
+    if (from !== undefined) {
+      putTask(pass, service, { slot: from, desiredState: 'ready', from })
+      continue
+    }
     if (slot !== undefined && (slot.active.length > 0 || isDone(pass, service, slot))) continue
     const desiredState = taken.has(key) ? 'ready' : 'running'
     putTask(pass, service, { slot: { slot: 0, nodeId: node.id }, desiredState })
   }
+}
+
+/**
+ * Returns the task of an older version that ended while its node was down, if the new version must
+ * wait on that node. The old version serves meanwhile, because the node's migration may fail.
+ */
+function findInterrupted(
+  pass: ControlPass,
+  service: Service,
+  { tasks, active }: TaskSlot,
+): Task | undefined {
+  if (!active.every(isHeldNewVersion)) return undefined
+  const last = tasks.findLast((task) => !isHeldNewVersion(task))
+  if (last === undefined || last.status.state === 'shutdown' || !isDirty(service, last))
+    return undefined
+  const isHeld = findWait(pass, service, false, last.nodeId)?.isLocal === true
+  return isHeld && decideRestart(last, pass.draft.nowMs).isAllowed ? last : undefined
 }
 
 /** Reports whether the node can currently accept new tasks. */

@@ -80,3 +80,25 @@ t.test('whichever nodes are absent, all end on the last version that ran well', 
     t.same([...fleet.unmigrated], [], `seed ${seed}`)
   }
 })
+
+t.test(
+  'a node whose task ended while it was down runs the old version until it has migrated',
+  async (t) => {
+    const fleet = new Fleet('a', 'b').settle(release(1)).cut('b').run(30)
+    const { id, status } = fleet.cluster.view
+      .tasksOfNode('b')
+      .find((each) => each.serviceName === 'shop_web')
+    const reports = [{ id, status: { ...status, state: 'failed' } }]
+    fleet.cluster.submit({ type: 'tasks.report', nodeId: 'b', reports })
+    fleet.settle(release(2)).repair('b').run(2).cluster.kill('shop_job.0', 1)
+    t.same(fleet.run(30).actual(), ['good:0_2', 'good:0_1'])
+  },
+)
+
+t.test('a rollback waits for a migration that the node is running again', async (t) => {
+  const fleet = new Fleet('a').settle(release(1)).settle(release(2))
+  fleet.rollBack(1)
+  t.same([fleet.run(2).actual('job'), fleet.actual()], [['done:3000_1'], ['good:0_2']])
+  fleet.cluster.kill('shop_job.0', 1)
+  t.same(fleet.run(10).actual(), ['good:0_1'], 'but a failure does not prevent the rollback')
+})
