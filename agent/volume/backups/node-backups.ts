@@ -3,7 +3,7 @@
 
 import { isBug } from '../../../core/base/bugs.ts'
 import { defined } from '../../../core/base/defined.ts'
-import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { minuteMs } from '../../../core/base/time.ts'
 import {
@@ -209,7 +209,7 @@ export class NodeBackups {
       this.#report(request, outcome)
     } catch (error) {
       if (signal.aborted) throw signal.reason
-      this.#report(request, { ...outcome, error: reasonOf(error) })
+      this.#report(request, { ...outcome, error: reasonOf(error) }, hasCode(error, 'damaged-data'))
       throw error
     } finally {
       await this.#settle().catch(() => undefined)
@@ -266,22 +266,31 @@ export class NodeBackups {
     return new CodedError('conflict', text)
   }
 
-  /** Reports the result of a job that a schedule requires, even if a user has started it. */
-  #report(request: BackupRequest, { snapshots, surveys, warnings, error }: Outcome): void {
+  /**
+   * Reports the result of a job that a schedule requires, even if a user has started it.
+   * A restore that finds the latest backup damaged counts as a failure of that backup. It does not
+   * advance the schedule, because the volume may now hold the very data that the user wants to replace.
+   */
+  #report(
+    request: BackupRequest,
+    { snapshots, surveys, warnings, error }: Outcome,
+    isDamaged = false,
+  ): void {
     const { reports, log } = this.#options
     const { type, backups, backupId } = request
     const volumes = backups.map(({ name }) => name).join(',')
     if (error === undefined) log('info', 'backup.job-done', { type, volumes })
     else log('warn', 'backup.job-failed', { type, volumes, reason: error })
-    if ((type !== 'backup' && type !== 'verify') || backupId !== undefined) return
+    const isJob = type === 'backup' || type === 'verify'
+    if (!(isJob || isDamaged) || backupId !== undefined || request.source !== undefined) return
     // A backup that skips the retention must neither hide its failure nor cancel its next attempt.
-    const job = { type, backups }
+    const job = { type: isJob ? type : 'backup', backups } as const
     const unsolved = request.isPruning ? undefined : this.#schedule.retentionErrorOf(job)
     for (const order of this.#groups.filter((each) => each.type === 'primary')) {
       const own = order.backups.filter(({ name, policy }) =>
         backups.some((each) => each.name === name && each.policy.targetName === policy.targetName),
       )
-      if (own.length > 0 && unsolved === undefined) {
+      if (isJob && own.length > 0 && unsolved === undefined) {
         this.#schedule.finish(job, error === undefined, snapshots === undefined ? undefined : error)
       }
       for (const { name } of own) {
@@ -292,7 +301,7 @@ export class NodeBackups {
           warnings: warnings?.[at],
         }
         const result = { name, ageMs: 0, ...defined({ ...found, error: error ?? unsolved }) }
-        const kind = type === 'backup' ? 'backed-up' : 'verified'
+        const kind = job.type === 'backup' ? 'backed-up' : 'verified'
         reports.report(
           { id: order.id, epoch: order.epoch, type: kind, ...result },
           { isUrgent: true },

@@ -38,6 +38,7 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
     clusterId: 'site',
     access: {
       identify: async () => ({ id: state.id, epoch: state.epoch, nodeId: 'n1' }),
+      identityOf: () => ({ id: state.id, epoch: state.epoch, nodeId: 'n1' }),
       open: (_, work) => work([`${root}/volume`]),
       paused: (_, work, signal) => work(signal).finally(state.onPause),
       markBackedUp: async () => undefined,
@@ -124,6 +125,19 @@ t.test('no snapshot is written if the data or the order is lost during the backu
   t.match(await run({ target }), { error: /does not exist/ })
   t.equal(count(), 1)
   t.same(readdirSync(`${root}/target/db/locks`), [], 'the withdrawn job has left no lock')
+})
+
+t.test('damage that a download finds in the latest backup is reported', async (t) => {
+  const { root, node, policy, target, reports, begin } = openNode(t)
+  writeFileSync(`${root}/volume/file`, 'data')
+  await begin()
+  rmSync(`${root}/target/db/data`, { recursive: true })
+  const backups = [{ name: 'db', repository: 'db', serviceName: 'db', policy, target }]
+  const client = { send: async () => undefined, signal: new AbortController().signal }
+  await t.rejects(node.serve({ type: 'download', backups, tasks: [] }, client), {
+    code: 'damaged-data',
+  })
+  t.match(reports, [{ type: 'backed-up', error: /damaged/ }])
 })
 
 t.test('a failed retention is reported until a retention succeeds', async (t) => {
