@@ -250,10 +250,14 @@ function hasVersionRun(
     Math.max(0, ...tasks.map((task) => (isSame(task) ? 0 : task.specVersion)))
   // A service version is considered to have run as soon as one of its containers has started, even
   // if the container never became healthy. At that point, the version has already replaced the
-  // previous version.
+  // previous version. A node forgets its containers at a reboot, so on one node it is enough that a
+  // task was allowed to start.
   const ran = (nodeId === undefined ? draft.tasksOfService(service.id) : draft.tasksOfNode(nodeId))
     .filter((task) => task.serviceId === service.id && task.jobIteration === service.job?.iteration)
-    .filter(({ status, hold }) => status.container !== undefined || hold?.isAgain === true)
+    .filter(
+      ({ status, hold }) =>
+        hold?.isAgain ?? (nodeId !== undefined || status.container !== undefined),
+    )
   const otherVersion = newestOther(ran)
   const { state = '' } = service.updateStatus ?? {}
   if (state.startsWith('rollback')) {

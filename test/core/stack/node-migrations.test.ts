@@ -88,7 +88,8 @@ t.test(
     const { id, status } = fleet.cluster.view
       .tasksOfNode('b')
       .find((each) => each.serviceName === 'shop_web')
-    const reports = [{ id, status: { ...status, state: 'failed' } }]
+    // After a reboot, the node no longer knows the container.
+    const reports = [{ id, status: { state: 'failed', atMs: status.atMs, message: '' } }]
     fleet.cluster.submit({ type: 'tasks.report', nodeId: 'b', reports })
     fleet.settle(release(2)).repair('b').run(2).cluster.kill('shop_job.0', 1)
     t.same(fleet.run(30).actual(), ['good:0_2', 'good:0_1'])
