@@ -5,6 +5,8 @@ import { lstat, opendir, rmdir, unlink } from 'node:fs/promises'
 import { ignoreAbsent } from './async-files.ts'
 
 const batchEntries = 256
+/** On a busy machine, a trip through the thread pool takes far longer than one removal. */
+const unlinksMax = 32
 
 export interface DirectoryEntry {
   /** Names are bytes, because they need not be valid UTF-8. */
@@ -43,9 +45,14 @@ export async function removeAll(path: string): Promise<void> {
 }
 
 export async function removeContents(directory: string | Buffer): Promise<void> {
-  const entries = drainDirectory(directory)
-  for await (const { path, isDirectory } of entries)
-    await remove(path, isDirectory).catch(ignoreAbsent)
+  const files: Buffer[] = []
+  const unlinkAll = (): Promise<unknown> =>
+    Promise.all(files.splice(0).map((path) => unlink(path).catch(ignoreAbsent)))
+  for await (const { path, isDirectory } of drainDirectory(directory)) {
+    if (isDirectory) await remove(path, true).catch(ignoreAbsent)
+    else if (files.push(path) === unlinksMax) await unlinkAll()
+  }
+  await unlinkAll()
 }
 
 export function pathIn(directory: string | Buffer, name: Buffer): Buffer {
