@@ -16,7 +16,10 @@ export async function readAuthorities(): Promise<readonly string[]> {
     for (const [, body = ''] of text.matchAll(certificatePattern))
       bodies.add(Buffer.from(body, 'base64').toString('base64'))
   }
-  getCACertificates('default').forEach(add)
+  // For 'default', Node would read the file with the extra certificates on this thread.
+  getCACertificates('bundled').forEach(add)
+  const { NODE_EXTRA_CA_CERTS: extra } = process.env
+  if (extra) add((await readFile(extra, 'utf8').catch(skipUnreadable)) ?? '')
   if (process.platform === 'linux') for await (const text of readTrustStore()) add(text)
   else getCACertificates('system').forEach(add)
   return [...bodies].map(formatCertificate)
