@@ -40,8 +40,10 @@ export function isJob({ type }: ServiceMode): boolean {
 }
 
 /** Reports whether the service has one task on each node. */
-export function isGlobal({ type }: ServiceMode): boolean {
-  return type === 'global' || type === 'global-job'
+export function isGlobal(
+  mode: ServiceMode,
+): mode is Extract<ServiceMode, { type: 'global' | 'global-job' }> {
+  return mode.type === 'global' || mode.type === 'global-job'
 }
 
 export interface UpdateConfig {

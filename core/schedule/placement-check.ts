@@ -4,7 +4,7 @@
 import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { socketDefaultAfter, socketOfTask } from '../object/docker-socket.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import type { Service, ServiceSpec } from '../object/service.ts'
+import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -43,7 +43,7 @@ export function trialTask(spec: ServiceSpec, service?: Service): Task {
     serviceId: service?.id ?? unknownId,
     serviceName: spec.name,
     serviceLabels: spec.labels,
-    slot: mode.type === 'global' || mode.type === 'global-job' ? 0 : 1,
+    slot: isGlobal(mode) ? 0 : 1,
     spec: spec.task,
     specVersion: 0,
     ports: portsOf(spec),

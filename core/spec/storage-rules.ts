@@ -3,7 +3,7 @@
 
 import { nextTime, parseCron } from '../base/cron.ts'
 import { notADuration, nsPerMs, parseDuration, readDuration } from '../base/time.ts'
-import { isJob, type ServiceSpec } from '../object/service.ts'
+import { isGlobal, isJob, type ServiceSpec } from '../object/service.ts'
 import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import {
   backupKeepLabel,
@@ -20,7 +20,7 @@ export function copiesFault(value: string, spec: ServiceSpec): string | undefine
     return `"${value}" must be a number from 1 to ${copiesMax}, which includes the node that runs the task`
   }
   if (value === '1') return undefined
-  return spec.mode.type === 'global' || spec.mode.type === 'global-job'
+  return isGlobal(spec.mode)
     ? `a global service has a separate volume on each node, which cannot have copies: use ${backupScheduleLabel} instead`
     : dataFault(spec)
 }

@@ -9,7 +9,7 @@ import type { Labels } from '../object/meta.ts'
 import { matchId } from '../object/name-meaning.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import type { Config, Secret } from '../object/secret.ts'
-import type { Service } from '../object/service.ts'
+import { isGlobal, type Service } from '../object/service.ts'
 import { slotKey, type Task, taskName, taskStates } from '../object/task.ts'
 import type { View } from './view.ts'
 
@@ -348,7 +348,6 @@ function countFinishedSlots(view: View, { id, spec }: Service): number {
 /** Counts a service's tasks for the REPLICAS column of `service ls`. */
 export function countTasks(view: View, service: Service): ServiceCounts {
   const { mode } = service.spec
-  const isGlobal = mode.type === 'global' || mode.type === 'global-job'
   let running = 0
   let completed = 0
   let desiredGlobal = 0
@@ -365,7 +364,7 @@ export function countTasks(view: View, service: Service): ServiceCounts {
     if (task.desiredState === 'running' || isAwaited) desiredGlobal++
   }
   if (service.job === undefined) completed = countFinishedSlots(view, service)
-  if (isGlobal) return { running, desired: desiredGlobal, completed }
+  if (isGlobal(mode)) return { running, desired: desiredGlobal, completed }
   const desired = mode.type === 'replicated' ? mode.replicas : mode.maxConcurrent
   return { running, desired, completed }
 }
