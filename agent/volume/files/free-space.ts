@@ -12,3 +12,9 @@ export function spaceOf({ bavail, blocks, bsize }: Pick<StatsFs, 'bavail' | 'blo
     reserveBytes: Math.min(512 * 1024 * 1024, (blocks * bsize) / 20),
   }
 }
+
+/** Returns how large a job's temporary file may grow. A nearly full disk still allows a small one. */
+export function temporaryBytesMax(disk: StatsFs): number {
+  const { freeBytes, reserveBytes } = spaceOf(disk)
+  return Math.max(freeBytes - reserveBytes, freeBytes / 4)
+}

@@ -7,7 +7,7 @@
 import { statfsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { DatabaseSync, type SQLInputValue } from 'node:sqlite'
-import { spaceOf } from './free-space.ts'
+import { temporaryBytesMax } from './free-space.ts'
 
 const pageBytes = 4096
 const defaultCacheBytes = 4 * 1024 * 1024
@@ -30,8 +30,7 @@ export class Scratch {
     // The daemon chooses its state directory, where the Raft log needs the disk's reserve.
     const [directory] = this.prepare<[string]>('PRAGMA temp_store_directory').get() ?? []
     if (directory === undefined) return
-    const { freeBytes, reserveBytes } = spaceOf(statfsSync(directory))
-    const bytesMax = Math.max(cacheBytes, freeBytes - reserveBytes, freeBytes / 4)
+    const bytesMax = Math.max(cacheBytes, temporaryBytesMax(statfsSync(directory)))
     this.exec(`PRAGMA max_page_count = ${Math.floor(bytesMax / pageBytes)}`)
   }
 

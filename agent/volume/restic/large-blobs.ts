@@ -8,7 +8,7 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { compressParts, decompressParts } from '../../../net/native/zstd.ts'
-import { spaceOf } from '../files/free-space.ts'
+import { temporaryBytesMax } from '../files/free-space.ts'
 import { scratchDirectory } from '../files/scratch.ts'
 import { TemporaryFile } from '../files/temporary-file.ts'
 import { type BlobPosition, ignoreDamage } from './blob-index.ts'
@@ -22,8 +22,7 @@ const requestBytes = 2 * 1024 * 1024
 /** The file throws `disk-full` instead of using the disk's reserve. */
 export function openBlobFile(): TemporaryFile {
   const directory = scratchDirectory()
-  const { freeBytes, reserveBytes } = spaceOf(statfsSync(directory))
-  const bytesMax = Math.max(freeBytes - reserveBytes, freeBytes / 4)
+  const bytesMax = temporaryBytesMax(statfsSync(directory))
   return new TemporaryFile(directory, (totalBytes) => {
     if (totalBytes <= bytesMax) return
     const text = `the list of a large directory needs more than the ${formatBytes(bytesMax)} that are available in ${directory}; free space on that disk`
