@@ -1,5 +1,5 @@
 // Lists and removes directories that a container has filled, in a fixed amount of memory. `readdir`
-// holds all names, and a recursive `rm` queues all entries at once in the thread pool, which Raft needs.
+// holds all names, and a recursive `rm` queues every entry in the thread pool, which Raft needs.
 
 import { lstat, opendir, rmdir, unlink } from 'node:fs/promises'
 import { ignoreAbsent } from './async-files.ts'

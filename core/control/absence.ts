@@ -1,4 +1,4 @@
-// Tells present nodes from absent ones. An absent node counts neither for nor against a version of a
+// Decides which nodes are absent. An absent node counts neither for nor against a version of a
 // service, and nothing waits for that node while another one can do the work.
 
 import type { Node } from '../object/node.ts'

@@ -35,7 +35,7 @@ const linksMax = 40
  * Real trees are about twenty levels deep.
  */
 const depthMax = 200
-/** Even one page holds this many of the longest names, so a shorter listing was read at once. */
+/** Even one page holds this many of the longest names, so a shorter listing was read in one call. */
 const listedAtOnceMin = 8
 
 interface Step {

@@ -11,7 +11,7 @@ export class NameSorter {
   #scratch: Scratch | undefined
 
   /**
-   * Reads all batches at once, and returns their distinct names in the order of their bytes. A result
+   * Reads all batches immediately, and returns their distinct names in the order of their bytes. A result
    * must be started before the next call, and read to its end before an earlier result is continued.
    */
   sort(batches: Iterable<readonly string[]>): Iterator<string, undefined> {

@@ -1,5 +1,5 @@
 // Parses an index file in pieces. Restic writes files with 20 MB of JSON, which would need several
-// times as much memory if they were parsed at once.
+// times as much memory if they were parsed as a whole.
 //
 // The text is cut between two blobs or two packs, and both sides get the brackets that make them
 // valid index files. A file with another layout than that of restic and Skep is parsed as a whole.

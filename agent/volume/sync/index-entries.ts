@@ -1,5 +1,5 @@
 // Lists the entries of a copy in the order of a scan, in a fixed amount of memory. The saved index is
-// only read. The changes of the current round lie on top of it, and those of a pause on top of them.
+// only read. The changes of the current round override it, and the changes of a pause override both.
 
 import { Scratch } from '../files/scratch.ts'
 import { comparePaths, sortKeyOf } from '../files/tree-entry.ts'

@@ -10,7 +10,7 @@ import {
   decompressParts,
 } from '../../../net/native/zstd.ts'
 
-t.test('node:zlib reads what is compressed here, and the reverse', async (t) => {
+t.test('node:zlib reads the output of compressInto, and the reverse', async (t) => {
   for (const size of [0, 1, 60, 300_000]) {
     const plain = Buffer.alloc(size + 3, randomBytes(50)).subarray(3)
     const compressed = compressInto(Buffer.alloc(size + 100).subarray(5), plain)

@@ -314,7 +314,7 @@ t.test('a timeout names the limit and the cause, even if the log cannot be read'
   ])
 })
 
-t.test('a wait says how many nodes are absent, and ends at once if all are', async (t) => {
+t.test('a wait says how many nodes are absent, and ends immediately if all are', async (t) => {
   const Spec = { Mode: { Global: {} } }
   const some = await wait(t, {
     services: many(2, runsAt(0)),

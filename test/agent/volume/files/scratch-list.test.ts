@@ -5,7 +5,7 @@ import t from 'tap'
 import { ScratchList, withScratch } from '../../../../agent/volume/files/scratch-list.ts'
 import { fc } from '../../../support/fast-check.ts'
 
-t.test('every range holds what was pushed since the list was cleared', async (t) => {
+t.test('every range holds the values pushed since the list was cleared', async (t) => {
   const step = fc.tuple(fc.string({ unit: 'binary' }), fc.nat(2000), fc.nat(), fc.nat())
   await withScratch(async (scratch) => {
     const list = new ScratchList<string>(scratch)

@@ -64,7 +64,7 @@ t.test('the nodes do not depend on the cuts or on the layout', async (t) => {
   }
 })
 
-t.test('the IDs of a large file are never held at once', async (t) => {
+t.test('the IDs of a large file are never all in memory', async (t) => {
   t.ok(encodeTree(nodes).every(({ length }) => length < 40_000))
   t.ok(parseTreeParts([tree], 1000).every(({ content }) => content.length < 100))
 })
