@@ -11,16 +11,19 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { type AttachmentId, makeId, type NetworkId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { trackVolumes } from '../control/volume/volumes.ts'
 import type { Attachment } from '../object/attachment.ts'
 import type { Network } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
 import { conflictingRoute, isUnroutable, subnetsOf } from '../object/node-routes.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import { specsInUse } from '../object/service.ts'
 import { isEnded, isWanted } from '../object/task.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateNetwork } from '../spec/validate.ts'
 import { cutOffFault, findCollisions, formatCovered } from '../store/collisions.ts'
 import type { Draft } from '../store/draft.ts'
+import { requireCapability } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 
@@ -39,6 +42,11 @@ export function createNetwork(
   validateNetwork(spec)
   if (draft.named('network', spec.name) !== undefined) {
     throw new CodedError('conflict', `network with name ${spec.name} already exists`)
+  }
+  if (isLocalNetwork(spec)) {
+    // Existing volumes are adopted only while the state level is low, and this network raises it.
+    trackVolumes(draft)
+    requireCapability(draft, 'node-scope')
   }
   const network = draft.put<Network>({
     kind: 'network',

@@ -44,6 +44,8 @@ export const agentCapabilities = {
   middleware: level(4, 'this proxy feature'),
   /** The agent keeps a VOLUME path in the named volume above it. */
   'nested-volumes': level(4, 'nested volumes'),
+  /** An older leader would connect the nodes' networks and ports (node-scope.ts). */
+  'node-scope': level(5, 'networks and ports that stay on one node'),
   /** An older leader would neither reissue certificates nor reject those of a replaced root. */
   'root-rotation': level(4, 'the rotation of the root certificate'),
   'slack-alerts': level(4, 'Slack alerts'),
@@ -81,6 +83,8 @@ export const agentCapabilities = {
   /** The node knows the field `healthyOn` of a task. */
   'early-checks': plugin,
   links: plugin,
+  /** The node keeps the traffic of local networks and ports to itself. */
+  'local-traffic': plugin,
   'namespace-modes': plugin,
   'port-addresses': plugin,
   'reported-health': plugin,

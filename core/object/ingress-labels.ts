@@ -19,6 +19,11 @@ interface Rule {
 }
 
 const rules: Readonly<Record<string, Rule>> = {
+  // The scope decides which tasks a node knows, and is not a part of the policy.
+  scope: {
+    allowed: 'cluster or node',
+    parse: (text) => (text === 'cluster' || text === 'node' ? {} : undefined),
+  },
   prefer: {
     allowed: 'even or local',
     parse: (text) => (text === 'even' || text === 'local' ? { prefer: text } : undefined),

@@ -9,6 +9,7 @@ import { type CapabilityOf, supports } from '../object/agent-capability.ts'
 import { namespacesLabel, networkOwnerOf } from '../object/host-access.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
+import { hasNodeScope, isOnEachNode } from '../object/node-scope.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { wantsGroup } from '../object/volume/storage-labels.ts'
@@ -163,6 +164,14 @@ const features: readonly Feature[] = [
     label: 'the network of another service',
     key: 'network_mode',
     isUsed: ({ serviceLabels }) => networkOwnerOf(serviceLabels) !== undefined,
+    runtimes: both,
+    released: [],
+  },
+  {
+    name: 'local-traffic',
+    label: 'networks and ports that stay on one node',
+    key: 'ports',
+    isUsed: ({ serviceLabels }) => hasNodeScope(serviceLabels) || isOnEachNode(serviceLabels),
     runtimes: both,
     released: [],
   },

@@ -265,6 +265,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'skep.host.log': { ...hostOption, quoted: 'always' },
   'skep.host.compress': { ...hostOption, quoted: 'always' },
 
+  'skep.ingress.scope': { ...ingress, capability: 'node-scope' },
   'skep.ingress.prefer': ingress,
   'skep.ingress.affinity': ingress,
   'skep.ingress.proxy-protocol': ingress,
@@ -305,6 +306,12 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'io.skep.lifted-labels': service({ grant: 'free', quoted: 'never', isInternal: true }),
   'io.skep.stack.rules': service({ grant: 'free', quoted: 'never', isInternal: true }),
   'io.skep.stack.edition': service({ grant: 'free', quoted: 'never', isInternal: true }),
+  'io.skep.stack.each-node': service({
+    grant: 'free',
+    quoted: 'never',
+    capability: 'node-scope',
+    isInternal: true,
+  }),
   'io.skep.stack.container-dns': service({ grant: 'free', quoted: 'never', isInternal: true }),
   'io.skep.container.name': {
     places: ['container'],

@@ -17,6 +17,7 @@ import {
   vniOption,
 } from '../object/network.ts'
 import type { NodeSpec } from '../object/node.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import { checkAlertTarget } from './alert-target.ts'
 import { checkOwnLabels } from './own-labels.ts'
@@ -269,8 +270,8 @@ function* checkNetwork(spec: NetworkSpec): Problems {
       `label ${predefinedLabel} is for internally created predefined networks and cannot be applied by users`,
     )
   }
-  if (spec.driver.name !== 'overlay') {
-    const message = `--driver ${spec.driver.name}: cluster networks support only the overlay driver; use --driver overlay`
+  if (spec.driver.name !== 'overlay' && !isLocalNetwork(spec)) {
+    const message = `--driver ${spec.driver.name}: cluster networks support only the drivers overlay and bridge; use --driver overlay`
     yield { code: 'not-supported', path: 'Driver', message }
   }
   if (spec.ipam.driver.name !== 'default') {

@@ -221,7 +221,7 @@ const networkRules: Rules<NetworkSpec, undefined> = {
   name: free,
   labels: plainLabelNeeds,
   driver: ({ name, options }) =>
-    [...(name === 'overlay' ? [] : [name]), ...Object.keys(options)]
+    [...(name === 'overlay' || name === 'bridge' ? [] : [name]), ...Object.keys(options)]
       .filter((key) => key !== mtuOption && key !== encryptedOption)
       .map((key) => `network-option:${key}` as const),
   ipv6: free,

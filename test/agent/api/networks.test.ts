@@ -292,7 +292,7 @@ t.test('an invalid network is rejected with the reason', async (t) => {
     ],
     [
       { Name: 'x', Driver: 'macvlan', Scope: 'swarm' },
-      '501 --driver macvlan: cluster networks support only the overlay driver; use --driver overlay',
+      '501 --driver macvlan: cluster networks support only the drivers overlay and bridge; use --driver overlay',
     ],
   ]
   for (const [body, want] of rows) {

@@ -9,7 +9,7 @@ import { stateLevel } from '../../../agent/base/version.ts'
 /** The state level of each version since 0.3.0. Add rows, but never change one. */
 const stateLevels: Readonly<Record<string, number>> = {
   '0.3.0': 4,
-  '0.4.0': 4,
+  '0.4.0': 5,
 }
 
 t.test('the state format changes only together with the version', async (t) => {

@@ -36,6 +36,7 @@ import {
   type WorkerMemory,
 } from '../../../../core/machine/worker.ts'
 import type { WatchedContainer } from '../../../../core/machine/worker-events.ts'
+import { agentCapabilities } from '../../../../core/object/agent-capability.ts'
 import { defaultClusterSpec, defaultStopGraceNs } from '../../../../core/object/defaults.ts'
 import { joinKeyOf, type LocalTask } from '../../../../core/object/host-access.ts'
 import type {
@@ -44,7 +45,6 @@ import type {
   NodeDescription,
   OutsideAddress,
 } from '../../../../core/object/node.ts'
-import { levelOfKind } from '../../../../core/object/object.ts'
 import { mountsToExamine } from '../../../../core/object/prior-health.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
 import type { Listening, Task } from '../../../../core/object/task.ts'
@@ -162,7 +162,7 @@ export class SmallCluster {
   /** The host names of the nodes that open their sessions as locked managers. */
   readonly locked = new Set<string>()
   /** The state level that agents report in new sessions. */
-  stateLevel: number = Math.max(...Object.values(levelOfKind))
+  stateLevel: number = agentCapabilities['node-scope'].level
   /** Whether agents report in new sessions that they keep the addresses of slots. */
   hasSlotAddresses = true
   /** Makes disconnected nodes keep their leases, which a correct agent never does. */

@@ -1,0 +1,23 @@
+// Recognizes the networks and services whose traffic stays on one node. A stack with the Compose key
+// x-skep-each-node consists of such parts, but each part also works alone.
+
+import type { Labels } from './meta.ts'
+import type { NetworkSpec } from './network.ts'
+
+export const scopeLabel = 'skep.ingress.scope'
+/** Marks the services of a stack that runs once on each matching node. */
+export const eachNodeLabel = 'io.skep.stack.each-node'
+
+/** Reports whether a cluster network connects only the containers of the same node. */
+export function isLocalNetwork({ driver }: Pick<NetworkSpec, 'driver'>): boolean {
+  return driver.name === 'bridge'
+}
+
+/** Reports whether a service's ports and domains lead only to tasks on the node that the client reached. */
+export function hasNodeScope(labels: Labels): boolean {
+  return labels[scopeLabel]?.trim() === 'node'
+}
+
+export function isOnEachNode(labels: Labels): boolean {
+  return labels[eachNodeLabel] === 'true'
+}
