@@ -160,11 +160,10 @@ export function runJob(pass: ControlPass, service: Service): void {
  * task's slot no longer exists.
  */
 function endFormer(pass: ControlPass, { spec }: Service, task: Task): void {
-  if (isActive(task)) putShutdown(pass, task)
   const total = spec.mode.type === 'replicated-job' ? spec.mode.totalCompletions : Infinity
   if (task.slot > total && isEnded(task.status.state) && task.desiredState !== 'remove') {
     pass.draft.put<Task>({ ...task, desiredState: 'remove' })
-  }
+  } else putShutdown(pass, task)
 }
 
 function coverNodes(pass: ControlPass, service: Service, begun: ReadonlySet<Task['nodeId']>): void {

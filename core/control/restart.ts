@@ -20,6 +20,8 @@ export function restartTasks(pass: ControlPass, service: Service): void {
     let isReplaced = false
     for (const task of slot.tasks) {
       if (!isWanted(task) || !isEnded(task.status.state) || hasCompleted(task)) continue
+      // jobs.ts ends an earlier run. Its replacement would pass for a task of the current run.
+      if (task.jobIteration !== service.job?.iteration) continue
       // The handover controller stops an orphaned task later, when its replacement is running.
       if (task.status.state !== 'orphaned') putShutdown(pass, task)
       const others = slot.tasks.filter((other) => other !== task && isActive(other))
