@@ -5,7 +5,7 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
 import { isLeased } from '../object/lease.ts'
-import type { Task } from '../object/task.ts'
+import { isHeldNewVersion, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import { fileChanges, fileContents, neededFiles } from './files.ts'
@@ -120,6 +120,7 @@ function mustBeSent(was: Task | undefined, is: Task): boolean {
     !isAssigned(was) ||
     was.nodeId !== is.nodeId ||
     was.desiredState !== is.desiredState ||
+    isHeldNewVersion(was) !== isHeldNewVersion(is) ||
     !equal(was.linger, is.linger) ||
     isLeased(was) !== isLeased(is) ||
     !equal(was.ports, is.ports) ||

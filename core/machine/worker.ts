@@ -61,6 +61,7 @@ import {
   waitFor,
   withDownload,
 } from './task-driver.ts'
+import { finishHandovers } from './task-handover.ts'
 import { findOwner, followOwner, ownerWait } from './task-network.ts'
 import { findLocalWait, findRemoteDependents } from './task-order.ts'
 import {
@@ -507,6 +508,7 @@ export class WorkerMachine {
   /** Restarts exited tasks locally, according to their restart policies. */
   #restartTasksLocally(nowMs: number, effects: WorkerEffect[]): void {
     this.#restartAtMs = undefined
+    for (const driver of finishHandovers(this.#drivers.values())) this.#set(driver)
     // The managers and the nodes of some dependencies may still be booting.
     const bootsEndMs = this.#isRestored ? (this.#cutOffSinceMs ?? 0) + lateBootMsMax : -Infinity
     const awaitingOthers = findRemoteDependents(nowMs < bootsEndMs ? this.#drivers.values() : [])

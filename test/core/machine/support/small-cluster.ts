@@ -47,7 +47,7 @@ import type {
 } from '../../../../core/object/node.ts'
 import { mountsToExamine } from '../../../../core/object/prior-health.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
-import type { Listening, Task } from '../../../../core/object/task.ts'
+import type { FailureCause, Listening, Task } from '../../../../core/object/task.ts'
 import { isDataMount, type TaskStorage } from '../../../../core/object/volume/task-storage.ts'
 import { bootstrapState } from '../../../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../../../core/raft/limits.ts'
@@ -69,6 +69,7 @@ export interface Container {
   readonly volumes: readonly string[]
   state: 'created' | 'running' | 'ended'
   exitCode: number
+  cause?: FailureCause
   /** Whether the agent would check the container early, provided that its volumes have files. */
   wasHealthy?: boolean
 }
@@ -360,14 +361,18 @@ export class SmallCluster {
    */
   restart(
     hostname: string,
-    { isReboot, listMs = 0 }: { readonly isReboot: boolean; readonly listMs?: number },
+    {
+      isReboot,
+      listMs = 0,
+      cause,
+    }: { readonly isReboot: boolean; readonly listMs?: number; readonly cause?: FailureCause },
   ): void {
     const before = this.worker(hostname)
     before.isOver = true
     if (isReboot) {
       for (const container of before.containers.values()) {
         if (container.state === 'running')
-          Object.assign(container, { state: 'ended', exitCode: 137 })
+          Object.assign(container, { state: 'ended', exitCode: 137, cause })
       }
     }
     const worker: Worker = {
@@ -522,14 +527,16 @@ export class SmallCluster {
   #list(worker: Worker): void {
     this.#listVolumes(worker)
     const containers = new Map(
-      [...worker.containers].map(([id, { task, state, exitCode }]) => [
+      [...worker.containers].map(([id, { task, state, exitCode, cause }]) => [
         id,
         {
           state,
           health: 'none' as const,
           ...(task.owner === undefined ? {} : { joined: joinKeyOf(task.owner) }),
           ...(state === 'created' ? {} : { started: startedFacts(task) }),
-          ...(state === 'ended' ? { exit: { exitCode, isOomKilled: false } } : {}),
+          ...(state === 'ended'
+            ? { exit: { exitCode, isOomKilled: false, ...(cause && { cause }) } }
+            : {}),
         },
       ]),
     )
