@@ -36,6 +36,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import type { View } from '../store/view.ts'
+import { isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 
 /** Describes what a task is waiting for. */
@@ -215,7 +216,9 @@ function dependencyStateOf(
     (task) =>
       hasReached(service, task, condition) && (isOrder || !isBeingReplaced(service, task, node)),
   )
-  if (condition === 'completed' ? isComplete(service, tasks, reached) : reached.length > 0) {
+  if (
+    condition === 'completed' ? isComplete(pass.draft, service, tasks, reached) : reached.length > 0
+  ) {
     if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
     // Check again soon. The task's node may have rebooted, and this leader may not have received
     // that report yet.
@@ -283,7 +286,12 @@ function isBeingReplaced(
   return isUpdating && !isSameTask(task.spec, spec.task)
 }
 
-function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: readonly Task[]) {
+function isComplete(
+  view: View,
+  { spec: { mode } }: Service,
+  tasks: readonly Task[],
+  done: readonly Task[],
+) {
   const slots = new Set(done.map(slotKey))
   if (mode.type === 'replicated-job') return slots.size >= mode.totalCompletions
   // A global job can count as complete even if it has not run on nodes that are down or drained.
@@ -291,7 +299,10 @@ function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: r
   const isPutOff = ({ status: { state }, desiredState }: Task): boolean =>
     state === 'orphaned' || (state === 'shutdown' && desiredState === 'shutdown')
   const isOpen = (task: Task): boolean =>
-    !slots.has(slotKey(task)) && !isPutOff(task) && task.desiredState !== 'remove'
+    !slots.has(slotKey(task)) &&
+    !isPutOff(task) &&
+    !isSlotAbsent(view, { tasks: [task] }) &&
+    task.desiredState !== 'remove'
   return slots.size > 0 && (mode.type !== 'global-job' || !tasks.some(isOpen))
 }
 

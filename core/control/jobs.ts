@@ -10,13 +10,21 @@
 
 import { equal } from '../base/equal.ts'
 import { dayMs, minuteMs } from '../base/time.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { isOneOff } from '../object/one-off.ts'
 import { nextRunDateMs, type Plan, planAt, planNext, withRun } from '../object/schedule.ts'
-import { isJob, type JobStatus, type Service, type ServiceSpec } from '../object/service.ts'
-import { isEnded, slotKey, type Task } from '../object/task.ts'
+import {
+  isGlobal,
+  isJob,
+  type JobStatus,
+  type Service,
+  type ServiceSpec,
+} from '../object/service.ts'
+import { isEnded, isStarted, mayRun, slotKey, type Task } from '../object/task.ts'
 import { clockToleranceMs } from '../object/timeline.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
+import { historyOf } from '../store/stack-history.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import {
@@ -24,6 +32,7 @@ import {
   hasCompleted,
   isActive,
   isMissedJob,
+  isPlaced,
   putShutdown,
   putTask,
   slotsOf,
@@ -31,6 +40,9 @@ import {
 
 /** A run that seems to have been missed for longer is skipped, because the clock is likely wrong. */
 const missedMsMax = 366 * dayMs
+
+/** How long an automatic rollback lets a node finish its migration. */
+const sparedMsMax = 10 * minuteMs
 
 /** Returns the initial job status of a new service, or undefined if the service is not a job. */
 export function newJob(spec: ServiceSpec, draft: Draft): JobStatus | undefined {
@@ -83,7 +95,7 @@ export function runSchedule(pass: ControlPass, service: Service): void {
   if (plan === undefined) return
   // While the job's previous run is active, this controller is called whenever a task finishes.
   const isDue = dueMsOf(plan) <= draft.nowMs
-  if (!isDue || draft.tasksOfService(service.id).some(isActive)) {
+  if (!isDue || draft.tasksOfService(service.id).some(isDelayingSchedule)) {
     if (plan !== job) put({ ...rest, ...plan })
     if (!isDue) pass.wake(dueMsOf(plan))
     return
@@ -93,6 +105,11 @@ export function runSchedule(pass: ControlPass, service: Service): void {
   const iteration = job.lastExecutionMs === undefined ? job.iteration : job.iteration + 1
   put({ iteration, lastExecutionMs: draft.nowMs, ...next })
   pass.wake(dueMsOf(next))
+}
+
+/** A node on which a global job cannot start must not stop the schedule of all other nodes. */
+function isDelayingSchedule(task: Task): boolean {
+  return isActive(task) && (task.slot > 0 || (isPlaced(task) && mayRun(task)))
 }
 
 /** Returns the job's plan for the current time of day, which is `job` unless the clock was stepped. */
@@ -122,7 +139,8 @@ export function runJob(pass: ControlPass, service: Service): void {
   if (job?.lastExecutionMs === undefined) return
   const all = pass.draft.tasksOfService(service.id)
   const isOfNow = (task: Task): boolean => task.jobIteration === job.iteration
-  for (const task of all) if (!isOfNow(task)) endFormer(pass, service, task)
+  const spared = findSpared(pass, service)
+  for (const task of all) if (!isOfNow(task) && !spared.has(task)) endFormer(pass, service, task)
   const slots = slotsOf(all.filter(isOfNow))
   for (const slot of slots) {
     // A task that was considered lost may turn out to have completed. Its replacement is then
@@ -141,7 +159,11 @@ export function runJob(pass: ControlPass, service: Service): void {
       tasks.some((task) => task.status.state !== 'shutdown' && !isMissedJob(task)),
   )
   if (spec.mode.type === 'global-job') {
-    coverNodes(pass, service, new Set(begun.map(({ tasks }) => tasks[0]?.nodeId)))
+    coverNodes(
+      pass,
+      service,
+      new Set([...spared, ...begun.flatMap(({ tasks }) => tasks)].map(({ nodeId }) => nodeId)),
+    )
     return
   }
   if (spec.mode.type !== 'replicated-job') return
@@ -153,6 +175,23 @@ export function runJob(pass: ControlPass, service: Service): void {
     if (!taken.has(slot)) open.push({ slot })
   }
   putJobTasks(pass, service, open)
+}
+
+/**
+ * Returns the tasks of the previous run that may finish during a stack's automatic rollback, so that
+ * a failure on one node does not leave the other nodes half migrated. If that run has ended on no
+ * node, it may be hanging, and is stopped.
+ */
+function findSpared(pass: ControlPass, { id, spec, job }: Service): ReadonlySet<Task> {
+  const { draft } = pass
+  const { iteration = 0, lastExecutionMs = 0 } = job ?? {}
+  const untilMs = lastExecutionMs + sparedMsMax
+  const intent = historyOf(draft, spec.labels[namespaceLabel] ?? '')?.rollout.intent
+  if (!isGlobal(spec.mode) || intent !== 'return' || draft.nowMs >= untilMs) return new Set()
+  const former = draft.tasksOfService(id).filter((task) => task.jobIteration === iteration - 1)
+  if (!former.some(({ status }) => ['complete', 'failed'].includes(status.state))) return new Set()
+  pass.wake(untilMs)
+  return new Set(former.filter(isStarted))
 }
 
 /**
