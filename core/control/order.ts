@@ -11,7 +11,7 @@ import { isGlobal, type Service } from '../object/service.ts'
 import { isHeldNewVersion } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait, type Wait } from './dependencies.ts'
-import { isActive, isDirty } from './slots.ts'
+import { hasEverStarted, isActive, isDirty } from './slots.ts'
 import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
 
 /**
@@ -48,7 +48,7 @@ export function haltOnFailedDependency(pass: ControlPass, service: Service): voi
     (status !== undefined ||
       pass.draft
         .tasksOfService(service.id)
-        .some((task) => task.status.container !== undefined && !isDirty(service, task)))
+        .some((task) => hasEverStarted(task) && !isDirty(service, task)))
   const wait = findFailures().find(({ isLocal }) => !(isLocal && isLate()))
   if (wait === undefined) return
   // A service that is only being scaled up has no update to roll back, so the scale-up is paused

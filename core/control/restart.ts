@@ -32,9 +32,10 @@ export function restartTasks(pass: ControlPass, service: Service): void {
         const node = task.nodeId === undefined ? undefined : pass.draft.get('node', task.nodeId)
         if (node?.status.state !== 'ready') continue
       }
+      const isUnstarted = task.slot === 0 && isHeldNewVersion(task)
       isReplaced = replaceTask(pass, service, {
         task,
-        isKept: others.length > 0 || keepsSpec(pass, service, task),
+        isKept: !isUnstarted && (others.length > 0 || keepsSpec(pass, service, task)),
       })
     }
   }

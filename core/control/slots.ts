@@ -96,6 +96,11 @@ export function hasCompleted(task: Task): boolean {
   return task.jobIteration !== undefined && task.status.state === 'complete'
 }
 
+/** Reports whether the task's program has started. A node forgets its containers at a reboot. */
+export function hasEverStarted({ status }: Task): boolean {
+  return status.container !== undefined || status.runningSinceMs !== undefined
+}
+
 /** Reports whether a global job's node was lost before it reported the start of this task. */
 export function isMissedJob({ slot, jobIteration, status }: Task): boolean {
   return (

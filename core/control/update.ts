@@ -19,7 +19,6 @@ import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { allProtections, withProtections } from '../spec/protections.ts'
 import { attendanceOf } from './absence.ts'
 import type { ControlPass } from './controller.ts'
-import { findWait } from './dependencies.ts'
 import { takesNewTasks } from './global.ts'
 import { restoredImageIds } from './image-ids.ts'
 import { withImageRollback } from './image-rollback.ts'
@@ -27,6 +26,7 @@ import { hasLostClaims } from './rollback-claims.ts'
 import { withLoginFor } from './rollback-login.ts'
 import {
   fitsAfterStopping,
+  hasEverStarted,
   isDirty,
   isTaskChange,
   isUnschedulable,
@@ -82,6 +82,8 @@ const placeMsMax = 30_000
  * old task to stop and free its place on a node. This limit is longer than `placeMsMax`.
  */
 const turnMsMax = 300_000
+/** How long a node that takes a finished update counts against the update's parallelism. */
+const lateTurnMsMax = 30_000
 /**
  * The longest time for which a new leader extends the monitoring period. Within this time, a node
  * reports the tasks that a power failure has ended, or is marked down.
@@ -169,7 +171,12 @@ function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly
     const isFitting = (task: Task): boolean =>
       task.status.state === 'running' && !isDirty(service, task)
     const last = active.findLastIndex(isFitting)
-    return last < 0 ? [] : active.slice(last + 1).filter((task) => isDirty(service, task))
+    // A held task would start as soon as the migration of the newer version has completed.
+    const waiting =
+      last < 0
+        ? active.filter((task) => task.slot === 0 && isHeldNewVersion(task))
+        : active.slice(last + 1)
+    return waiting.filter((task) => isDirty(service, task))
   })
   if (needless.length === 0) return slots
   for (const task of needless) putShutdown(pass, task)
@@ -179,9 +186,7 @@ function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly
 /** Reports whether a global service with absent nodes has a new spec that has not started anywhere. */
 function isUntried({ draft }: ControlPass, service: Service): boolean {
   if (service.spec.mode.type !== 'global') return false
-  const started = draft
-    .tasksOfService(service.id)
-    .filter(({ status }) => status.container !== undefined)
+  const started = draft.tasksOfService(service.id).filter(hasEverStarted)
   return (
     started.length > 0 &&
     started.every((task) => isDirty(service, task)) &&
@@ -242,8 +247,7 @@ function progressOf(
       if (isUnderWay(service.updateStatus)) continue
     }
     if (isDirty(service, newest)) waiting.push(slot)
-    // A late node whose own migration fails must not hold up the other late nodes.
-    else if (!isUnderWay(service.updateStatus) && isStuckAlone(pass, service, newest)) continue
+    else if (hasHadTurn(pass, service, slot)) continue
     else if (isWaitingForNode(pass, newest)) {
       const isAlone = slot.active.every(({ status }) => status.state !== 'running')
       const others = slot.active.filter((task) => task !== newest)
@@ -268,9 +272,16 @@ function progressOf(
   return { waiting, moving, failed, watched, placeless, slotCount: slots.length }
 }
 
-function isStuckAlone(pass: ControlPass, service: Service, task: Task): boolean {
-  const wait = isHeldNewVersion(task) ? findWait(pass, service, false, task.nodeId) : undefined
-  return wait?.isLocal === true && wait.isFailing
+/**
+ * Reports whether a node that takes a finished update has used up its turn. Whatever keeps its new
+ * task from running must not hold up the other nodes that return.
+ */
+function hasHadTurn(pass: ControlPass, service: Service, { number, tasks }: TaskSlot): boolean {
+  const first = tasks.find((task) => !isDirty(service, task))
+  if (number > 0 || first === undefined || isUnderWay(service.updateStatus)) return false
+  const untilMs = first.createdAtMs + lateTurnMsMax + updateConfigOf(service).delayNs / nsPerMs
+  if (untilMs > pass.draft.nowMs) pass.wake(untilMs)
+  return untilMs <= pass.draft.nowMs
 }
 
 /**
