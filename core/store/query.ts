@@ -345,6 +345,14 @@ function countFinishedSlots(view: View, { id, spec }: Service): number {
   return [...latest.values()].filter(({ status }) => status.state === 'complete').length
 }
 
+/** Counts the nodes whose only task waits, for example for a migration or for its restart. */
+function countWaitingNodes(tasks: readonly Task[]): number {
+  const nodesWith = (state: Task['desiredState']): ReadonlySet<Task['nodeId']> =>
+    new Set(tasks.filter(({ desiredState }) => desiredState === state).map(({ nodeId }) => nodeId))
+  const served = nodesWith('running')
+  return [...nodesWith('ready')].filter((id) => !served.has(id)).length
+}
+
 /** Counts a service's tasks for the REPLICAS column of `service ls`. */
 export function countTasks(view: View, service: Service): ServiceCounts {
   const { mode } = service.spec
@@ -364,6 +372,7 @@ export function countTasks(view: View, service: Service): ServiceCounts {
     if (task.desiredState === 'running' || isAwaited) desiredGlobal++
   }
   if (service.job === undefined) completed = countFinishedSlots(view, service)
+  if (mode.type === 'global') desiredGlobal += countWaitingNodes(view.tasksOfService(service.id))
   if (isGlobal(mode)) return { running, desired: desiredGlobal, completed }
   const desired = mode.type === 'replicated' ? mode.replicas : mode.maxConcurrent
   return { running, desired, completed }

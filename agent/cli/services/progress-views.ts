@@ -120,7 +120,9 @@ function globalView(write: ProgressWriter): ProgressView {
       keyOf: (task) => task.NodeID ?? '',
       isSeen: () => true,
     }).filter((task) => !isVacated(task))
-    const total = byNode.length
+    // The nodes that an update has not reached have no task of the new spec yet.
+    const isUpdating = service.UpdateStatus?.State === 'updating'
+    const total = Math.max(byNode.length, isUpdating ? (service.Nodes?.Present ?? 0) : 0)
     if (!isDrawn) {
       if (total === 0) {
         write({ id: 'overall progress', action: 'waiting for new tasks' })

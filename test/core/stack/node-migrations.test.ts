@@ -4,9 +4,11 @@
 
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'
+import { countTasks } from '../../../core/store/query.ts'
 import { chance, pick } from '../../support/fuzz/corrupt.ts'
 import { seeds } from '../../support/seeds.ts'
 import { Fleet, release } from './support/fleet.ts'
+import { outcomeOf } from './support/outcome.ts'
 
 t.setTimeout(600_000)
 
@@ -102,4 +104,43 @@ t.test('a rollback waits for a migration that the node is running again', async 
   t.same([fleet.run(2).actual('job'), fleet.actual()], [['done:3000_1'], ['good:0_2']])
   fleet.cluster.kill('shop_job.0', 1)
   t.same(fleet.run(10).actual(), ['good:0_1'], 'but a failure does not prevent the rollback')
+})
+
+t.test('a failure on one node does not interrupt the migration of another', async (t) => {
+  const fleet = new Fleet('a', 'b').settle(release(1))
+  fleet.deploy(release(2, { job: 'done:40000' }), { isGuarded: true })
+  fleet.run(2).kill('a', 'job').run(20)
+  t.equal(fleet.history.rollout.intent, 'return')
+  t.same(fleet.actual('job'), ['', 'done:40000_2'])
+  t.equal(outcomeOf(fleet.run(60)), 'return to 1 finished: good, failed')
+})
+
+t.test('a rollback interrupts a migration that hangs on every node', async (t) => {
+  const fleet = new Fleet('a', 'b').settle(release(1))
+  fleet.settle(release(2, { job: 'good:0' }), { isGuarded: true, timeoutMs: 30_000 })
+  t.same(fleet.run(30).actual('job'), ['', ''])
+})
+
+t.test(
+  'a version that was superseded while it waited for its migration never starts',
+  async (t) => {
+    const fleet = new Fleet('a', 'b').settle(release(1, { job: 'done:900000' }))
+    fleet.settle(release(2))
+    t.equal(fleet.cluster.worker('b').startCount, 3, 'two migrations and one application')
+  },
+)
+
+t.test('a late node whose migration hangs does not hold up other late nodes', async (t) => {
+  const fleet = new Fleet('a', 'b', 'c').settle(release(1)).cut('b', 'c').run(30)
+  fleet
+    .settle(release(2, { job: 'good:0' }))
+    .kill('a', 'job', 0)
+    .run(30)
+  fleet.repair('b').run(10).repair('c').run(10).kill('c', 'job', 0)
+  t.same(fleet.run(30).actual(), ['good:0_2', 'good:0_1', 'good:0_2'])
+})
+
+t.test('a new node whose migration fails counts as a missing replica', async (t) => {
+  const fleet = new Fleet('a').settle(release(1)).join('b').run(2).kill('b', 'job').run(10)
+  t.match(countTasks(fleet.cluster.view, fleet.service('web')), { running: 1, desired: 2 })
 })

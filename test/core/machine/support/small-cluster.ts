@@ -509,12 +509,13 @@ export class SmallCluster {
   }
 
   /** Makes the containers of a slot, or the container of one task ID, exit with the given code. */
-  kill(slot: string, exitCode: number): void {
+  kill(slot: string, exitCode: number, hostname?: string): void {
     for (const worker of this.#workers.values()) {
       for (const container of worker.containers.values()) {
         const name = `${container.task.serviceName}.${container.task.slot}`
         const isMeant = name === slot || container.task.id === slot
-        if (isMeant && container.state === 'running') this.#exit(worker, container, exitCode)
+        if (isMeant && (hostname ?? worker.id) === worker.id && container.state === 'running')
+          this.#exit(worker, container, exitCode)
       }
     }
     this.#runUntil(this.nowMs)

@@ -53,6 +53,11 @@ export class Fleet extends Site {
     return this
   }
 
+  kill(box: string, key: string, exitCode = 1): this {
+    this.cluster.kill(`shop_${key}.0`, exitCode, box)
+    return this
+  }
+
   /** Returns the images that a service really runs on each box, whatever the manager believes. */
   actual(key = 'web'): readonly string[] {
     return this.boxes.map((box) =>
