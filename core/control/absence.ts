@@ -1,10 +1,12 @@
 // Decides which nodes are absent. An absent node counts neither for nor against a version of a
 // service, and nothing waits for that node while another one can do the work.
 
+import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { isEnded, type Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 
 /** The nodes that satisfy the constraints of a global service or job. Other services have none. */
@@ -29,10 +31,18 @@ export function attendanceOf(view: View, { spec }: Pick<Service, 'spec'>): Atten
   }
 }
 
-/** Reports whether all nodes of a global service or job are absent. */
+/**
+ * Reports whether all nodes of a global service or job are absent, or its stack has no node yet. If
+ * the rest of the stack has nodes, a service that matches none is simply not meant to run.
+ */
 export function isAwaitingNodes(view: View, service: Service): boolean {
   const { presentCount, absentCount } = attendanceOf(view, service)
-  return presentCount === 0 && absentCount > 0
+  if (!isGlobal(service.spec.mode) || presentCount > 0) return false
+  if (absentCount > 0) return true
+  const stack = service.spec.labels[namespaceLabel]
+  const lacksNodes = (other: Service): boolean =>
+    isGlobal(other.spec.mode) && attendanceOf(view, other).presentCount === 0
+  return stack !== undefined && servicesOfStack(view, stack).every(lacksNodes)
 }
 
 /** Reports whether a slot belongs to an absent node, or has found no other node since it lost that one. */

@@ -1,7 +1,7 @@
 // An absent node counts neither for nor against a version.
 
 import t from 'tap'
-import { everywhere, Fleet } from './support/fleet.ts'
+import { everywhere, Fleet, release } from './support/fleet.ts'
 import { historyJson, outcomeOf } from './support/outcome.ts'
 
 const web = (image: string) => ({ web: everywhere(image) })
@@ -68,7 +68,10 @@ for (const [image, outcome] of [
 t.test(
   'a service that no node is meant to run does not keep a revision from being good',
   async (t) => {
-    t.equal(outcomeOf(new Fleet().settle(web('good:1'))), 'deploy to 1 finished: good')
+    t.equal(
+      outcomeOf(new Fleet().settle({ ...web('good:1'), db: 'good' })),
+      'deploy to 1 finished: good',
+    )
   },
 )
 
@@ -84,3 +87,18 @@ for (const isEarly of [true, false]) {
     },
   )
 }
+
+t.test('a stack that is deployed before its first node joins is judged on that node', async (t) => {
+  const fleet = new Fleet().settle(web('crash:500'))
+  t.equal(outcomeOf(fleet), 'deploy to 1 watching: deploying')
+  t.equal(outcomeOf(fleet.join('a').run(60)), 'deploy to 1 failed: failed')
+})
+
+t.test('a node on which a scheduled job cannot start does not stop the schedule', async (t) => {
+  const labels = { 'skep.schedule': '* * * * *', 'skep.depends-on': 'shop_job:completed' }
+  const { job } = release(1)
+  const fleet = new Fleet('a', 'b')
+  fleet.deploy({ job, report: { ...job, labels } })
+  fleet.run(2).kill('b', 'job').run(300)
+  t.equal(fleet.cluster.worker('a').startCount, 6)
+})
