@@ -11,8 +11,8 @@ import { everywhere, Fleet, release } from './support/fleet.ts'
 t.setTimeout(600_000)
 
 /** The job has the restart policy of a Compose service without the key `restart`. */
-function project(version: number, dbVersion: number) {
-  const { job, web } = release(version)
+function project(version: number, dbVersion: number, images = {}) {
+  const { job, web } = release(version, images)
   return {
     db: everywhere(`well:2000_${dbVersion}`),
     job: {
@@ -33,12 +33,24 @@ t.test('every box serves throughout, and finally runs the newest release', async
     let [version, dbVersion] = [1, 1]
     for (let step = 0; step < 14; step++) {
       const box = pick(random, fleet.boxes)
-      const action = pick(random, ['toggle', 'toggle', 'reboot', 'leader', 'deploy', 'deploy'])
+      const action = pick(random, [
+        'toggle',
+        'toggle',
+        'reboot',
+        'leader',
+        'deploy',
+        'deploy',
+        'fail',
+      ])
       if (step === 7) fleet.join('c')
       if (action === 'reboot') fleet.cluster.restart(box, { isReboot: true, cause: 'machine' })
       else if (action === 'leader') fleet.cluster.changeLeader()
       else if (action === 'deploy')
         fleet.deploy(project(++version, chance(random, 3) ? ++dbVersion : dbVersion))
+      else if (action === 'fail')
+        fleet.deploy(project(++version, dbVersion, { job: 'crash:2000' }), {
+          isGuarded: chance(random, 2),
+        })
       else if (away.delete(box)) fleet.repair(box)
       else if (away.add(box)) fleet.cut(box)
       const seconds = chance(random, 4) ? 90 : below(random, 24) / 4
@@ -47,7 +59,12 @@ t.test('every box serves throughout, and finally runs the newest release', async
       const running = [...fleet.actual().slice(0, 2), ...fleet.actual('db').slice(0, 2)]
       if (seconds === 90 && running.includes('')) t.fail(`seed ${seed}: ${running} after ${story}`)
     }
-    fleet.repair(...away).run(120)
+    if (story.findLast((each) => /^(fail|deploy)/.test(each))?.startsWith('fail'))
+      fleet.deploy(project(++version, dbVersion))
+    fleet
+      .run(below(random, 30))
+      .repair(...away)
+      .run(120)
     t.same(
       [new Set(fleet.actual()), new Set(fleet.actual('db')), [...fleet.unmigrated]],
       [new Set([`good:0_${version}`]), new Set([`well:2000_${dbVersion}`]), []],
