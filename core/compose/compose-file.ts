@@ -290,6 +290,7 @@ export interface ComposeFile {
   readonly edition?: 2
   /** The project name. It is used as the stack name if the command line gives none. */
   readonly name?: string
+  readonly 'x-skep-each-node'?: boolean | readonly string[]
   readonly include?: readonly Include[]
   readonly services: Readonly<Record<string, ComposeService>>
   readonly networks?: Readonly<Record<string, ComposeNetwork>>

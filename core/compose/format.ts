@@ -2,6 +2,8 @@
 // each field, and the order in which fields are printed. Invalid files are rejected with all of
 // their problems at once.
 
+import { eachNodeKey } from '../object/node-scope.ts'
+import { eachNode } from './each-node.ts'
 import { inclusion } from './options.ts'
 import {
   anything,
@@ -86,6 +88,7 @@ const secret = external(
 const topFields = {
   version,
   name: text,
+  [eachNodeKey]: eachNode,
   include: list(inclusion),
   services: named(service, names),
   networks: named(orEmpty(network), names),
@@ -95,7 +98,10 @@ const topFields = {
 }
 const refused = { models: 'run the model as a service, and pass its address in "environment"' }
 
-export const composeFile: Reader<Readonly<Record<string, unknown>>> = table(topFields, { refused })
+export const composeFile: Reader<Readonly<Record<string, unknown>>> = table(topFields, {
+  refused,
+  kept: [eachNodeKey],
+})
 
 /**
  * All keys that the reader recognizes, by section. A test checks that docs/compose.md lists the

@@ -11,6 +11,7 @@
 
 import { defined } from '../base/defined.ts'
 import { lookUp } from '../base/look-up.ts'
+import { eachNodeKey } from '../object/node-scope.ts'
 import type {
   ComposeFile,
   ComposeFileReference,
@@ -39,7 +40,7 @@ function mergeTwo(old: ComposeFile, later: ComposeFile): ComposeFile {
   }
   return {
     ...old,
-    ...defined({ name: later.name }),
+    ...defined({ name: later.name, [eachNodeKey]: later[eachNodeKey] }),
     services,
     networks: { ...old.networks, ...later.networks },
     volumes: { ...old.volumes, ...later.volumes },

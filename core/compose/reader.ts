@@ -247,7 +247,9 @@ export function table(
   const { kept = [], required = [], isOpen = false } = options
   return (value, spot) => {
     if (!isMapping(value)) return spot.expected('a mapping', value)
-    const extras = Object.entries(value).filter(([key]) => key.startsWith('x-'))
+    const extras = Object.entries(value).filter(
+      ([key]) => key.startsWith('x-') && !Object.hasOwn(fields, key),
+    )
     for (const key of Object.keys(value)) {
       if (Object.hasOwn(fields, key) || key.startsWith('x-')) continue
       const here = spot.at(key)

@@ -27,6 +27,7 @@ import type {
   HealthCheck,
 } from './compose-file.ts'
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
+import { constraintsOf, eachNodeLabels, runsOnEachNode } from './each-node.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
 import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
@@ -86,9 +87,12 @@ export function stackNetworks(
       // An overlay network is the cluster-wide equivalent of a bridge network. The bridge's driver
       // options do not apply to an overlay, so they are dropped.
       const isBridge = network.driver === 'bridge'
+      const usual = runsOnEachNode(file) ? 'bridge' : 'overlay'
+      const driver = isBridge ? usual : (network.driver ?? usual)
       const body = {
         Name: name,
-        Driver: isBridge ? 'overlay' : (network.driver ?? 'overlay'),
+        Driver: driver,
+        ...(driver === 'bridge' && { Scope: 'swarm' }),
         Labels: stackLabels(stack, network.labels),
         ...prune({
           Internal: network.internal,
@@ -196,6 +200,7 @@ export function stackService(key: string, around: ServiceContext): Json {
       ...stackLabels(stack, ports.labels),
       ...namespaceLabels(key, around),
       [imageLabel]: service.image ?? '',
+      ...eachNodeLabels(file),
       ...nameLabels(key, around),
       ...lifecycleLabels(file, service, isJob),
       ...prune({
@@ -215,7 +220,7 @@ export function stackService(key: string, around: ServiceContext): Json {
       Resources: resources(service, place),
       ...defined({ RestartPolicy: restartPolicy(service, place, { file, isJob }) }),
       Placement: prune({
-        Constraints: deploy.placement?.constraints,
+        Constraints: constraintsOf(file, key),
         Preferences: (deploy.placement?.preferences ?? []).map(({ spread }) => ({
           Spread: { SpreadDescriptor: spread ?? '' },
         })),
@@ -230,7 +235,7 @@ export function stackService(key: string, around: ServiceContext): Json {
       }),
       ForceUpdate: 0,
     },
-    Mode: mode({ ...service, deploy: { ...deploy, mode: modeName(key, around) } }, place),
+    Mode: mode(key, around),
     // A service without an explicit mode becomes a job if another service waits for it to complete.
     // Its update settings are dropped in that case.
     ...(isJob && deploy.mode === undefined
@@ -471,15 +476,19 @@ type ModeContext = Pick<ServiceContext, 'file' | 'hasReplicas'>
  */
 export function modeName(key: string, around: ModeContext): string {
   const named = around.file.services[key]?.deploy?.mode
-  return named ?? (isImpliedJob(key, around) ? 'replicated-job' : 'replicated')
+  const name = named ?? (isImpliedJob(key, around) ? 'replicated-job' : 'replicated')
+  return runsOnEachNode(around.file) ? name.replace(/^replicated(?=$|-job$)/, 'global') : name
 }
 
 function isImpliedJob(key: string, { file, hasReplicas }: ModeContext): boolean {
   return isAwaitedToComplete(file, key) && hasReplicas !== true
 }
 
-function mode({ deploy = {}, scale }: ComposeService, service: DocumentPath): Json {
-  const { mode: name, replicas = scale } = deploy
+function mode(key: string, around: ModeContext): Json {
+  const { deploy = {}, scale } = around.file.services[key] ?? {}
+  const { replicas = scale } = deploy
+  const name = modeName(key, around)
+  const service = ['services', key]
   const place = [...service, 'deploy']
   if (scale !== undefined && scale !== replicas) {
     throw errorAt([...service, 'scale'], 'conflicts with deploy.replicas; remove one of them')
@@ -491,7 +500,7 @@ function mode({ deploy = {}, scale }: ComposeService, service: DocumentPath): Js
       return { ReplicatedJob: defined({ MaxConcurrent: replicas, TotalCompletions: replicas }) }
     case 'global':
     case 'global-job':
-      if (replicas !== undefined) {
+      if (replicas !== undefined && !runsOnEachNode(around.file)) {
         throw errorAt(
           [...place, 'replicas'],
           'replicas can only be used with replicated or replicated-job mode',

@@ -5,6 +5,8 @@ import type { Labels } from './meta.ts'
 import type { NetworkSpec } from './network.ts'
 
 export const scopeLabel = 'skep.ingress.scope'
+/** The top-level key of a Compose file. */
+export const eachNodeKey = 'x-skep-each-node'
 /** Marks the services of a stack that runs once on each matching node. */
 export const eachNodeLabel = 'io.skep.stack.each-node'
 

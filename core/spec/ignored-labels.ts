@@ -3,6 +3,7 @@
 
 import { sanitizeText } from '../base/text.ts'
 import type { Annotations, Labels } from '../object/meta.ts'
+import { isOnEachNode, scopeLabel } from '../object/node-scope.ts'
 import { versionLabel } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { isMeantForSkep, labelAdvice } from './label-advice.ts'
@@ -59,8 +60,9 @@ export function serviceLabelWarnings(spec: ServiceSpec): readonly string[] {
     Object.fromEntries(
       Object.entries(others).filter(([label, value]) => !value || labels[label] !== value),
     )
+  const isImplied = (label: string): boolean => label === scopeLabel && isOnEachNode(labels)
   const obstacleOf = (label: string): string | undefined =>
-    labels[label] ? labelRowAt(label, 'service')?.obstacle?.(spec) : undefined
+    labels[label] && !isImplied(label) ? labelRowAt(label, 'service')?.obstacle?.(spec) : undefined
   return labelWarnings(
     { place: 'service', owner: `service ${name}`, labels, obstacleOf },
     {

@@ -27,6 +27,7 @@ import {
 import { hostPathsLabel, pinLabel } from '../../object/volume/volume.ts'
 import { type HostPathsRecord, homeConstraint, sent } from '../../spec/project-home.ts'
 import type { ComposeFile, ComposeObject, ComposeService, ServiceVolume } from '../compose-file.ts'
+import { isGlobalIn } from '../each-node.ts'
 import { type Finding, formatPlace } from '../place.ts'
 import { overriddenVolumes } from '../service-mounts.ts'
 import {
@@ -53,7 +54,6 @@ import {
   bridgingServices,
   hasContent,
   homeServices,
-  isGlobal,
   isLocalFile,
   sharingGroups,
   storageLabelsOf,
@@ -152,7 +152,7 @@ function placeGroups(
 } {
   const usesOf = Map.groupBy(around.uses, ({ key }) => key)
   const allowedFor = (keys: readonly string[]): readonly HostNode[] =>
-    keys.some((key) => isGlobal(file.services[key] ?? {}))
+    keys.some((key) => isGlobalIn(file, key))
       ? []
       : around.nodes.filter(({ allowed }) => keys.every((key) => allowed.has(key)))
   const groups = sharingGroups(file, around.uses).flatMap((keys) => {

@@ -5,6 +5,7 @@ import type { Labels } from '../../object/meta.ts'
 import { cleanPath, isSystemPath, isWithin } from '../../object/volume/task-storage.ts'
 import { isPinned, isRemoteVolume, pinLabel } from '../../object/volume/volume.ts'
 import type { ComposeFile, ComposeService, ComposeVolume, ServiceVolume } from '../compose-file.ts'
+import { isGlobalIn } from '../each-node.ts'
 import { isMapping } from '../reader.ts'
 import { absolutePath } from '../resolve.ts'
 import { overriddenVolumes } from '../service-mounts.ts'
@@ -134,10 +135,6 @@ export function hasContent(use: BindUse): boolean {
   return use.local === 'directory' || isLocalFile(use)
 }
 
-export function isGlobal({ deploy }: ComposeService): boolean {
-  return deploy?.mode?.startsWith('global') === true
-}
-
 /** Returns the label sets in which a service can ask for copies and backups. */
 export function storageLabelsOf(
   { services, volumes }: ComposeFile,
@@ -165,7 +162,7 @@ function nodeVolumes({ volumes = {} }: ComposeFile, service: ComposeService): re
  */
 export function bridgingServices(file: ComposeFile): readonly string[] {
   const services = Object.entries(file.services)
-    .filter(([, service]) => !isGlobal(service))
+    .filter(([key]) => !isGlobalIn(file, key))
     .map(([key, service]) => ({ key, names: nodeVolumes(file, service) }))
   const users = Map.groupBy(
     services.flatMap(({ names }) => names),
@@ -180,14 +177,15 @@ export function bridgingServices(file: ComposeFile): readonly string[] {
 const homeServicesMax = 200
 
 /** Returns the services of a new stack that share its home, because the file does not place them. */
-export function homeServices({ services, edition }: ComposeFile): readonly string[] {
+export function homeServices(file: ComposeFile): readonly string[] {
+  const { services, edition } = file
   const all = Object.entries(services)
   if (edition === undefined || all.length > homeServicesMax) return []
   return all.flatMap(([key, service]) => {
     const { placement = {}, replicas = service.scale ?? 1 } = service.deploy ?? {}
     const { constraints = [], preferences = [] } = placement
     const isPlaced = constraints.length + preferences.length > 0
-    return isGlobal(service) || isPlaced || replicas > 1 ? [] : key
+    return isGlobalIn(file, key) || isPlaced || replicas > 1 ? [] : key
   })
 }
 
@@ -205,7 +203,7 @@ export function sharingGroups(
     links.set(one, (links.get(one) ?? new Set<string>()).add(other))
     links.set(other, (links.get(other) ?? new Set<string>()).add(one))
   }
-  const isMovable = (key: string): boolean => !isGlobal(file.services[key] ?? {})
+  const isMovable = (key: string): boolean => !isGlobalIn(file, key)
   const written = new Set(uses.filter((use) => use.isWritable).map(({ path }) => path))
   const paths = new Set(uses.map(({ path }) => path))
   for (const use of uses.filter(({ key }) => isMovable(key))) {

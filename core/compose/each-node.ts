@@ -1,0 +1,45 @@
+// Interprets the top-level key x-skep-each-node, which runs a whole project once on every matching
+// node. The key only selects parts that also work alone (core/object/node-scope.ts):
+//
+//   services and jobs   global, with the key's constraints in addition to their own
+//   ports and domains   skep.ingress.scope=node
+//   networks            the driver bridge, unless the file names another driver
+
+import type { Labels } from '../object/meta.ts'
+import { eachNodeKey, eachNodeLabel, scopeLabel } from '../object/node-scope.ts'
+import { parseConstraints } from '../spec/constraint.ts'
+import type { ComposeFile } from './compose-file.ts'
+import { flag, list, parsed, type Reader } from './reader.ts'
+
+const constraint = parsed((text) => {
+  parseConstraints([text])
+  return text
+})
+
+/** Reads the key. An empty list becomes `true`, because merging drops empty values. */
+export const eachNode: Reader<boolean | readonly string[]> = (value, spot) => {
+  if (Array.isArray(value)) return value.length === 0 || list(constraint)(value, spot)
+  if (/^(true|false|yes|no)$/i.test(String(value))) return flag(value, spot)
+  return spot.expected('true or a list of constraints, such as [node.labels.kind==shop]', value)
+}
+
+export function runsOnEachNode(file: ComposeFile): boolean {
+  return (file[eachNodeKey] ?? false) !== false
+}
+
+/** Reports whether a service becomes a global service or a global job. */
+export function isGlobalIn(file: ComposeFile, key: string): boolean {
+  return runsOnEachNode(file) || file.services[key]?.deploy?.mode?.startsWith('global') === true
+}
+
+/** Returns a service's own constraints, followed by those of the key. */
+export function constraintsOf(file: ComposeFile, key: string): readonly string[] {
+  const own = file.services[key]?.deploy?.placement?.constraints ?? []
+  const common = file[eachNodeKey]
+  return typeof common === 'object' ? [...new Set([...own, ...common])] : own
+}
+
+/** Every service gets the scope, so that a port which `service update` adds stays local too. */
+export function eachNodeLabels(file: ComposeFile): Labels {
+  return runsOnEachNode(file) ? { [eachNodeLabel]: 'true', [scopeLabel]: 'node' } : {}
+}

@@ -1,0 +1,62 @@
+// Tests the translation of x-skep-each-node.
+
+import t from 'tap'
+import { findStackProblems, trialService } from '../../../core/compose/check.ts'
+import { readComposeFile } from '../../../core/compose/read.ts'
+import { chooseRules } from '../../../core/compose/rules-choice.ts'
+import { homeServices } from '../../../core/compose/service/bind-uses.ts'
+import { stackNetworks } from '../../../core/compose/stack.ts'
+import { predictLabelWarnings } from '../../../core/spec/ignored-labels.ts'
+import { parseServiceSpec } from '../../../core/spec/service-json.ts'
+
+const key = 'x-skep-each-node'
+const shops = 'node.labels.kind==shop'
+
+function read(services: object, more: object = {}) {
+  const { file, problems } = readComposeFile({ [key]: [shops], services, ...more }, {})
+  const stack = { stack: 'shop', file: { ...file, rules: 'compose', edition: 2 }, data: () => '' }
+  return {
+    file: stack.file,
+    specOf: (name: string) => parseServiceSpec(trialService(name, stack)),
+    problems: [...problems, ...findStackProblems(stack)].map(({ message }) => message),
+  }
+}
+
+t.test('services and jobs become global, and stay on their node', async (t) => {
+  const { file, specOf, problems } = read({
+    pos: {
+      image: 'pos',
+      ports: ['8080:80'],
+      depends_on: { migrate: { condition: 'service_completed_successfully' } },
+      deploy: { replicas: 1, placement: { constraints: ['node.role==worker'] } },
+    },
+    migrate: { image: 'pos' },
+    report: { image: 'pos', deploy: { mode: 'replicated-job' } },
+  })
+  t.same(problems, [])
+  const specs = ['pos', 'migrate', 'report'].map(specOf)
+  t.same(
+    specs.map(({ mode, task }) => [mode.type, ...task.placement.constraints]),
+    [
+      ['global', 'node.role==worker', shops],
+      ['global-job', shops],
+      ['global-job', shops],
+    ],
+  )
+  for (const { labels } of specs)
+    t.has(labels, { 'io.skep.stack.each-node': 'true', 'skep.ingress.scope': 'node' })
+  t.same(specs.flatMap(predictLabelWarnings), [])
+  t.has(stackNetworks('shop', file).own[0].body, { Driver: 'bridge', Scope: 'swarm' })
+  t.same(homeServices(file), [])
+})
+
+t.test('true and an empty list mean all nodes, and false turns the key off', async (t) => {
+  const modeWith = (value: unknown) =>
+    read({ db: { image: 'db' } }, { [key]: value }).specOf('db').mode.type
+  t.same([true, [], 'true', false].map(modeWith), ['global', 'global', 'global', 'replicated'])
+})
+
+t.test("the key selects Compose's rules, although the file has deploy.labels", async (t) => {
+  const data = { [key]: [], services: { pos: { deploy: { labels: { a: 'b' } } } } }
+  t.equal(chooseRules([{ path: 'stack.yml', data }], { isDiscovered: false }).rules, 'compose')
+})
