@@ -20,6 +20,7 @@ import { validateConfig, validateNetwork, validateSecret } from '../spec/validat
 import { findProblems } from '../spec/validate-service.ts'
 import { checkTemplating } from '../template/expand.ts'
 import type { ComposeFile } from './compose-file.ts'
+import { findEachNodeProblems } from './each-node-checks.ts'
 import { findUnsupportedOptions } from './ignored.ts'
 import { type DocumentPath, type Finding, formatPlace, placeOf } from './place.ts'
 import { stackFiles, stackNetworks, stackService } from './stack.ts'
@@ -41,6 +42,9 @@ type Findings = Generator<Finding, void, undefined>
 export function* findStackProblems(stack: Stack): Findings {
   const { file, data } = stack
   yield* findUnsupportedOptions(file)
+  const ofEachNode = [...findEachNodeProblems(file)]
+  // The checks below would repeat these problems for each service, with less suitable remedies.
+  if (ofEachNode.length > 0) return yield* ofEachNode
   for (const key of Object.keys(file.services)) yield* checkService(key, stack)
   for (const { key, body } of stackNetworks(stack.stack, file).own) {
     yield* checkObject(['networks', key], () => checkNetwork(body))

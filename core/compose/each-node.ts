@@ -7,19 +7,14 @@
 
 import type { Labels } from '../object/meta.ts'
 import { eachNodeKey, eachNodeLabel, scopeLabel } from '../object/node-scope.ts'
-import { parseConstraints } from '../spec/constraint.ts'
 import type { ComposeFile } from './compose-file.ts'
-import { flag, list, parsed, type Reader } from './reader.ts'
-
-const constraint = parsed((text) => {
-  parseConstraints([text])
-  return text
-})
+import { flag, list, type Reader, text } from './reader.ts'
 
 /** Reads the key. An empty list becomes `true`, because merging drops empty values. */
 export const eachNode: Reader<boolean | readonly string[]> = (value, spot) => {
-  if (Array.isArray(value)) return value.length === 0 || list(constraint)(value, spot)
-  if (/^(true|false|yes|no)$/i.test(String(value))) return flag(value, spot)
+  if (Array.isArray(value)) return value.length === 0 || list(text)(value, spot)
+  if (typeof value !== 'object' && /^(true|false|yes|no)$/i.test(String(value)))
+    return flag(value, spot)
   return spot.expected('true or a list of constraints, such as [node.labels.kind==shop]', value)
 }
 

@@ -5,6 +5,7 @@
 import { readPortRange } from '../object/container-labels.ts'
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { isAwaitedToComplete } from './depends-on.ts'
+import { runsOnEachNode } from './each-node.ts'
 import { type DocumentPath, type Finding, formatPlace } from './place.ts'
 import { parseSecurityOption } from './security-opt.ts'
 import { type Handling, keyHandling } from './service/key-handling.ts'
@@ -46,7 +47,7 @@ export function ignoredOptions(file: ComposeFile, stack = ''): string {
     old.length === 0
       ? ''
       : `Ignoring deprecated options:\n\n${old.map((name) => `${name}: ${deprecated[name]}`).join('\n\n')}\n\n`,
-    bridges.length === 0
+    bridges.length === 0 || runsOnEachNode(file)
       ? ''
       : `Using the overlay driver instead of bridge, so that these networks reach all nodes: ${bridges.map(([name]) => name).join(', ')}\n\n`,
   ].join('')

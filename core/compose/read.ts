@@ -5,6 +5,7 @@
 import { CodedError } from '../base/error.ts'
 import { parseImage } from '../spec/image.ts'
 import type { ComposeFile } from './compose-file.ts'
+import { checkEachNodeKey } from './each-node-checks.ts'
 import { composeFile, versionNewest } from './format.ts'
 import { type Environment, type Interpolation, interpolate } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
@@ -71,7 +72,9 @@ function readWith(
   const replaced =
     env === undefined ? converted : interpolate(converted, { env, rulesAt }, findings)
   const chosen = options.rules === 'compose' ? withPortChoices(replaced) : replaced
-  const read = composeFile(chosen, new Cursor([], findings)) ?? {}
+  const top = new Cursor([], findings)
+  checkEachNodeKey(chosen, top)
+  const read = composeFile(chosen, top) ?? {}
   // The cast is safe because the reader has checked each field, and callers discard a file that has
   // problems.
   const file = { version: versionNewest, services: {}, ...read } as ComposeFile

@@ -10,8 +10,8 @@
 //   7. Anything else                                                                Swarm
 //
 // Sign 1 comes first because stack files often keep keys such as `restart` from their past as
-// Compose files. It yields if signs 2 and 4 are both present, or if a file has x-skep-each-node,
-// unless the setting is a template.
+// Compose files. It yields if signs 2 and 4 are both present, unless the setting is a template.
+// The key x-skep-each-node precedes all signs, because only Compose's rules send a project's files.
 //
 // A file therefore gets the same rules whether it was found or named with --compose-file. Version 3.x
 // is the exception: `docker stack deploy -c docker-compose.yml` is how most Swarm stacks are deployed,
@@ -111,10 +111,10 @@ export function chooseRules(
 ): RulesChoice {
   const swarm = (reason: string): RulesChoice => ({ rules: 'swarm', reason })
   const compose = (reason: string): RulesChoice => ({ rules: 'compose', reason })
-  const templateSign = findSign(documents, templateSigns)
-  if (templateSign !== undefined) return swarm(templateSign)
   const fleetSign = findSign(documents, [[eachNodeKey, isOn]])
   if (fleetSign !== undefined) return compose(fleetSign)
+  const templateSign = findSign(documents, templateSigns)
+  if (templateSign !== undefined) return swarm(templateSign)
   const composeSign = findSign(documents, composeSigns)
   const [first = ''] = documents.map(nameOf)
   const versioned = documents.find(({ data }) => /^3(\.|$)/.test(versionOf(data)))

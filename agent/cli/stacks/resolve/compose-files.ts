@@ -3,6 +3,7 @@
 
 import type { CodedError } from '../../../../core/base/error.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { sharingWarnings } from '../../../../core/compose/each-node-checks.ts'
 import { ignoredOptions } from '../../../../core/compose/ignored.ts'
 import type { Environment } from '../../../../core/compose/interpolate.ts'
 import type { DocumentPath, Finding } from '../../../../core/compose/place.ts'
@@ -177,7 +178,11 @@ function warnOfSkippedServices(
  */
 export function writeIgnored(io: CliIo, loaded: LoadedFiles): void {
   const { file, stack } = loaded
-  for (const warning of [...namespaceWarnings(file), ...unsentLabelWarnings(file, stack)])
+  for (const warning of [
+    ...namespaceWarnings(file),
+    ...sharingWarnings(file),
+    ...unsentLabelWarnings(file, stack),
+  ])
     writeWarning(io, loaded.locate(warning))
   const text = ignoredOptions(file, stack)
   if (text === '') return

@@ -2,6 +2,7 @@
 // have: the platform in the file, or that of the service's home, or that of all nodes that may run it.
 
 import { hasCode } from '../../../../core/base/error.ts'
+import { constraintsOf } from '../../../../core/compose/each-node.ts'
 import { hostPathsLabel } from '../../../../core/object/volume/volume.ts'
 import { parseHostPaths } from '../../../../core/spec/project-home.ts'
 import type { ApiClient } from '../../api.ts'
@@ -32,7 +33,7 @@ export function nodePlatforms(
     const home = nodes.find(({ ID }) => ID === parseHostPaths(record).node)
     let found = platformsOf(home === undefined ? nodes : [home])
     if (found.length > 1) {
-      const allowed = await allowedNodes(api, deploy.placement?.constraints ?? [])
+      const allowed = await allowedNodes(api, constraintsOf(file, key))
       if (allowed.length > 0) found = platformsOf(nodes.filter(({ ID }) => allowed.includes(ID)))
     }
     const [only] = found

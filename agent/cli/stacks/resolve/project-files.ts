@@ -2,9 +2,11 @@
 // extend. Each file has its own variables and base directory. The code in core/compose/include.ts
 // and extend.ts decides which files are needed.
 
+import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { limits } from '../../../../core/base/limits.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { runsOnEachNode } from '../../../../core/compose/each-node.ts'
 import {
   type ExtendingFile,
   extendServices,
@@ -20,6 +22,7 @@ import { absolutePath } from '../../../../core/compose/resolve.ts'
 import type { StackRules } from '../../../../core/compose/rules.ts'
 import { withoutEmptyValues } from '../../../../core/compose/service/lifecycle.ts'
 import { clearedPlaces } from '../../../../core/compose/service/overrides.ts'
+import { eachNodeKey } from '../../../../core/object/node-scope.ts'
 import type { CliIo } from '../../cli-io.ts'
 import { exitError } from '../../command.ts'
 import { writeWarning } from '../../messages.ts'
@@ -100,8 +103,11 @@ export class ProjectFiles {
     const isOwn = chain.length === 0
 
     const { file: all, variables } = this.#interpret(source, source.data, part)
-    const { include: _, name, ...rest } = all
-    const file: ComposeFile = isOwn && name !== undefined ? { ...rest, name } : rest
+    const { include: _, name, [eachNodeKey]: eachNode, ...rest } = all
+    const file: ComposeFile = isOwn
+      ? { ...rest, ...defined({ name, [eachNodeKey]: eachNode }) }
+      : rest
+    if (!isOwn && runsOnEachNode(all)) this.#checkIncludedKey(source)
     const whole = path === '-' ? path : absolutePath(this.#io.directory, path)
     for (const [index, included] of includedFiles(all, directory).entries()) {
       const fail = (message: string): CodedError =>
@@ -136,6 +142,14 @@ export class ProjectFiles {
     this.files.push(...applyResets(this.files.splice(firstIndex), { later, resets }))
     if (part.rules === 'swarm') this.#warnOfIgnoredOverrides(source, file)
     this.sources.push({ source, variables })
+  }
+
+  /** Throws unless a main file says whether the project runs on each node. That value then applies. */
+  #checkIncludedKey(source: Source): void {
+    const place = [eachNodeKey]
+    if ([...this.#parsed.values()].some(({ data }) => hasPlace(data, place))) return
+    const message = `${eachNodeKey} applies to a whole stack, so an included file cannot set it: set it in the main file, or deploy this file as its own stack`
+    throw combineProblems([formatFinding(source, { place, message })])
   }
 
   /**

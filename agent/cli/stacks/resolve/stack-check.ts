@@ -8,6 +8,8 @@ import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import { findStackProblems } from '../../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../../core/compose/depends-on.ts'
+import { runsOnEachNode } from '../../../../core/compose/each-node.ts'
+import { sharedNetworkText } from '../../../../core/compose/each-node-checks.ts'
 import { type Finding, placeOf } from '../../../../core/compose/place.ts'
 import { canPublishPorts } from '../../../../core/compose/service/namespaces.ts'
 import { servicePorts } from '../../../../core/compose/service/ports.ts'
@@ -122,7 +124,7 @@ export async function checkCluster(
   { file, leftOut, refuse, stack }: LoadedFiles,
 ): Promise<void> {
   for (const name of stackNetworks(stack, file).external) {
-    if (!predefinedNetworks.includes(name)) await checkExternal(context, name)
+    if (!predefinedNetworks.includes(name)) await checkExternal(context, name, runsOnEachNode(file))
   }
   const taken = await findTakenPorts(() => context.api.get('/services'), { stack, file })
   const problems = [
@@ -136,20 +138,29 @@ export async function checkCluster(
 /** The networks that exist on every engine, and therefore need no lookup. */
 const predefinedNetworks = ['default', 'bridge', 'host', 'none']
 
-async function checkExternal({ api }: CommandContext, name: string): Promise<void> {
-  let scope = ''
+async function checkExternal(
+  { api, io }: CommandContext,
+  name: string,
+  isOnEachNode: boolean,
+): Promise<void> {
+  const driver = isOnEachNode ? 'bridge --scope swarm' : 'overlay'
+  const create = `agent network create --driver ${driver} --attachable ${name}`
+  let network: NetworkJson
   try {
-    scope = (await api.get<NetworkJson>(`/networks/${encodeURIComponent(name)}`)).Scope ?? ''
+    network = await api.get<NetworkJson>(`/networks/${encodeURIComponent(name)}`)
   } catch (error) {
     if (!hasCode(error, 'not-found')) throw error
     throw exitError(
-      `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed: run "agent network create --driver overlay --attachable ${name}"`,
+      `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed: run "${create}"`,
       1,
     )
   }
+  const { Scope: scope = '', Driver } = network
+  if (isOnEachNode && Driver === 'overlay')
+    writeWarning(io, sharedNetworkText(name, `replace it with "${create}"`))
   if (scope === 'swarm') return
   throw exitError(
-    `network "${name}" is declared as external, but it is not in the right scope: "${scope}" instead of "swarm". Replace it with an overlay network ("agent network create --driver overlay --attachable ${name}"), which containers outside the cluster can join too`,
+    `network "${name}" is declared as external, but it is not in the right scope: "${scope}" instead of "swarm". Replace it with a swarm-scoped network ("${create}"), which containers outside the cluster can join too`,
     1,
   )
 }

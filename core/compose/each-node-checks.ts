@@ -1,0 +1,121 @@
+// Finds the settings that contradict x-skep-each-node, and the mistakes that would leave the key
+// without effect.
+
+import { CodedError } from '../base/error.ts'
+import { similarNames } from '../base/similar.ts'
+import { eachNodeKey, hasNodeScope, scopeLabel } from '../object/node-scope.ts'
+import { isRemoteVolume } from '../object/volume/volume.ts'
+import { parseConstraints, whyUnsatisfiable } from '../spec/constraint.ts'
+import type { ComposeFile, ComposeService } from './compose-file.ts'
+import { runsOnEachNode } from './each-node.ts'
+import { type DocumentPath, type Finding, formatPlace } from './place.ts'
+import { type Cursor, isMapping } from './reader.ts'
+import { stackNetworks } from './stack.ts'
+
+export function* findEachNodeProblems(file: ComposeFile): Generator<Finding> {
+  if (!runsOnEachNode(file)) return
+  const value = file[eachNodeKey]
+  for (const [index, text] of (typeof value === 'object' ? value : []).entries()) {
+    const fault = constraintFault(text)
+    if (fault === undefined) continue
+    const message = `${JSON.stringify(text)} is not a constraint such as node.labels.kind==shop: ${fault}`
+    yield finding([eachNodeKey, index], message)
+  }
+  for (const [key, service] of Object.entries(file.services))
+    yield* findServiceProblems(service, ['services', key])
+}
+
+function constraintFault(text: string): string | undefined {
+  try {
+    return parseConstraints([text]).map(whyUnsatisfiable)[0]
+  } catch (error) {
+    if (error instanceof CodedError) return error.message
+    throw error
+  }
+}
+
+function* findServiceProblems(service: ComposeService, place: DocumentPath): Generator<Finding> {
+  const { deploy = {}, scale, networks = {} } = service
+  const { replicas = scale ?? 1, labels = {} } = deploy
+  if (replicas !== 1) {
+    const field = deploy.replicas === undefined ? ['scale'] : ['deploy', 'replicas']
+    const remedy =
+      replicas === 0 ? 'to leave the service out, give it a profile' : 'remove this setting'
+    yield finding(
+      [...place, ...field],
+      `${eachNodeKey} runs 1 replica on each node, not ${replicas}: ${remedy}`,
+    )
+  }
+  if (labels[scopeLabel] !== undefined && !hasNodeScope(labels)) {
+    yield finding(
+      [...place, 'deploy', 'labels'],
+      `${scopeLabel}=${labels[scopeLabel]} conflicts with ${eachNodeKey}, which keeps requests on their node: remove the label, or move the service to another stack`,
+    )
+  }
+  for (const [network, options] of Object.entries(networks)) {
+    for (const field of ['ipv4_address', 'ipv6_address'] as const) {
+      if (!options?.[field]) continue
+      yield finding(
+        [...place, 'networks', network, field],
+        `${options[field]} can belong to only one task, but ${eachNodeKey} runs a task on each node: remove the address, and connect to the service by its name`,
+      )
+    }
+  }
+}
+
+/** Names the networks and volumes that the file makes the nodes share. */
+export function sharingWarnings(file: ComposeFile): readonly Finding[] {
+  if (!runsOnEachNode(file)) return []
+  const networks = stackNetworks('', file)
+    .own.filter(({ body }) => body['Driver'] === 'overlay')
+    .map(({ key }) =>
+      finding(['networks', key, 'driver'], sharedNetworkText(key, 'remove the driver')),
+    )
+  const volumes = Object.entries(file.volumes ?? {})
+    .filter(([, { driver = 'local', driver_opts: options = {} }]) =>
+      isRemoteVolume({ driver, options }),
+    )
+    .map(([key]) =>
+      finding(
+        ['volumes', key],
+        `All nodes that reach the same file server share the data of volume ${key}. To give each node its own data, remove the driver and its options.`,
+      ),
+    )
+  return [...networks, ...volumes]
+}
+
+export function sharedNetworkText(name: string, remedy: string): string {
+  return `Network ${name} is an overlay that all nodes share, so requests on it can reach other nodes. To keep them on their node, ${remedy}.`
+}
+
+/** Checks the key in a document that has not been read. The readers accept any other x- key. */
+export function checkEachNodeKey(document: unknown, top: Cursor): void {
+  const entriesOf = (value: unknown) => (isMapping(value) ? Object.entries(value) : [])
+  const warnOfStrays = (value: unknown, spot: Cursor): void => {
+    for (const [key] of entriesOf(value)) {
+      if (!resemblesKey(key) || (spot === top && key === eachNodeKey)) continue
+      const here = spot.at(key)
+      here.warn(
+        `${formatPlace(here.place)} has no effect. To run the project on each node, write ${eachNodeKey} at the top level of the file.`,
+      )
+    }
+  }
+  if (!isMapping(document)) return
+  if (document[eachNodeKey] === null)
+    top.at(eachNodeKey).reject('is empty: write true, or a list of constraints')
+  warnOfStrays(document, top)
+  for (const [key, service] of entriesOf(document['services'])) {
+    const spot = top.at('services').at(key)
+    warnOfStrays(service, spot)
+    if (isMapping(service)) warnOfStrays(service['deploy'], spot.at('deploy'))
+  }
+}
+
+function resemblesKey(key: string): boolean {
+  if (/^x-(skep.?)?(each|every|per).?nodes?$/i.test(key)) return true
+  return /^x-.{11,}/.test(key) && similarNames(key, [eachNodeKey]).length > 0
+}
+
+function finding(place: DocumentPath, text: string): Finding {
+  return { place, message: `${formatPlace(place)}: ${text}` }
+}
