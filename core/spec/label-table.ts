@@ -6,8 +6,9 @@
 import type { CapabilityOf } from '../object/agent-capability.ts'
 import { addressLabelFault } from '../object/fixed-address.ts'
 import { domainNameFault, linksFault, nameScopes } from '../object/name-scope.ts'
+import { isOneOff } from '../object/one-off.ts'
 import { pullPolicies } from '../object/pull-policy.ts'
-import type { ServiceSpec } from '../object/service.ts'
+import { isGlobal, type ServiceSpec } from '../object/service.ts'
 import { parseSwarmHold } from '../object/swarm-hold.ts'
 import { trafficProfiles } from '../object/traffic-profile.ts'
 import { parseRetention } from '../object/volume/storage-labels.ts'
@@ -307,6 +308,10 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'io.skep.stack.rules': service({ grant: 'free', quoted: 'never', isInternal: true }),
   'io.skep.stack.edition': service({ grant: 'free', quoted: 'never', isInternal: true }),
   'io.skep.stack.each-node': service({
+    serviceFault: (_value, { mode, labels }) =>
+      isGlobal(mode) || isOneOff(labels)
+        ? undefined
+        : 'only a global service or job can run on each node; remove the label',
     grant: 'free',
     quoted: 'never',
     capability: 'node-scope',

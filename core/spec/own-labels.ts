@@ -44,8 +44,8 @@ export function checkOwnLabels(kind: 'secret' | 'config' | 'cluster', labels: La
 
 function* check(place: LabelPlace, labels: Labels, spec: ServiceSpec | undefined): Problems {
   for (const [label, value] of Object.entries(labels)) {
-    if (!label.startsWith(ownPrefix)) continue
     const row = labelRowAt(label, place)
+    if (row === undefined && !label.startsWith(ownPrefix)) continue
     const why =
       row === undefined ? unknownLabel(label, place) : faultOf(row, { label, value, spec })
     if (why !== undefined) yield invalid(`Spec.Labels["${label}"]`, `label ${label}: ${why}`)

@@ -15,6 +15,8 @@ import { quote } from '../base/schema.ts'
 import { estimateSize } from '../base/size.ts'
 import { encodeText } from '../base/text.ts'
 import { formatDuration } from '../base/time.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import { eachNodeKey, isOnEachNode } from '../object/node-scope.ts'
 import {
   type ContainerSpec,
   type FileTarget,
@@ -85,6 +87,13 @@ export function* findProblems(spec: ServiceSpec): Problems {
  */
 export function validateServiceChange(before: ServiceSpec, after: ServiceSpec): void {
   validateService(after)
+  if (isOnEachNode(before.labels) !== isOnEachNode(after.labels)) {
+    const text = eachNodeChangeText(
+      before.labels[namespaceLabel] ?? 'STACK',
+      isOnEachNode(after.labels),
+    )
+    throw new CodedError('invalid-argument', text, { detail: { path: 'Spec.Labels' } })
+  }
   if (before.mode.type !== after.mode.type) {
     throw new CodedError('unimplemented', 'service mode change is not allowed', {
       detail: { path: 'Spec.Mode' },
@@ -95,6 +104,13 @@ export function validateServiceChange(before: ServiceSpec, after: ServiceSpec): 
       detail: { path: 'Spec.Name' },
     })
   }
+}
+
+export function eachNodeChangeText(stack: string, isAdded: boolean): string {
+  const remedy = `run "agent stack rm ${stack}" first, which keeps the volumes`
+  return isAdded
+    ? `${eachNodeKey} cannot be added to a running stack: ${remedy}`
+    : `${eachNodeKey} cannot be removed from a running stack: ${remedy}. If the file still has the key, deploy it with Skep 0.4.0 or later, because other clients ignore the key`
 }
 
 /** Performs the checks that Docker's daemon runs before Swarm sees the spec. */

@@ -106,7 +106,11 @@ export function planDeployment(
       ...request.networks.flatMap((spec) => objectLabelWarnings('network', spec)),
       ...request.files.flatMap((file) => objectLabelWarnings(file.kind, file)),
     ],
-    refusals: services.flatMap(({ spec }) => refusalsOf(spec, around)),
+    // The remedies for single services would mislead if the whole stack is refused.
+    refusals:
+      plan.refusals.length > 0
+        ? plan.refusals
+        : services.flatMap(({ spec }) => refusalsOf(spec, around)),
   }
 }
 

@@ -3,17 +3,16 @@
 
 import { equal } from '../base/equal.ts'
 import { type IpamConfig, mtuOption, type NetworkSpec } from '../object/network.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import { belongsTo } from '../object/stack.ts'
 import { differences } from './differences.ts'
 import type { RunningNetwork, StackState } from './state.ts'
-import type { NetworkStep } from './steps.ts'
+import type { NetworkStep, PlanRefusal, StackPlan } from './steps.ts'
 
-export function planNetworks(
-  state: StackState,
-  wanted: readonly NetworkSpec[],
-): { readonly steps: readonly NetworkStep[]; readonly warnings: readonly string[] } {
+export function planNetworks(state: StackState, wanted: readonly NetworkSpec[]): StackPlan {
   const existing = new Map(state.networks.map((each) => [each.spec.name, each]))
   const warnings: string[] = []
+  const refusals: PlanRefusal[] = []
   const steps = wanted.flatMap((spec): readonly NetworkStep[] => {
     if (state.isConfined && !belongsTo(spec, state.stack)) return []
     const network = existing.get(spec.name)
@@ -24,21 +23,30 @@ export function planNetworks(
     const details = differences(otherSettings(network.spec), otherSettings(spec))
     if (fixed.length > 0 && obstacle === undefined)
       return [{ type: 'network', action: 'replace', spec, id, details: [...fixed, ...details] }]
-    if (fixed.length > 0) {
+    if (isLocalNetwork(spec) && !isLocalNetwork(network.spec)) {
+      const message = `network ${spec.name} connects all nodes, and cannot be made local because ${obstacle}: give the network another name`
+      refusals.push({ service: '', place: [], message })
+    } else if (fixed.length > 0) {
       warnings.push(
         `Network ${spec.name} is not changed (${fixed.join(', ')}), because ${obstacle}. To apply the change, give the network another name.`,
       )
     }
     return details.length === 0 ? [] : [{ type: 'network', action: 'update', spec, id, details }]
   })
-  return { steps, warnings }
+  return { steps, warnings, refusals }
 }
 
 function fixedSettings(
   { internal, ipv6, driver }: NetworkSpec,
   pools: readonly IpamConfig[],
 ): object {
-  return { Internal: internal, EnableIPv6: ipv6, MTU: driver.options[mtuOption], IPAM: pools }
+  return {
+    Driver: driver.name,
+    Internal: internal,
+    EnableIPv6: ipv6,
+    MTU: driver.options[mtuOption],
+    IPAM: pools,
+  }
 }
 
 function otherSettings({ attachable, labels }: NetworkSpec): object {

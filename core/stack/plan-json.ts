@@ -205,6 +205,6 @@ export function failureText(step: PlanStep): string {
 export function refusalText({ refusals }: StackPlan): string {
   return refusals
     .slice(0, limits.problemsMax)
-    .map(({ service, message }) => `service ${service}: ${message}`)
+    .map(({ service, message }) => (service === '' ? message : `service ${service}: ${message}`))
     .join('; ')
 }

@@ -28,6 +28,7 @@ import {
 import { isSameService, withContainer } from '../spec/same-service.ts'
 import { isStopped } from '../spec/stopped.ts'
 import { projectSources } from '../spec/writers.ts'
+import { eachNodeRefusals } from './each-node.ts'
 import { lostFiles, passwordWarnings, planFiles, secretWarnings } from './files.ts'
 import { planNetworks } from './networks.ts'
 import type { RunningService, StackState } from './state.ts'
@@ -97,7 +98,11 @@ export function planStack(
       ...services,
     ],
     warnings: [...warnings, ...networks.warnings, ...dataWarnings(state, wanted)],
-    refusals: isBackward(intent) ? lostFiles(state, services) : [],
+    refusals: [
+      ...eachNodeRefusals(state, content),
+      ...networks.refusals,
+      ...(isBackward(intent) ? lostFiles(state, services) : []),
+    ],
   }
 }
 

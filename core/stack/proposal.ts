@@ -28,6 +28,7 @@ import {
   planDeployment,
   type StackRequest,
 } from './deployment.ts'
+import { unmatchedWarnings } from './each-node.ts'
 import { familyOf } from './files.ts'
 import { createPacker } from './parts.ts'
 import { hasOtherImage, isChangingStep } from './plan.ts'
@@ -137,13 +138,13 @@ export function proposeDeployment(
     isGuarded: isGuarded || source !== undefined,
     ...defined({ timeoutMs }),
   }
-  // The revision does not store this warning, which is outdated as soon as the jobs are removed.
+  // The revision does not store these warnings, which are outdated as soon as the jobs or nodes change.
   const ofJobs = oneOffWarnings(
     state,
     view.all('service').map(({ spec }) => spec),
   )
   return {
-    plan: { ...plan, warnings: [...plan.warnings, ...ofJobs] },
+    plan: { ...plan, warnings: [...plan.warnings, ...ofJobs, ...unmatchedWarnings(view, specs)] },
     number,
     commands: [...uploads, apply],
   }

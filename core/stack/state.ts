@@ -4,10 +4,12 @@
 import { defined } from '../base/defined.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
 import { lookUp } from '../base/look-up.ts'
+import { isSlotAbsent } from '../control/absence.ts'
 import { isActive, slotsOf } from '../control/slots.ts'
 import type { Annotations } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { IpamConfig, NetworkSpec } from '../object/network.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import { isOneOff } from '../object/one-off.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { belongsTo } from '../object/stack.ts'
@@ -105,7 +107,16 @@ function writtenOnce(view: View, spec: ServiceSpec): ServiceSpec {
 }
 
 function endingOf(view: View, { id, spec }: Service): RunningService['ending'] {
-  const tasks = spec.mode.type === 'replicated' ? view.tasksOfService(id) : []
+  const isPerNode = spec.mode.type === 'global' && isOnEachNode(spec.labels)
+  const all = spec.mode.type === 'replicated' || isPerNode ? view.tasksOfService(id) : []
+  // A node that is absent, drained or no longer matches says nothing about the program.
+  const tasks = isPerNode
+    ? slotsOf(all).flatMap((slot) =>
+        isSlotAbsent(view, slot) || slot.tasks.at(-1)?.status.state === 'shutdown'
+          ? []
+          : slot.tasks,
+      )
+    : all
   if (tasks.some((task) => isActive(task) && !isLongDelayed(task))) return undefined
   const states = slotsOf(tasks).map((slot) => slot.tasks.at(-1)?.status.state)
   if (states.length === 0) return undefined

@@ -148,7 +148,7 @@ function findService(
   throw exitError(`the project has no service ${key}; its services are ${keys.join(', ')}`, 1)
 }
 
-/** Throws if a deployment would refuse one of the services because of its data. */
+/** Throws if a deployment would refuse the whole stack, or one of the services because of its data. */
 async function checkPlan(
   context: CommandContext,
   resolved: ResolvedStack,
@@ -156,7 +156,8 @@ async function checkPlan(
 ): Promise<void> {
   const { plan } = await fetchPlan(context, resolved)
   const Refusals = plan.Refusals.filter(
-    ({ Service, Place }) => Place[0] === 'volumes' && specs.some(({ name }) => name === Service),
+    ({ Service, Place }) =>
+      Service === '' || (Place[0] === 'volumes' && specs.some(({ name }) => name === Service)),
   )
   if (Refusals.length > 0) throw refusalOf(resolved.loaded, { ...plan, Refusals })
 }

@@ -1,0 +1,36 @@
+// Checks a plan for a stack that runs on each node (core/compose/each-node.ts), or is about to.
+
+import { attendanceOf } from '../control/absence.ts'
+import { eachNodeKey, isOnEachNode } from '../object/node-scope.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import type { RevisionService, StackContent } from '../object/stack-revision.ts'
+import { eachNodeChangeText } from '../spec/validate-service.ts'
+import type { View } from '../store/view.ts'
+import type { StackState } from './state.ts'
+import type { PlanRefusal } from './steps.ts'
+
+/**
+ * Refuses to add the key to a running stack or to remove it, even if all services get new names.
+ * Either change gives most clients another database than they had.
+ */
+export function eachNodeRefusals(state: StackState, content: StackContent): readonly PlanRefusal[] {
+  const hasKey = (all: readonly RevisionService[]): boolean =>
+    all.some(({ spec }) => isOnEachNode(spec.labels))
+  const running = [...state.services.values()]
+  const listed = content.services.filter(({ isUnlisted }) => !isUnlisted)
+  if (running.length === 0 || listed.length === 0 || hasKey(running) === hasKey(listed)) return []
+  return [{ service: '', place: [], message: eachNodeChangeText(state.stack, hasKey(listed)) }]
+}
+
+/** Names the constraints that no node satisfies yet. */
+export function unmatchedWarnings(view: View, specs: readonly ServiceSpec[]): readonly string[] {
+  const byConstraints = Map.groupBy(
+    specs.filter(({ labels }) => isOnEachNode(labels)),
+    ({ task }) => (task.placement?.constraints ?? []).join(' and '),
+  )
+  return [...byConstraints].flatMap(([constraints, [spec]]) =>
+    spec === undefined || Object.values(attendanceOf(view, { spec })).some(Boolean)
+      ? []
+      : `No node matches ${constraints} yet. ${eachNodeKey} starts the services on a node as soon as it matches; "agent node update --label-add KEY=VALUE NODE" sets a label.`,
+  )
+}

@@ -1,0 +1,73 @@
+// Tests the plans and updates of stacks that run on each node.
+
+import t from 'tap'
+import { networkSpec } from '../command/access/support.ts'
+import { everywhere, Fleet } from './support/fleet.ts'
+import { type Entry, specOf } from './support/site.ts'
+
+const label = 'io.skep.stack.each-node'
+
+function onEachNode(image: string, more: Entry = {}): Entry {
+  return {
+    ...everywhere(image),
+    labels: { [label]: 'true', 'skep.ingress.scope': 'node' },
+    ...more,
+  }
+}
+
+const overlay = networkSpec('shop_net')
+const local = { ...overlay, driver: { name: 'bridge', options: {} } }
+
+t.test('a running stack can neither get nor lose the key', async (t) => {
+  for (const [before, after, reason] of [
+    [everywhere('good:1'), onEachNode('good:1'), /cannot be added.*stack rm shop/],
+    [onEachNode('good:1'), everywhere('good:1'), /cannot be removed.*stack rm shop/],
+    [onEachNode('good:1'), 'good:1', /cannot be removed/],
+  ] as const) {
+    const fleet = new Fleet('w1').settle({ web: before })
+    const { version } = fleet.service('web')
+    for (const services of [{ web: after }, { renamed: after }]) {
+      const proposal = fleet.propose(services)
+      t.equal(proposal.plan.refusals.length, 1)
+      t.throws(() => fleet.apply(proposal), reason)
+      const unchecked = { ...proposal, plan: { ...proposal.plan, refusals: [] } }
+      t.throws(() => fleet.apply(unchecked), reason, 'the leader checks again')
+    }
+    const labels = { [label]: before.labels[label] ? '' : 'true' }
+    t.throws(() => fleet.change('web', { labels }), reason)
+    t.equal(fleet.service('web').version, version)
+  }
+})
+
+t.test('the leader refuses replicas with the label', async (t) => {
+  t.throws(() => new Fleet('w1').deploy({ web: onEachNode('good:1', { rest: {} }) }), /global/)
+})
+
+t.test('a leftover overlay becomes local, unless another service uses it', async (t) => {
+  const fleet = new Fleet('w1')
+  const { cluster } = fleet
+  const { id: target } = cluster.submit({ type: 'network.create', spec: overlay })
+  const spec = { ...specOf('x', { task: { networks: [{ target }] } }), name: 'other', labels: {} }
+  const { id } = cluster.submit({ type: 'service.create', spec })
+  const deploy = () => fleet.deploy({ web: onEachNode('good:1') }, { networks: [local] })
+  t.throws(deploy, /network shop_net connects all nodes/)
+  cluster.submit({ type: 'service.remove', id })
+  fleet.run(5)
+  deploy()
+  t.equal(cluster.view.named('network', 'shop_net').spec.driver.name, 'bridge')
+})
+
+t.test('a key without grants deploys before the first box has joined', async (t) => {
+  const fleet = new Fleet()
+  const options = { author: fleet.createKey(), networks: [local] }
+  const deploy = () => fleet.deploy({ web: onEachNode('good:1') }, options).join()
+  t.match(deploy(), 'No node matches node.role==worker yet')
+  t.same(fleet.join('w1').run(10).actual(), ['good:1'])
+  t.notMatch(deploy(), 'No node matches')
+})
+
+t.test('a deployment restarts a service that has ended on all boxes', async (t) => {
+  const task = { ...everywhere('').task, restart: { condition: 'none' } }
+  const web = onEachNode('bad:1', { task })
+  t.has(new Fleet('w1').settle({ web }).propose({ web }).plan.steps, [{ isForced: true }])
+})
