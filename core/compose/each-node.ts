@@ -38,3 +38,9 @@ export function constraintsOf(file: ComposeFile, key: string): readonly string[]
 export function eachNodeLabels(file: ComposeFile): Labels {
   return runsOnEachNode(file) ? { [eachNodeLabel]: 'true', [scopeLabel]: 'node' } : {}
 }
+
+/**
+ * The default limit of the nodes that are updated together, which bounds the simultaneous downloads.
+ * An update reaches the limit in growing waves (`roomInWave` in core/control/update.ts).
+ */
+export const eachNodeParallelism = 50

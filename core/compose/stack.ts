@@ -27,7 +27,7 @@ import type {
   HealthCheck,
 } from './compose-file.ts'
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
-import { constraintsOf, eachNodeLabels, runsOnEachNode } from './each-node.ts'
+import { constraintsOf, eachNodeLabels, eachNodeParallelism, runsOnEachNode } from './each-node.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
 import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
@@ -190,6 +190,7 @@ export function stackService(key: string, around: ServiceContext): Json {
   const deploy = service.deploy ?? {}
   const place = ['services', key]
   const isJob = isImpliedJob(key, around)
+  const isInWaves = runsOnEachNode(file) && modeName(key, around) === 'global'
   const ports = splitPorts(
     servicePorts(canPublishPorts(file, key) ? service : {}),
     withTargetSecret(deploy.labels ?? {}, around),
@@ -241,8 +242,8 @@ export function stackService(key: string, around: ServiceContext): Json {
     ...(isJob && deploy.mode === undefined
       ? {}
       : defined({
-          UpdateConfig: deploy.update_config && updateConfig(deploy.update_config),
-          RollbackConfig: deploy.rollback_config && updateConfig(deploy.rollback_config),
+          UpdateConfig: updateConfig(deploy.update_config, isInWaves),
+          RollbackConfig: updateConfig(deploy.rollback_config, isInWaves),
         })),
     EndpointSpec: prune({
       Mode: deploy.endpoint_mode?.toLowerCase(),
@@ -515,9 +516,14 @@ function mode(key: string, around: ModeContext): Json {
   }
 }
 
-function updateConfig(config: ComposeUpdateConfig): Json {
+function updateConfig(
+  written: ComposeUpdateConfig | undefined,
+  isInWaves: boolean,
+): Json | undefined {
+  if (written === undefined && !isInWaves) return undefined
+  const config = written ?? {}
   return {
-    Parallelism: config.parallelism ?? 1,
+    Parallelism: config.parallelism ?? (isInWaves ? eachNodeParallelism : 1),
     ...prune({
       Delay: nanoseconds(config.delay),
       FailureAction: config.failure_action,

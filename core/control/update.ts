@@ -9,6 +9,7 @@
 
 import { nsPerMs } from '../base/time.ts'
 import { describeCheck } from '../object/failed-check.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
 import { isEnded, isExcused, isHeldNewVersion, isUp, slotKey, type Task } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
@@ -42,6 +43,7 @@ import {
   monitorMsOf,
   needsHealth,
   nextStateOf,
+  provedAtMs,
   retryAtMs,
   servingOf,
   updateConfigOf,
@@ -131,7 +133,10 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   // A finished update may have left some slots outdated, because a node was down or a task failed.
   // These slots are updated without changing the update status.
   const current = status === undefined ? startUpdate(pass, service) : service
-  const room = config.parallelism === 0 ? Infinity : config.parallelism - progress.moving.length
+  const room =
+    config.parallelism === 0
+      ? Infinity
+      : Math.min(config.parallelism - progress.moving.length, roomInWave(pass, current, progress))
   let begun = 0
   for (const slot of progress.waiting) {
     if (begun >= room) break
@@ -376,6 +381,27 @@ function hasFailedTrial(service: Service, slot: TaskSlot, task: Task): boolean {
   // Even with the exit code 0, a new image must not end a program that ran until it was replaced.
   const old = slot.tasks.findLast((other) => isDirty(service, other))?.status
   return old?.state === 'shutdown' && old.runningSinceMs !== undefined
+}
+
+/** Each node that has passed the monitoring period lets this many others try the new spec. */
+const waveFactor = 4
+
+/**
+ * Returns how many more nodes may begin the update of a stack that runs on each node. No other node
+ * serves such a node's clients, so the waves have 1, 4, 20 and more nodes. A rollback has no waves.
+ */
+function roomInWave(pass: ControlPass, service: Service, progress: Progress): number {
+  if (!isOnEachNode(service.spec.labels) || service.updateStatus?.state !== 'updating')
+    return Infinity
+  const { slotCount, waiting, moving, failed, watched, placeless } = progress
+  const endsMs = watched
+    .filter(isUp)
+    .map((task) => provedAtMs(service, task))
+    .filter((ms) => ms > pass.draft.nowMs)
+  if (endsMs.length > 0) pass.wake(Math.min(...endsMs))
+  const trialCount = moving.length + endsMs.length
+  const provedCount = slotCount - trialCount - waiting.length - failed.length - placeless.length
+  return Math.max(1, waveFactor * provedCount) - trialCount
 }
 
 function isOverRatio(progress: Progress, config: Required<UpdateConfig>): boolean {

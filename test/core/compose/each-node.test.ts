@@ -47,6 +47,10 @@ t.test('services and jobs become global, and stay on their node', async (t) => {
     t.has(labels, { 'io.skep.stack.each-node': 'true', 'skep.ingress.scope': 'node' })
   t.same(specs.flatMap(predictLabelWarnings), [])
   t.has(stackNetworks('shop', file).own[0].body, { Driver: 'bridge', Scope: 'swarm' })
+  t.same(
+    specs.map(({ update }) => update?.parallelism),
+    [50, undefined, undefined],
+  )
   t.same(homeServices(file), [])
 })
 

@@ -71,3 +71,18 @@ t.test('a deployment restarts a service that has ended on all boxes', async (t) 
   const web = onEachNode('bad:1', { task })
   t.has(new Fleet('w1').settle({ web }).propose({ web }).plan.steps, [{ isForced: true }])
 })
+
+t.test('an update starts on one box, and continues in growing waves', async (t) => {
+  const rest = { mode: { type: 'global' }, update: { parallelism: 50 } }
+  const boxes = Array.from({ length: 12 }, (_, at) => `w${at + 1}`)
+  const fleet = new Fleet(...boxes).settle({ web: onEachNode('good:1', { rest }) })
+  const updatedCount = () => fleet.actual().filter((image) => image === 'good:2').length
+  fleet
+    .cut('w1')
+    .run(60)
+    .deploy({ web: onEachNode('good:2', { rest }) })
+  const counts = Array.from({ length: 30 }, () => fleet.run(1) && updatedCount())
+  t.same([...new Set(counts)].filter(Boolean), [1, 5, 11])
+  fleet.settle({ web: onEachNode('crash:3000', { rest }) })
+  t.equal(updatedCount(), 10, 'a broken version reaches one box')
+})
