@@ -12,6 +12,7 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { DownloadCount } from '../../core/object/image-download.ts'
+import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { pullPolicyLabel, pullPolicyOf } from '../../core/object/pull-policy.ts'
 import type { Task } from '../../core/object/task.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
@@ -65,7 +66,11 @@ export function createImagePulls(options: {
    */
   const findOrFetch = async (
     image: ImageReference,
-    { signal, obstacles }: { readonly signal: AbortSignal; readonly obstacles: CodedError[] },
+    {
+      task,
+      signal,
+      obstacles,
+    }: { readonly task: Task; readonly signal: AbortSignal; readonly obstacles: CodedError[] },
   ): Promise<FoundImage | undefined> => {
     const key = JSON.stringify(image)
     for (let other = searches.get(key); other !== undefined; other = searches.get(key)) {
@@ -87,7 +92,13 @@ export function createImagePulls(options: {
       }
       try {
         const onDownload = (count: DownloadCount): unknown => transfers.set(key, count)
-        const isBrought = await neighbors?.bring(image, signal, onDownload, onFailure)
+        // The other nodes of such a stack are at other sites, and pay for their own traffic.
+        const isFromManagers = isOnEachNode(task.serviceLabels)
+        const isBrought = await neighbors?.bring(image, signal, {
+          onDownload,
+          onFailure,
+          isFromManagers,
+        })
         return isBrought === true || (failure ?? false)
       } catch (error) {
         if (signal.aborted || !hasCode(error, 'disk-full', 'unavailable')) throw error
@@ -111,7 +122,7 @@ export function createImagePulls(options: {
     const obstacles: CodedError[] = []
     const fetch = (other: ImageReference): Promise<FoundImage | undefined> => {
       waiting.set(task.id, () => transfers.get(JSON.stringify(other)))
-      return findOrFetch(other, { signal, obstacles })
+      return findOrFetch(other, { task, signal, obstacles })
     }
     const found = await source.find(image, signal)
     // No registry has confirmed that the tag belongs to a pinned digest. A copy with the tag would
@@ -134,7 +145,7 @@ export function createImagePulls(options: {
         ? { ...image, digest: task.imageId }
         : undefined
     const obtainCopy = async (signal: AbortSignal): Promise<boolean> =>
-      (found ?? (byId && (await findOrFetch(byId, { signal, obstacles })))) !== undefined
+      (found ?? (byId && (await findOrFetch(byId, { task, signal, obstacles })))) !== undefined
     waiting.set(task.id, () => registries.countOf(wanted) ?? transfers.get(JSON.stringify(byId)))
     const result = isAsking
       ? await registries.pull(wanted, { obtainCopy, signal })
@@ -186,13 +197,14 @@ function findObstacle({ imageId }: Task, all: readonly CodedError[]): CodedError
 
 /** Explains why the cluster had no copy to offer. That is worth saying if the registry is out of service. */
 function explainNoCopy(
-  { spec, imageId }: Task,
+  { spec, imageId, serviceLabels }: Task,
   { failure, isUnreachable }: PullResult,
   obstacles: readonly CodedError[],
 ): string | undefined {
   if (failure === undefined) return undefined
   const failed = obstacles.find(({ code }) => code === 'failed-precondition')
   if (failed !== undefined || isUnreachable !== true) return failed?.message
+  if (isOnEachNode(serviceLabels)) return 'no reachable manager has a copy of the image'
   return imageId !== undefined || spec.container.image.includes('@')
     ? 'no reachable node has a copy of the image'
     : "no manager has a copy of the image, and a worker's copy cannot be verified without a digest"
@@ -202,10 +214,16 @@ function explainNoCopy(
  * Returns the pull result for a task that does not query a registry. The result is a failure unless
  * the image is already on this node.
  */
-function resultWithoutPull({ spec }: Task, found: FoundImage | undefined): PullResult {
+function resultWithoutPull(
+  { spec, serviceLabels }: Task,
+  found: FoundImage | undefined,
+): PullResult {
   if (found !== undefined) return {}
-  const why = 'no node has the image, and the pull policy "never" prevents pulling it'
-  return { failure: `No such image: ${spec.container.image}: ${why}; load the image on any node` }
+  const holder = isOnEachNode(serviceLabels) ? 'manager' : 'node'
+  const why = `no ${holder} has the image, and the pull policy "never" prevents pulling it`
+  return {
+    failure: `No such image: ${spec.container.image}: ${why}; load the image on any ${holder}`,
+  }
 }
 
 /**

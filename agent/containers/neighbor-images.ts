@@ -15,14 +15,21 @@ export interface Neighbors {
   /**
    * Fetches an image from another node and reports whether it succeeded. Throws `disk-full` if
    * the image does not fit, `unavailable` if no node sent the image and a manager was unreachable,
-   * or the signal's abort reason. `onFailure` receives the reason for each transfer that has failed.
+   * or the signal's abort reason.
    */
   readonly bring: (
     image: ImageReference,
     signal: AbortSignal,
-    onDownload?: OnDownload,
-    onFailure?: (reason: string) => void,
+    options?: BringOptions,
   ) => Promise<boolean>
+}
+
+export interface BringOptions {
+  readonly onDownload?: OnDownload
+  /** Receives the reason for each transfer that has failed. */
+  readonly onFailure?: (reason: string) => void
+  /** If true, this node neither asks a worker nor passes the arriving layers on to one. */
+  readonly isFromManagers?: boolean
 }
 
 /** The other nodes of the cluster, as a source of manifests. */

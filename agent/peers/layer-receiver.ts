@@ -52,6 +52,7 @@ export interface LayerReceiverOptions {
   readonly arriving: Map<string, PartialLayer>
   readonly image: ImageReference
   readonly offer: ImageOffer
+  readonly mayUseRelays: boolean
   /** Limits the delay that the origin may cause. It is undefined if the origin is a manager. */
   readonly patience: Patience | undefined
   readonly onDownload: OnDownload | undefined
@@ -198,7 +199,11 @@ export class LayerReceiver {
     const check = (): Promise<number> => checkFreeSpace(place.directory, layer.missingBytes)
     await (place.reclaimer?.withRoom(layer.missingBytes, check) ?? check())
     let isMixed = layer.storedBytes > 0
-    if (layer.missingBytes >= relayedBytesMin && this.#canDialRelays) {
+    if (
+      layer.missingBytes >= relayedBytesMin &&
+      this.#options.mayUseRelays &&
+      this.#canDialRelays
+    ) {
       const relay = await this.#request(layer, { place, from: origin, signal, mayFollow: true })
       isMixed ||= relay !== undefined
       if (relay !== undefined) await this.#follow(layer, { place, relay })

@@ -35,7 +35,6 @@
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { untilAborted, withDeadline } from '../../net/base/abort.ts'
 import { AdaptiveTimeout } from '../../net/base/adaptive-timeout.ts'
@@ -46,7 +45,12 @@ import type { Clock } from '../base/clock.ts'
 import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
 import type { PartialLayer } from '../containers/images/partial-layer.ts'
 import { architectureName } from '../containers/images/platform.ts'
-import type { LocalImages, ManifestSource, Neighbors } from '../containers/neighbor-images.ts'
+import type {
+  BringOptions,
+  LocalImages,
+  ManifestSource,
+  Neighbors,
+} from '../containers/neighbor-images.ts'
 import {
   answers,
   contentOf,
@@ -116,8 +120,7 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
   const fetcher = new ImageFetcher(options, arriving)
   const sender = new ImageSender(options, arriving)
   return {
-    bring: (image, signal, onDownload, onFailure) =>
-      fetcher.bring(image, { signal, onDownload, onFailure }),
+    bring: (image, signal, request) => fetcher.bring(image, { ...request, signal }),
     bringManifests: (image, request) => fetcher.bringManifests(image, request),
     check: (peer, header) => sender.check(peer, header),
     handlers: {
@@ -131,12 +134,10 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
   }
 }
 
-interface ImageSearch {
+interface ImageSearch extends BringOptions {
   readonly image: ImageReference
   readonly name: string
   readonly signal: AbortSignal
-  readonly onDownload: OnDownload | undefined
-  readonly onFailure: ((reason: string) => void) | undefined
   /** The managers that could not be asked, or that were lost during the transfer. */
   readonly lostManagers: Set<NodeId>
   /** The error of a transfer that did not fit on the disk. */
@@ -172,13 +173,13 @@ class ImageFetcher {
   /** Downloads the image. Returns true once it is in this node's store. */
   async bring(
     image: ImageReference,
-    request: Pick<ImageSearch, 'signal' | 'onDownload' | 'onFailure'>,
+    request: Pick<ImageSearch, 'signal' | keyof BringOptions>,
   ): Promise<boolean> {
     const { images } = this.#options
     const { signal } = request
     const name = formatImage(image)
     const search: ImageSearch = { ...request, image, name, lostManagers: new Set() }
-    let left = this.#candidates(image)
+    let left = this.#candidates(image, request.isFromManagers)
     while (left.length > 0) {
       const layers = images.layers().slice(0, layersMax)
       const countBefore = this.#downloadCount
@@ -227,6 +228,7 @@ class ImageFetcher {
   async bringManifests(
     image: ImageReference,
     { architecture, signal }: Parameters<ManifestSource['bringManifests']>[1],
+    isFromManagers = false,
   ): Promise<boolean> {
     const { streams, images, clock } = this.#options
     const { receiveManifests } = await import('./node-manifests.ts')
@@ -243,7 +245,11 @@ class ImageFetcher {
       if (architecture === undefined ? documents.length > 0 : type !== 'incomplete') return true
       throw new CodedError('not-found', `node ${id} lacks a manifest`)
     }
-    for (let left = this.#candidates(image); left.length > 0; left = left.slice(askedMax)) {
+    for (
+      let left = this.#candidates(image, isFromManagers);
+      left.length > 0;
+      left = left.slice(askedMax)
+    ) {
       const done = new AbortController()
       const isBrought = await withDeadline({ clock, timeoutMs: manifestsMsMax }, (deadline) => {
         const limit = AbortSignal.any([signal, deadline, done.signal])
@@ -258,11 +264,14 @@ class ImageFetcher {
   }
 
   /** Returns the nodes to ask. Managers come first, and nodes that have failed before come last. */
-  #candidates(image: ImageReference): readonly Member[] {
+  #candidates(image: ImageReference, isFromManagers = false): readonly Member[] {
     const { ownId, members, clock } = this.#options
     const others = members().filter(({ id }) => id !== ownId)
     const managers = others.filter(({ role }) => role === 'manager')
-    const workers = image.digest === undefined ? [] : others.filter(({ role }) => role === 'worker')
+    const workers =
+      image.digest === undefined || isFromManagers
+        ? []
+        : others.filter(({ role }) => role === 'worker')
     const all = [...managers, ...rotated(workers, clock.steadyMs())].slice(0, askedInAllMax)
     const isUnwilling = ({ id }: Member): number => Number(this.#failedSenders.has(id))
     return all.toSorted((a, b) => isUnwilling(a) - isUnwilling(b))
@@ -331,7 +340,10 @@ class ImageFetcher {
   }
 
   /** Adds the offered image to this node. Returns false if it must be requested as an archive. */
-  async #receive(offer: ImageOffer, { image, signal, onDownload }: ImageSearch): Promise<boolean> {
+  async #receive(
+    offer: ImageOffer,
+    { image, signal, onDownload, isFromManagers = false }: ImageSearch,
+  ): Promise<boolean> {
     const { images, clock } = this.#options
     const { nodeId, stream, role } = offer
     const isTrusted = role === 'manager'
@@ -343,8 +355,13 @@ class ImageFetcher {
         const { LayerReceiver } = await import('./layer-receiver.ts')
         const download = { arriving: this.#arriving, image, offer, patience, onDownload, signal }
         const bringManifests = (): Promise<boolean> =>
-          this.bringManifests(image, { architecture: architectureName(), signal })
-        return await new LayerReceiver({ ...this.#options, ...download, bringManifests }).receive()
+          this.bringManifests(image, { architecture: architectureName(), signal }, isFromManagers)
+        return await new LayerReceiver({
+          ...this.#options,
+          ...download,
+          bringManifests,
+          mayUseRelays: !isFromManagers,
+        }).receive()
       }
       const onBytes: OnBytes = (count) =>
         onDownload?.({ source: nodeId, sourceType: 'node', ...count })

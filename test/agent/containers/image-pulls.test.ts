@@ -53,7 +53,8 @@ function fixture(): Fixture {
       },
     },
     neighbors: {
-      bring: async (image) => {
+      bring: async (image, _signal, { isFromManagers }) => {
+        if (isFromManagers) return false
         const name = image.digest ?? formatImage(image)
         const found = elsewhere.get(name)
         if (found === undefined) return false
@@ -268,4 +269,12 @@ t.test('a task does not join a pull that is being aborted', async (t) => {
   await new Promise(setImmediate)
   ending.resolve()
   t.strictSame(await second, {})
+})
+
+t.test('a task that runs on each node does not get its image from a worker', async (t) => {
+  const { pulls, elsewhere, pulled } = fixture()
+  elsewhere.set(id, id)
+  const serviceLabels = { 'io.skep.stack.each-node': 'true' }
+  await pulls.ensure({ ...makeTask({ image: `web:1@${id}` }), serviceLabels }, signal)
+  t.equal(pulled.length, 1)
 })

@@ -38,6 +38,7 @@ function holding(content = () => inPieces(layer), config = source): Partial<Loca
 /** Returns a cluster of workers, which records the requests for layers. */
 function makeCluster(t: Test) {
   const handles = new Map<NodeId, Handle>()
+  const managers = new Set<NodeId>()
   const requests: { from: NodeId; to: NodeId; offset: number | undefined }[] = []
   const add = (images: Partial<LocalImages> = {}) => {
     const id = nodeIdOf(handles.size + 1)
@@ -56,7 +57,11 @@ function makeCluster(t: Test) {
       log: () => {},
       listenPort: () => 2377,
       permits: { mayHave: async () => true },
-      members: () => [...handles.keys()].map((each) => ({ id: each, role: 'worker' })),
+      members: () =>
+        [...handles.keys()].map((each) => ({
+          id: each,
+          role: managers.has(each) ? 'manager' : 'worker',
+        })),
       images: {
         manifests,
         has: async () => false,
@@ -73,11 +78,12 @@ function makeCluster(t: Test) {
       },
     })
     handles.set(id, serve(node))
-    const bring = () => node.bring(image, signal, (count) => counts.push(count))
+    const bring = (isFromManagers = false) =>
+      node.bring(image, signal, { isFromManagers, onDownload: (count) => counts.push(count) })
     const doneBytes = (): number => counts.at(-1)?.doneBytes ?? 0
     return { id, directory, clock, received, counts, bring, doneBytes }
   }
-  return { handles, requests, add }
+  return { handles, managers, requests, add }
 }
 
 /** Starts a transfer whose origin pauses in the middle of the layer until `resume` is called. */
@@ -247,4 +253,17 @@ t.test('the partial layer of a transfer in progress is not removed', async (t) =
   t.notOk(await removeOldPartials(directory, Infinity))
   partial.close()
   t.ok(await removeOldPartials(directory, Infinity))
+})
+
+t.test('a node that fetches from managers asks no worker and follows no relay', async (t) => {
+  const { add, managers, requests, origin, finish } = await startChain(t)
+  const box = add()
+  t.notOk(await box.bring(true))
+  managers.add(origin.id)
+  t.ok(await box.bring(true))
+  t.same(
+    requests.filter(({ from }) => from === box.id).map(({ to }) => to),
+    [origin.id],
+  )
+  await finish()
 })

@@ -75,7 +75,7 @@ async function bringFrom(t: Test, plans: readonly NodePlan[]) {
   const [added, failures]: [string[], string[]] = [[], []]
   const assemble = async (source: Uint8Array): Promise<void> => void added.push(digestOf(source))
   const node = open(nodeIdOf(1), { manifests, assemble })
-  await node.bring(image, new AbortController().signal, undefined, (why) => failures.push(why))
+  await node.bring(image, new AbortController().signal, { onFailure: (why) => failures.push(why) })
   return { added, failures, chain: await manifests.follow(image.digest) }
 }
 
