@@ -2,7 +2,8 @@
 // Each can be repeated after a crash.
 
 import { constants, lstatSync, renameSync } from 'node:fs'
-import { chmod, chown, link, lstat, mkdir, open, rename, stat } from 'node:fs/promises'
+import { chmod, chown, link, lstat, mkdir, open, rename, stat, writeFile } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { readAttribute, setAttribute, syncFileSystem } from '../../net/linux/file.ts'
@@ -75,6 +76,39 @@ export async function moveIfAbsent(root: string, from: string, to: string): Prom
     return true
   } finally {
     await directory.close()
+  }
+}
+
+export interface NewEntry {
+  /** A path such as "/a/b", or an empty string for the top. */
+  readonly path: string
+  /** A directory has no data. */
+  readonly data: Uint8Array | undefined
+  readonly uid: number
+  readonly gid: number
+  readonly mode: number
+}
+
+/** Works like `moveIfAbsent` for a file or directory that consists of these entries. */
+export async function createIfAbsent(
+  root: string,
+  to: string,
+  entries: readonly NewEntry[],
+): Promise<boolean> {
+  const copy = `${await clearIncoming(root)}/copy`
+  try {
+    for (const { path, data, uid, gid, mode } of entries) {
+      if (path.split('/').includes('..'))
+        throw new CodedError('invalid-argument', `${path} must not contain ".."`)
+      const whole = `${copy}${path}`
+      await mkdir(data === undefined ? whole : dirname(whole), { recursive: true })
+      if (data !== undefined) await writeFile(whole, data, { mode: 0o600 })
+      await chown(whole, uid, gid)
+      await chmod(whole, mode & 0o777)
+    }
+    return await moveIfAbsent(root, copy, to)
+  } finally {
+    await clearIncoming(root)
   }
 }
 

@@ -36,6 +36,7 @@ export function kindAt(path: string): LocalKind {
 export function readTree(root: string): LocalTree | string {
   const files: TreeFile[] = []
   const emptyDirectories: string[] = []
+  const directories: TreeFile[] = []
   const paths = ['']
   const realOf = (path: string): string => realpathSync(path).replaceAll(sep, '/')
   try {
@@ -44,7 +45,10 @@ export function readTree(root: string): LocalTree | string {
       const whole = `${root}${path}`
       if (!isWithin(realOf(whole), realRoot)) return `${whole} is a link that leads out of it`
       const stat = statSync(whole)
+      const { size: sizeBytes, uid, gid } = stat
+      const file = { path, sizeBytes, mode: stat.mode & 0o777, uid, gid }
       if (stat.isDirectory()) {
+        directories.push(file)
         const names = readdirSync(whole).sort()
         if (paths.length + names.length > treeLimits.entriesMax + 1) {
           return `it has more than ${treeLimits.entriesMax} files and directories`
@@ -55,8 +59,6 @@ export function readTree(root: string): LocalTree | string {
       }
       if (!stat.isFile()) return `${whole} is not a regular file`
       accessSync(whole, constants.R_OK)
-      const { size: sizeBytes, uid, gid } = stat
-      const file = { path, sizeBytes, mode: stat.mode & 0o777, uid, gid }
       const most = kindOfFile(file) === 'secrets' ? limits.secretBytesMax : limits.configBytesMax
       if (sizeBytes >= most) return `${whole} is not smaller than ${most / 1024} KiB`
       files.push(file)
@@ -67,6 +69,6 @@ export function readTree(root: string): LocalTree | string {
     return `it cannot be read (${describeErrorCode(code)})`
   }
   const totalBytes = files.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
-  if (totalBytes <= treeLimits.bytesMax) return { files, emptyDirectories }
+  if (totalBytes <= treeLimits.bytesMax) return { files, directories, emptyDirectories }
   return `it is larger than ${treeLimits.bytesMax / 2 ** 20} MiB`
 }

@@ -6,7 +6,8 @@
 //
 // The engine mounts each file read-only into the container. Like the containers, the tmpfs outlives
 // the agent. A restarted agent keeps the directories of running tasks and removes the rest. If no
-// tmpfs can be mounted, the task is rejected rather than writing its files to disk.
+// tmpfs can be mounted, the task is rejected rather than writing its files to disk. Only the initial
+// files of a project's writable paths are meant for the disk (initial-paths.ts).
 
 import { chmod, chown, mkdir, readdir, rename, stat, writeFile } from 'node:fs/promises'
 import { join, posix } from 'node:path'
@@ -14,6 +15,7 @@ import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { FileContent, FileId } from '../../core/dispatch/protocol.ts'
+import { parseInitialTarget } from '../../core/object/initial-files.ts'
 import { emptyTemplate } from '../../core/object/secret.ts'
 import type { FileTarget } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
@@ -21,9 +23,11 @@ import { expandPayload, type TemplateHost } from '../../core/template/expand.ts'
 import { allowExecutables } from '../../net/linux/mount.ts'
 import { removeAll } from '../base/large-directories.ts'
 import { eraseMemory, isMemory, mountMemory } from '../base/memory-directory.ts'
+import type { NewEntry } from '../base/path-moves.ts'
 import type { PlacedFile } from '../containers/container-config.ts'
 import { type ContainerRoot, resolvConfPath, type TaskFiles } from '../containers/task-container.ts'
 import { isAbsent } from '../storage/disk.ts'
+import { createInitialPaths } from './initial-paths.ts'
 
 export interface TaskFilesOptions {
   /** The mount point of the tmpfs. It must not be shared with another agent. */
@@ -85,7 +89,8 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
 
   return {
     place: async (task, { root = { uid: 0, gid: 0 }, resolvConf } = {}) => {
-      const wanted = wantedFiles(task)
+      await createInitialPaths(task, (path) => initialEntries(task, { path, root }, options))
+      const wanted = wantedFiles(task).filter(({ file }) => !parseInitialTarget(file.name))
       const given = resolvConf === undefined ? [] : [resolverFile(resolvConf)]
       const all = [...wanted, ...given]
       if (all.length === 0) return []
@@ -178,6 +183,24 @@ function filledFiles(
     } catch (error) {
       const why = reasonOf(error)
       throw new CodedError('invalid-argument', `failed to expand templated ${one.what}: ${why}`)
+    }
+  })
+}
+
+function initialEntries(
+  task: Task,
+  { path, root }: { readonly path: string; readonly root: ContainerRoot },
+  options: TaskFilesOptions,
+): readonly NewEntry[] {
+  return filledFiles(task, wantedFiles(task), options).flatMap(({ what, file, data }) => {
+    const target = parseInitialTarget(file.name)
+    if (target?.root !== path) return []
+    return {
+      path: target.path,
+      data: target.type === 'file' ? data : undefined,
+      uid: root.uid + number(what, 'UID', file.uid),
+      gid: root.gid + number(what, 'GID', file.gid),
+      mode: file.mode,
     }
   })
 }

@@ -4,6 +4,7 @@
 import { isId } from '../../base/id.ts'
 import { memoized } from '../../base/maps.ts'
 import { networkOwnerOf } from '../../object/host-access.ts'
+import { initialRootsOf } from '../../object/initial-files.ts'
 import {
   encryptedOption,
   isNodeNetwork,
@@ -90,7 +91,10 @@ const plainLogOptions =
   /^(max-size|max-file|compress|mode|max-buffer-size|tag|(labels|env)(-regex)?)$/
 
 const taskRules: Rules<TaskSpec> = {
-  container: (container, scope) => needsOf(containerRules, container, scope),
+  container: (container, scope) => [
+    ...needsOf(containerRules, container, scope),
+    ...initialRootsOf(container).map((root) => `bind:${plainPath(root)}` as const),
+  ],
   resources: ({ reservations }) =>
     (reservations?.generic ?? []).map(({ kind }) => `resource:${kind}` as const),
   restart: free,

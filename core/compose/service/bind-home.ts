@@ -1,11 +1,12 @@
 // Chooses the node that keeps the host paths of a group of services, and decides for each path of the
 // project whether it is mounted from that node or sent. bind-plan.ts describes the whole design.
 
+import { projectsDirectory } from '../../object/initial-files.ts'
 import type { PathKind } from '../../object/node.ts'
 import { isWithin } from '../../object/volume/task-storage.ts'
 import { type HostPathsRecord, sent } from '../../spec/project-home.ts'
 import { type BindUse, hasContent, isLocalFile, parentsOf } from './bind-uses.ts'
-import { isDatabaseFile, type LocalTree } from './sent-files.ts'
+import { type InitialCopy, isDatabaseFile, type LocalTree } from './sent-files.ts'
 
 /** What a manager has found out about a node for one deployment. */
 export interface HostNode {
@@ -38,9 +39,6 @@ export interface DeployedBinds {
   /** The paths of the container's configs and secrets. */
   readonly fileTargets: readonly string[]
 }
-
-/** This directory is outside the agent's state directory, so that it outlives an installation. */
-const projectsDirectory = '/var/lib/skep-projects'
 
 /**
  * Returns the directory that stands for a project's path on a node without the project. The area
@@ -152,6 +150,8 @@ export type Delivery =
       readonly source: string
       readonly isCopyIgnored?: boolean
       readonly copy?: 'make' | 'compare'
+      /** The files from which each node creates the path, or a directory around it. */
+      readonly initial?: InitialCopy
     }
   /** The files are sent. The container's new files go to `source`, if the mount is writable. */
   | { readonly type: 'sent'; readonly tree: LocalTree; readonly source?: string }

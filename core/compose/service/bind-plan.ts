@@ -27,7 +27,7 @@ import {
 import { hostPathsLabel, pinLabel } from '../../object/volume/volume.ts'
 import { type HostPathsRecord, homeConstraint, sent } from '../../spec/project-home.ts'
 import type { ComposeFile, ComposeObject, ComposeService, ServiceVolume } from '../compose-file.ts'
-import { isGlobalIn } from '../each-node.ts'
+import { isGlobalIn, runsOnEachNode } from '../each-node.ts'
 import { type Finding, formatPlace } from '../place.ts'
 import { overriddenVolumes } from '../service-mounts.ts'
 import {
@@ -58,8 +58,15 @@ import {
   sharingGroups,
   storageLabelsOf,
 } from './bind-uses.ts'
+import { placeOnEachNode } from './each-node-binds.ts'
 import { escapeBraces } from './literal-braces.ts'
-import { type SentFile, type SentMount, sentDirectories, sentFiles } from './sent-files.ts'
+import {
+  initialFiles,
+  type SentFile,
+  type SentMount,
+  sentDirectories,
+  sentFiles,
+} from './sent-files.ts'
 
 export interface BindContext
   extends Omit<DeliveryContext, 'home' | 'hasCopies'>,
@@ -150,6 +157,10 @@ function placeGroups(
   readonly stackHomes: ReadonlyMap<string, HostNode>
   readonly summary: string
 } {
+  if (runsOnEachNode(file)) {
+    const placed = placeOnEachNode(around)
+    return { placed, homes: new Map(), stackHomes: new Map(), summary: summaryOf(placed) }
+  }
   const usesOf = Map.groupBy(around.uses, ({ key }) => key)
   const allowedFor = (keys: readonly string[]): readonly HostNode[] =>
     keys.some((key) => isGlobalIn(file, key))
@@ -251,7 +262,12 @@ function rewrite(
   const targets = written.map(({ target = '' }) => cleanPath(target))
   const own = [...(service.configs ?? []), ...(service.secrets ?? [])].map(({ target }) => target)
   const overridden = overriddenVolumes(written)
-  const files: SentFile[] = []
+  const copies = plan.placed.flatMap(
+    ({ delivery }) => (delivery.type === 'kept' && delivery.initial) || [],
+  )
+  const files = [...new Map(copies.map((each) => [each.source, each])).values()].flatMap((each) =>
+    initialFiles(each, around),
+  )
   const pins: string[] = []
   const volumes = written.flatMap((volume, index): readonly ServiceVolume[] => {
     const { use, delivery } = byIndex.get(index) ?? {}
@@ -266,7 +282,13 @@ function rewrite(
       if (mount.bind?.create_host_path === true || (isData && !isFile)) pins.push(each.target ?? '')
       return mount
     }
-    if (delivery?.type === 'kept') return [held({ ...volume, source: delivery.source })]
+    if (delivery?.type === 'kept') {
+      const mount = held({ ...volume, source: delivery.source })
+      // The scheduler must not wait for a path that the node creates from its initial files.
+      return [
+        delivery.initial ? { ...mount, bind: { ...mount.bind, create_host_path: true } } : mount,
+      ]
+    }
     if (delivery?.type !== 'sent') return [volume]
     // As under Compose, an inner mount hides the files of the directory around it.
     const inner = targets.filter((each) => each !== target && isWithin(each, target))

@@ -27,9 +27,12 @@ export function summaryOf(placed: readonly Placed[]): string {
     if (delivery.type === 'sent') return [{ lead: 'Sent as read-only copies', text: name ?? path }]
     if (delivery.type !== 'kept') return []
     const { source } = delivery
-    if (delivery.copy === 'make' && hasContent(use)) {
+    if (delivery.initial?.tree.files.length || (delivery.copy === 'make' && hasContent(use))) {
       return [
-        { lead: `Copied to ${home?.name} once, without later edits`, text: `${name} at ${source}` },
+        {
+          lead: `Copied to ${home?.name ?? 'each node'} once, without later edits`,
+          text: `${name} at ${source}`,
+        },
       ]
     }
     const isAbsent = home?.kinds.get(source) === 'missing'
@@ -72,8 +75,12 @@ function problemsOf(placed: Placed, around: TextContext): readonly string[] {
     ]
   }
   if (delivery.type !== 'unsendable') return []
+  const everywhere =
+    home === undefined
+      ? 'build the files into an image, use a named volume, or, for each node, '
+      : ''
   return [
-    `${use.name} is not on ${home?.name ?? 'the nodes'} and cannot be sent, because ${delivery.reason}: ${copyAdvice(placed, around)}`,
+    `${use.name} is not on ${home?.name ?? 'the nodes'} and cannot be sent, because ${delivery.reason}: ${everywhere}${copyAdvice(placed, around)}`,
   ]
 }
 
@@ -150,6 +157,11 @@ function keptWarnings(
   if (delivery.type !== 'kept') return []
   const { source, isCopyIgnored = false } = delivery
   const node = home?.name ?? 'NODE'
+  if (delivery.initial?.tree.files.length && use.isWritable) {
+    return [
+      `Each node keeps its own ${use.name}, so your later edits reach only new nodes. If no container writes there, add ":ro", so that each deployment sends your edits.`,
+    ]
+  }
   // `undeliveredWarnings` covers this case.
   if (isCopyIgnored && isRepository) return []
   // A move leaves the old files in the project. They must not be offered as a replacement.
@@ -160,7 +172,10 @@ function keptWarnings(
   }
   if (delivery.copy !== undefined) return []
   if (isCopyIgnored) return [unsentText(use, source, node)]
-  const isMissing = home?.kinds.get(source) === 'missing' && !home.recorded.has(source)
+  const isMissing =
+    home === undefined
+      ? use.name !== undefined && use.local === 'missing'
+      : home.kinds.get(source) === 'missing' && !home.recorded.has(source)
   if (!isMissing || !fileNames.test(source) || use.volume.bind?.create_host_path === false)
     return []
   const remedy =

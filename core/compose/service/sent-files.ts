@@ -1,11 +1,14 @@
 // Turns a project's file or directory into configs and secrets, which reach every node. The mounts
 // of these objects are read-only, so a write to a sent file fails instead of being lost.
 
+import { formatInitialTarget } from '../../object/initial-files.ts'
 import type { ComposeFileReference, ComposeObject, ServiceVolume } from '../compose-file.ts'
 
 /** The contents of a file or directory. Paths are empty for the root, and otherwise like "/a/b". */
 export interface LocalTree {
   readonly files: readonly TreeFile[]
+  /** All directories, starting with the root. A repository records no owners, and omits this. */
+  readonly directories?: readonly TreeFile[]
   readonly emptyDirectories: readonly string[]
 }
 
@@ -53,11 +56,16 @@ export interface SentMount {
   readonly digest: (text: string) => string
 }
 
-export function sentFiles({ files }: LocalTree, mount: SentMount): readonly SentFile[] {
+/** A name has at most 64 characters, and a deploy key can create it only with the stack's prefix. */
+const prefixLengthMax = 47
+
+export function sentFiles(
+  { files }: Pick<LocalTree, 'files'>,
+  mount: SentMount,
+): readonly SentFile[] {
   const { stack, name, path, target, digest } = mount
-  // A name has at most 64 characters, and a deploy key can create it only with the stack's prefix.
-  const prefix = stack.slice(0, 47)
-  const wordLength = Math.min(20, 47 - prefix.length)
+  const prefix = stack.slice(0, prefixLengthMax)
+  const wordLength = Math.min(20, prefixLengthMax - prefix.length)
   return files.map((file) => {
     const whole = `${name}${file.path}`
     const word = (whole.split('/').at(-1) ?? '').replace(/[^a-z0-9]+/gi, '-').slice(0, wordLength)
@@ -74,6 +82,29 @@ export function sentFiles({ files }: LocalTree, mount: SentMount): readonly Sent
       },
     }
   })
+}
+
+/** A writable path of the project, of which each node makes its own copy at `source`. */
+export interface InitialCopy extends Pick<SentMount, 'name' | 'path'> {
+  readonly source: string
+  readonly tree: Pick<LocalTree, 'files' | 'directories'>
+}
+
+export function initialFiles(
+  { name, path, source: root, tree }: InitialCopy,
+  { stack, digest }: Pick<SentMount, 'stack' | 'digest'>,
+): readonly SentFile[] {
+  const directories = (tree.directories ?? []).map(({ path, uid, gid, mode }): SentFile => {
+    const source = `dir-${digest(stack).slice(0, 10)}`
+    const target = formatInitialTarget({ root, type: 'directory', path })
+    return {
+      kind: 'configs',
+      object: { name: `${stack.slice(0, prefixLengthMax)}_${source}`, content: '' },
+      reference: { source, target, uid: String(uid), gid: String(gid), mode },
+    }
+  })
+  const target = formatInitialTarget({ root, type: 'file', path: '' })
+  return [...directories, ...sentFiles(tree, { stack, digest, name, path, target })]
 }
 
 /**

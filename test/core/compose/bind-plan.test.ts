@@ -12,6 +12,7 @@ import {
   projectPathsOf,
 } from '../../../core/compose/service/bind-uses.ts'
 import { mounts } from '../../../core/compose/service-mounts.ts'
+import { formatInitialTarget } from '../../../core/object/initial-files.ts'
 import type { PathKind } from '../../../core/object/node.ts'
 import { hostPathsLabel } from '../../../core/object/volume/volume.ts'
 import { parseHostPaths } from '../../../core/spec/project-home.ts'
@@ -25,6 +26,7 @@ interface Given {
   readonly n1?: Partial<HostNode> & { readonly has?: Readonly<Record<string, PathKind>> }
   readonly n2?: Given['n1']
   readonly before?: BindPlan
+  readonly isOnEachNode?: boolean
   readonly isLarge?: boolean
   readonly isCopying?: boolean
   readonly volumes?: unknown
@@ -41,7 +43,10 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
   const services = Object.fromEntries(
     [...keys].map((key) => [key, { volumes: lists[key], labels: given.labels ?? {} }]),
   )
-  const { file: read } = readComposeFile({ services, volumes: given.volumes ?? {} }, {})
+  const { file: read } = readComposeFile(
+    { 'x-skep-each-node': given.isOnEachNode ?? false, services, volumes: given.volumes ?? {} },
+    {},
+  )
   const file = resolveFile(read, { directory, env: { HOME: '/home/ann' }, envFiles: new Map() })
   const around = { directory, home: '/home/ann', others: [] }
   const kindAt = (path: string): LocalKind => local[path.slice(directory.length + 1)] ?? 'missing'
@@ -50,11 +55,20 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
     local: kindAt(use.path),
   }))
   const deployed = new Map(
-    Object.entries(before?.file.services ?? {}).map(([key, { deploy, volumes = [] }]) => {
-      const sources = volumes.map(({ source = '', bind }) => [source, !!bind?.create_host_path])
-      const record = parseHostPaths(deploy?.labels?.[hostPathsLabel])
-      return [key, { record, sources: new Map(sources as [string, boolean][]), fileTargets: [] }]
-    }),
+    Object.entries(before?.file.services ?? {}).map(
+      ([key, { deploy, volumes = [], configs = [] }]) => {
+        const sources = volumes.map(({ source = '', bind }) => [source, !!bind?.create_host_path])
+        const record = parseHostPaths(deploy?.labels?.[hostPathsLabel])
+        return [
+          key,
+          {
+            record,
+            sources: new Map(sources as [string, boolean][]),
+            fileTargets: configs.map(({ target }) => target),
+          },
+        ]
+      },
+    ),
   )
   const records = [...deployed.values()].flatMap(({ record }) => Object.entries(record.paths))
   const known = { stack: 'shop', remembered: new Map(records) }
@@ -322,4 +336,36 @@ t.test('a later deployment keeps a copied file until its mount becomes read-only
   const sentAgain = plan({ app: readOnly }, later)
   t.equal(shownCopies(sentAgain), 'any config:/d')
   t.equal(shownCopies(plan({ app }, { ...first, before: sentAgain })), `n1 ${data}/d copy:./d`)
+})
+
+t.test('with x-skep-each-node, each node copies a writable path from initial files', async (t) => {
+  const fleet = {
+    isOnEachNode: true,
+    isCopying: true,
+    local: { d: 'directory', 'd/sub': 'directory', f: 'file' },
+  }
+  const key = { n1: { takesFiles: false }, n2: { takesFiles: false } }
+  const initial = (name: string, path = '') =>
+    `config:${formatInitialTarget({ root: `${data}/${name}`, type: 'file', path })}`
+  const lists = { app: ['./d:/d'], reader: ['./d/sub:/a:ro'], single: ['./f:/f'] }
+  const before = plan(lists, fleet)
+  t.equal(shown(before), `any ${data}/d+ ${initial('d', '/a')}`)
+  t.equal(shown(before, 'reader'), `any ${data}/d/sub+ ${initial('d', '/a')}`)
+  t.equal(shown(before, 'single'), `any ${data}/f+ ${initial('f')}`)
+  t.same(before.copies, [])
+  t.same(plan(lists, { ...fleet, before }).file, before.file, 'a second deployment is the same')
+  t.same(plan(lists, { ...fleet, ...key, before }).file, before.file, 'a key keeps the files')
+  t.equal(
+    shown(plan(lists, { ...fleet, ...key }), 'single'),
+    'any config:/f',
+    'a key binds no file',
+  )
+  t.match(plan(lists, { ...fleet, before, local: {} }).problems, [{ message: /is missing/ }])
+  t.match(plan(lists, { ...fleet, isLarge: true }).problems, [{ message: /into an image/ }])
+  const empty = plan({ app: ['./d:/d'] }, { ...fleet, local: {} })
+  t.equal(
+    shown(plan({ app: ['./d:/d'] }, { ...fleet, before: empty })),
+    `any ${data}/d+`,
+    'a directory that began empty stays empty',
+  )
 })

@@ -1,6 +1,8 @@
 // Tests the plans and updates of stacks that run on each node.
 
 import t from 'tap'
+import { serviceNeeds } from '../../../core/command/access/needs.ts'
+import { formatInitialTarget } from '../../../core/object/initial-files.ts'
 import { networkSpec } from '../command/access/support.ts'
 import { everywhere, Fleet } from './support/fleet.ts'
 import { type Entry, specOf } from './support/site.ts'
@@ -85,4 +87,12 @@ t.test('an update starts on one box, and continues in growing waves', async (t) 
   t.same([...new Set(counts)].filter(Boolean), [1, 5, 11])
   fleet.settle({ web: onEachNode('crash:3000', { rest }) })
   t.equal(updatedCount(), 10, 'a broken version reaches one box')
+})
+
+t.test('initial files need the grant for their path, even without a mount', async (t) => {
+  const root = '/var/lib/skep-projects/shop/data/100%'
+  const name = formatInitialTarget({ root, type: 'file', path: '/a' })
+  const container = { configs: [{ configId: 'c', configName: 'shop_a', file: { name } }] }
+  const scope = { view: new Fleet().cluster.view, stack: 'shop' }
+  t.same(serviceNeeds(specOf('web', onEachNode('good:1', { container })), scope), [`bind:${root}`])
 })

@@ -146,7 +146,7 @@ async function examineMounts(
     bindUses(file, projectPaths).map(async (use) => ({ ...use, local: await kindAt(use.path) })),
   )
   const trees = new Map<string, LocalTree | string>()
-  for (const { name, path } of uses.filter(hasContent)) {
+  for (const { name, path } of uses.filter((use) => hasContent(use) || use.local === 'empty')) {
     if (name !== undefined && !trees.has(path)) trees.set(path, await readTree(path))
   }
   return { uses, isRepository, readTree: (path) => present(trees.get(path), `the tree ${path}`) }
