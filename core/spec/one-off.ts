@@ -31,7 +31,7 @@ export interface OneOffOptions {
 /** The service labels that are copied. Any other label could route requests to the job. */
 const copiedLabels = [
   namespaceLabel,
-  ...['io.skep.stack.rules', 'io.skep.stack.edition'],
+  ...['io.skep.stack.rules', 'io.skep.stack.edition', 'io.skep.stack.each-node'],
   ...['skep.devices', 'skep.device-cgroup-rules', 'skep.cdi-devices', 'skep.privileged'],
   ...['skep.namespaces', 'skep.network-of', 'skep.links', 'skep.domainname', 'skep.pull'],
   ...['skep.volume.pin', 'skep.volume.shared', 'skep.docker-socket'],

@@ -6,6 +6,7 @@ import { Writable } from 'node:stream'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { splitWords } from '../../../core/base/words.ts'
+import { isOnEachNode } from '../../../core/object/node-scope.ts'
 import { oneOffLabel } from '../../../core/object/one-off.ts'
 import type { ContainerSpec, ServiceSpec } from '../../../core/object/service.ts'
 import { isDataMount } from '../../../core/object/volume/task-storage.ts'
@@ -15,7 +16,7 @@ import { parseServiceSpec, serviceSpecJson } from '../../../core/spec/service-js
 import { withoutStop } from '../../../core/spec/stopped.ts'
 import { systemClock } from '../../base/clock.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
-import type { ServiceJson, TaskJson } from '../api-json.ts'
+import type { NodeJson, ServiceJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError, messageOf, unlessFailing } from '../command.ts'
 import { streamOptions } from '../containers/conversation.ts'
 import { given } from '../flags/flags.ts'
@@ -26,6 +27,7 @@ import { interruptible } from '../interruptible.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { slotTasks } from '../tasks/slot-tasks.ts'
 import { hasEnded, waitUntilStopped } from '../tasks/stop-wait.ts'
+import { allowedNodes } from './allowed-nodes.ts'
 import { followRun, type RunEnding, type RunStreams } from './run-output.ts'
 import { getService } from './service.ts'
 import { envOf } from './service-spec.ts'
@@ -144,6 +146,8 @@ async function findReplica(
   { api, flags }: CommandContext,
   { spec, serviceId }: RunSource,
 ): Promise<Pick<OneOffOptions, 'slot' | 'nodeId'>> {
+  if (isOnEachNode(spec.labels))
+    return { slot: 0, nodeId: await chooseNode(api, spec, flags.text('slot')) }
   const asked = flags.isSet('slot') ? `.${flags.text('slot')}` : ''
   const all = serviceId === '' ? [] : await slotTasks(api, `${serviceId}${asked}`)
   if (all.length === 0 && asked !== '') {
@@ -163,6 +167,27 @@ async function findReplica(
     placed.find(({ Status }) => Status?.State === 'running') ??
     placed.find((each) => !hasEnded(each) || (!isTracked && (hasData || asked !== '')))
   return { slot, ...defined({ nodeId: task?.NodeID }) }
+}
+
+/** Each node of such a stack has its own data, so the command never picks one of several nodes. */
+async function chooseNode(
+  api: ApiClient,
+  { name, task }: ServiceSpec,
+  asked: string,
+): Promise<string> {
+  const allowed = new Set(await allowedNodes(api, task.placement?.constraints ?? []))
+  const all = await api.get<readonly NodeJson[]>('/nodes')
+  const named = all.filter(
+    ({ Spec, Description }) => asked !== '' && [Spec?.Name, Description?.Hostname].includes(asked),
+  )
+  const meant = named.length > 0 ? named : all.filter(({ ID }) => ID.startsWith(asked))
+  const found = meant.filter(({ ID }) => allowed.has(ID))
+  if (found[0] !== undefined && found.length === 1) return found[0].ID
+  const matching = asked === '' ? '' : ` that match ${JSON.stringify(asked)}`
+  throw exitError(
+    `service ${name} runs separately on ${found.length} nodes${matching}: choose one of its nodes with --slot NODE, by a name or an ID from "agent node ls"`,
+    1,
+  )
 }
 
 function containerChanges(

@@ -1,7 +1,6 @@
 // Finds the platform for which the image of a service is built, or that an image from an archive must
 // have: the platform in the file, or that of the service's home, or that of all nodes that may run it.
 
-import { hasCode } from '../../../../core/base/error.ts'
 import { constraintsOf } from '../../../../core/compose/each-node.ts'
 import { hostPathsLabel } from '../../../../core/object/volume/volume.ts'
 import { parseHostPaths } from '../../../../core/spec/project-home.ts'
@@ -9,6 +8,7 @@ import type { ApiClient } from '../../api.ts'
 import type { NodeJson, ServiceSpecJson } from '../../api-json.ts'
 import { exitError } from '../../command.ts'
 import type { FlagValues } from '../../flags/flags.ts'
+import { allowedNodes } from '../../services/allowed-nodes.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import type { PinnedImage } from './stack-images.ts'
 
@@ -46,24 +46,6 @@ export function nodePlatforms(
 function platformsOf(nodes: readonly NodeJson[]): readonly string[] {
   const names = nodes.map(({ Description }) => Description?.Platform?.Architecture ?? '')
   return [...new Set(names.map((name) => `linux/${imageArchitectures[name] ?? name}`))].sort()
-}
-
-/** Returns the IDs of the nodes that meet the constraints, or none if the manager is too old to say. */
-async function allowedNodes(
-  api: ApiClient,
-  constraints: readonly string[],
-): Promise<readonly string[]> {
-  const task = { ContainerSpec: { Image: 'trial' }, Placement: { Constraints: constraints } }
-  const body = { Services: [{ Name: 'trial', TaskTemplate: task }], Paths: [] }
-  try {
-    const { Nodes } = await api.post<{
-      readonly Nodes: readonly { readonly ID: string; readonly Allowed: readonly number[] }[]
-    }>('/skep/paths/find', { body })
-    return Nodes.filter(({ Allowed }) => Allowed.length > 0).map(({ ID }) => ID)
-  } catch (error) {
-    if (hasCode(error, 'not-found') || hasCode(error, 'not-supported')) return []
-    throw error
-  }
 }
 
 /** Returns the value of --platform. */
