@@ -69,6 +69,11 @@ export function runConfined(
     // A network remembers the last address that it gave to a service, also to one of another stack.
     if (before?.kind === 'network' && after?.kind === 'network' && before.spec === after.spec)
       continue
+    // The first use of a feature raises the state level, which all managers must already support.
+    if (before?.kind === 'cluster' && after?.kind === 'cluster') {
+      const { stateLevel, version, updatedAtMs } = after
+      if (equal({ ...before, stateLevel, version, updatedAtMs }, after)) continue
+    }
     // `stack sync --force` changes the source, and the removal of a stack removes its revisions.
     if (
       before?.kind === 'stack' &&
