@@ -1,15 +1,12 @@
-// Finds the settings that contradict x-skep-each-node, and the mistakes that would leave the key
-// without effect.
+// Finds the settings that contradict x-skep-each-node, or that make the nodes share traffic or data.
 
 import { CodedError } from '../base/error.ts'
-import { similarNames } from '../base/similar.ts'
 import { eachNodeKey, hasNodeScope, scopeLabel } from '../object/node-scope.ts'
 import { isRemoteVolume } from '../object/volume/volume.ts'
 import { parseConstraints, whyUnsatisfiable } from '../spec/constraint.ts'
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { runsOnEachNode } from './each-node.ts'
 import { type DocumentPath, type Finding, formatPlace } from './place.ts'
-import { type Cursor, isMapping } from './reader.ts'
 import { stackNetworks } from './stack.ts'
 
 export function* findEachNodeProblems(file: ComposeFile): Generator<Finding> {
@@ -86,34 +83,6 @@ export function sharingWarnings(file: ComposeFile): readonly Finding[] {
 
 export function sharedNetworkText(name: string, remedy: string): string {
   return `Network ${name} is an overlay that all nodes share, so requests on it can reach other nodes. To keep them on their node, ${remedy}.`
-}
-
-/** Checks the key in a document that has not been read. The readers accept any other x- key. */
-export function checkEachNodeKey(document: unknown, top: Cursor): void {
-  const entriesOf = (value: unknown) => (isMapping(value) ? Object.entries(value) : [])
-  const warnOfStrays = (value: unknown, spot: Cursor): void => {
-    for (const [key] of entriesOf(value)) {
-      if (!resemblesKey(key) || (spot === top && key === eachNodeKey)) continue
-      const here = spot.at(key)
-      here.warn(
-        `${formatPlace(here.place)} has no effect. To run the project on each node, write ${eachNodeKey} at the top level of the file.`,
-      )
-    }
-  }
-  if (!isMapping(document)) return
-  if (document[eachNodeKey] === null)
-    top.at(eachNodeKey).reject('is empty: write true, or a list of constraints')
-  warnOfStrays(document, top)
-  for (const [key, service] of entriesOf(document['services'])) {
-    const spot = top.at('services').at(key)
-    warnOfStrays(service, spot)
-    if (isMapping(service)) warnOfStrays(service['deploy'], spot.at('deploy'))
-  }
-}
-
-function resemblesKey(key: string): boolean {
-  if (/^x-(skep.?)?(each|every|per).?nodes?$/i.test(key)) return true
-  return /^x-.{11,}/.test(key) && similarNames(key, [eachNodeKey]).length > 0
 }
 
 function finding(place: DocumentPath, text: string): Finding {

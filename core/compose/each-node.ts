@@ -5,10 +5,12 @@
 //   ports and domains   skep.ingress.scope=node
 //   networks            the driver bridge, unless the file names another driver
 
+import { similarNames } from '../base/similar.ts'
 import type { Labels } from '../object/meta.ts'
 import { eachNodeKey, eachNodeLabel, scopeLabel } from '../object/node-scope.ts'
 import type { ComposeFile } from './compose-file.ts'
-import { flag, list, type Reader, text } from './reader.ts'
+import { formatPlace } from './place.ts'
+import { type Cursor, flag, isMapping, list, type Reader, text } from './reader.ts'
 
 /** Reads the key. An empty list becomes `true`, because merging drops empty values. */
 export const eachNode: Reader<boolean | readonly string[]> = (value, spot) => {
@@ -44,3 +46,31 @@ export function eachNodeLabels(file: ComposeFile): Labels {
  * An update reaches the limit in growing waves (`roomInWave` in core/control/update.ts).
  */
 export const eachNodeParallelism = 50
+
+/** Checks the key in a document that has not been read. The readers accept any other x- key. */
+export function checkEachNodeKey(document: unknown, top: Cursor): void {
+  const entriesOf = (value: unknown) => (isMapping(value) ? Object.entries(value) : [])
+  const warnOfStrays = (value: unknown, spot: Cursor): void => {
+    for (const [key] of entriesOf(value)) {
+      if (!resemblesKey(key) || (spot === top && key === eachNodeKey)) continue
+      const here = spot.at(key)
+      here.warn(
+        `${formatPlace(here.place)} has no effect. To run the project on each node, write ${eachNodeKey} at the top level of the file.`,
+      )
+    }
+  }
+  if (!isMapping(document)) return
+  if (document[eachNodeKey] === null)
+    top.at(eachNodeKey).reject('is empty: write true, or a list of constraints')
+  warnOfStrays(document, top)
+  for (const [key, service] of entriesOf(document['services'])) {
+    const spot = top.at('services').at(key)
+    warnOfStrays(service, spot)
+    if (isMapping(service)) warnOfStrays(service['deploy'], spot.at('deploy'))
+  }
+}
+
+function resemblesKey(key: string): boolean {
+  if (/^x-(skep.?)?(each|every|per).?nodes?$/i.test(key)) return true
+  return /^x-.{11,}/.test(key) && similarNames(key, [eachNodeKey]).length > 0
+}

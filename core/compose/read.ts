@@ -5,7 +5,7 @@
 import { CodedError } from '../base/error.ts'
 import { parseImage } from '../spec/image.ts'
 import type { ComposeFile } from './compose-file.ts'
-import { checkEachNodeKey } from './each-node-checks.ts'
+import { checkEachNodeKey } from './each-node.ts'
 import { composeFile, versionNewest } from './format.ts'
 import { type Environment, type Interpolation, interpolate } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
