@@ -17,6 +17,7 @@ export async function createInitialPaths(
   entriesOf: (root: string) => readonly NewEntry[],
 ): Promise<void> {
   const project = `${projectsDirectory}/${serviceLabels[namespaceLabel]}`
+  const used = directories.flatMap(({ name, isNew }) => (isNew ? [] : name))
   for (const root of initialRootsOf(spec.container)) {
     if (cleanPath(root) !== root || !isWithin(root, `${project}/data`))
       throw new CodedError(
@@ -24,8 +25,9 @@ export async function createInitialPaths(
         `the initial files of ${root} must be inside ${project}/data`,
       )
     // If a directory that tasks have used is gone, the initial files must not pass for its data.
-    if (directories.some(({ name, isNew }) => !isNew && isWithin(name, root))) continue
-    if ((await accessPath('describe', [root])) !== undefined) continue
+    if (used.some((name) => isWithin(name, root)) || (await exists(root))) continue
+    const outer = await Promise.all(used.filter((name) => isWithin(root, name)).map(exists))
+    if (outer.includes(false)) continue
     await accessPath('createIfAbsent', [project, root, entriesOf(root)], {
       timeoutMs: flushMsMax,
     }).catch((cause: unknown) => {
@@ -36,4 +38,8 @@ export async function createInitialPaths(
       )
     })
   }
+}
+
+async function exists(path: string): Promise<boolean> {
+  return (await accessPath('describe', [path])) !== undefined
 }

@@ -61,6 +61,8 @@ function ownCopy(
   const isEmpty =
     !hasContent(use) || (remembered.get(name) === source && !hadFiles && !isLocalFile(use))
   const kept = { type: 'kept', source, isCopyIgnored: isEmpty && hasContent(use) } as const
+  // Only a writer depends on the owner of an empty directory, and has the grant for initial files.
+  if (isEmpty && !use.isWritable) return kept
   const whole = readTree(path)
   if (typeof whole === 'string') return isEmpty ? kept : { type: 'unsendable', reason: whole }
   const tree = isEmpty ? { files: [], directories: whole.directories?.slice(0, 1) ?? [] } : whole

@@ -93,7 +93,13 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
   const readTree = (path: string) => {
     const file = { sizeBytes: 1, mode: 0o755, uid: 0, gid: 0 }
     const files = [{ ...file, path: kindAt(path).endsWith('file') ? '' : '/a' }]
-    return given.isLarge === true ? 'it is too large' : { files, emptyDirectories: [] }
+    return given.isLarge === true
+      ? 'it is too large'
+      : {
+          files,
+          emptyDirectories: [],
+          directories: kindAt(path) === 'empty' ? [{ ...file, path: '' }] : [],
+        }
   }
   const agentSockets = [given.ownSocket ?? '/run/skep/agent.sock', '/run/skep/agent.sock']
   const fixed = {
@@ -369,3 +375,12 @@ t.test('with x-skep-each-node, each node copies a writable path from initial fil
     'a directory that began empty stays empty',
   )
 })
+
+t.test(
+  'on each node, only a writable empty directory gets its owner from the project',
+  async (t) => {
+    const given = { isOnEachNode: true, isCopying: true, local: { d: 'empty' } }
+    t.match(shown(plan({ app: ['./d:/d'] }, given)), /config:\S+\/directory$/)
+    t.equal(shown(plan({ app: ['./d:/d:ro'] }, given)), `any ${data}/d+`)
+  },
+)
