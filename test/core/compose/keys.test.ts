@@ -39,7 +39,7 @@ function readPage(): ReadonlyMap<string, ReadonlyMap<string, string>> {
     if (section === undefined) continue
     const rows = [...part.matchAll(/^\| (`[^|]*`) \| (.*) \|$/gm)]
     const entries = rows.flatMap(([, keys = '', what = '']) =>
-      [...keys.matchAll(/`(\w+)`/g)].map(([, key = '']) => [key, what] as const),
+      [...keys.matchAll(/`([\w-]+)`/g)].map(([, key = '']) => [key, what] as const),
     )
     tables.set(section, new Map(entries))
   }
