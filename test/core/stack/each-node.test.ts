@@ -3,6 +3,7 @@
 import t from 'tap'
 import { serviceNeeds } from '../../../core/command/access/needs.ts'
 import { formatInitialTarget } from '../../../core/object/initial-files.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { networkSpec } from '../command/access/support.ts'
 import { everywhere, Fleet } from './support/fleet.ts'
 import { type Entry, specOf } from './support/site.ts'
@@ -17,6 +18,13 @@ function onEachNode(image: string, more: Entry = {}): Entry {
   }
 }
 
+function openFleet(...boxes: string[]): Fleet {
+  const fleet = new Fleet()
+  fleet.cluster.plugins = reportedFeatures('docker')
+  for (const box of boxes) fleet.join(box)
+  return fleet.run(1)
+}
+
 const overlay = networkSpec('shop_net')
 const local = { ...overlay, driver: { name: 'bridge', options: {} } }
 
@@ -26,7 +34,7 @@ t.test('a running stack can neither get nor lose the key', async (t) => {
     [onEachNode('good:1'), everywhere('good:1'), /cannot be removed.*stack rm shop/],
     [onEachNode('good:1'), 'good:1', /cannot be removed/],
   ] as const) {
-    const fleet = new Fleet('w1').settle({ web: before })
+    const fleet = openFleet('w1').settle({ web: before })
     const { version } = fleet.service('web')
     for (const services of [{ web: after }, { renamed: after }]) {
       const proposal = fleet.propose(services)
@@ -42,11 +50,11 @@ t.test('a running stack can neither get nor lose the key', async (t) => {
 })
 
 t.test('the leader refuses replicas with the label', async (t) => {
-  t.throws(() => new Fleet('w1').deploy({ web: onEachNode('good:1', { rest: {} }) }), /global/)
+  t.throws(() => openFleet('w1').deploy({ web: onEachNode('good:1', { rest: {} }) }), /global/)
 })
 
 t.test('a leftover overlay becomes local, unless another service uses it', async (t) => {
-  const fleet = new Fleet('w1')
+  const fleet = openFleet('w1')
   const { cluster } = fleet
   const { id: target } = cluster.submit({ type: 'network.create', spec: overlay })
   const spec = { ...specOf('x', { task: { networks: [{ target }] } }), name: 'other', labels: {} }
@@ -60,7 +68,7 @@ t.test('a leftover overlay becomes local, unless another service uses it', async
 })
 
 t.test('a key without grants deploys before the first box has joined', async (t) => {
-  const fleet = new Fleet()
+  const fleet = openFleet()
   const options = { author: fleet.createKey(), networks: [local] }
   const deploy = () => fleet.deploy({ web: onEachNode('good:1') }, options).join()
   t.match(deploy(), 'No node matches node.role==worker yet')
@@ -70,14 +78,14 @@ t.test('a key without grants deploys before the first box has joined', async (t)
 
 t.test('a deployment restarts a service that has ended on all boxes', async (t) => {
   const task = { ...everywhere('').task, restart: { condition: 'none' } }
-  const web = onEachNode('bad:1', { task })
-  t.has(new Fleet('w1').settle({ web }).propose({ web }).plan.steps, [{ isForced: true }])
+  const web = onEachNode('crash:300', { task })
+  t.has(openFleet('w1').settle({ web }).propose({ web }).plan.steps, [{ isForced: true }])
 })
 
 t.test('an update starts on one box, and continues in growing waves', async (t) => {
   const rest = { mode: { type: 'global' }, update: { parallelism: 50 } }
   const boxes = Array.from({ length: 12 }, (_, at) => `w${at + 1}`)
-  const fleet = new Fleet(...boxes).settle({ web: onEachNode('good:1', { rest }) })
+  const fleet = openFleet(...boxes).settle({ web: onEachNode('good:1', { rest }) })
   const updatedCount = () => fleet.actual().filter((image) => image === 'good:2').length
   fleet
     .cut('w1')
@@ -93,6 +101,34 @@ t.test('initial files need the grant for their path, even without a mount', asyn
   const root = '/var/lib/skep-projects/shop/data/100%'
   const name = formatInitialTarget({ root, type: 'file', path: '/a' })
   const container = { configs: [{ configId: 'c', configName: 'shop_a', file: { name } }] }
-  const scope = { view: new Fleet().cluster.view, stack: 'shop' }
+  const scope = { view: openFleet().cluster.view, stack: 'shop' }
   t.same(serviceNeeds(specOf('web', onEachNode('good:1', { container })), scope), [`bind:${root}`])
+})
+
+t.test('a box with another architecture is reported, and does not hold up an update', async (t) => {
+  const placement = {
+    constraints: ['node.role==worker'],
+    platforms: [{ os: 'linux', architecture: 'amd64' }],
+  }
+  const fleet = openFleet('w1', 'w2')
+  fleet.cluster.startWorker('a1', {
+    reported: { platform: { os: 'linux', architecture: 'aarch64' } },
+  })
+  for (const image of ['good:1', 'good:2'])
+    fleet.settle({ web: onEachNode(image, { task: { placement } }) })
+  t.same(fleet.run(600).actual(), ['good:2', 'good:2'])
+  t.match(fleet.problems().join(), /a1.*only for linux\/amd64/)
+})
+
+t.test('all services try a new version on the same box first', async (t) => {
+  const both = (image: string) => ({ db: onEachNode(image), web: onEachNode(image) })
+  const fleet = openFleet('w3', 'w2', 'w1').settle(both('good:1'))
+  // The restarts displace the oldest task of one slot from the history.
+  for (let count = 0; count < 7; count++) {
+    fleet.cluster.kill('shop_web.0', 1, 'w3')
+    fleet.run(70)
+  }
+  fleet.deploy(both('good:2'))
+  t.same(fleet.run(3).actual('db'), fleet.actual('web'))
+  t.same(fleet.actual().toSorted(), ['good:1', 'good:1', 'good:2'])
 })

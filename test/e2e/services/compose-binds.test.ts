@@ -214,3 +214,15 @@ await t.test('a directory that is too large to copy is refused with a remedy', a
   t.equal(code, 1)
   t.match(stderr, /compose\.yaml:\d+.*\.\/films is not on .* larger than 256 MiB: .*"tar -C /s)
 })
+
+await t.test('with x-skep-each-node, each node has its own copy of a writable file', async (t) => {
+  const file = JSON.parse(composeFile('echo -n changed >>/state', ['./state:/state']))
+  write(join(lab.host(0).directory, 'disk/each'), {
+    'compose.yaml': JSON.stringify({ ...file, 'x-skep-each-node': true }),
+    state: 'initial ',
+  })
+  await cluster.must(0, ...deployWords('each'), '--detach')
+  for (const index of [0, 1])
+    await awaitText(index, 'lib/skep-projects/each/data/state', 'initial changed')
+  t.match(await cluster.cli(0, 'service', 'run', 'each_app', 'true'), { code: 1, stderr: '--slot' })
+})
