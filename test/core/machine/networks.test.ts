@@ -1,121 +1,31 @@
 // Tests overlay networks in virtual time, from the first command to the state that each node
 // receives.
 
-import t, { type Test } from 'tap'
+import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { asId, type NetworkId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import { numberedRandom } from '../../../core/base/random.ts'
 import { runControllers } from '../../../core/control/pipeline.ts'
-import { applyOverlay, emptyOverlay, overlayOf } from '../../../core/dispatch/overlay.ts'
-import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
-import type { NetworkSpec } from '../../../core/object/network.ts'
-import type { Service, ServiceSpec } from '../../../core/object/service.ts'
-import { isEnded, type Task } from '../../../core/object/task.ts'
+import type { ServiceSpec } from '../../../core/object/service.ts'
+import type { Task } from '../../../core/object/task.ts'
 import { trafficProfileLabel } from '../../../core/object/traffic-profile.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { Store } from '../../../core/store/store.ts'
 import { routes as routesTo } from '../status/network-objects.ts'
+import {
+  addresses,
+  checkTold,
+  living,
+  makeNetwork,
+  makeService,
+  networkSpec,
+  serviceOf,
+  serviceSpec,
+  subnets,
+  tasks,
+  update,
+} from './support/network-story.ts'
 import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
-
-function networkSpec(name: string, more: Partial<NetworkSpec> = {}): NetworkSpec {
-  return {
-    name,
-    labels: {},
-    driver: { name: 'overlay', options: {} },
-    ipv6: false,
-    internal: false,
-    attachable: false,
-    ingress: false,
-    ipam: { driver: { name: 'default', options: {} }, configs: [] },
-    ...more,
-  }
-}
-
-function subnets(...subnets: readonly string[]): Pick<NetworkSpec, 'ipam'> {
-  const configs = subnets.map((subnet) => ({ subnet }))
-  return { ipam: { driver: { name: 'default', options: {} }, configs } }
-}
-
-function makeNetwork(
-  cluster: SmallCluster,
-  name: string,
-  more: Partial<NetworkSpec> = {},
-): NetworkId {
-  const { id } = cluster.submit({ type: 'network.create', spec: networkSpec(name, more) })
-  return asId<NetworkId>(id)
-}
-
-function serviceSpec(
-  name: string,
-  networks: readonly NetworkId[],
-  options: { readonly replicas?: number; readonly image?: string } & Partial<ServiceSpec> = {},
-): ServiceSpec {
-  const { replicas = 1, image = 'good', ...more } = options
-  return {
-    name,
-    labels: {},
-    mode: { type: 'replicated', replicas },
-    task: {
-      container: { image },
-      networks: networks.map((target) => ({ target })),
-      forceUpdate: 0,
-    },
-    ...more,
-  }
-}
-
-function makeService(cluster: SmallCluster, spec: ServiceSpec): ServiceId {
-  return asId<ServiceId>(cluster.submit({ type: 'service.create', spec }).id)
-}
-
-function serviceOf(cluster: SmallCluster, id: ServiceId): Service {
-  const found = cluster.view.get('service', id)
-  if (found === undefined) throw new Error('no service')
-  return found
-}
-
-function update(cluster: SmallCluster, id: ServiceId, spec: ServiceSpec): void {
-  const { version } = serviceOf(cluster, id)
-  cluster.submit({ type: 'service.update', id, version, spec, rollback: false })
-}
-
-function tasks(cluster: SmallCluster, id: ServiceId): readonly Task[] {
-  return [...cluster.view.tasksOfService(id)].sort((a, b) => a.slot - b.slot)
-}
-
-function living(cluster: SmallCluster, id: ServiceId): readonly Task[] {
-  return tasks(cluster, id).filter(({ status }) => !isEnded(status.state))
-}
-
-function addresses(list: readonly Task[]): readonly string[] {
-  return list.flatMap(({ networks }) => networks.flatMap((each) => each.addresses))
-}
-
-/** Checks that each node's overlay state equals the state from a new table, ignoring order. */
-function checkTold(t: Test, cluster: SmallCluster, hostnames: readonly string[]): void {
-  const table = new OverlayTable(cluster.view)
-  for (const hostname of hostnames) {
-    const { id, overlay } = cluster.worker(hostname)
-    const whole = applyOverlay(emptyOverlay, table.open(id), true)
-    t.same(sorted(overlay), sorted(whole), `${hostname} has the expected overlay state`)
-  }
-}
-
-function sorted(state: typeof emptyOverlay): unknown {
-  const { networks, nodes } = overlayOf(state)
-  const byId = (list: readonly { readonly id: string }[]): unknown =>
-    [...list].sort((a, b) => (a.id < b.id ? -1 : 1))
-  return {
-    nodes: byId(nodes),
-    networks: byId(
-      networks.map((each) => ({
-        ...each,
-        endpoints: byId(each.endpoints),
-        services: byId(each.services),
-      })),
-    ),
-  }
-}
 
 t.test(
   'a service gets a VIP, its tasks get addresses, and its nodes learn about each other',
