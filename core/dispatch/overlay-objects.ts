@@ -16,6 +16,7 @@ import {
 } from '../object/name-scope.ts'
 import { mtuOption, type Network } from '../object/network.ts'
 import type { NetworkDescription, Node } from '../object/node.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isStarted, mayRun, shownSlot, type Task, taskName } from '../object/task.ts'
 import { trafficProfileLabel } from '../object/traffic-profile.ts'
@@ -34,6 +35,7 @@ export function overlayNetworkOf({ id, spec, ipam, vni = 0 }: Network): OverlayN
     subnets: ipam.map(({ subnet = '', gateway = '' }) => ({ subnet, gateway })),
     isInternal: spec.internal,
     isAttachable: spec.attachable,
+    ...(isLocalNetwork(spec) ? { isLocal: true } : {}),
     ...(mtu > 0 ? { mtu } : {}),
   }
 }
@@ -77,19 +79,26 @@ function portsOf(
   return tcpPort === port ? { port } : { port, tcpPort }
 }
 
-/** Returns the endpoint of the task or attachment with this ID on the network, if it has one. */
-export function endpointOf(
-  view: View,
-  networkId: NetworkId,
-  id: string,
-): OverlayEndpoint | undefined {
-  const task = view.get('task', id)
-  if (task !== undefined) return taskEndpoint(view, networkId, task)
-  const attachment = view.get('attachment', id)
-  return attachment?.networkId === networkId ? attachedEndpoint(view, attachment) : undefined
+interface Place {
+  readonly networkId: NetworkId
+  /** A local network works without the managers, so the state of the node does not affect it. */
+  readonly isLocal: boolean
 }
 
-function taskEndpoint(view: View, networkId: NetworkId, task: Task): OverlayEndpoint | undefined {
+/** Returns the endpoint of the task or attachment with this ID on the network, if it has one. */
+export function endpointOf(view: View, place: Place, id: string): OverlayEndpoint | undefined {
+  const task = view.get('task', id)
+  if (task !== undefined) return taskEndpoint(view, place, task)
+  const attachment = view.get('attachment', id)
+  if (attachment?.networkId !== place.networkId) return undefined
+  return attachedEndpoint(view, place, attachment)
+}
+
+function taskEndpoint(
+  view: View,
+  { networkId, isLocal }: Place,
+  task: Task,
+): OverlayEndpoint | undefined {
   const { nodeId, status, desiredState } = task
   const place = task.networks.find((each) => each.networkId === networkId)
   const node = view.get('node', nodeId ?? '')
@@ -106,13 +115,15 @@ function taskEndpoint(view: View, networkId: NetworkId, task: Task): OverlayEndp
     mac: endpointMac({ addresses, subnets: place.addresses }, reported?.mac),
     slot: String(shownSlot(task) || nodeId),
   }
-  if (mayReturn) return { ...location, orphanOf: task.serviceId, names: [], isServing: false }
+  if (mayReturn && !isLocal)
+    return { ...location, orphanOf: task.serviceId, names: [], isServing: false }
   return {
     ...location,
     serviceId: task.serviceId,
     names: [taskName(task)],
     ...hostnameOf(task, node),
-    isServing: status.state === 'running' && isWanted && getsConnections(view, node, task),
+    isServing:
+      status.state === 'running' && isWanted && (isLocal || getsConnections(view, node, task)),
   }
 }
 
@@ -129,7 +140,11 @@ function getsConnections(view: View, node: Node, { serviceId }: Task): boolean {
   return !view.tasksOfService(serviceId).some(isAvailable)
 }
 
-function attachedEndpoint(view: View, attachment: Attachment): OverlayEndpoint | undefined {
+function attachedEndpoint(
+  view: View,
+  { isLocal }: Place,
+  attachment: Attachment,
+): OverlayEndpoint | undefined {
   const { id, nodeId, name, aliases, mac } = attachment
   const node = view.get('node', nodeId)
   if (node === undefined) return undefined
@@ -140,7 +155,7 @@ function attachedEndpoint(view: View, attachment: Attachment): OverlayEndpoint |
     addresses,
     mac: endpointMac({ addresses, subnets: attachment.addresses }, mac),
     names: [...new Set([name, ...aliases])].filter((each) => each !== ''),
-    isServing: node.status.state !== 'down',
+    isServing: isLocal || node.status.state !== 'down',
   }
 }
 

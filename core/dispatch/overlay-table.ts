@@ -1,6 +1,6 @@
 // The leader's table of all overlay networks. It follows the committed changes and computes the
 // update for each node. The cost of a change depends on the number of nodes on the affected
-// network, not on the size of the cluster.
+// network, not on the size of the cluster. On a local network, an endpoint concerns only its own node.
 //
 //   network -> its endpoints and services, and therefore the nodes that are on it
 //   node    -> the networks that it is on, and the other nodes that it has been sent
@@ -40,14 +40,16 @@ interface Entry {
   /** The endpoints that are sent to the nodes, which are the owners of the addresses. */
   readonly endpoints: Map<string, OverlayEndpoint>
   readonly services: Map<ServiceId, OverlayService>
-  /** The number of claims that each node has on the network. */
-  readonly members: Map<NodeId, number>
+  /** The IDs of the claims that each node has on the network. */
+  readonly members: Map<NodeId, Set<string>>
 }
 
 /** The parts of one network that a batch of changes has affected. */
 interface Delta {
   isNetworkNew: boolean
   readonly endpoints: Set<string>
+  /** The endpoints that did change, by their node. */
+  readonly byNode: Map<NodeId, Set<string>>
   readonly services: Set<ServiceId>
 }
 
@@ -87,7 +89,9 @@ export class OverlayTable {
    * Returns a node's complete overlay state. After this call, `take` returns updates for the node.
    */
   open(nodeId: NodeId): OverlayChange {
-    const networks = [...(this.#memberships.get(nodeId) ?? [])].flatMap((id) => this.#whole(id))
+    const networks = [...(this.#memberships.get(nodeId) ?? [])].flatMap((id) =>
+      this.#whole(id, nodeId),
+    )
     const sent = this.#wantedNodes(nodeId)
     this.#sent.set(nodeId, sent)
     return { networks, removedNetworks: [], nodes: [...sent.values()], removedNodes: [] }
@@ -150,9 +154,7 @@ export class OverlayTable {
   #touchEndpoints(id: NodeId, deltas: Map<NetworkId, Delta>): void {
     for (const networkId of this.#memberships.get(id) ?? []) {
       const delta = deltaOf(deltas, networkId)
-      for (const endpoint of this.#entry(networkId).claims.values()) {
-        if (endpoint.nodeId === id) delta.endpoints.add(endpoint.id)
-      }
+      for (const claim of this.#entry(networkId).members.get(id) ?? []) delta.endpoints.add(claim)
     }
   }
 
@@ -207,20 +209,18 @@ export class OverlayTable {
       const entry = this.#entry(id)
       if (delta.isNetworkNew) delta.isNetworkNew = this.#settleNetwork(id, entry)
       const keys = new Set<string>()
+      const place = { networkId: id, isLocal: entry.network?.isLocal === true }
       for (const endpointId of delta.endpoints) {
         const before = entry.claims.get(endpointId)
-        const after = endpointOf(this.#view, id, endpointId)
+        const after = endpointOf(this.#view, place, endpointId)
         setClaim(entry, endpointId, after)
         for (const claim of [before, after]) if (claim !== undefined) keys.add(addressKey(claim))
         if (before?.nodeId === after?.nodeId) continue
         for (const nodeId of [before?.nodeId, after?.nodeId]) {
-          if (nodeId === undefined) continue
-          this.#count(entry, nodeId, nodeId === after?.nodeId ? 1 : -1)
-          const set = moved.get(nodeId) ?? new Set()
-          moved.set(nodeId, set.add(id))
+          if (nodeId !== undefined) addTo(moved, nodeId, id)
         }
       }
-      this.#settleOwners(entry, keys, delta.endpoints)
+      this.#settleOwners(entry, keys, delta)
       for (const serviceId of delta.services) {
         const before = entry.services.get(serviceId)
         const after = serviceOn(this.#view, id, serviceId)
@@ -238,7 +238,11 @@ export class OverlayTable {
    * Chooses the owners of the addresses with these keys. `changed` lists the claims that may have
    * changed, and afterwards lists the endpoints that did change.
    */
-  #settleOwners(entry: Entry, keys: ReadonlySet<string>, changed: Set<string>): void {
+  #settleOwners(
+    entry: Entry,
+    keys: ReadonlySet<string>,
+    { endpoints: changed, byNode }: Delta,
+  ): void {
     const owners = new Set<string | undefined>()
     for (const key of keys) {
       const ids = entry.claimants.get(key)
@@ -248,8 +252,14 @@ export class OverlayTable {
     }
     for (const id of changed) {
       const after = owners.has(id) ? entry.claims.get(id) : undefined
-      if (equal(entry.endpoints.get(id), after)) changed.delete(id)
-      else if (after === undefined) entry.endpoints.delete(id)
+      const before = entry.endpoints.get(id)
+      if (equal(before, after)) {
+        changed.delete(id)
+        continue
+      }
+      const nodeId = (after ?? before)?.nodeId
+      if (nodeId !== undefined) addTo(byNode, nodeId, id)
+      if (after === undefined) entry.endpoints.delete(id)
       else entry.endpoints.set(id, after)
     }
   }
@@ -261,12 +271,6 @@ export class OverlayTable {
     if (equal(entry.network, facts)) return false
     entry.network = facts
     return true
-  }
-
-  #count(entry: Entry, nodeId: NodeId, change: 1 | -1): void {
-    const count = (entry.members.get(nodeId) ?? 0) + change
-    if (count > 0) entry.members.set(nodeId, count)
-    else entry.members.delete(nodeId)
   }
 
   /**
@@ -284,8 +288,7 @@ export class OverlayTable {
         if (isOn === memberships.has(id)) continue
         if (isOn) memberships.add(id)
         else memberships.delete(id)
-        const set = changed.get(nodeId) ?? new Set()
-        changed.set(nodeId, set.add(id))
+        addTo(changed, nodeId, id)
       }
       if (memberships.size > 0) this.#memberships.set(nodeId, memberships)
       else this.#memberships.delete(nodeId)
@@ -298,23 +301,11 @@ export class OverlayTable {
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
     changedNodes: ReadonlyMap<NodeId, OverlayNode | undefined>,
   ): ReadonlyMap<NodeId, OverlayChange> {
-    const networks = new Map<NodeId, NetworkChange[]>()
-    const listOf = (nodeId: NodeId): NetworkChange[] => {
-      const list = networks.get(nodeId) ?? []
-      networks.set(nodeId, list)
-      return list
-    }
-    for (const [id, delta] of deltas) {
-      const change = this.#difference(id, delta)
-      for (const nodeId of this.#networks.get(id)?.members.keys() ?? []) {
-        if (!this.#sent.has(nodeId)) continue
-        if (moved.get(nodeId)?.has(id) === true) listOf(nodeId).push(...this.#whole(id))
-        else if (change !== undefined) listOf(nodeId).push(change)
-      }
-    }
+    const networks = this.#networkChanges(deltas, moved)
     const changes = new Map<NodeId, OverlayChange>()
     const concerned = new Set([...moved.keys(), ...changedNodes.keys()])
-    for (const nodeId of this.#listeners(deltas, moved, changedNodes)) {
+    const listeners = [...networks.keys(), ...moved.keys(), ...this.#peersOf(changedNodes)]
+    for (const nodeId of new Set(listeners.filter((id) => this.#sent.has(id)))) {
       const left = [...(moved.get(nodeId) ?? [])].filter(
         (id) => this.#memberships.get(nodeId)?.has(id) !== true,
       )
@@ -332,22 +323,55 @@ export class OverlayTable {
     return changes
   }
 
-  /** Returns the nodes that have a session and may be affected by the changes. */
-  #listeners(
+  /** Returns the changes of networks for each node that has a session. */
+  #networkChanges(
     deltas: ReadonlyMap<NetworkId, Delta>,
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
-    changedNodes: ReadonlyMap<NodeId, OverlayNode | undefined>,
-  ): ReadonlySet<NodeId> {
-    const networks = new Set(deltas.keys())
+  ): ReadonlyMap<NodeId, readonly NetworkChange[]> {
+    const changes = new Map<NodeId, NetworkChange[]>()
+    for (const [id, delta] of deltas) {
+      const members = this.#networks.get(id)?.members
+      if (members === undefined) continue
+      const isShared = this.#isShared(id)
+      const common = isShared ? this.#difference(id, delta) : undefined
+      const isForAll = isShared || delta.isNetworkNew || delta.services.size > 0
+      const nodeIds = isForAll ? members.keys() : new Set([...delta.byNode.keys(), ...moved.keys()])
+      for (const nodeId of nodeIds) {
+        if (!this.#sent.has(nodeId) || !members.has(nodeId)) continue
+        const list = changes.get(nodeId) ?? []
+        changes.set(nodeId, list)
+        const change = isShared
+          ? common
+          : this.#difference(id, { ...delta, endpoints: delta.byNode.get(nodeId) ?? new Set() })
+        if (moved.get(nodeId)?.has(id) === true) list.push(...this.#whole(id, nodeId))
+        else if (change !== undefined) list.push(change)
+      }
+    }
+    return changes
+  }
+
+  /** Returns the nodes that may have been told about the changed nodes, and the relays. */
+  #peersOf(changedNodes: ReadonlyMap<NodeId, OverlayNode | undefined>): Iterable<NodeId> {
+    const networks = new Set<NetworkId>()
     for (const [id, was] of changedNodes) {
-      if (was?.isManager === true || this.#relays.has(id)) return new Set(this.#sent.keys())
-      for (const networkId of this.#memberships.get(id) ?? []) networks.add(networkId)
+      if (was?.isManager === true || this.#relays.has(id)) return this.#sent.keys()
+      for (const networkId of this.#sharedBy(id)) networks.add(networkId)
     }
-    const listeners = new Set<NodeId>([...moved.keys(), ...this.#relays])
-    for (const id of networks) {
-      for (const nodeId of this.#networks.get(id)?.members.keys() ?? []) listeners.add(nodeId)
-    }
-    return new Set([...listeners].filter((id) => this.#sent.has(id)))
+    const members = [...networks].flatMap((id) => [...this.#entry(id).members.keys()])
+    return [...this.#relays, ...members]
+  }
+
+  /**
+   * Reports whether the network connects nodes. A new leader does not know this of a removed network,
+   * and sends that network to no node.
+   */
+  #isShared(id: NetworkId): boolean {
+    const network = this.#networks.get(id)?.network
+    return network !== undefined && network.isLocal !== true
+  }
+
+  #sharedBy(nodeId: NodeId): readonly NetworkId[] {
+    return [...(this.#memberships.get(nodeId) ?? [])].filter((id) => this.#isShared(id))
   }
 
   #difference(id: NetworkId, delta: Delta): NetworkChange | undefined {
@@ -368,18 +392,19 @@ export class OverlayTable {
   }
 
   /**
-   * Returns a change that contains the network's complete state. Returns an empty list if the
-   * network's configuration is no longer known.
+   * Returns a change that contains the network's complete state for a node. Returns an empty list if
+   * the network's configuration is no longer known.
    */
-  #whole(id: NetworkId): readonly NetworkChange[] {
+  #whole(id: NetworkId, nodeId: NodeId): readonly NetworkChange[] {
     const entry = this.#networks.get(id)
     if (entry?.network === undefined) return []
+    const ids = this.#isShared(id) ? entry.endpoints.keys() : (entry.members.get(nodeId) ?? [])
     return [
       {
         id,
         isComplete: true,
         network: entry.network,
-        endpoints: [...entry.endpoints.values()],
+        endpoints: [...ids].flatMap((each) => entry.endpoints.get(each) ?? []),
         removedEndpoints: [],
         services: [...entry.services.values()],
         removedServices: [],
@@ -414,21 +439,22 @@ export class OverlayTable {
   }
 
   #isWanted(nodeId: NodeId, other: NodeId): boolean {
-    const [own, others] = [this.#memberships.get(nodeId), this.#memberships.get(other)]
-    if (own === undefined) return false
-    return this.#relays.has(other) || [...(others ?? [])].some((id) => own.has(id))
+    const [own, others] = [this.#sharedBy(nodeId), this.#memberships.get(other)]
+    return own.some((id) => this.#relays.has(other) || others?.has(id) === true)
   }
 
   /**
-   * Returns the nodes that a node must know about: all nodes on its networks, including itself, and
-   * all relays. A relay also knows the nodes of every network that spans several nodes.
+   * Returns the nodes that a node must know about: all nodes on its shared networks, including itself,
+   * and all relays. A relay also knows the nodes of every shared network that spans several nodes.
    */
   #wantedNodes(nodeId: NodeId): Map<NodeId, OverlayNode> {
     const wanted = new Map<NodeId, OverlayNode>()
     const relayed = this.#relays.has(nodeId) ? [...this.#networks] : []
     const memberships = [
-      ...(this.#memberships.get(nodeId) ?? []),
-      ...relayed.flatMap(([id, { members }]) => (members.size > 1 ? [id] : [])),
+      ...this.#sharedBy(nodeId),
+      ...relayed.flatMap(([id, { members }]) =>
+        members.size > 1 && this.#isShared(id) ? [id] : [],
+      ),
     ]
     if (memberships.length === 0) return wanted
     const add = (id: NodeId): void => {
@@ -459,11 +485,21 @@ export class OverlayTable {
 function setClaim(entry: Entry, id: string, claim: OverlayEndpoint | undefined): void {
   const before = entry.claims.get(id)
   if (before !== undefined) entry.claimants.set(addressKey(before), id, undefined)
+  if (before !== undefined && before.nodeId !== claim?.nodeId) {
+    const ids = entry.members.get(before.nodeId)
+    ids?.delete(id)
+    if (ids?.size === 0) entry.members.delete(before.nodeId)
+  }
   if (claim === undefined) entry.claims.delete(id)
   else {
     entry.claims.set(id, claim)
     entry.claimants.set(addressKey(claim), id, id)
+    addTo(entry.members, claim.nodeId, id)
   }
+}
+
+function addTo<Item>(sets: Map<NodeId, Set<Item>>, nodeId: NodeId, item: Item): void {
+  sets.set(nodeId, (sets.get(nodeId) ?? new Set<Item>()).add(item))
 }
 
 /** Returns a key that is the same for the tasks of a slot that have the same addresses. */
@@ -475,6 +511,7 @@ function deltaOf(deltas: Map<NetworkId, Delta>, id: NetworkId): Delta {
   const found = deltas.get(id) ?? {
     isNetworkNew: false,
     endpoints: new Set(),
+    byNode: new Map(),
     services: new Set(),
   }
   deltas.set(id, found)

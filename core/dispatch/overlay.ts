@@ -6,7 +6,8 @@
 //
 // A node is told about a network while the node has an attached container or an unfinished task on
 // that network. A node is told about another node while the two share a network, or if one of them
-// can relay the other's traffic.
+// can relay the other's traffic. A local network is not shared: each node is told only about its own
+// endpoints and about the names of the services.
 
 import { endpointMac } from '../allocate/mac.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
@@ -22,6 +23,8 @@ export interface OverlayNetwork {
   readonly subnets: readonly OverlaySubnet[]
   readonly isInternal: boolean
   readonly isAttachable: boolean
+  /** Set if the network connects only the containers of one node, and so needs no data plane. */
+  readonly isLocal?: true
   /** The option com.docker.network.driver.mtu. If it is absent, the node uses its default. */
   readonly mtu?: number
 }

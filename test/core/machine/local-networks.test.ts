@@ -1,0 +1,144 @@
+// Tests networks that connect only the containers of one node, in virtual time.
+
+import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
+import type { NetworkId } from '../../../core/base/id.ts'
+import type { OverlayEndpoint } from '../../../core/dispatch/overlay.ts'
+import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
+import type { NetworkSpec } from '../../../core/object/network.ts'
+import type { ServiceSpec } from '../../../core/object/service.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { checkTold, makeNetwork, makeService, serviceSpec } from './support/network-story.ts'
+import { SmallCluster } from './support/small-cluster.ts'
+
+const boxes = ['a', 'b', 'c']
+const bridge = { driver: { name: 'bridge', options: {} }, attachable: true }
+
+function openShops(more: Partial<NetworkSpec> = {}): { cluster: SmallCluster; net: NetworkId } {
+  const cluster = new SmallCluster()
+  cluster.plugins = reportedFeatures('docker')
+  for (const box of boxes) cluster.startWorker(box)
+  return { cluster, net: makeNetwork(cluster, 'shop', { ...bridge, ...more }) }
+}
+
+function onBoxes(
+  name: string,
+  networks: readonly NetworkId[],
+  constraint = 'node.role==worker',
+): ServiceSpec {
+  const spec = serviceSpec(name, networks, { mode: { type: 'global' } })
+  return { ...spec, task: { ...spec.task, placement: { constraints: [constraint] } } }
+}
+
+function endpointsOn(
+  cluster: SmallCluster,
+  box: string,
+  net: NetworkId,
+): readonly OverlayEndpoint[] {
+  return [...(cluster.worker(box).overlay.networks.get(net)?.endpoints.values() ?? [])]
+}
+
+function attach(
+  cluster: SmallCluster,
+  box: string,
+  networkId: NetworkId,
+  wanted: string[] = [],
+): void {
+  const nodeId = cluster.worker(box).id
+  cluster.submit({
+    type: 'attachment.create',
+    nodeId,
+    networkId,
+    containerId: 'c',
+    name: 'tool',
+    aliases: [],
+    wanted,
+  })
+}
+
+t.test('a node is told about its own endpoints, and about no other node', async (t) => {
+  const { cluster, net } = openShops()
+  makeService(cluster, onBoxes('db', [net]))
+  makeService(cluster, onBoxes('kiosk', [net], 'node.hostname==b'))
+  attach(cluster, 'c', net)
+  cluster.advance(1_000)
+  const owners = boxes.map((box) => endpointsOn(cluster, box, net).map(({ nodeId }) => nodeId))
+  t.same(owners, [['a'], ['b', 'b'], ['c', 'c']])
+  for (const name of ['n1', ...boxes]) t.equal(cluster.worker(name).overlay.nodes.size, 0, name)
+  const { services } = present(cluster.worker('a').overlay.networks.get(net), 'the network')
+  t.equal(services.size, 2, 'the name of a missing service is not left to other resolvers')
+  checkTold(t, cluster, ['n1', ...boxes])
+})
+
+t.test('an event on one box changes nothing for the other boxes or the relay', async (t) => {
+  const { cluster, net } = openShops()
+  makeService(cluster, onBoxes('db', [net]))
+  cluster.advance(1_000)
+  const before = ['n1', 'a'].map((name) => ({ name, state: cluster.worker(name).overlay }))
+  for (const act of [
+    () => cluster.kill(present(endpointsOn(cluster, 'b', net)[0], 'a task').id, 1),
+    () => cluster.cut('b'),
+    () => cluster.repair('b'),
+    () => cluster.startWorker('d'),
+    () => attach(cluster, 'c', net),
+    () => cluster.leave('d'),
+  ]) {
+    act()
+    cluster.advance(60_000)
+    for (const { name, state } of before) t.equal(cluster.worker(name).overlay, state, `${act}`)
+  }
+  checkTold(t, cluster, ['n1', ...boxes])
+})
+
+t.test('only a shared network makes nodes known to each other', async (t) => {
+  const { cluster, net } = openShops()
+  makeService(cluster, onBoxes('db', [net]))
+  const shared = makeNetwork(cluster, 'shared')
+  const id = makeService(cluster, onBoxes('sync', [net, shared], 'node.hostname!=c'))
+  const peers = (): readonly string[] =>
+    boxes.map((box) => [...cluster.worker(box).overlay.nodes.keys()].sort().join())
+  cluster.advance(1_000)
+  t.same(peers(), ['a,b,n1', 'a,b,n1', ''])
+  t.ok(endpointsOn(cluster, 'a', net).every(({ nodeId }) => nodeId === 'a'))
+  cluster.submit({ type: 'service.remove', id })
+  cluster.advance(20_000)
+  t.same(peers(), ['', '', ''])
+})
+
+t.test('the endpoints of a node that is restarting or down keep their names', async (t) => {
+  const { cluster, net } = openShops()
+  const serviceId = makeService(cluster, onBoxes('db', [net]))
+  attach(cluster, 'a', net)
+  cluster.advance(1_000)
+  const told = (): unknown =>
+    new OverlayTable(cluster.view).open(cluster.worker('a').id).networks[0]?.endpoints
+  cluster.stopAgent('a')
+  t.match(told(), [{ serviceId, isServing: true }, { isServing: true }])
+  cluster.advance(600_000)
+  t.equal(cluster.view.get('node', 'a')?.status.state, 'down')
+  t.match(told(), [{ serviceId, names: [/^db\.a\./] }, { isServing: true }])
+  cluster.restart('a', { isReboot: true })
+  cluster.advance(20_000)
+  t.match(endpointsOn(cluster, 'a', net), [{ serviceId, isServing: true }], 'after an offline boot')
+  const worker = cluster.worker('a')
+  let { overlay } = worker
+  Object.defineProperty(worker, 'overlay', {
+    get: () => overlay,
+    set: (state) => {
+      overlay = state
+      t.match(endpointsOn(cluster, 'a', net), [{ serviceId, isServing: true }], 'while it returns')
+    },
+  })
+  cluster.repair('a')
+  cluster.advance(20_000)
+})
+
+t.test('a new leader does not connect the nodes of a removed local network', async (t) => {
+  const { cluster, net } = openShops()
+  const id = makeService(cluster, onBoxes('db', [net]))
+  cluster.advance(1_000)
+  for (const box of boxes) cluster.cut(box)
+  cluster.submit({ type: 'service.remove', id })
+  cluster.submit({ type: 'network.remove', id: net })
+  t.same(new OverlayTable(cluster.view).open(cluster.worker('a').id).nodes, [])
+})
