@@ -12,7 +12,7 @@ import { fileChanges, fileContents, neededFiles } from './files.ts'
 import { floatingChanges, offeredAddresses } from './floating.ts'
 import { tasksOfLogins, withLogin } from './logins.ts'
 import { type MeshChange, noMeshChange } from './mesh.ts'
-import { completeMesh, meshChanges } from './mesh-changes.ts'
+import { completeMesh, meshChanges, meshOn } from './mesh-changes.ts'
 import { noOverlayChange, type OverlayChange } from './overlay.ts'
 import type { Assignments } from './protocol.ts'
 import type { SiteChange } from './sites.ts'
@@ -44,7 +44,7 @@ export function completeAssignments(
   return {
     ...common,
     overlay,
-    mesh,
+    mesh: meshOn(view, mesh, node),
     ...(sites && { sites }),
     ...(floating.length > 0 && { floating }),
   }
@@ -83,8 +83,7 @@ export function assignmentChanges(
     if (isAssigned(task)) add(task.nodeId, task.id, task)
   const files = fileChanges(view, applied)
   const mesh = meshChanges(view, applied)
-  const all = mesh === noMeshChange ? [] : view.all('node').map(({ id }) => id)
-  const concerned = [...tasks.keys(), ...files.keys(), ...overlay.keys(), ...sites.keys(), ...all]
+  const concerned = [tasks, files, overlay, sites, mesh].flatMap((part) => [...part.keys()])
   const floating = floatingChanges(view, applied)
   const nodes = new Set([...concerned, ...floating.keys()].filter(isListening))
   return new Map(
@@ -98,7 +97,7 @@ export function assignmentChanges(
           removed: list.filter(([, task]) => task === undefined).map(([id]) => id),
           ...(files.get(node) ?? { files: [], removedFiles: [] }),
           overlay: overlay.get(node) ?? noOverlayChange,
-          mesh,
+          mesh: mesh.get(node) ?? noMeshChange,
           ...defined({ sites: sites.get(node), floating: floating.get(node) }),
         },
       ]

@@ -7,7 +7,8 @@
 //
 // If several services share a host name, the route with the shortest path determines the HTTPS
 // settings and which nodes get the site. A route with a longer path can restrict itself to fewer
-// nodes.
+// nodes. A route with node scope is blocked on the nodes outside its scope, and a node that is
+// outside the scope of every route does not receive the site.
 
 import { type Bugs, contain, fatalBugs } from '../base/bugs.ts'
 import { defined } from '../base/defined.ts'
@@ -18,9 +19,10 @@ import { supports } from '../object/agent-capability.ts'
 import { wildcardOver } from '../object/domains/host-name.ts'
 import type { Node } from '../object/node.ts'
 import { type Constraint, matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { type IngressScope, isInScope } from '../spec/serving-nodes.ts'
 import { authServiceOf, touchedAuthServices } from '../store/auth-services.ts'
 import { accountThumbprint, certificateFor, isOrdered } from '../store/certificates.ts'
-import type { Applied } from '../store/change.ts'
+import { type Applied, earlierNodes } from '../store/change.ts'
 import { passwordsOf } from '../store/host-passwords.ts'
 import {
   type Host,
@@ -30,10 +32,12 @@ import {
   type OfflineRule,
   offlineRule,
   type ServiceRoute,
+  scopesOfRoute,
   touchedNames,
 } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import {
+  blockedRoute,
   packSites,
   type RouteToService,
   routeForExcluded,
@@ -52,6 +56,8 @@ interface PlacedSite {
   readonly nodes: readonly Constraint[]
   /** The node constraints of each route, in the same order as the routes. */
   readonly routeNodes: readonly (readonly Constraint[])[]
+  /** The scopes of each route's services, in the same order. */
+  readonly routeScopes: readonly (readonly IngressScope[])[]
 }
 
 type PlacedSites = ReadonlyMap<string, PlacedSite>
@@ -98,7 +104,7 @@ export class HostFeed {
     if (before.size + this.#sites.size === 0) return noChanges
     const isNewAccount = thumbprintBefore !== this.#thumbprint
     const changed = before === this.#sites ? [] : changedNames(before, this.#sites)
-    const nodesBefore = firstStates(applied)
+    const nodesBefore = earlierNodes(applied)
     if (changed.length + nodesBefore.size === 0 && !isNewAccount) return noChanges
     const changes = new Map<NodeId, SiteChange>()
     const isOfAll = changed.length > 0 || isNewAccount
@@ -144,32 +150,23 @@ export class HostFeed {
  */
 function siteOn(node: Node | undefined, placed: PlacedSite | undefined): Site | undefined {
   if (node === undefined || placed === undefined || !supports(node, 'domains')) return undefined
-  const { site, nodes, routeNodes } = placed
+  const { site, nodes, routeNodes, routeScopes } = placed
   if (!matchesNode(nodes, node)) return undefined
   const isHere = routeNodes.map((constraints) => matchesNode(constraints, node))
-  const routes = isHere.every(Boolean)
+  const isWithin = routeScopes.map((scopes) => scopes.some((scope) => isInScope(scope, node)))
+  if (!isWithin.some((isIn, at) => isIn && isHere[at])) return undefined
+  const routes = [...isHere, ...isWithin].every(Boolean)
     ? site.routes
-    : site.routes.flatMap((route, at) => (isHere[at] ? route : (routeForExcluded(route) ?? [])))
+    : site.routes.flatMap((route, at) => {
+        if (!isWithin[at]) return blockedRoute(route)
+        return isHere[at] ? route : (routeForExcluded(route) ?? [])
+      })
   if (!supports(node, 'middleware')) return { ...site, routes: routes.map(routeForReleased) }
   return routes === site.routes ? site : { ...site, routes }
 }
 
 function changedNames(before: PlacedSites, after: PlacedSites): readonly string[] {
   return changedKeys(before, after).filter((name) => !equal(before.get(name), after.get(name)))
-}
-
-/**
- * Returns the earlier version of each node that these changes modify. The value is undefined for a
- * new node.
- */
-function firstStates(applied: readonly Applied[]): ReadonlyMap<NodeId, Node | undefined> {
-  const first = new Map<NodeId, Node | undefined>()
-  for (const { before, after } of applied) {
-    const node = after ?? before
-    if (node?.kind !== 'node' || first.has(node.id)) continue
-    first.set(node.id, before?.kind === 'node' ? before : undefined)
-  }
-  return first
 }
 
 /**
@@ -210,6 +207,7 @@ function placeSites(
       },
       nodes: parseConstraints(nodesOfHost(host)),
       routeNodes: routes.map(({ route }) => parseConstraints(route.nodes)),
+      routeScopes: routes.map((route) => scopesOfRoute(view, route)),
     }
   }
   const sites = new Map(only?.sites)

@@ -12,8 +12,9 @@ import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
 import { mayAffectHosts } from '../proxy-labels/foreign-routes.ts'
 import { traefikContainer } from '../proxy-labels/traefik-arguments.ts'
+import { isInScope, scopeOf } from '../spec/serving-nodes.ts'
 import { authPortsOf, touchedAuthServices } from '../store/auth-services.ts'
-import type { Applied } from '../store/change.ts'
+import { type Applied, earlierNodes } from '../store/change.ts'
 import { routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import {
@@ -27,7 +28,7 @@ import {
 } from './mesh.ts'
 import { hostsOf } from './node-hosts.ts'
 
-/** Returns the whole mesh as one change. */
+/** Returns the whole mesh as one change. Pass it through `meshOn` before it is sent. */
 export function completeMesh(view: View): MeshChange {
   const services = view.all('service').flatMap((service) => {
     const facts = factsOf(view, service)
@@ -36,18 +37,71 @@ export function completeMesh(view: View): MeshChange {
   return { services, removedServices: [], nodes: nodesOf(view, services) }
 }
 
+/** Returns the change without the services that the node does not serve. */
+export function meshOn(view: View, change: MeshChange, nodeId: NodeId): MeshChange {
+  const services = change.services.filter(({ id, policy }) => {
+    const spec = policy.scope === 'node' ? view.get('service', id)?.spec : undefined
+    return spec === undefined || isInScope(scopeOf(spec), view.get('node', nodeId))
+  })
+  return services.length === change.services.length ? change : { ...change, services }
+}
+
 /**
- * Returns the mesh change that results from the applied changes. `view` must already include the
- * applied changes.
+ * Returns the mesh change of each node that the applied changes concern. `view` must already include
+ * the applied changes.
  */
-export function meshChanges(view: View, applied: readonly Applied[]): MeshChange {
+export function meshChanges(
+  view: View,
+  applied: readonly Applied[],
+): ReadonlyMap<NodeId, MeshChange> {
+  const common = commonChange(view, applied)
+  const earlier = earlierNodes(applied)
+  const ids = common === noMeshChange ? earlier.keys() : view.all('node').map(({ id }) => id)
+  const changes = new Map<NodeId, MeshChange>()
+  for (const id of ids) {
+    const crossed = earlier.has(id)
+      ? crossedScopes(view, earlier.get(id), view.get('node', id))
+      : []
+    const all =
+      crossed.length === 0 ? common : { ...common, services: [...common.services, ...crossed] }
+    const own = meshOn(view, all, id)
+    if (own !== all) {
+      const left = new Set(all.services).difference(new Set(own.services))
+      const removedServices = [...own.removedServices, ...[...left].map((each) => each.id)]
+      changes.set(id, { ...own, removedServices })
+    } else if (own !== noMeshChange) changes.set(id, own)
+  }
+  return changes
+}
+
+/** Returns the services whose scope a changed node has entered or left. */
+function crossedScopes(
+  view: View,
+  was: Node | undefined,
+  is: Node | undefined,
+): readonly MeshServiceChange[] {
+  const isSame =
+    was?.status.address === is?.status.address &&
+    equal([was?.spec, was?.description], [is?.spec, is?.description])
+  return (isSame ? [] : view.all('service')).flatMap((service) => {
+    const scope = scopeOf(service.spec)
+    const facts =
+      isInScope(scope, was) === isInScope(scope, is) ? undefined : factsOf(view, service)
+    return facts === undefined ? [] : [completeService(view, facts)]
+  })
+}
+
+function commonChange(view: View, applied: readonly Applied[]): MeshChange {
   const whole = new Set(touchedAuthServices(view, applied))
   const touched = new Map<TaskId, ServiceId>()
   const reread = rereadServices(view, applied)
   for (const { before, after } of [...applied, ...(reread ?? [])]) {
     const object = after ?? before
     if (object?.kind === 'service') {
-      const [was, is] = [factsOf(view, before), factsOf(view, after)]
+      const [was, is] = [before, after].map((each) => {
+        const facts = factsOf(view, each)
+        return facts && each?.kind === 'service' && [facts, scopeOf(each.spec)]
+      })
       if (reread !== undefined || !equal(was, is)) whole.add(object.id)
     } else if (object?.kind === 'task') {
       if (taskKey(before) !== taskKey(after)) touched.set(object.id, object.serviceId)
@@ -64,7 +118,7 @@ export function meshChanges(view: View, applied: readonly Applied[]): MeshChange
     const facts = factsOf(view, id === undefined ? undefined : view.get('service', id))
     if (facts === undefined) continue
     if (whole.has(facts.id)) services.push(completeService(view, facts))
-    else {
+    else if (facts.policy.scope !== 'node') {
       const changed = (byService.get(id) ?? []).map((task) => view.get('task', task) ?? task)
       services.push({
         ...facts,
@@ -96,9 +150,8 @@ function nodesOf(view: View, services: readonly MeshServiceChange[]): readonly M
 }
 
 function completeService(view: View, facts: ServiceFacts): MeshServiceChange {
-  const tasks = view.tasksOfService(facts.id).flatMap((task) => {
-    return isServingTask(view, task) ? [meshTask(task)] : []
-  })
+  const shared = facts.policy.scope === 'node' ? [] : view.tasksOfService(facts.id)
+  const tasks = shared.flatMap((task) => (isServingTask(view, task) ? [meshTask(task)] : []))
   return { ...facts, isComplete: true, tasks, removedTasks: [] }
 }
 

@@ -1,6 +1,7 @@
 // The routing mesh lists the tasks behind all published ports and host names in the cluster. Every
 // node receives every service that has a published port or host name, with the service's tasks. Any
-// node can therefore accept a connection for any of these services.
+// node can therefore accept a connection for any of these services. The exception is a service with
+// node scope, which is sent without tasks, and only to the nodes that serve it.
 //
 //   manager: objects --differences--> MeshChange --session--> worker: applyMesh --> port table
 //
@@ -59,7 +60,7 @@ export interface MeshNode {
   readonly knowsNoHosts?: true
 }
 
-/** The part of the assignments that describes the routing mesh. It is the same for every node. */
+/** The part of the assignments that describes the routing mesh. */
 export interface MeshChange {
   readonly services: readonly MeshServiceChange[]
   readonly removedServices: readonly ServiceId[]

@@ -140,7 +140,10 @@ export function routeForReleased(route: RouteToService): RouteToService {
  * the route is omitted. A guarded path is blocked instead of being left to a shorter path.
  */
 export function routeForExcluded(route: RouteToService): RouteToService | undefined {
-  if (!isGuarded(route)) return undefined
+  return isGuarded(route) ? blockedRoute(route) : undefined
+}
+
+export function blockedRoute(route: RouteToService): RouteToService {
   return { ...withoutMiddleware(route), blockedBy: 'this node does not serve this path' }
 }
 

@@ -186,8 +186,11 @@ export class ServedHosts {
         { own: this.#own.get(serviceId), drivers, mesh: this.#mesh },
       )
     const upstream = of(target.serviceId)
-    const others = (target.peerIds ?? []).flatMap((id) => of(id).backends)
-    return { ...upstream, backends: [...upstream.backends, ...others] }
+    const all = [upstream, ...(target.peerIds ?? []).map(of)]
+    // A node that serves one of the services with node scope keeps the route's requests to itself.
+    const local = all.filter(({ policy }) => policy.scope === 'node')
+    const backends = (local.length > 0 ? local : all).flatMap((each) => each.backends)
+    return { ...(local[0] ?? upstream), key: upstream.key, backends }
   }
 }
 

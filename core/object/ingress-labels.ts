@@ -19,10 +19,9 @@ interface Rule {
 }
 
 const rules: Readonly<Record<string, Rule>> = {
-  // The scope decides which tasks a node knows, and is not a part of the policy.
   scope: {
     allowed: 'cluster or node',
-    parse: (text) => (text === 'cluster' || text === 'node' ? {} : undefined),
+    parse: (text) => (text === 'cluster' || text === 'node' ? { scope: text } : undefined),
   },
   prefer: {
     allowed: 'even or local',

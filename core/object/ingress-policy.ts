@@ -2,6 +2,7 @@
 // The routing mesh on every node applies it. It is stored in service labels, so that Docker's CLI
 // and stack files can set it.
 //
+//   skep.ingress.scope           cluster | node      use only tasks on the node that the client reached
 //   skep.ingress.prefer          even | local        prefer tasks on the node that the client reached
 //   skep.ingress.affinity        none | client       send each client address to the same task
 //   skep.ingress.proxy-protocol  none | v1 | v2      send a PROXY protocol header to the task
@@ -12,6 +13,8 @@
 //   skep.ingress.client-connections-max  0           concurrent connections per address; 0 means no limit
 
 export interface IngressPolicy {
+  /** The default is `cluster`. */
+  readonly scope?: 'cluster' | 'node'
   readonly prefer: 'even' | 'local'
   readonly affinity: 'none' | 'client'
   readonly proxyProtocol: 'none' | 'v1' | 'v2'

@@ -1,6 +1,8 @@
 // A Change is one write that a log entry makes to the store. Applying a change is deterministic and
 // cannot fail, because the leader validated the change before proposing it.
 
+import type { NodeId } from '../base/id.ts'
+import type { Node } from '../object/node.ts'
 import type { ClusterObject, ObjectKind } from '../object/object.ts'
 
 export type Change =
@@ -15,4 +17,18 @@ export interface Applied {
   readonly index: number
   readonly before: ClusterObject | undefined
   readonly after: ClusterObject | undefined
+}
+
+/**
+ * Returns the earlier version of each node that these changes modify. The value is undefined for a
+ * new node.
+ */
+export function earlierNodes(applied: readonly Applied[]): ReadonlyMap<NodeId, Node | undefined> {
+  const first = new Map<NodeId, Node | undefined>()
+  for (const { before, after } of applied) {
+    const node = after ?? before
+    if (node?.kind !== 'node' || first.has(node.id)) continue
+    first.set(node.id, before?.kind === 'node' ? before : undefined)
+  }
+  return first
 }

@@ -11,6 +11,7 @@ import { isReservedByWebUi, labelsOfWebUi, type WebUi, webUiId } from '../object
 import { webUiName } from '../object/domains/web-ui-name.ts'
 import { offlineLabel, offlineSecretsLabel, type Secret, versionLabel } from '../object/secret.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
+import { type IngressScope, scopeOf } from '../spec/serving-nodes.ts'
 import { foreignReadings } from './foreign-hosts.ts'
 import type { View } from './view.ts'
 
@@ -179,6 +180,17 @@ function compare(a: string, b: string): number {
  */
 export function nodesOfHost({ routes }: Host): readonly string[] {
   return routes.at(-1)?.route.nodes ?? []
+}
+
+/** Returns the scope of each service to which the route leads. */
+export function scopesOfRoute(
+  view: View,
+  { route, service }: ServiceRoute,
+): readonly IngressScope[] {
+  return [service.id, ...(route.peerIds ?? [])].map((id) => {
+    const spec = view.get('service', id)?.spec
+    return spec === undefined ? 'cluster' : scopeOf(spec)
+  })
 }
 
 /**

@@ -1,0 +1,111 @@
+// Tests the ports and domains of services with skep.ingress.scope=node.
+
+import t from 'tap'
+import type { Labels } from '../../../core/object/meta.ts'
+import type { ServiceSpec } from '../../../core/object/service.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { backendsOn, labelNode, signAll, siteOn } from './support/host-story.ts'
+import { create, setNode, spec, update } from './support/one-service.ts'
+import { SmallCluster } from './support/small-cluster.ts'
+
+const domain = 'pos.internal'
+const onlyHere = ['here', 'here', 'here:80']
+
+/** Starts the manager n1, the shops a and b, and the depot c. */
+function openFleet(): SmallCluster {
+  const cluster = new SmallCluster()
+  cluster.plugins = reportedFeatures('docker')
+  for (const [name, kind] of Object.entries({ a: 'shop', b: 'shop', c: 'depot' })) {
+    cluster.startWorker(name)
+    cluster.advance(1_000)
+    labelNode(cluster, name, { kind })
+  }
+  return cluster
+}
+
+function scoped(kind = 'shop', labels: Labels = {}, rest: Partial<ServiceSpec> = {}): ServiceSpec {
+  const port = { targetPort: 80, publishedPort: 8080, publishMode: 'ingress' } as const
+  return spec(
+    'good',
+    { placement: { constraints: [`node.labels.kind==${kind}`] } },
+    {
+      labels: { 'skep.ingress.scope': 'node', 'skep.host': `${domain}:80`, ...labels },
+      mode: { type: 'global' },
+      endpoint: { ports: (['tcp', 'udp'] as const).map((protocol) => ({ ...port, protocol })) },
+      ...rest,
+    },
+  )
+}
+
+function settle(cluster: SmallCluster): void {
+  cluster.advance(30_000)
+  signAll(cluster)
+  cluster.advance(2_000)
+}
+
+/** Returns the backends of each open port, followed by those of the domain if it is served. */
+function served(cluster: SmallCluster, node: string): readonly string[] {
+  const ports = cluster
+    .worker(node)
+    .rows.map(({ backends }) => backends.map((each) => ('address' in each ? 'here' : each.nodeId)))
+  return [...ports, backendsOn(cluster, node, domain)].flatMap((each) => each?.join() ?? [])
+}
+
+t.test('a node serves only its own task, and other nodes receive nothing', async (t) => {
+  const cluster = openFleet()
+  create(cluster, scoped())
+  settle(cluster)
+  for (const isReconnected of [false, true]) {
+    if (isReconnected) cluster.changeLeader()
+    settle(cluster)
+    for (const node of ['a', 'b']) {
+      t.same(served(cluster, node), onlyHere)
+      t.ok(siteOn(cluster, node, domain)?.certificate)
+      t.same(cluster.worker(node).memory.mesh.nodes, [])
+    }
+    for (const node of ['n1', 'c']) {
+      const { mesh, sites } = cluster.worker(node).memory
+      t.same([served(cluster, node), mesh.services, sites], [[], [], undefined])
+    }
+  }
+})
+
+t.test('a drained or relabelled node stops listening, and no other node is told', async (t) => {
+  const cluster = openFleet()
+  create(cluster, scoped())
+  settle(cluster)
+  const { storedAtMs } = cluster.worker('b')
+  for (const [change, want] of [
+    [() => setNode(cluster, 'a', 'drain'), []],
+    [() => setNode(cluster, 'a', 'active'), onlyHere],
+    [() => labelNode(cluster, 'a', {}), []],
+    [() => labelNode(cluster, 'a', { kind: 'shop' }), onlyHere],
+    [() => cluster.cut('a'), onlyHere],
+    [() => cluster.repair('a'), onlyHere],
+  ] as const) {
+    change()
+    settle(cluster)
+    t.same(served(cluster, 'a'), want)
+    t.equal(cluster.worker('a').memory.mesh.services.length, Math.sign(want.length))
+  }
+  t.equal(cluster.worker('b').storedAtMs, storedAtMs)
+})
+
+t.test('a change of the label or of the constraints takes effect', async (t) => {
+  const cluster = openFleet()
+  const shared = scoped('shop', { 'skep.ingress.scope': 'cluster' })
+  const id = create(cluster, shared)
+  const after = (next: ServiceSpec): unknown => {
+    settle(cluster)
+    update(cluster, id, next)
+    settle(cluster)
+    return ['a', 'c'].map((node) => served(cluster, node))
+  }
+  t.same(after(scoped()), [onlyHere, []])
+  t.same(after(shared), [
+    ['here,b', 'here,b', 'b:80,here:80'],
+    ['a,b', 'a,b', 'a:80,b:80'],
+  ])
+  t.same(after(scoped()), [onlyHere, []])
+  t.same(after(scoped('depot')), [[], onlyHere])
+})
