@@ -116,7 +116,7 @@ const retryMsMin = 1_000
 const retryMsMax = 4_000
 
 /** An overlay network that exists on this node. */
-interface LocalNetwork {
+interface InstalledNetwork {
   readonly id: NetworkId
   readonly vni: number
   readonly links: NetworkLinks
@@ -148,7 +148,7 @@ export function networksOf(task: Pick<Task, 'networks'>): readonly NetworkId[] {
 
 class Keeper {
   readonly #options: OverlayKeeperOptions
-  readonly #local = new Map<NetworkId, LocalNetwork>()
+  readonly #installed = new Map<NetworkId, InstalledNetwork>()
   /** The error for each network that could not be set up. */
   readonly #faults = new Map<NetworkId, string>()
   /** Serializes the engine requests for each network. */
@@ -242,7 +242,7 @@ class Keeper {
 
   repair(): readonly string[] {
     if (this.#closing.signal.aborted) return []
-    return [...this.#local.values()].flatMap(({ id, links }) => {
+    return [...this.#installed.values()].flatMap(({ id, links }) => {
       const state = this.#state.networks.get(id)
       // A network that is no longer in the state is about to be removed and needs no repair.
       const found = state === undefined ? 'whole' : links.repair()
@@ -259,7 +259,7 @@ class Keeper {
     await this.#options.services.close()
     await this.#plane?.close()
     this.#plane = undefined
-    this.#local.clear()
+    this.#installed.clear()
     this.#options.links.close()
   }
 
@@ -281,7 +281,7 @@ class Keeper {
 
   async #followed(id?: NetworkId): Promise<void> {
     // Retry a network that failed earlier, because the cause may have been fixed.
-    if (id !== undefined && !this.#local.has(id)) this.#follow()
+    if (id !== undefined && !this.#installed.has(id)) this.#follow()
     await this.#following
   }
 
@@ -339,11 +339,11 @@ class Keeper {
     const plane = this.#plane
     if (plane === undefined) return
     try {
-      const local = this.#local.get(id) ?? this.#create(state, plane)
-      this.#update(local, state, plane)
+      const installed = this.#installed.get(id) ?? this.#create(state, plane)
+      this.#update(installed, state, plane)
       this.#clearFault(id)
     } catch (error) {
-      if (this.#local.has(id) && !isAgain && hasErrno(error, 'ENODEV')) {
+      if (this.#installed.has(id) && !isAgain && hasErrno(error, 'ENODEV')) {
         return this.#recreate(id, state)
       }
       const why = reasonOf(error)
@@ -363,12 +363,12 @@ class Keeper {
   #recreate(id: NetworkId, state: NetworkState): void {
     this.#options.log('warn', 'overlay.links-lost', { network: state.network.name })
     this.#plane?.removeNetwork(state.network.vni)
-    this.#local.delete(id)
+    this.#installed.delete(id)
     this.#keep(id, state, true)
   }
 
   /** Creates the network's bridge and TAP device, or adopts the existing ones. */
-  #create({ network }: NetworkState, plane: DataPlane): LocalNetwork {
+  #create({ network }: NetworkState, plane: DataPlane): InstalledNetwork {
     const { id, vni, subnets, name } = network
     const mtu = network.mtu ?? defaultMtu
     const { links, wasThere } = this.#options.links.create({
@@ -379,18 +379,22 @@ class Keeper {
     })
     const guarded = subnets.map(({ gateway }) => gateway)
     plane.addNetwork({ id, vni, mtu, guarded, tap: links.tap })
-    const local: LocalNetwork = { id, vni, links, endpoints: undefined }
-    this.#local.set(id, local)
+    const installed: InstalledNetwork = { id, vni, links, endpoints: undefined }
+    this.#installed.set(id, installed)
     this.#options.log('info', 'overlay.network-up', { network: name, vni, adopted: wasThere })
-    return local
+    return installed
   }
 
   /** Applies endpoint changes to the kernel and the data plane. */
-  #update(local: LocalNetwork, { network, endpoints }: NetworkState, plane: DataPlane): void {
-    const before = local.endpoints
+  #update(
+    installed: InstalledNetwork,
+    { network, endpoints }: NetworkState,
+    plane: DataPlane,
+  ): void {
+    const before = installed.endpoints
     const hasStayed = (id: string): boolean => isSamePlace(before?.get(id), endpoints.get(id))
     if (before !== undefined && changedKeys(before, endpoints).every(hasStayed)) {
-      local.endpoints = endpoints
+      installed.endpoints = endpoints
       return
     }
     const all = [...endpoints.values()].filter((endpoint) => {
@@ -412,11 +416,11 @@ class Keeper {
     const macs = new Set(all.map(({ mac }) => mac))
     const gone = [...(before?.values() ?? [])].filter(({ mac }) => !macs.has(mac))
     if (set.length > 0 || gone.length > 0 || before === undefined) {
-      local.links.setRemotes(all.filter(({ nodeId }) => nodeId !== this.#options.ownId))
+      installed.links.setRemotes(all.filter(({ nodeId }) => nodeId !== this.#options.ownId))
       const removed = gone.map(({ mac }) => mac)
-      plane.setEndpoints(local.vni, { set, removed, isComplete: before === undefined })
+      plane.setEndpoints(installed.vni, { set, removed, isComplete: before === undefined })
     }
-    local.endpoints = endpoints
+    installed.endpoints = endpoints
   }
 
   // Engine networks
@@ -430,7 +434,7 @@ class Keeper {
       )
     }
     const fault = this.#faults.get(id)
-    if (fault !== undefined || !this.#local.has(id)) {
+    if (fault !== undefined || !this.#installed.has(id)) {
       throw new CodedError(
         'failed-precondition',
         `network ${network.name}: ${fault ?? 'it has not been created on this node'}`,
@@ -441,7 +445,7 @@ class Keeper {
   }
 
   #hasUnwanted(): boolean {
-    return [...this.#local.keys()].some((id) => !this.#state.networks.has(id))
+    return [...this.#installed.keys()].some((id) => !this.#state.networks.has(id))
   }
 
   async #inOrder<T>(id: NetworkId, act: () => Promise<T>): Promise<T> {
@@ -474,12 +478,12 @@ class Keeper {
     const { executor, links, log } = this.#options
     const { signal } = this.#closing
     try {
-      const known = new Set([...(await executor.networks(signal)), ...this.#local.keys()])
+      const known = new Set([...(await executor.networks(signal)), ...this.#installed.keys()])
       const unwanted = [...known].filter((id) => !this.#state.networks.has(id))
       const removals = unwanted.map((id) => this.#inOrder(id, () => this.#remove(id)))
       const isDone = (await Promise.all(removals)).every((isRemoved) => isRemoved)
       const wanted = new Set(
-        [...this.#state.networks.keys(), ...this.#local.keys()].map(bridgeName),
+        [...this.#state.networks.keys(), ...this.#installed.keys()].map(bridgeName),
       )
       for (const id of await executor.networks(signal)) wanted.add(bridgeName(id))
       links.removeOthers(wanted)
@@ -504,15 +508,15 @@ class Keeper {
       log('debug', 'overlay.network-in-use', { network: id, error: reasonOf(error) })
       return false
     }
-    const local = this.#local.get(id)
-    if (local === undefined) return true
-    this.#local.delete(id)
+    const installed = this.#installed.get(id)
+    if (installed === undefined) return true
+    this.#installed.delete(id)
     // A newer network may already have reused this VNI and replaced this network in the data plane.
-    const isTaken = [...this.#local.values()].some(({ vni }) => vni === local.vni)
-    if (!isTaken) this.#plane?.removeNetwork(local.vni)
-    local.links.remove()
+    const isTaken = [...this.#installed.values()].some(({ vni }) => vni === installed.vni)
+    if (!isTaken) this.#plane?.removeNetwork(installed.vni)
+    installed.links.remove()
     this.#clearFault(id)
-    log('info', 'overlay.network-down', { network: id, vni: local.vni })
+    log('info', 'overlay.network-down', { network: id, vni: installed.vni })
     return true
   }
 }
