@@ -1,7 +1,7 @@
 // Reconciles this node's overlay networks with the state that the managers send.
 //
 //   OverlayState --> bridge + TAP + neighbours   (overlay-links.ts, immediately)
-//                --> data plane                  (endpoints and nodes)
+//                --> data plane                  (endpoints and nodes, except for local networks)
 //                --> DNS and VIPs                (container-services.ts, filtered by silent-endpoints.ts)
 //   preparing a task --> engine network          (executor, only when a task needs it)
 //
@@ -92,7 +92,7 @@ export interface OverlayKeeperOptions {
   readonly ownId: NodeId
   readonly executor: Pick<Executor, 'ensureNetwork' | 'removeNetwork' | 'networks'>
   readonly links: OverlayLinks
-  /** Opens the data plane. It is called when the node gets its first network, or has to relay. */
+  /** Opens the data plane. It is called when the node gets its first shared network, or has to relay. */
   readonly openPlane: (udpPort: number | undefined) => Promise<DataPlane>
   readonly services: ContainerServices
   /** Completes a node's addresses with those that only this node knows. */
@@ -104,7 +104,8 @@ export interface OverlayKeeperOptions {
 
 /**
  * The default MTU of an overlay network. After encapsulation, a packet of this size still fits into
- * an MTU of 1500, with some margin.
+ * an MTU of 1500, with some margin. A local network has the same MTU, which also fits through the
+ * cellular, PPPoE and VPN uplinks that often drop larger packets without notice.
  */
 export const defaultMtu = 1380
 /**
@@ -294,7 +295,8 @@ class Keeper {
       while (this.#isDirty && !this.#closing.signal.aborted) {
         this.#isDirty = false
         const { networks, nodes } = this.#state
-        if (networks.size + nodes.size > 0 && this.#plane === undefined) await this.#openPlane()
+        const needsPlane = nodes.size > 0 || networks.values().some(isShared)
+        if (needsPlane && this.#plane === undefined) await this.#openPlane()
         this.#updateNodes(nodes)
         for (const [id, network] of networks) this.#keep(id, network)
         for (const id of this.#faults.keys()) if (!networks.has(id)) this.#clearFault(id)
@@ -321,7 +323,7 @@ class Keeper {
       this.#plane.watchSilence((nodeId, isSilent) => this.#followSilence(nodeId, isSilent))
     } catch (error) {
       const why = reasonOf(error)
-      for (const id of this.#state.networks.keys()) this.#faults.set(id, why)
+      for (const [id, state] of this.#state.networks) if (isShared(state)) this.#faults.set(id, why)
       this.#options.log('error', 'overlay.no-data-plane', { error: why })
     }
   }
@@ -336,11 +338,11 @@ class Keeper {
   }
 
   #keep(id: NetworkId, state: NetworkState, isAgain = false): void {
-    const plane = this.#plane
-    if (plane === undefined) return
+    const plane = isShared(state) ? this.#plane : undefined
+    if (isShared(state) && plane === undefined) return
     try {
-      const installed = this.#installed.get(id) ?? this.#create(state, plane)
-      this.#update(installed, state, plane)
+      const installed = this.#installed.get(id) ?? this.#create(state)
+      if (plane !== undefined) this.#update(installed, state, plane)
       this.#clearFault(id)
     } catch (error) {
       if (this.#installed.has(id) && !isAgain && hasErrno(error, 'ENODEV')) {
@@ -368,17 +370,18 @@ class Keeper {
   }
 
   /** Creates the network's bridge and TAP device, or adopts the existing ones. */
-  #create({ network }: NetworkState, plane: DataPlane): InstalledNetwork {
+  #create({ network }: NetworkState): InstalledNetwork {
     const { id, vni, subnets, name } = network
     const mtu = network.mtu ?? defaultMtu
     const { links, wasThere } = this.#options.links.create({
       id,
       mtu,
       isInternal: network.isInternal,
+      isLocal: network.isLocal === true,
       subnets6: subnets.map(({ subnet }) => subnet).filter((subnet) => subnet.includes(':')),
     })
     const guarded = subnets.map(({ gateway }) => gateway)
-    plane.addNetwork({ id, vni, mtu, guarded, tap: links.tap })
+    if (links.tap !== undefined) this.#plane?.addNetwork({ id, vni, mtu, guarded, tap: links.tap })
     const installed: InstalledNetwork = { id, vni, links, endpoints: undefined }
     this.#installed.set(id, installed)
     this.#options.log('info', 'overlay.network-up', { network: name, vni, adopted: wasThere })
@@ -512,13 +515,19 @@ class Keeper {
     if (installed === undefined) return true
     this.#installed.delete(id)
     // A newer network may already have reused this VNI and replaced this network in the data plane.
-    const isTaken = [...this.#installed.values()].some(({ vni }) => vni === installed.vni)
+    const isTaken = [...this.#installed.values()].some(
+      ({ vni, links }) => vni === installed.vni && links.tap !== undefined,
+    )
     if (!isTaken) this.#plane?.removeNetwork(installed.vni)
     installed.links.remove()
     this.#clearFault(id)
     log('info', 'overlay.network-down', { network: id, vni: installed.vni })
     return true
   }
+}
+
+function isShared({ network }: NetworkState): boolean {
+  return network.isLocal !== true
 }
 
 /**

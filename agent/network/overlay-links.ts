@@ -7,7 +7,8 @@
 // For containers on other nodes, the bridge answers ARP requests and neighbour solicitations from
 // permanent neighbour entries. Permanent forwarding entries select the frames that go to the TAP
 // device, and frames for unknown addresses are not sent there. The entries and the TAP device
-// outlive the agent and the engine, and the next agent finds the devices by name.
+// outlive the agent and the engine, and the next agent finds the devices by name. A local network has
+// only the bridge.
 
 import type { NetworkId } from '../../core/base/id.ts'
 import type { OverlayEndpoint } from '../../core/dispatch/overlay.ts'
@@ -38,12 +39,13 @@ export interface LinksPlan {
   readonly subnets6: readonly string[]
   /** Whether the network is isolated from external networks. */
   readonly isInternal: boolean
+  readonly isLocal: boolean
 }
 
 /** The kernel devices of one network. */
 export interface NetworkLinks {
-  /** The TAP device. The data plane takes ownership of it and closes it. */
-  readonly tap: Tap
+  /** The TAP device of a shared network. The data plane takes ownership of it and closes it. */
+  readonly tap: Tap | undefined
   /**
    * Sets the complete list of containers on other nodes. The kernel's neighbour and forwarding
    * entries for all other containers are removed.
@@ -117,29 +119,23 @@ function create(
   const bridge = found ?? makeBridge(netlink, plan)
   // Ignore router advertisements, so that a container cannot make itself this host's router.
   setSysctl(`net/ipv6/conf/${name}/accept_ra`, '0')
-  const tap = openTap({ name: tapName(name), mtu, isPersistent: true })
-  try {
-    attachTap(netlink, { bridge, tap })
-  } catch (error) {
-    closeFd(tap.fd)
-    throw error
-  }
+  const tap = plan.isLocal ? undefined : addTap(netlink, bridge, mtu)
   const masked = plan.isInternal ? [] : plan.subnets6
   if (masked.length > 0) masquerade6(name, masked)
-  const remotes = new Remotes(netlink, { bridge: bridge.index, port: tap.index })
+  const remotes = tap && new Remotes(netlink, { bridge: bridge.index, port: tap.index })
   const links: NetworkLinks = {
     tap,
-    setRemotes: (endpoints) => remotes.set(endpoints),
+    setRemotes: (endpoints) => remotes?.set(endpoints),
     repair: () => {
-      const [here, port] = [netlink.link(bridge.index), netlink.link(tap.index)]
-      if (here?.name !== name || port?.name !== tap.name) return undefined
+      const [here, port] = [netlink.link(bridge.index), tap && netlink.link(tap.index)]
+      if (here?.name !== name || port?.name !== tap?.name) return undefined
       const changes = [
         setSysctl(`net/ipv6/conf/${name}/accept_ra`, '0'),
         masked.length > 0 && repairMasquerade6(name, masked),
         repairLinks(netlink, { bridge: here, port, tap }),
         // Repair the neighbour and forwarding entries last, after the devices are up. The kernel
         // deletes these entries when a device goes down.
-        remotes.repair(),
+        remotes?.repair(),
       ]
       return changes.includes(true) ? 'repaired' : 'whole'
     },
@@ -148,17 +144,33 @@ function create(
   return { links, wasThere: found !== undefined }
 }
 
+function addTap(netlink: Netlink, bridge: Link, mtu: number): Tap {
+  const tap = openTap({ name: tapName(bridge.name), mtu, isPersistent: true })
+  try {
+    attachTap(netlink, { bridge, tap })
+  } catch (error) {
+    closeFd(tap.fd)
+    throw error
+  }
+  return tap
+}
+
 /**
  * Brings the bridge and the TAP device up and connects them. Returns false if nothing had to be
  * changed.
  */
 function repairLinks(
   netlink: Netlink,
-  { bridge, port, tap }: { readonly bridge: Link; readonly port: Link; readonly tap: Tap },
+  {
+    bridge,
+    port,
+    tap,
+  }: { readonly bridge: Link; readonly port: Link | undefined; readonly tap: Tap | undefined },
 ): boolean {
-  if (bridge.isUp && port.isUp && port.master === bridge.index) return false
+  const isAttached = port === undefined || (port.isUp && port.master === bridge.index)
+  if (bridge.isUp && isAttached) return false
   netlink.setLink({ index: bridge.index, isUp: true })
-  attachTap(netlink, { bridge, tap })
+  if (tap !== undefined) attachTap(netlink, { bridge, tap })
   return true
 }
 

@@ -76,13 +76,13 @@ function openWorld(): World {
   let timer: (() => void) | undefined
   const helpers = new Set<NetworkId>()
   const links: OverlayLinks = {
-    create: () => {
+    create: ({ isLocal }) => {
       if (world.failure.create !== undefined) throw world.failure.create
       done.push('create')
       return {
         wasThere: false,
         links: {
-          tap: { fd: 7, name: 'st-abcdefghij', index: 3 },
+          tap: isLocal ? undefined : { fd: 7, name: 'st-abcdefghij', index: 3 },
           setRemotes: (remotes) => {
             const { remotes: failure } = world.failure
             world.failure = {}
@@ -436,4 +436,32 @@ t.test('tasks on silent nodes stop serving, unless their service has no other ta
   world.setSilent(other, false)
   world.setSilent(third, false)
   t.equal(world.served, whole)
+})
+
+t.test('a local network needs no data plane, and works while the plane cannot start', async (t) => {
+  const world = openWorld()
+  const localId = asId<NetworkId>('local')
+  const local = {
+    network: { ...network, id: localId, vni: 4098, isLocal: true },
+    endpoints: new Map([['task3', endpoint(3, own)]]),
+    services: new Map(),
+  } as const
+  const ofPlane = (): readonly string[] => world.done.filter((each) => each.startsWith('plane'))
+  world.keeper.setState({ networks: new Map([[localId, local]]), nodes: new Map() })
+  await world.keeper.ready([localId], signal)
+  t.same(ofPlane(), [])
+  // This failure takes effect only if the plane is not open yet.
+  world.failure.plane = new Error('the port is in use')
+  world.keeper.setState({
+    networks: new Map(stateOf().networks).set(localId, local),
+    nodes: new Map(),
+  })
+  await t.rejects(world.keeper.ready([id], signal), /the port is in use/)
+  await t.resolves(world.keeper.ready([localId], signal))
+  world.failure = {}
+  await world.keeper.ready([id], signal)
+  t.same(
+    ofPlane().filter((each) => each.includes('+')),
+    ['plane + 4097 of 1380'],
+  )
 })
