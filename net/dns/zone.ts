@@ -27,6 +27,9 @@
 // the kinds of names. Unknown names are forwarded to other resolvers. Reverse lookups of the
 // networks' own addresses are not forwarded, because those addresses are private.
 //
+// A local network hides the shared networks' answers for its services, even if this node has no task
+// of such a service. Only a name with a network suffix or a task ID then leads to another node.
+//
 // Each index of a network is built on first use, and is cached until its input changes.
 
 import {
@@ -97,7 +100,9 @@ interface Target {
   readonly isVip: boolean
   /** The addresses of the querying task. They come first in the response. */
   readonly ownIps?: readonly Ip[]
-  readonly stack?: string | undefined
+  readonly service?: OverlayService | undefined
+  /** Set if the addresses are on a local network. */
+  readonly isLocal?: boolean
 }
 
 /**
@@ -179,11 +184,25 @@ function findTargets(view: ZoneView, asked: string, type: number): readonly Targ
   })
   for (const lookup of lookups) {
     for (const searches of [plain, suffixed]) {
-      const found = searches.flatMap(lookup)
-      if (found.length > 0) return preferOwnStack(view, found)
+      const found = searches.flatMap((search) => {
+        const targets = lookup(search)
+        if (search.network.network.isLocal)
+          return targets.map((each) => ({ ...each, isLocal: true }))
+        return searches === plain ? targets.filter((each) => !isHidden(view, each)) : targets
+      })
+      if (found.length > 0)
+        return preferring(preferOwnStack(view, found), ({ isLocal = false }) => isLocal)
     }
   }
   return []
+}
+
+/** Reports whether a target on a shared network belongs to a service that is also on a local one. */
+function isHidden({ networks }: ZoneView, { service }: Target): boolean {
+  return (
+    service !== undefined &&
+    networks.some(({ network, services }) => network.isLocal && services.has(service.id))
+  )
 }
 
 /** Returns the name that an alias stands for in the links of the querying task's service. */
@@ -200,13 +219,16 @@ function linkedName({ networks, askerId }: ZoneView, name: string): string | und
 function preferOwnStack(view: ZoneView, targets: readonly Target[]): readonly Target[] {
   if (targets.length < 2) return targets
   const [own] = view.networks.flatMap(
-    (network) => stackOf(network, network.endpoints.get(view.askerId)) ?? [],
+    (network) => ownerOf(network, network.endpoints.get(view.askerId))?.stack ?? [],
   )
-  return own === undefined ? targets : preferring(targets, ({ stack }) => stack === own)
+  return own === undefined ? targets : preferring(targets, ({ service }) => service?.stack === own)
 }
 
-function stackOf({ services }: NetworkState, endpoint?: OverlayEndpoint): string | undefined {
-  return endpoint?.serviceId === undefined ? undefined : services.get(endpoint.serviceId)?.stack
+function ownerOf(
+  { services }: NetworkState,
+  endpoint?: OverlayEndpoint,
+): OverlayService | undefined {
+  return endpoint?.serviceId === undefined ? undefined : services.get(endpoint.serviceId)
 }
 
 /** Returns the preferred items, or all items if none is preferred. */
@@ -223,18 +245,18 @@ function serviceTargets({ view, network, name }: Search): readonly Target[] {
     name.startsWith(prefix)
       ? (servicesByName(network.services).get(name.slice(prefix.length)) ?? [])
       : []
-  const allOf = ({ id, stack }: OverlayService): Target => ({
-    ips: addressesOf(network.endpoints).present.get(id) ?? [],
+  const allOf = (service: OverlayService): Target => ({
+    ips: addressesOf(network.endpoints).present.get(service.id) ?? [],
     isVip: false,
-    stack,
+    service,
   })
   const tasksOf = (service: OverlayService): Target => {
     if (service.isNamingAll === true) return allOf(service)
     const ips = addressesOf(network.endpoints).serving.get(service.id) ?? []
-    return { ips, isVip: false, stack: service.stack }
+    return { ips, isVip: false, service }
   }
   const serviceOf = (service: OverlayService): Target => {
-    const { vips, isNamingAll, stack } = service
+    const { vips, isNamingAll } = service
     const ownIps = ownAddresses(network, service, view.askerId)
     // Without a VIP, tasks use the name to find each other, so it still lists the other tasks.
     if (vips.length === 0 || isNamingAll === true) return { ...tasksOf(service), ownIps }
@@ -242,8 +264,8 @@ function serviceTargets({ view, network, name }: Search): readonly Target[] {
       const target = [tasksOf(service), allOf(service)].find(({ ips }) => ips.length > 0)
       if (target !== undefined) return { ...target, ownIps }
     }
-    if (ownIps.length > 0) return { ips: [], isVip: false, ownIps, stack }
-    return view.hasVips ? { ips: parseIps(vips), isVip: true, stack } : tasksOf(service)
+    if (ownIps.length > 0) return { ips: [], isVip: false, ownIps, service }
+    return view.hasVips ? { ips: parseIps(vips), isVip: true, service } : tasksOf(service)
   }
   return [
     ...named('').map(serviceOf),
@@ -316,12 +338,12 @@ function taskTargets({ view, network }: Search, tasks: readonly OverlayEndpoint[
   const asker = tasks.find(({ id }) => id === view.askerId)
   if (asker !== undefined) {
     const ownIps = parseIps(asker.addresses)
-    return [{ ips: [], isVip: false, ownIps, stack: stackOf(network, asker) }]
+    return [{ ips: [], isVip: false, ownIps, service: ownerOf(network, asker) }]
   }
   return preferring(tasks, ({ isServing }) => isServing).map((task) => ({
     ips: parseIps(task.addresses),
     isVip: false,
-    stack: stackOf(network, task),
+    service: ownerOf(network, task),
   }))
 }
 

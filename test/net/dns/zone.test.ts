@@ -329,3 +329,31 @@ t.test("Compose's container names resolve, and a link resolves only for its serv
   t.notMatch(ask(view, 'shop-db-3'), '10.0')
   t.notMatch(ask({ ...view, askerId: 'id-db.1.a' }, 'store'), '10.0')
 })
+
+t.test('the names of a service on a local network do not lead to a shared network', async (t) => {
+  const shared = network('shared', 4, {
+    services: [
+      service('db', { vips: ['10.0.4.2'] }),
+      service('central', { aliases: ['db'], vips: ['10.0.4.3'] }),
+    ],
+    endpoints: [endpoint('db.far.a', ['10.0.4.11'], { slot: 'far', hostname: 'store' })],
+  })
+  const viewWith = (...endpoints: readonly OverlayEndpoint[]): ZoneView => {
+    const shop = network('shop', 3, {
+      services: [service('db', { vips: ['10.0.3.2'] })],
+      endpoints,
+    })
+    const local: NetworkState = { ...shop, network: { ...shop.network, isLocal: true } }
+    return { askerId: 'pos', networks: [shared, local], hasVips: true }
+  }
+  const running = viewWith(
+    endpoint('db.near.b', ['10.0.3.11'], { slot: 'near', hostname: 'store' }),
+  )
+  t.equal(ask(running, 'db'), 'vip 10.0.3.2')
+  for (const name of ['tasks.db', 'all.db', 'db.near', 'store'])
+    t.equal(ask(running, name), '10.0.3.11', name)
+  for (const name of ['db', 'tasks.db', 'all.db', 'db.far', 'store'])
+    t.notMatch(ask(viewWith(), name), '10.0.4', `${name} without a local task`)
+  t.equal(ask(running, 'central'), 'vip 10.0.4.3')
+  t.equal(ask(running, 'db.far.shared'), '10.0.4.11')
+})
