@@ -17,13 +17,15 @@ import type { Network } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
 import { conflictingRoute, isUnroutable, subnetsOf } from '../object/node-routes.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
-import { specsInUse } from '../object/service.ts'
+import { isGlobal, type ServiceSpec, specsInUse } from '../object/service.ts'
 import { isEnded, isWanted } from '../object/task.ts'
+import { oldAgentFault } from '../schedule/networks.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateNetwork } from '../spec/validate.ts'
 import { cutOffFault, findCollisions, formatCovered } from '../store/collisions.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
+import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 
@@ -88,6 +90,18 @@ function listSome(texts: readonly string[]): string {
   return `${texts.slice(0, namedMax).join(', ')}${more}`
 }
 
+/** Warns about a service whose tasks may land on nodes where they cannot reach their peers. */
+export function localNetworkWarnings(view: View, spec: ServiceSpec): readonly string[] {
+  if (isGlobal(spec.mode)) return []
+  return spec.task.networks
+    .flatMap(({ target }) => view.get('network', target)?.spec ?? [])
+    .filter(isLocalNetwork)
+    .map(
+      ({ name }) =>
+        `Network ${name} is node-local, so each task of ${spec.name} finds only the containers on its own node. Make the service global, or use an overlay network.`,
+    )
+}
+
 /** Removes a network. Throws `failed-precondition` if a service, task or container still uses it. */
 export function removeNetwork(
   draft: Draft,
@@ -125,7 +139,7 @@ function inUse(network: string, user: string): CodedError {
 /**
  * Allocates an address for a standalone container. Repeating the request returns the same
  * attachment. Throws `not-found`, `permission-denied` (the network is not attachable),
- * `failed-precondition` (the network would cut the node off), `resource-exhausted` or `conflict`.
+ * `failed-precondition` (the node cannot run the network), `resource-exhausted` or `conflict`.
  */
 export function createAttachment(
   draft: Draft,
@@ -149,6 +163,8 @@ export function createAttachment(
         each.nodeId === nodeId && each.containerId === containerId && each.networkId === network.id,
     )
   if (had !== undefined) return { id: had.id, warnings: [] }
+  const tooOld = oldAgentFault(node, network)
+  if (tooOld !== undefined) throw new CodedError('failed-precondition', tooOld)
   const fault = cutOffFault(draft, node, network)
   if (fault !== undefined) {
     throw new CodedError('failed-precondition', `${fault}: use a network with another subnet`)

@@ -56,6 +56,7 @@ import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { dockerPathWarnings } from './docker-paths.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
+import { localNetworkWarnings } from './network.ts'
 import { followHold, withoutHoldLabel } from './swarm-hold.ts'
 import { checkVersion } from './version.ts'
 import { checkWriters } from './volume/second-writers.ts'
@@ -136,6 +137,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
         ? []
         : [`These driver options of network ${network} have no effect: ${names.join(', ')}.`]
     }),
+    ...localNetworkWarnings(view, spec),
     ...volumeWarnings(view, spec),
     ...dockerPathWarnings(view, spec),
     ...serviceLabelWarnings(spec),

@@ -1,7 +1,9 @@
 // Checks whether a node can attach a task to the task's overlay networks.
 
+import { supports } from '../object/agent-capability.ts'
 import { isNodeNetwork, type Network } from '../object/network.ts'
 import { type Node, nodeName } from '../object/node.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { cutOffFault, routeFault } from '../store/collisions.ts'
@@ -11,7 +13,16 @@ type NetworkUser = Pick<Task, 'spec'>
 
 /** Returns the reason why a new task cannot have its networks on the node, or undefined if it can. */
 export function networkFault(view: View, node: Node, task: NetworkUser): string | undefined {
-  return firstFault({ view, node, task }, (network) => cutOffFault(view, node, network))
+  return firstFault(
+    { view, node, task },
+    (network) => oldAgentFault(node, network) ?? cutOffFault(view, node, network),
+  )
+}
+
+/** An older agent would resolve the names of a local network on the shared networks too. */
+export function oldAgentFault(node: Node, { spec }: Network): string | undefined {
+  if (!isLocalNetwork(spec) || supports(node, 'local-traffic')) return undefined
+  return `the agent of node ${nodeName(node)} is too old for the node-local network ${spec.name}: upgrade the agent`
 }
 
 /**

@@ -8,8 +8,16 @@ import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
 import type { NetworkSpec } from '../../../core/object/network.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
-import { checkTold, makeNetwork, makeService, serviceSpec } from './support/network-story.ts'
-import { SmallCluster } from './support/small-cluster.ts'
+import { findNetworkConditions } from '../../../core/status/network-conditions.ts'
+import {
+  checkTold,
+  living,
+  makeNetwork,
+  makeService,
+  serviceSpec,
+  subnets,
+} from './support/network-story.ts'
+import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
 
 const boxes = ['a', 'b', 'c']
 const bridge = { driver: { name: 'bridge', options: {} }, attachable: true }
@@ -141,4 +149,43 @@ t.test('a new leader does not connect the nodes of a removed local network', asy
   cluster.submit({ type: 'service.remove', id })
   cluster.submit({ type: 'network.remove', id: net })
   t.same(new OverlayTable(cluster.view).open(cluster.worker('a').id).nodes, [])
+})
+
+t.test('an older agent gets neither a task nor a container on a local network', async (t) => {
+  const { cluster, net } = openShops()
+  cluster.plugins = []
+  cluster.startWorker('old')
+  const id = makeService(cluster, onBoxes('db', [net]))
+  cluster.advance(1_000)
+  const error = /node old is too old for the node-local network shop: upgrade the agent/
+  const waiting = () => living(cluster, id).filter(({ status }) => status.state !== 'running')
+  t.match(waiting(), [{ nodeId: 'old', status: { error } }])
+  t.throws(() => attach(cluster, 'old', net), error)
+  cluster.plugins = reportedFeatures('docker')
+  cluster.restart('old', { isReboot: false })
+  cluster.advance(1_000)
+  t.same(waiting(), [])
+})
+
+t.test('only a replicated service on a local network causes a warning', async (t) => {
+  const { cluster, net } = openShops()
+  const warningsOf = (spec: ServiceSpec) =>
+    cluster.submit({ type: 'service.create', spec }).warnings
+  t.match(warningsOf(serviceSpec('web', [net])), [
+    /task of web finds only the containers on its own node/,
+  ])
+  t.same(warningsOf(onBoxes('db', [net])), [])
+  t.same(warningsOf(serviceSpec('api', [makeNetwork(cluster, 'shared')])), [])
+})
+
+t.test('a shop whose LAN collides with the subnet is named, and affects no other', async (t) => {
+  const { cluster, net } = openShops(subnets('10.9.0.0/24'))
+  const id = makeService(cluster, onBoxes('db', [net]))
+  const routes = [{ destination: '10.9.0.0/24', interface: 'eth0' }]
+  cluster.startWorker('odd', { network: { ...plainNetwork, addresses: ['10.9.0.10'], routes } })
+  cluster.startWorker('late')
+  cluster.advance(1_000)
+  const running = living(cluster, id).filter(({ status }) => status.state === 'running')
+  t.same(running.map(({ nodeId }) => nodeId).sort(), [...boxes, 'late'])
+  t.match(findNetworkConditions(cluster.view), [{ message: /collides with .* of node odd\./ }])
 })
