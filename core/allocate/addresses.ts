@@ -11,6 +11,10 @@
 // removed node release their addresses, because the other nodes no longer accept traffic from that
 // node. A replacement inherits the addresses of its slot (slot-addresses.ts), which stay allocated
 // while the replacement waits for a node.
+//
+// On a local network, every node uses the whole subnet for its own containers, so the number of nodes
+// does not matter. A virtual IP is the same on all nodes, and must be free on all of them. Containers
+// therefore take the lowest free address, which keeps the rest of the subnet unused everywhere.
 
 import {
   type Cidr,
@@ -23,14 +27,17 @@ import {
   parseIp,
 } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
-import type { NetworkId, ServiceId } from '../base/id.ts'
+import type { NetworkId, NodeId, ServiceId, TaskId } from '../base/id.ts'
 import { fixedAddressesOf, reservedForLabel } from '../object/fixed-address.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import {
+  formatFullNetwork,
   type IpamConfig,
   isNodeNetwork,
   type Network,
   type NetworkAttachment,
 } from '../object/network.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isWanted, slotKey, type Task } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
@@ -85,10 +92,16 @@ export interface AddressBook {
    * Returns the task's addresses on all of its networks, which are inherited from its slot or newly
    * allocated. Returns an error message on failure.
    */
-  readonly attach: (task: Task) => readonly NetworkAttachment[] | string
+  readonly attach: (task: PlacedTask) => readonly NetworkAttachment[] | string
 }
 
+type PlacedTask = Task & { readonly nodeId: NodeId }
+
 export interface TakeOptions {
+  /** The node of the container. It is absent for a virtual IP. */
+  readonly nodeId?: NodeId
+  /** Further addresses that count as taken, in CIDR notation. */
+  readonly avoided?: readonly string[]
   /** The specific addresses that the user requested, without prefix lengths. */
   readonly wanted?: readonly string[]
   /** True if the requested addresses are reserved for the caller, and therefore count as free. */
@@ -96,22 +109,19 @@ export interface TakeOptions {
 }
 
 export function createAddressBook(draft: Draft): AddressBook {
-  const taken = new Map<NetworkId, AddressUsers>()
+  const takenOn = createUserCache(draft)
   const slots = new Map<ServiceId, ReadonlyMap<string, readonly Task[]>>()
-  const exhausted = new Map<NetworkId, string>()
+  const exhausted = new Map<AddressUsers, string>()
 
-  const takenOn = (id: NetworkId): AddressUsers => {
-    const found = taken.get(id) ?? readTaken(draft, id)
-    taken.set(id, found)
-    return found
-  }
-
-  const take: AddressBook['take'] = (networkId, { wanted = [], isOwner = false } = {}) => {
+  const take: AddressBook['take'] = (networkId, options = {}) => {
+    const { nodeId, wanted = [], avoided = [], isOwner = false } = options
     const network = draft.get('network', networkId)
     if (network === undefined) return `network ${networkId} no longer exists`
-    const known = exhausted.get(networkId)
+    const users = takenOn(network, nodeId)
+    const known = exhausted.get(users)
     if (known !== undefined && wanted.length === 0) return known
-    const users = takenOn(networkId)
+    const isPerNode = nodeId !== undefined && isLocalNetwork(network.spec)
+    const lastGiven = isPerNode ? undefined : network.lastGiven
     const given: string[] = []
     const stray = wanted.find((text) => !isOnNetwork(network, text))
     if (stray !== undefined)
@@ -122,18 +132,18 @@ export function createAddressBook(draft: Draft): AddressBook {
       const asked = wanted.find((text) => contains(subnet, text))
       const result =
         asked === undefined
-          ? next({ subnet, config, users, last: network.lastGiven?.[at] })
+          ? next({ subnet, config, users, avoided, last: lastGiven?.[at] })
           : takeRequested({ subnet, asked, users: isOwner ? new Map() : users })
       if (result === undefined) {
-        const why = exhaustedText(network, { config, subnet, users })
-        exhausted.set(networkId, why)
+        const why = exhaustedText(network, subnet, config)
+        exhausted.set(users, why)
         return why
       }
       if (result.type === 'refused') return result.why
       given.push(result.address)
     }
     for (const address of given) users.set(address, undefined)
-    draft.put<Network>({ ...network, lastGiven: given })
+    if (!isPerNode) draft.put<Network>({ ...network, lastGiven: given })
     return given
   }
 
@@ -151,8 +161,9 @@ export function createAddressBook(draft: Draft): AddressBook {
     const predecessor = lastAddressed(others)
     const addresses = predecessor === undefined ? [] : addressesOn(predecessor, networkId)
     const [first] = addresses
-    if (first === undefined || draft.get('network', networkId) === undefined) return undefined
-    const users = takenOn(networkId)
+    const network = draft.get('network', networkId)
+    if (first === undefined || network === undefined) return undefined
+    const users = takenOn(network, task.nodeId)
     const isOfSlot = (address: string): boolean =>
       !users.has(address) || others.some(({ id }) => id === users.get(address)?.id)
     const isInTheWay = (other: Task): boolean =>
@@ -165,7 +176,8 @@ export function createAddressBook(draft: Draft): AddressBook {
   }
 
   /** Returns the task's addresses on one network, or an error message. */
-  const addressesFor = (task: Task, networkId: NetworkId): readonly string[] | string => {
+  const addressesFor = (task: PlacedTask, networkId: NetworkId): readonly string[] | string => {
+    const { nodeId } = task
     const network = draft.get('network', networkId)
     const fixedOf = (of: Task | undefined): readonly string[] =>
       fixedAddressesOf(of?.serviceLabels ?? {}).filter(
@@ -175,7 +187,13 @@ export function createAddressBook(draft: Draft): AddressBook {
     if (network === undefined || wanted.length === 0) {
       // A fixed address is not passed on after the label was removed, so that it becomes free.
       const wasFixed = fixedOf(lastAddressed(othersInSlot(task))).length > 0
-      return (wasFixed ? undefined : inherit(task, networkId)) ?? take(networkId)
+      // Tasks of one slot that have the same address may not run together, even on different nodes.
+      const avoided = othersInSlot(task)
+        .filter((other) => holdsAddresses(draft, other))
+        .flatMap((other) => addressesOn(other, networkId))
+      return (
+        (wasFixed ? undefined : inherit(task, networkId)) ?? take(networkId, { nodeId, avoided })
+      )
     }
     const inherited = inherit(task, networkId) ?? []
     if (wanted.every((address) => hasAddress(inherited, address))) return inherited
@@ -190,7 +208,7 @@ export function createAddressBook(draft: Draft): AddressBook {
       if (user === undefined && !isHeld) continue
       return `the fixed address ${address} is still in use by ${user ?? 'an earlier task'}`
     }
-    return take(networkId, { wanted, isOwner: true })
+    return take(networkId, { nodeId, wanted, isOwner: true })
   }
 
   const attach: AddressBook['attach'] = (task) => {
@@ -237,9 +255,10 @@ function next(options: {
   readonly subnet: Cidr
   readonly config: IpamConfig
   readonly users: AddressUsers
+  readonly avoided: readonly string[]
   readonly last: string | undefined
 }): Taken | undefined {
-  const { subnet, config, users, last } = options
+  const { subnet, config, users, avoided, last } = options
   const { first, final } = boundsOf(subnet, config)
   if (first > final) return undefined
   const { version } = subnet.ip
@@ -247,12 +266,12 @@ function next(options: {
   const isInside = before !== undefined && before.value >= first && before.value < final
   const start = isInside ? before.value + 1n : first
   // If n addresses are in use, checking n + 1 addresses is enough to find a free one.
-  const tries = BigInt(users.size) + 1n
+  const tries = BigInt(users.size + avoided.length) + 1n
   const size = final - first + 1n
   for (let step = 0n; step < (tries < size ? tries : size); step++) {
     const value = first + ((start - first + step) % size)
     const address = `${formatIp({ version, value })}/${subnet.prefix}`
-    if (!users.has(address)) return { type: 'taken', address }
+    if (!users.has(address) && !avoided.includes(address)) return { type: 'taken', address }
   }
   return undefined
 }
@@ -332,56 +351,93 @@ export function findAddressUser(
   return isAttached ? 'a standalone container' : undefined
 }
 
-/** Returns every address of the network that is in use, may be in use, or is reserved for a slot. */
-function readTaken(view: View, id: NetworkId): AddressUsers {
-  const users: AddressUsers = new Map()
-  const tasks = view.tasksOfNetwork(id)
+/**
+ * Returns a function that reads the allocated addresses of a network once. For a local network, it
+ * returns those of one node, or those of all nodes if no node is given.
+ */
+function createUserCache(
+  view: View,
+): (network: Network, nodeId: NodeId | undefined) => AddressUsers {
+  const reservations = new Map<NetworkId, Reservations>()
+  const taken = new Map<string, AddressUsers>()
+  return (network, asked) => {
+    const { id, spec } = network
+    const nodeId = isLocalNetwork(spec) ? asked : undefined
+    const key = `${id} ${nodeId}`
+    const reserved = reservations.get(id) ?? readReservations(view, network)
+    reservations.set(id, reserved)
+    const users = taken.get(key) ?? readTaken(view, { id, nodeId }, reserved)
+    taken.set(key, users)
+    return users
+  }
+}
+
+/** The reservations of a network, which are the same for all nodes. */
+interface Reservations {
+  /** The tasks whose addresses are kept for their replacements. */
+  readonly predecessors: ReadonlySet<TaskId>
+  /** The gateways, and the auxiliary and fixed addresses. */
+  readonly kept: readonly string[]
+  readonly virtualIps: readonly string[]
+}
+
+function readReservations(view: View, { id, ipam }: Network): Reservations {
+  const [tasks, services] = [view.tasksOfNetwork(id), view.all('service')]
   const waiting = new Set(view.pendingTasks().map(({ serviceId }) => serviceId))
-  const reserving = [...new Set(tasks.map(({ serviceId }) => serviceId))]
+  const predecessors = [...new Set(tasks.map(({ serviceId }) => serviceId))]
     .filter((serviceId) => waiting.has(serviceId))
     .flatMap((serviceId) => tasksToInheritFrom(view.tasksOfService(serviceId)))
-  for (const task of [...tasks.filter((each) => holdsAddresses(view, each)), ...reserving]) {
+  const fixed = services.flatMap(({ spec }) => fixedAddressesOf(spec.labels))
+  const kept = ipam.flatMap(({ subnet: text = '', gateway = '', reserved = {} }) => {
+    const subnet = parseCidr(text)
+    if (subnet === undefined) return []
+    return [gateway, ...Object.values(reserved), ...fixed]
+      .flatMap((each) => parseIp(each) ?? [])
+      .filter((ip) => containsIp(subnet, ip))
+      .map((ip) => `${formatIp(ip)}/${subnet.prefix}`)
+  })
+  const lingering = tasks.flatMap(({ linger }) => linger ?? [])
+  const virtualIps = [...services.map(({ endpoint }) => endpoint), ...lingering]
+    .flatMap((each) => each.virtualIps)
+    .flatMap(({ networkId, address }) => (networkId === id ? [address] : []))
+  return { predecessors: new Set(predecessors.map((task) => task.id)), kept, virtualIps }
+}
+
+/** Returns every address that is in use, may be in use, or is reserved, on one node or on all nodes. */
+function readTaken(
+  view: View,
+  { id, nodeId }: { readonly id: NetworkId; readonly nodeId: NodeId | undefined },
+  { predecessors, kept, virtualIps }: Reservations,
+): AddressUsers {
+  const users: AddressUsers = new Map(kept.map((address) => [address, undefined]))
+  for (const task of nodeId === undefined ? view.tasksOfNetwork(id) : view.tasksOfNode(nodeId)) {
+    if (!holdsAddresses(view, task) && !predecessors.has(task.id)) continue
     for (const address of addressesOn(task, id)) {
       const other = users.get(address)
       if (other === undefined || compareUse(task, other) > 0) users.set(address, task)
     }
   }
-  const fixed = view.all('service').flatMap(({ spec }) => fixedAddressesOf(spec.labels))
-  for (const { subnet: text = '', gateway = '', reserved } of view.get('network', id)?.ipam ?? []) {
-    const subnet = parseCidr(text)
-    if (subnet === undefined) continue
-    const kept = [gateway, ...Object.values(reserved ?? {}), ...fixed]
-    for (const ip of kept.flatMap((each) => parseIp(each) ?? [])) {
-      const address = `${formatIp(ip)}/${subnet.prefix}`
-      if (containsIp(subnet, ip) && !users.has(address)) users.set(address, undefined)
-    }
-  }
-  const lingering = tasks.flatMap(({ linger }) => linger ?? [])
-  for (const { virtualIps } of [
-    ...view.all('service').map((each) => each.endpoint),
-    ...lingering,
-  ]) {
-    for (const { networkId, address } of virtualIps) {
-      if (networkId === id) users.set(address, undefined)
-    }
-  }
-  for (const { networkId, addresses } of view.all('attachment')) {
-    if (networkId === id) for (const address of addresses) users.set(address, undefined)
-  }
+  const attached = view
+    .all('attachment')
+    .filter((each) => each.networkId === id && (nodeId ?? each.nodeId) === each.nodeId)
+    .flatMap(({ addresses }) => addresses)
+  for (const address of [...virtualIps, ...attached]) users.set(address, undefined)
   return users
 }
 
-function exhaustedText(
-  network: Network,
-  found: { readonly config: IpamConfig; readonly subnet: Cidr; readonly users: AddressUsers },
-): string {
-  const { config, subnet, users } = found
+function exhaustedText({ spec }: Network, subnet: Cidr, config: IpamConfig): string {
   const { first, final } = boundsOf(subnet, config)
-  const place = config.range ?? config.subnet
-  const count = [...users.keys()].filter((address) =>
-    contains(subnet, address.split('/', 1)[0] ?? ''),
+  const containers = isLocalNetwork(spec)
+    ? "this node's containers"
+    : 'containers, including those on nodes that are down'
+  const remedy =
+    spec.labels[namespaceLabel] === undefined
+      ? 'move them to a network with a larger --subnet'
+      : 'give the network a larger subnet under "ipam" in the Compose file'
+  return formatFullNetwork(
+    spec.name,
+    `all ${final - first + 1n} addresses of ${config.range ?? config.subnet} are taken by the gateway, virtual IPs and ${containers}; remove services, or ${remedy}`,
   )
-  return `network ${network.spec.name} has no free address: all ${final - first + 1n} addresses of ${place} are taken (${count.length} in use, including the gateway and tasks on nodes that are down); remove services, or move to a network with a larger --subnet`
 }
 
 /**

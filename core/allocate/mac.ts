@@ -15,6 +15,7 @@ import {
   plainAddress,
 } from '../base/address.ts'
 import type { NetworkId } from '../base/id.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import { isEnded } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 
@@ -63,7 +64,10 @@ export function mayUseMac(view: View, user: MacUser, mac: string): boolean {
   const addresses = user.addresses.map(plainAddress)
   if (mac === (derivedMac(addresses) ?? '')) return true
   const isFree = endpointMac({ addresses, subnets: user.addresses }, mac) === mac
-  return isFree && !isClaimedByOther(view, user, mac)
+  // No frame of a local network is forwarded, and the same MAC may be in use on every node.
+  const spec = view.get('network', user.networkId)?.spec
+  const isLocal = spec !== undefined && isLocalNetwork(spec)
+  return isFree && (isLocal || !isClaimedByOther(view, user, mac))
 }
 
 /** Reports whether another endpoint has already reported this MAC. */

@@ -174,7 +174,7 @@ export function createAttachment(
     const text = `node ${nodeName(node)} has reached the limit of ${count} containers on cluster networks: disconnect some of its containers`
     throw new CodedError('resource-exhausted', text)
   }
-  const addresses = createAddressBook(draft).take(network.id, { wanted })
+  const addresses = createAddressBook(draft).take(network.id, { nodeId, wanted })
   if (typeof addresses === 'string') {
     throw new CodedError(wanted.length > 0 ? 'conflict' : 'resource-exhausted', addresses)
   }

@@ -79,3 +79,13 @@ export interface NetworkAttachment {
    */
   readonly vni?: number
 }
+
+/** Formats the error of a task or container for which a network has no address. */
+export function formatFullNetwork(name: string, detail: string): string {
+  return `network ${name} has no free address: ${detail}`
+}
+
+/** Recognizes the result of `formatFullNetwork`. Leaders store only the text, as released ones do. */
+export function isFullNetworkError(error: string): boolean {
+  return /^network \S+ has no free address: /.test(error)
+}

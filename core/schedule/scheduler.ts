@@ -93,7 +93,7 @@ export function scheduleTasks(
       continue
     }
     isAsBefore = false
-    const networks = book.attach(task)
+    const networks = book.attach({ ...task, nodeId: chosen.node.id })
     if (typeof networks === 'string') {
       explain(draft, task, networks)
       putFirst(ranking, chosen)

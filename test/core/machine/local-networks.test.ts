@@ -8,14 +8,18 @@ import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
 import type { NetworkSpec } from '../../../core/object/network.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import { findNetworkConditions } from '../../../core/status/network-conditions.ts'
 import {
+  addresses,
   checkTold,
   living,
   makeNetwork,
   makeService,
+  serviceOf,
   serviceSpec,
   subnets,
+  update,
 } from './support/network-story.ts'
 import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
 
@@ -189,3 +193,59 @@ t.test('a shop whose LAN collides with the subnet is named, and affects no other
   t.same(running.map(({ nodeId }) => nodeId).sort(), [...boxes, 'late'])
   t.match(findNetworkConditions(cluster.view), [{ message: /collides with .* of node odd\./ }])
 })
+
+t.test('every node can give a standalone container the same address and MAC', async (t) => {
+  const { cluster, net } = openShops(subnets('10.9.0.0/24'))
+  const mac = '06:00:00:00:00:01'
+  for (const box of boxes) attach(cluster, box, net, ['10.9.0.2'])
+  for (const { id, nodeId } of cluster.view.all('attachment'))
+    cluster.submit({ type: 'attachment.update', id, nodeId, mac })
+  for (const box of boxes)
+    t.match(endpointsOn(cluster, box, net), [{ addresses: ['10.9.0.2'], mac }])
+  const id = makeService(cluster, onBoxes('db', [net]))
+  t.equal(serviceOf(cluster, id).endpoint.virtualIps[0]?.address, '10.9.0.3/24')
+  t.same(addresses(living(cluster, id)), Array(3).fill('10.9.0.4/24'))
+})
+
+t.test(
+  'a replica that starts first on another node does not displace its predecessor',
+  async (t) => {
+    const { cluster, net } = openShops()
+    const specOn = (box: string, image: string): ServiceSpec => {
+      const spec = serviceSpec('web', [net], {
+        image,
+        update: { parallelism: 1, order: 'start-first' },
+      })
+      return {
+        ...spec,
+        task: { ...spec.task, placement: { constraints: [`node.hostname!=${box}`] } },
+      }
+    }
+    const id = makeService(cluster, specOn('n1', 'good'))
+    cluster.advance(1_000)
+    update(cluster, id, specOn('n1', 'good:5000'))
+    cluster.advance(1_000)
+    t.equal(new Set(living(cluster, id).map(({ nodeId }) => nodeId)).size, 2)
+    t.equal(new Set(addresses(living(cluster, id))).size, 2)
+  },
+)
+
+t.test(
+  'a box that runs out of addresses is reported with the remedy, and blocks no other',
+  async (t) => {
+    const labels = { 'com.docker.stack.namespace': 'shop' }
+    const { cluster, net } = openShops({ ...subnets('10.9.0.0/30'), labels })
+    attach(cluster, 'a', net)
+    const id = makeService(cluster, {
+      ...onBoxes('db', [net]),
+      endpoint: { mode: 'dnsrr', ports: [] },
+    })
+    cluster.advance(120_000)
+    const states = living(cluster, id).map(({ nodeId, status }) => `${nodeId} ${status.state}`)
+    t.same(states.sort(), ['a pending', 'b running', 'c running'])
+    t.match(
+      JSON.stringify(conditionsOf(cluster.view, { nowMs: cluster.nowMs })),
+      /on a is pending: network shop has no free address: all 2 addresses.*larger subnet under .+ipam/,
+    )
+  },
+)
