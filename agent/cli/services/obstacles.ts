@@ -3,6 +3,7 @@
 // read the status.
 
 import { minuteMs } from '../../../core/base/time.ts'
+import { isFullNetworkError } from '../../../core/object/network.ts'
 import { parseRestartDelay } from '../../../core/object/task-failure.ts'
 import { awaitedService, parseTaskWait } from '../../../core/object/task-wait.ts'
 import { parseUnplaced } from '../../../core/schedule/unplaced.ts'
@@ -16,7 +17,7 @@ import type { ServiceSnapshot } from './service-snapshots.ts'
 const types = [
   'stopped', // The task has failed, and no task replaces it.
   'failing', // The task is the latest of several that have failed in its slot.
-  'blocked', // The task lacks a node, a volume or a working dependency.
+  'blocked', // The task lacks a node, an address, a volume or a working dependency.
   'restarting', // The task has failed, but a restart may help.
   'waiting', // The task waits for something that is under way, such as a dependency.
 ] as const
@@ -64,6 +65,7 @@ function obstacleIn(slot: readonly TaskJson[]): Obstacle | undefined {
 
 /** Reports whether the error describes a wait that lasts until an operator acts. */
 function isBlocking(error: string): boolean {
+  if (isFullNetworkError(error)) return true
   const wait = parseTaskWait(error)
   if (wait === undefined) return parseUnplaced(error)?.type === 'unsuitable'
   if (wait.type === 'dependency') return wait.reason !== undefined

@@ -196,6 +196,12 @@ const endings: readonly (readonly [string, Scenario, number, number])[] = [
     1,
   ],
   [
+    'a task without an address gets a minute',
+    { services: { web: () => [task('pending', 0, 'network shop has no free address: x')] } },
+    60,
+    1,
+  ],
+  [
     'the count of a delayed task replaces a missing task history',
     {
       services: {
