@@ -16,6 +16,7 @@ import { readKnown } from './read-view.ts'
 export interface ClusterNetwork {
   readonly id: NetworkId
   readonly name: string
+  readonly driver: string
   readonly isAttachable: boolean
   readonly createdAtMs: number
   readonly labels: Readonly<Record<string, string>>
@@ -100,6 +101,7 @@ function shownNetwork(network: Network, isUsed: boolean): ClusterNetwork {
   return {
     id,
     name: spec.name,
+    driver: spec.driver.name,
     isAttachable: spec.attachable,
     createdAtMs,
     labels: spec.labels,
@@ -113,7 +115,7 @@ function shownNetwork(network: Network, isUsed: boolean): ClusterNetwork {
  * in use, because the worker is attached to it.
  */
 function fromOverlay({ network }: NetworkState): ClusterNetwork {
-  const { id, name, vni, subnets, isInternal, isAttachable } = network
+  const { id, name, vni, subnets, isInternal, isAttachable, isLocal } = network
   return shownNetwork(
     {
       kind: 'network',
@@ -126,7 +128,7 @@ function fromOverlay({ network }: NetworkState): ClusterNetwork {
       spec: {
         name,
         labels: {},
-        driver: { name: 'overlay', options: {} },
+        driver: { name: isLocal ? 'bridge' : 'overlay', options: {} },
         ingress: false,
         ipv6: subnets.some(({ subnet }) => subnet.includes(':')),
         internal: isInternal,

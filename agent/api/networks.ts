@@ -36,7 +36,7 @@ export async function listNetworks(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   checkNetworkFilters(filters)
   const ours = (await clusterNetworks(call)).list.filter((network) =>
-    matchesNetwork(filters, { ...network, driver: 'overlay', scope: 'swarm', type: 'custom' }),
+    matchesNetwork(filters, { ...network, scope: 'swarm', type: 'custom' }),
   )
   const theirs = await reachableNetworks(call, call.query.get('filters') ?? '')
   const isMade = ours.some(({ json }) => json['Ingress'] !== true)
@@ -69,7 +69,7 @@ export async function inspectNetwork(call: ClusterRequestContext): Promise<void>
     ...document,
     Containers: helper === undefined ? {} : await containersOf(call, helper),
     Labels: document['Labels'] ?? {},
-    Peers: peersOf(call, local),
+    ...(local.network.isLocal ? {} : { Peers: peersOf(call, local) }),
     ...(isVerbose ? { Services: servicesOf(call, local) } : {}),
   })
 }

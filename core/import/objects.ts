@@ -9,6 +9,7 @@ import { shellWord } from '../base/shell-word.ts'
 import type { Annotations } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isNodeNetwork, mtuOption, type NetworkSpec } from '../object/network.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { builtinPool, validateConfig, validateNetwork, validateSecret } from '../spec/validate.ts'
@@ -63,7 +64,10 @@ export function planObjects(context: PlanContext, services: readonly ServiceSpec
   }
 }
 
-function planNetwork(context: PlanContext, { spec }: SeenNetwork): NetworkSpec | undefined {
+function planNetwork(
+  context: PlanContext,
+  { spec, configFrom }: SeenNetwork,
+): NetworkSpec | undefined {
   const { swarm, cluster, obstacles } = context
   // Skep also lists the networks of its engine, which include those of the Swarm.
   const own = cluster.networks.filter(({ id }) => !swarm.networks.some((each) => each.id === id))
@@ -79,6 +83,11 @@ function planNetwork(context: PlanContext, { spec }: SeenNetwork): NetworkSpec |
     return undefined
   }
   check(context, `network ${spec.name}`, () => validateNetwork(spec))
+  if (configFrom !== '' && isLocalNetwork(spec)) {
+    obstacles.push(
+      `The network ${spec.name} takes its settings from the configuration-only network ${configFrom}, which Skep does not support. Move its services to a network without --config-from.`,
+    )
+  }
   for (const other of own) {
     if (!cidrs(other.subnets).some((a) => cidrs(subnets).some((b) => overlaps(a, b)))) continue
     obstacles.push(

@@ -83,6 +83,8 @@ export interface SecretFile {
 
 /** The spec has only the subnets that a user chose, and `subnets` has all of them. */
 export interface SeenNetwork extends Seen<NetworkSpec> {
+  /** The configuration-only network from which each node takes its own settings, or ''. */
+  readonly configFrom: string
   readonly subnets: readonly string[]
 }
 
@@ -253,6 +255,7 @@ function readNetwork(json: JsonRecord, isChosen: (subnet: string) => boolean): S
       IPAM,
       Options,
     }),
+    configFrom: text(at(json, 'ConfigFrom')['Network']),
     subnets: pools.map(({ Subnet }) => text(Subnet)),
   }
 }

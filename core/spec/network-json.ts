@@ -16,6 +16,7 @@ import {
 } from '../base/schema.ts'
 import { formatTime } from '../base/time.ts'
 import { type IpamConfig, type Network, type NetworkSpec, vniOption } from '../object/network.ts'
+import { isLocalNetwork } from '../object/node-scope.ts'
 import { compact, driverJson, formatMeta } from './common-json.ts'
 
 interface CreateIpam {
@@ -122,7 +123,7 @@ export function parseNetworkSpec(body: unknown): NetworkSpec {
 
 /** Formats the body of POST /networks/create. */
 export function formatNetworkSpec({ driver, ipam, ...spec }: NetworkSpec): unknown {
-  return createJson.format({
+  const body = createJson.format({
     ...spec,
     driver: driver.name,
     options: driver.options,
@@ -130,11 +131,15 @@ export function formatNetworkSpec({ driver, ipam, ...spec }: NetworkSpec): unkno
     ipv4: true,
     ipam: { driver: ipam.driver.name, options: ipam.driver.options, configs: ipam.configs },
   })
+  // Without the scope, the driver bridge would create a network in the engine.
+  return { ...Object(body), Scope: 'swarm' }
 }
 
 function driverState(network: Network): Readonly<Record<string, string>> {
   const { options } = network.spec.driver
-  return network.vni === undefined ? options : { ...options, [vniOption]: String(network.vni) }
+  return network.vni === undefined || isLocalNetwork(network.spec)
+    ? options
+    : { ...options, [vniOption]: String(network.vni) }
 }
 
 /** Formats a cluster network for GET /networks and GET /networks/{id}. */

@@ -330,7 +330,7 @@ function* checkOptions(spec: NetworkSpec): Problems {
     const rule = Object.hasOwn(optionRules, name) ? optionRules[name] : undefined
     const known = Object.keys(optionRules).join(', ')
     if (rule === undefined) {
-      const message = `--opt ${name}: unknown option of driver overlay; the options are ${known}`
+      const message = `--opt ${name}: unknown option of driver ${spec.driver.name}; the options are ${known}`
       yield { code: 'not-supported', path: `Options.${name}`, message }
     } else {
       const fault = rule(value, spec)

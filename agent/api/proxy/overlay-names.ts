@@ -7,6 +7,7 @@
 import { hasCode } from '../../../core/base/error.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, parseJson, record, text } from '../../../core/base/loose-json.ts'
+import { isLocalNetwork } from '../../../core/object/node-scope.ts'
 import { matchesPrefix, parseFilters, type QueryFilters } from '../../../core/store/query.ts'
 import { helperNames } from '../../containers/docker/docker-network.ts'
 import { nodeLabel } from '../../containers/labels.ts'
@@ -16,6 +17,7 @@ import { type EngineNetwork, engineNetworks } from './engine-networks.ts'
 interface Overlay {
   readonly id: NetworkId
   readonly name: string
+  readonly isLocal?: boolean
 }
 
 /** The overlays that this node knows, and the engine's networks. */
@@ -33,7 +35,7 @@ export async function loadOverlayNames(
   const stored = isManager && state === 'active' ? [...backend.stale().view.all('network')] : []
   const overlays = [
     ...[...backend.overlay().networks.values()].map(({ network }) => network),
-    ...stored.map(({ id, spec }) => ({ id, name: spec.name })),
+    ...stored.map(({ id, spec }) => ({ id, name: spec.name, isLocal: isLocalNetwork(spec) })),
   ]
   return overlays.length === 0 ? undefined : { overlays, networks: await engineNetworks(call, '') }
 }
@@ -141,8 +143,10 @@ export function translateEvents(call: ClusterRequestContext): {
     if (scope === 'swarm') return undefined
     const attributes = record(record(Actor)['Attributes'])
     const actor = { id: text(record(Actor)['ID']), name: text(attributes['name']) }
-    const isBridge = Type === 'network' && attributes['type'] === 'bridge'
-    const names = isBridge ? await loadOverlayNames(call).catch(ignoreEngine) : undefined
+    // Docker calls every cluster network a bridge, and the built-in runtime calls it an overlay.
+    const driver = text(attributes['type'])
+    const mayBeOurs = Type === 'network' && (driver === 'bridge' || driver === 'overlay')
+    const names = mayBeOurs ? await loadOverlayNames(call).catch(ignoreEngine) : undefined
     const overlay = names && findOverlay(names, actor.id, actor.name)
     const { id, name } = overlay ?? actor
     if (![id, name].some((term) => matchesPrefix(filters, 'network', term))) return undefined
@@ -151,7 +155,7 @@ export function translateEvents(call: ClusterRequestContext): {
     return line
       .replace(`"ID":"${actor.id}"`, `"ID":"${id}"`)
       .replace(`"name":"${actor.name}"`, `"name":"${name}"`)
-      .replace('"type":"bridge"', '"type":"overlay"')
+      .replace(`"type":"${driver}"`, `"type":"${overlay.isLocal ? 'bridge' : 'overlay'}"`)
   }
   const path = filters.has('network') ? `/v${call.version}/events?${query}` : call.request.url
   return { path: path ?? '/events', translate }

@@ -120,7 +120,7 @@ async function open(t: Test, site: Site) {
         const { 'skep.await-swarm': hold, ...Labels } = ((body as Json)['Labels'] ?? {}) as Json
         stored[kind].push(
           kind === 'networks'
-            ? { ...(body as Json), Id: ID, Scope: 'swarm' }
+            ? { ...(body as Json), Id: ID }
             : { ID, hold, Spec: { ...(body as Json), Labels } },
         )
         return { body: { ID } }
@@ -270,6 +270,18 @@ const refusals: readonly (readonly [string, Site, string, string[]?])[] = [
       },
     },
     'cannot accept the network lan: --driver macvlan',
+  ],
+  [
+    'a bridge network whose settings differ between the nodes',
+    {
+      swarm: {
+        services: [service('a', {}, on('lan'))],
+        networks: [
+          network('lan', '', { Driver: 'bridge', IPAM: {}, ConfigFrom: { Network: 'own' } }),
+        ],
+      },
+    },
+    'configuration-only network own',
   ],
   [
     'an unsupported mount',
@@ -718,4 +730,12 @@ t.test('a socket that does not exist is not mistaken for the agent', async (t) =
     exitCode: 1,
     err: /none\.sock cannot be reached .*: use --from/,
   })
+})
+
+t.test('a bridge network of the Swarm becomes a network of the cluster', async (t) => {
+  const more = { Driver: 'bridge', IPAM: { Driver: '', Config: null }, Options: null }
+  const swarm = { services: [service('a', {}, on('shop'))], networks: [network('shop', '', more)] }
+  const { run, stored } = await open(t, { swarm })
+  t.has(await run(), { exitCode: 0 })
+  t.has(stored.networks, [{ Name: 'shop', Driver: 'bridge', Scope: 'swarm' }])
 })
