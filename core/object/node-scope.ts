@@ -1,8 +1,10 @@
 // Recognizes the networks and services whose traffic stays on one node. A stack with the Compose key
 // x-skep-each-node consists of such parts, but each part also works alone.
 
+import { supports } from './agent-capability.ts'
 import type { Labels } from './meta.ts'
-import type { NetworkSpec } from './network.ts'
+import type { Network, NetworkSpec } from './network.ts'
+import { type Node, nodeName } from './node.ts'
 
 export const scopeLabel = 'skep.ingress.scope'
 /** The top-level key of a Compose file. */
@@ -13,6 +15,12 @@ export const eachNodeLabel = 'io.skep.stack.each-node'
 /** Reports whether a cluster network connects only the containers of the same node. */
 export function isLocalNetwork({ driver }: Pick<NetworkSpec, 'driver'>): boolean {
   return driver.name === 'bridge'
+}
+
+/** An older agent would resolve the names of a local network on the shared networks too. */
+export function oldAgentFault(node: Node, { spec }: Network): string | undefined {
+  if (!isLocalNetwork(spec) || supports(node, 'local-traffic')) return undefined
+  return `the agent of node ${nodeName(node)} is too old for the node-local network ${spec.name}: upgrade the agent`
 }
 
 /** Reports whether a service's ports and domains lead only to tasks on the node that the client reached. */

@@ -1,9 +1,8 @@
 // Checks whether a node can attach a task to the task's overlay networks.
 
-import { supports } from '../object/agent-capability.ts'
 import { isNodeNetwork, type Network } from '../object/network.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { isLocalNetwork } from '../object/node-scope.ts'
+import { oldAgentFault } from '../object/node-scope.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { cutOffFault, routeFault } from '../store/collisions.ts'
@@ -17,12 +16,6 @@ export function networkFault(view: View, node: Node, task: NetworkUser): string 
     { view, node, task },
     (network) => oldAgentFault(node, network) ?? cutOffFault(view, node, network),
   )
-}
-
-/** An older agent would resolve the names of a local network on the shared networks too. */
-export function oldAgentFault(node: Node, { spec }: Network): string | undefined {
-  if (!isLocalNetwork(spec) || supports(node, 'local-traffic')) return undefined
-  return `the agent of node ${nodeName(node)} is too old for the node-local network ${spec.name}: upgrade the agent`
 }
 
 /**
