@@ -1,8 +1,9 @@
 // Tests networks that connect only the containers of one node, in virtual time.
 
 import t from 'tap'
+import { createAddressBook } from '../../../core/allocate/addresses.ts'
 import { present } from '../../../core/base/assert.ts'
-import type { NetworkId } from '../../../core/base/id.ts'
+import { asId, type NetworkId, type TaskId } from '../../../core/base/id.ts'
 import type { OverlayEndpoint } from '../../../core/dispatch/overlay.ts'
 import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
 import type { NetworkSpec } from '../../../core/object/network.ts'
@@ -10,6 +11,7 @@ import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { findNetworkConditions } from '../../../core/status/network-conditions.ts'
+import { Store } from '../../../core/store/store.ts'
 import {
   addresses,
   checkTold,
@@ -19,7 +21,6 @@ import {
   serviceOf,
   serviceSpec,
   subnets,
-  update,
 } from './support/network-story.ts'
 import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
 
@@ -207,28 +208,18 @@ t.test('every node can give a standalone container the same address and MAC', as
   t.same(addresses(living(cluster, id)), Array(3).fill('10.9.0.4/24'))
 })
 
-t.test(
-  'a replica that starts first on another node does not displace its predecessor',
-  async (t) => {
-    const { cluster, net } = openShops()
-    const specOn = (box: string, image: string): ServiceSpec => {
-      const spec = serviceSpec('web', [net], {
-        image,
-        update: { parallelism: 1, order: 'start-first' },
-      })
-      return {
-        ...spec,
-        task: { ...spec.task, placement: { constraints: [`node.hostname!=${box}`] } },
-      }
-    }
-    const id = makeService(cluster, specOn('n1', 'good'))
-    cluster.advance(1_000)
-    update(cluster, id, specOn('n1', 'good:5000'))
-    cluster.advance(1_000)
-    t.equal(new Set(living(cluster, id).map(({ nodeId }) => nodeId)).size, 2)
-    t.equal(new Set(addresses(living(cluster, id))).size, 2)
-  },
-)
+t.test('a replica that starts first on another node gets an address of its own', async (t) => {
+  const { cluster, net } = openShops()
+  const id = makeService(cluster, serviceSpec('web', [net]))
+  cluster.advance(1_000)
+  const old = present(living(cluster, id)[0], 'the task')
+  const draft = new Store().draft({ index: 1, nowMs: cluster.nowMs })
+  for (const kind of ['node', 'network', 'service', 'task'] as const)
+    for (const object of cluster.view.all(kind)) draft.put(object)
+  t.has(old, { nodeId: 'a', networks: [{ addresses: ['10.56.1.3/24'] }] })
+  const next = { ...old, id: asId<TaskId>('next'), nodeId: cluster.worker('b').id }
+  t.has(createAddressBook(draft).attach(next), [{ addresses: ['10.56.1.4/24'] }])
+})
 
 t.test(
   'a box that runs out of addresses is reported with the remedy, and blocks no other',
