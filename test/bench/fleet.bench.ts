@@ -1,0 +1,186 @@
+// Measures what one box of a fleet costs, at several sizes of the fleet. Every box is a real agent with
+// the built-in runtime behind its own NAT router, and runs two services with a published port and a
+// volume. The cluster has metered links. The measured box has a cgroup of 512 MB. Bytes are counted on
+// its uplink, and include the Ethernet headers.
+//
+//   node test/bench/fleet.bench.ts [local:BOXES] [overlay:BOXES] ...    default: local:5 local:50 overlay:5
+//
+// With `overlay`, the same services share an overlay network and the routing mesh.
+
+import { readFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
+import { present } from '../../core/base/assert.ts'
+import { web1 } from '../e2e/support/one-node.ts'
+import { type Agent, startAgent } from '../support/agent.ts'
+import { importImage, webImage } from '../support/images/images.ts'
+import { type Host, type Lab, openLab } from '../support/lab.ts'
+import { waitFor } from '../support/wait.ts'
+import { builtAgent } from './support/contenders.ts'
+import { type Measurement, printMeasurements } from './support/measurements.ts'
+import { type MemoryCap, openMemoryCap } from './support/memory-cap.ts'
+import { memoryOf } from './support/process-usage.ts'
+
+const settleMs = 15_000
+/** This is a multiple of the heartbeat period, and long enough for the agent to release memory. */
+const idleMs = 60_000
+const heartbeatMs = 5_000
+const timeoutMs = 180_000
+
+interface Fleet {
+  readonly manager: Agent
+  /** The measured box. */
+  readonly box: Agent
+  /** The box on which events happen. */
+  readonly other: Agent
+  readonly size: number
+  /** Joins one more box. */
+  readonly grow: () => Promise<unknown>
+}
+
+async function openFleet(lab: Lab, cap: MemoryCap): Promise<Fleet> {
+  const start = (host: Host, command: readonly string[] = [builtAgent()]): Promise<Agent> =>
+    startAgent(host, { command, env: daemonEnvironment, hasAddressFlags: false })
+  const manager = await start(lab.host(0))
+  await manager.mustCli('swarm', 'init')
+  await manager.mustCli('swarm', 'update', '--link', 'metered')
+  const token = await manager.mustCli('token', 'worker', '-q')
+  let count = 0
+  const grow = async (command?: readonly string[]): Promise<Agent> => {
+    const host = lab.host(++count)
+    host.putBehindNat('shop')
+    const agent = await start(host, command)
+    await importImage(agent, webImage('1.0'))
+    await agent.mustCli('join', token)
+    return agent
+  }
+  const [box, other] = [await grow(cap.wrap([builtAgent()])), await grow()]
+  while (count < lab.hosts.length - 2) await grow()
+  return { manager, box, other, size: count, grow }
+}
+
+async function deploy({ manager, box, size }: Fleet, isLocal: boolean): Promise<void> {
+  const driver = isLocal ? 'bridge' : 'overlay'
+  await manager.mustCli('network', 'create', '--driver', driver, '--scope', 'swarm', 'shop')
+  const create = (name: string, ...flags: readonly string[]): Promise<string> =>
+    manager.mustCli(
+      ...[
+        'service',
+        'create',
+        '--detach',
+        '--no-resolve-image',
+        '--name',
+        name,
+        '--mode',
+        'global',
+      ],
+      ...['--constraint', 'node.role==worker', '--network', 'shop', '--label', 'skep.pull=never'],
+      ...[...flags, web1],
+    )
+  await create('db', '--mount', 'source=data,target=/data')
+  await create(
+    'pos',
+    '-p',
+    '8000:8080',
+    '--label',
+    `skep.ingress.scope=${isLocal ? 'node' : 'cluster'}`,
+  )
+  await awaitRunning(manager, 2 * size)
+  await box.mustCli('exec', await containerOf(box), 'wget', '-qO-', 'http://db:8080/')
+  const curl = ['curl', '-fsS', '--noproxy', '*', 'http://127.0.0.1:8000/?[1-20]']
+  await waitFor({ what: 'the port', timeoutMs }, async () => (await box.host.run(curl)).code === 0)
+}
+
+function containerOf(agent: Agent): Promise<string> {
+  return agent.mustCli('container', 'ls', '--quiet', '--filter', 'name=pos')
+}
+
+function awaitRunning(manager: Agent, count: number): Promise<boolean> {
+  return waitFor({ what: `${count} running tasks`, timeoutMs, everyMs: 500 }, async () => {
+    const tasks = (await manager.json({ path: '/tasks' })) as { Status: { State: string } }[]
+    return tasks.filter(({ Status }) => Status.State === 'running').length === count
+  })
+}
+
+interface Traffic {
+  readonly receivedBytes: number
+  readonly sentBytes: number
+  readonly heartbeats: number
+}
+
+/** Counts the box's traffic over whole heartbeat periods, until `act` and its effects have ended. */
+async function trafficDuring(box: Agent, act: () => Promise<unknown>): Promise<Traffic> {
+  const read = (): readonly [number, number] => {
+    const line = /eth0:\s*(.*)/.exec(readFileSync(`/proc/${box.pid}/net/dev`, 'utf8'))
+    const fields = present(line?.[1], 'the uplink').split(/\s+/)
+    return [Number(fields[0]), Number(fields[8])]
+  }
+  const [before, startMs] = [read(), performance.now()]
+  await act()
+  const heartbeats = Math.ceil((performance.now() + 1_000 - startMs) / heartbeatMs)
+  await sleep(startMs + heartbeats * heartbeatMs - performance.now())
+  const after = read()
+  return { receivedBytes: after[0] - before[0], sentBytes: after[1] - before[1], heartbeats }
+}
+
+async function measure(fleet: Fleet, isLocal: boolean): Promise<readonly Measurement[]> {
+  const { manager, box, other, size } = fleet
+  const budget = (max: number): Pick<Measurement, 'budget'> =>
+    isLocal ? { budget: { of: 'value', max } } : {}
+  await sleep(settleMs)
+  const idle = await trafficDuring(box, () => sleep(idleMs - heartbeatMs))
+  const dailyBytes =
+    ((idle.receivedBytes + idle.sentBytes) * 86_400_000) / (idle.heartbeats * heartbeatMs)
+  const { anonymousBytes } = memoryOf(present(box.pid, 'a running agent'))
+  const { stdout } = await box.host.run(['ss', '-Htn', 'src', box.host.address])
+  const rows: Measurement[] = [
+    { what: 'idle traffic in a day', value: dailyBytes / 1e6, unit: 'MB', ...budget(6) },
+    { what: 'anonymous memory', value: anonymousBytes / 1e6, unit: 'MB', ...budget(50) },
+    { what: 'TCP connections', value: stdout.split('\n').length - 1, unit: '', ...budget(1) },
+  ]
+  const events: Readonly<Record<string, () => Promise<unknown>>> = {
+    'another box restarts a task': async () => {
+      await other.mustCli('container', 'kill', await containerOf(other))
+      await waitFor(
+        { what: 'a new container', timeoutMs, everyMs: 1_000 },
+        async () => (await containerOf(other)) !== '',
+      )
+    },
+    'another box joins': async () => {
+      await fleet.grow()
+      await awaitRunning(manager, 2 * size + 2)
+    },
+    'another box drops out': async () => {
+      await other.host.powerOff()
+      await awaitRunning(manager, 2 * size)
+    },
+    'its own agent restarts': async () => {
+      await box.stop()
+      await box.start()
+      await sleep(heartbeatMs)
+    },
+  }
+  for (const [event, act] of Object.entries(events)) {
+    const { receivedBytes, heartbeats } = await trafficDuring(box, act)
+    const extraBytes = receivedBytes - (idle.receivedBytes * heartbeats) / idle.heartbeats
+    rows.push({ what: `received above idle when ${event}`, value: extraBytes / 1e3, unit: 'kB' })
+  }
+  return rows
+}
+
+const cases = process.argv.length > 2 ? process.argv.slice(2) : ['local:5', 'local:50', 'overlay:5']
+for (const [kind, size] of cases.map((each) => each.split(':'))) {
+  const cap = openMemoryCap(512 * 2 ** 20)
+  const lab = await openLab({ hosts: Number(size) + 2 })
+  try {
+    const fleet = await openFleet(lab, cap)
+    await deploy(fleet, kind === 'local')
+    printMeasurements(
+      `one of ${size} boxes, ${kind} network`,
+      await measure(fleet, kind === 'local'),
+    )
+  } finally {
+    await lab.close()
+    cap.close()
+  }
+}
