@@ -6,10 +6,10 @@ import { holdsAddresses, tasksToInheritFrom } from '../allocate/addresses.ts'
 import type { ServiceId } from '../base/id.ts'
 import { hasLongGrace } from '../object/lease.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, type Task } from '../object/task.ts'
+import { isEnded, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
-import { hasCompleted, isActive, slotsOf, type TaskSlot } from './slots.ts'
+import { hasCompleted, slotsOf, type TaskSlot } from './slots.ts'
 import { isUnderWay } from './update.ts'
 
 /**
@@ -28,13 +28,30 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
   if (limit < 0) return
   for (const slot of slotsOf(tasks)) {
     const reserving = tasksToInheritFrom(slot.tasks)
+    const inUse = tasksInUse(slot)
     const isNeeded = (task: Task): boolean =>
-      isActive(task) || isCounted(service, task) || reserving.includes(task)
+      inUse.includes(task) || isCounted(service, task) || reserving.includes(task)
     const old = slot.tasks.filter((task) => !isNeeded(task) && isGone(pass.draft, task))
     const kept = Math.max(limit, slot.active.length, isInTrial(service, slot) ? triesKept : 1)
     const excess = Math.min(old.length, slot.tasks.length - kept)
     for (const task of old.slice(0, Math.max(0, excess))) pass.draft.remove('task', task.id)
   }
+}
+
+/**
+ * Returns the tasks whose specs a slot may still run. The node of a global service stays on its version
+ * while it is absent, and afterwards until its migration has succeeded. That node would remove the
+ * container of a deleted task, and only the task records which version to restart.
+ */
+export function tasksInUse({ number, tasks, active }: TaskSlot): readonly Task[] {
+  if (number > 0) return active
+  const last = tasks.findLast((task) => !isHeldNewVersion(task))
+  const mayResume = (task: Task): boolean => {
+    const { state, container } = task.status
+    if (task.jobIteration !== undefined || state === 'shutdown') return false
+    return task === last || (state === 'orphaned' && isWanted(task) && container !== undefined)
+  }
+  return tasks.filter((task) => active.includes(task) || mayResume(task))
 }
 
 /**

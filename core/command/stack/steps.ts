@@ -7,7 +7,8 @@ import { defined } from '../../base/defined.ts'
 import { CodedError } from '../../base/error.ts'
 import { asId, type ConfigId, type NetworkId, type SecretId } from '../../base/id.ts'
 import { estimateSize } from '../../base/size.ts'
-import { isTaskChange, putShutdown } from '../../control/slots.ts'
+import { tasksInUse } from '../../control/reap.ts'
+import { isTaskChange, putShutdown, slotsOf } from '../../control/slots.ts'
 import { putSpec } from '../../control/spec-change.ts'
 import type { Network } from '../../object/network.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
@@ -280,7 +281,7 @@ function relabel(
       )
 }
 
-/** Removes the versions of the stack's secrets and configs that no service or revision needs. */
+/** Removes the versions of the stack's secrets and configs that no service, task or revision needs. */
 export function removeOldFiles(
   draft: Draft,
   state: StackState,
@@ -290,7 +291,10 @@ export function removeOldFiles(
   const contents = partsOf(draft, state.stack).map((part) => part.content)
   const specs = [
     ...contents.flatMap(({ services }) => services.map(({ spec }) => spec)),
-    ...servicesOfStack(draft, state.stack).flatMap(specsOf),
+    ...servicesOfStack(draft, state.stack).flatMap((service) => [
+      ...specsOf(service),
+      ...specsOfOlderTasks(draft, service),
+    ]),
   ]
   const kept = contents.flatMap(({ files }) => files)
   for (const { kind, id } of obsoleteFiles(state, content, { specs, kept }).slice(
@@ -308,4 +312,12 @@ export function removeOldFiles(
       if (!(error instanceof CodedError)) throw error
     }
   }
+}
+
+/** A node may have missed more revisions than the history holds, and must be able to restart its task. */
+function specsOfOlderTasks(view: View, { id, spec, specVersion }: Service): readonly ServiceSpec[] {
+  return slotsOf(view.tasksOfService(id))
+    .flatMap(tasksInUse)
+    .filter((task) => task.specVersion !== specVersion)
+    .map((task) => ({ ...spec, task: task.spec }))
 }
