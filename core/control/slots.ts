@@ -165,7 +165,7 @@ export function putTask(
     /** The desired state. For a job, `running` is converted to `complete`. */
     readonly desiredState: 'ready' | 'running'
     /** The spec and version to use instead of the service's current spec. */
-    readonly from?: Pick<Task, 'spec' | 'specVersion'>
+    readonly from?: Pick<Task, 'spec' | 'specVersion' | 'imageId'>
     readonly restarts?: RestartHistory
     readonly startAtMs?: number
     readonly isHeldBack?: boolean
@@ -174,7 +174,9 @@ export function putTask(
 ): Task {
   const { slot, desiredState, from, restarts, startAtMs, isHeldBack, error } = options
   const spec: TaskSpec = from?.spec ?? service.spec.task
-  const imageId = lookUp(service.imageIds, spec.container.image)
+  // The name of an older version's image may have passed to a newer build.
+  const olderId = from && !isSameTask(spec, service.spec.task) ? from.imageId : undefined
+  const imageId = olderId ?? lookUp(service.imageIds, spec.container.image)
   const next = desiredState === 'running' ? goalOf(service) : desiredState
   const hold = holdOf(pass, service, { specVersion: from?.specVersion, next, nodeId: slot.nodeId })
   const earlier = slotTasksOnce(pass, service.id, () =>
