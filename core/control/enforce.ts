@@ -7,6 +7,7 @@
 // running, so a working task is not stopped needlessly.
 
 import { defined } from '../base/defined.ts'
+import type { ServiceId } from '../base/id.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
 import { isOneOff } from '../object/one-off.ts'
@@ -27,7 +28,7 @@ import { nextStateOf, retryAtMs, servingOf } from './update-settings.ts'
 
 /** Moves a service's active tasks off the nodes where they are no longer allowed to run. */
 export function evictTasks(pass: ControlPass, service: Service): void {
-  orphanLost(pass, service)
+  orphanLost(pass, service.id)
   for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
     const unwelcome = slot.active.filter((task) => !mayStayOnNode(pass, service, task))
     if (isOneOff(service.spec.labels)) for (const task of unwelcome) putShutdown(pass, task)
@@ -86,13 +87,15 @@ function isNewer({ tasks }: TaskSlot, task: Task, other: Task | undefined): bool
 }
 
 /** Marks the tasks of down or removed nodes as orphaned, which counts as a terminal state. */
-function orphanLost(pass: ControlPass, service: Service): void {
-  for (const task of pass.draft.tasksOfService(service.id)) {
+export function orphanLost(pass: ControlPass, serviceId: ServiceId): void {
+  const service = pass.draft.get('service', serviceId)
+  for (const task of pass.draft.tasksOfService(serviceId)) {
     if (task.nodeId === undefined || isEnded(task.status.state)) continue
     if (task.status.state === 'pending') continue
     const node = pass.draft.get('node', task.nodeId)
     if (node !== undefined && node.status.state !== 'down') continue
-    const keptMs = node && isUp(task) ? keptUntilMs(pass.draft, service, node) : -Infinity
+    const keptMs =
+      service && node && isUp(task) ? keptUntilMs(pass.draft, service, node) : -Infinity
     if (pass.draft.nowMs < keptMs) {
       pass.wake(keptMs)
       continue

@@ -11,7 +11,7 @@ import type { Service } from '../object/service.ts'
 import { scheduleTasks } from '../schedule/scheduler.ts'
 import { type Draft, tryWrite } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
-import { evictTasks } from './enforce.ts'
+import { evictTasks, orphanLost } from './enforce.ts'
 import { coverNodes } from './global.ts'
 import { handOver } from './handover.ts'
 import { recordImageUpdate } from './image-revisions.ts'
@@ -97,6 +97,7 @@ function control(pass: ControlPass, id: ServiceId): void {
     const service = pass.draft.get('service', id)
     if (service !== undefined) controller(pass, service)
   }
+  if (pass.draft.get('service', id) === undefined) orphanLost(pass, id)
   endLingering(pass, id)
   reapTasks(pass, id)
 }
