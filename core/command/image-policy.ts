@@ -7,6 +7,7 @@ import { reasonToSkip } from '../control/image-updates.ts'
 import { type ImagePolicyCommand, imagePolicyOf } from '../object/image-policy.ts'
 import type { Service } from '../object/service.ts'
 import { parseImage } from '../spec/image.ts'
+import { withContainer } from '../spec/same-service.ts'
 import type { Draft } from '../store/draft.ts'
 import type { CommandAnswer } from './command.ts'
 import { serviceOf, updateService } from './service.ts'
@@ -35,12 +36,18 @@ export function followImage(
     spec,
     rollback: false,
   })
+  // An image that was still waiting for a node has not been tested, so no rollback may restore it.
+  const isUntested = service.updateStatus?.state === 'updating'
+  const restored = isUntested
+    ? withContainer(before, { image: (service.healthySpec ?? before).task.container.image })
+    : before
   const { registryAuth, previousRegistryAuth, ...updated } = serviceOf(draft, id)
   draft.put<Service>({
     ...updated,
     ...(command.isOwnLoginRefused ? {} : defined({ registryAuth, previousRegistryAuth })),
     // A failure restores this spec even if it fails too. An older image might not read today's data.
-    healthySpec: before,
+    healthySpec: restored,
+    ...(isUntested && { previousSpec: restored }),
     unattended: 'image',
     imageUpdates: { rejected },
     updateStatus: { state: 'updating', startedAtMs: draft.nowMs, message: 'update in progress' },

@@ -6,7 +6,15 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { dayMs } from '../base/time.ts'
-import { begin, changeSource, end, fail, isOf, proceed } from '../control/source-deployment.ts'
+import {
+  awaitsOnlyNodes,
+  begin,
+  changeSource,
+  end,
+  fail,
+  isOf,
+  proceed,
+} from '../control/source-deployment.ts'
 import type { Stack } from '../object/stack.ts'
 import {
   headFailure,
@@ -145,7 +153,7 @@ export function checkDeployment(draft: Draft, command: Of<'source.checked'>): Co
     const { deployment } = source
     const { rollout } = historyOf(draft, stack.name) ?? {}
     if (deployment === undefined || deployment.step === 'deploy' || isOf(source, rollout))
-      return proceed(draft, source)
+      return proceed(draft, source, awaitsOnlyNodes(draft, stack.name, source))
     // A leader of an earlier release has begun this deployment, so it has no rollout.
     return begin(draft, source, { revision: deployment.revision })
   })

@@ -15,8 +15,10 @@ import type { Service } from '../object/service.ts'
 import { isUp } from '../object/task.ts'
 import { healthMessages } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
+import { isAwaitingNodes, isSlotAbsent } from './absence.ts'
 import { takesNewTasks } from './global.ts'
 import { isDirty, slotsOf, type TaskSlot } from './slots.ts'
+import { awaitsOnlyNodes } from './source-deployment.ts'
 import { isUnderWay } from './update.ts'
 
 /** A past check. It counts only while the service's `policyKey` is unchanged. */
@@ -48,12 +50,12 @@ const retryMs = 15 * minuteMs
 export function findDueService(view: View, context: CheckContext): Service | undefined {
   const checkedMs = ({ id }: Service): number => context.checks.get(id)?.atMs ?? 0
   const { bugs = fatalBugs } = context
-  const isBusy = view.all('service').some(isUpdatingImage)
+  const isBusy = isAnyImageUpdating(view)
   return view
     .all('service')
     .filter((service) => {
       try {
-        if (isUpdatingImage(service) || !isDue(view, service, context)) return false
+        if (isUpdatingImage(view, service) || !isDue(view, service, context)) return false
         const reason = reasonToSkip(view, service, isBusy)
         return reason === undefined || reason !== service.imageUpdates?.failedCheck?.reason
       } catch (error) {
@@ -94,9 +96,14 @@ export function imageScheduleOf(view: Pick<View, 'cluster'>, { spec }: Service):
   return spec.labels[imageScheduleLabel] || `${minutes % 60} ${2 + Math.floor(minutes / 60)} * * *`
 }
 
-/** Reports whether the service is in an automatic image update, or in the rollback of one. */
-function isUpdatingImage({ unattended, updateStatus }: Service): boolean {
-  return unattended === 'image' && isUnderWay(updateStatus)
+function isAnyImageUpdating(view: View): boolean {
+  return view.all('service').some((service) => isUpdatingImage(view, service))
+}
+
+/** Reports whether present nodes are in an automatic image update, or in the rollback of one. */
+function isUpdatingImage(view: View, service: Service): boolean {
+  const { unattended, updateStatus } = service
+  return unattended === 'image' && isUnderWay(updateStatus) && !isAwaitingNodes(view, service)
 }
 
 /**
@@ -106,12 +113,19 @@ function isUpdatingImage({ unattended, updateStatus }: Service): boolean {
 export function reasonToSkip(
   view: View,
   service: Service,
-  isBusy = view.all('service').some(isUpdatingImage),
+  isBusy = isAnyImageUpdating(view),
 ): string | undefined {
   const { id, spec, updateStatus, unattended } = service
-  if (isUnderWay(updateStatus)) return 'an update of the service was in progress'
+  // The nodes may be switched off at every check. The update stays open, and the first to return tests it.
+  const isAway = isAwaitingNodes(view, service)
+  if (isUnderWay(updateStatus) && !(isAway && unattended === 'image'))
+    return 'an update of the service was in progress'
   const stack = view.get('stack', spec.labels[namespaceLabel] ?? '')
-  if (stack?.source?.deployment !== undefined) return 'its stack was being deployed'
+  if (
+    stack?.source?.deployment !== undefined &&
+    (isAway || !awaitsOnlyNodes(view, stack.name, stack.source))
+  )
+    return 'its stack was being deployed'
   const tasks = view.tasksOfService(id)
   const serving = tasks.filter(isUp)
   // A new image, and also its rollback, would spread the paused change to the tasks that still work.
@@ -119,6 +133,8 @@ export function reasonToSkip(
   if (isPaused && serving.some((task) => isDirty(service, task))) {
     return `an update was paused while older tasks kept running; deploy a correction, or run "agent service rollback ${spec.name}"`
   }
+  if (isAway && !isPaused && tasks.some(({ status }) => status.container !== undefined))
+    return undefined
   const slots = slotsOf(tasks).filter((slot) => !isAbandoned(view, slot))
   if (slots.length === 0) return 'the service had no task with which to test a new image'
   // An update must neither pass without a test nor stop the replicas that stand in for a waiting one.
@@ -128,8 +144,9 @@ export function reasonToSkip(
   return isBusy ? 'the automatic update of another service was in progress' : undefined
 }
 
-/** Reports whether the slot has only ended tasks, on a node that cannot start another task. */
-function isAbandoned(view: View, { active, tasks }: TaskSlot): boolean {
+/** Reports whether the slot belongs to an absent node, or has ended on a node that takes no tasks. */
+function isAbandoned(view: View, { number, active, tasks }: TaskSlot): boolean {
+  if (number === 0 && isSlotAbsent(view, { tasks })) return true
   const node = view.get('node', tasks.at(-1)?.nodeId ?? '')
   return active.length === 0 && (node === undefined || !takesNewTasks(node))
 }

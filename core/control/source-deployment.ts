@@ -23,6 +23,8 @@ import {
 } from '../object/stack-source.ts'
 import type { Draft } from '../store/draft.ts'
 import { historyOf } from '../store/stack-history.ts'
+import type { View } from '../store/view.ts'
+import { isAwaitingNodes } from './absence.ts'
 
 /** A branch rarely goes back further than this many failed commits. */
 const failuresMax = 8
@@ -45,14 +47,16 @@ export function changeSource(
   if (!equal(source, stack.source)) draft.put<Stack>({ ...stack, source })
 }
 
-/** Begins to deploy the newest commit if it is due, and if no healthy deployment is under way. */
-export function proceed(draft: Draft, source: StackSource): StackSource {
+/** Begins to deploy the newest commit if it is due, and if no deployment is making progress. */
+export function proceed(draft: Draft, source: StackSource, isStalled = false): StackSource {
   const { head, good, deployment, leftovers } = source
   if (headFailure(source) !== undefined || deployment?.revision === head.revision) return source
   const isDue =
     deployment === undefined
       ? head.revision !== good || Object.keys(leftovers).length > 0
-      : deployment.problem !== undefined || draft.nowMs - deployment.sinceMs >= deploymentPatienceMs
+      : deployment.problem !== undefined ||
+        isStalled ||
+        draft.nowMs - deployment.sinceMs >= deploymentPatienceMs
   return isDue ? begin(draft, source, { revision: head.revision }) : source
 }
 
@@ -84,6 +88,20 @@ export function watch(source: StackSource): StackSource {
 /** Reports whether the rollout belongs to the source's current deployment. */
 export function isOf({ deployment }: StackSource, rollout: Rollout | undefined): boolean {
   return deployment?.step === 'watch' && deployment.sinceIndex === rollout?.sourceIndex
+}
+
+/** Reports whether the current deployment can get no verdict until a node returns. */
+export function isUntriable(source: StackSource, rollout: Rollout | undefined): boolean {
+  return isOf(source, rollout) && rollout?.isAwaitingNodes === true
+}
+
+/** Reports whether only absent nodes keep the deployment open, so that replacing it interrupts no job. */
+export function awaitsOnlyNodes(view: View, name: string, source: StackSource): boolean {
+  const rollout = historyOf(view, name)?.rollout
+  if (!isUntriable(source, rollout)) return false
+  return Object.keys(rollout?.awaited ?? {})
+    .flatMap((id) => view.get('service', id) ?? [])
+    .every((service) => isAwaitingNodes(view, service))
 }
 
 export function withChanged(

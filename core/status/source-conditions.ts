@@ -2,7 +2,7 @@
 // deployments and servers that have been unreachable for long.
 
 import { dayMs } from '../base/time.ts'
-import { deploymentPatienceMs, isRolledBack } from '../control/source-deployment.ts'
+import { deploymentPatienceMs, isRolledBack, isUntriable } from '../control/source-deployment.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { failedPhaseOf, isReturning } from '../object/rollout-phase.ts'
 import type { Service } from '../object/service.ts'
@@ -87,6 +87,7 @@ export function describeSource(source: StackSource, history: StackHistory | unde
       ? isReturning(history) &&
         `returning to ${good === undefined || isByHand ? `revision ${history?.current}` : shortRevision(good)}`
       : `${next === good && next !== head.revision ? 'returning to' : 'deploying'} ${shortRevision(next)}`,
+    isUntriable(source, history?.rollout) && 'waiting for a node to return',
     isByHand && `runs revision ${history.current}, which was chosen by hand`,
     deployment?.problem && `delayed: ${deployment.problem}`,
     unreachable && `cannot be checked: ${unreachable.reason}`,
