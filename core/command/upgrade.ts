@@ -148,7 +148,12 @@ function rolledBack(view: View, upgrade: Upgrade, monitorMs = upgrade.monitorMs)
   const next = successor(view, upgrade)
   const records = Object.entries(next.replacements)
   const isCurrent = upgrade.rollbackOf === undefined && !upgrade.isCancelled
-  const serials = records.map(([, { serial }]) => serial)
+  // A node that has missed the last rollback becomes part of the next one, and does not take its place.
+  const open = records.filter(
+    ([id, { serial }]) =>
+      serial < (upgrade.rollbackOf ?? Infinity) || view.get('node', id)?.status.state !== 'down',
+  )
+  const serials = (open.length > 0 ? open : records).map(([, { serial }]) => serial)
   if (next.turn?.order.isRollback === false) serials.push(next.turn.serial)
   if (!isCurrent && serials.length === 0) {
     throw refusal(
@@ -158,7 +163,7 @@ function rolledBack(view: View, upgrade: Upgrade, monitorMs = upgrade.monitorMs)
   const rollbackOf = isCurrent ? upgrade.serial : Math.max(...serials)
   for (const [id, { serial, previous }] of records) {
     const node = view.get('node', id)
-    const fault = serial === rollbackOf ? fileLevelFault(view, previous) : undefined
+    const fault = serial >= rollbackOf ? fileLevelFault(view, previous) : undefined
     if (node?.spec.role === 'manager' && fault !== undefined) {
       throw refusal(`the manager ${nodeName(node)} cannot be rolled back: ${fault}`)
     }

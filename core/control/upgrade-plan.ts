@@ -29,7 +29,7 @@ export function planOf(view: Pick<View, 'cluster'>, goal: UpgradeGoal, node: Nod
   const replacement = goal.replacements[id]
   const isRollback = goal.rollbackOf !== undefined
   const isSelected = isRollback
-    ? replacement?.serial === goal.rollbackOf
+    ? replacement !== undefined && replacement.serial >= (goal.rollbackOf ?? 0)
     : (goal.nodeIds?.includes(id) ?? true)
   if (!isSelected || goal.isCancelled || description === undefined || hasLeft(node)) {
     return { type: 'unselected' }

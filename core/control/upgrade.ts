@@ -4,7 +4,7 @@
 //   fetch --ready--> restart --trial--> lead --the node leads--> hold --done--> the next node
 //     |                 '----------------+------------------------'
 //     |-- the node is down: next node    |-- failed, or overdue: pause
-//     '-- failed, or stalled: pause      '-- interrupted: the node is tried again in an hour
+//     '-- failed, or stalled: pause      '-- interrupted or switched off: tried again in an hour
 //
 // A crash of a node that is already done also pauses the upgrade. A compromised worker can therefore
 // pause the upgrade during its own turn and once afterwards, and can do nothing else to other nodes.
@@ -205,8 +205,30 @@ function followTrial(
   }
   if (nowMs < turn.deadlineMs || turn.isOverdue) return upgrade
   if (upgrade.isCancelled || upgrade.results[node.id]?.type === 'skipped') return dropTurn(upgrade)
+  if (isSwitchedOff(upgrade, { turn, node }, context.view)) {
+    return endTurn(dropTurn(upgrade), turn, { type: 'postponed', retryAtMs: nowMs + hourMs })
+  }
   const reason = 'the node has not returned from the trial of the new executable'
   return paused({ ...upgrade, turn: { ...turn, isOverdue: true } }, turn, { reason, nowMs })
+}
+
+/**
+ * Reports whether a worker that is overdue from its trial says nothing against the file. The file must have
+ * passed a trial elsewhere. A file could still cut off some machines, so a second loss within an hour counts.
+ */
+function isSwitchedOff(
+  { results }: Upgrade,
+  { turn, node }: Omit<TurnState, 'attempt'>,
+  view: View,
+): boolean {
+  if (node.memberId !== undefined || node.status.state === 'ready') return false
+  const nodesWith = (type: NodeResult['type']): readonly Node[] =>
+    view.all('node').filter(({ id }) => results[id]?.type === type)
+  return (
+    nodesWith('done').some(
+      ({ description }) => description?.executable?.platform === turn.order.file.platform,
+    ) && nodesWith('postponed').every(({ status }) => status.state === 'ready')
+  )
 }
 
 function atStep(turn: Turn, step: UpgradeOrder['step'], deadlineMs: number): Turn {

@@ -9,7 +9,7 @@ import { type NodePlan, planOf } from '../control/upgrade-plan.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { type Turn, type Upgrade, upgradeId } from '../object/upgrade.ts'
 import type { View } from '../store/view.ts'
-import { asSentence, formatBytes, formatCount, formatNames } from './wording.ts'
+import { asSentence, formatAbsent, formatBytes, formatCount, formatNames } from './wording.ts'
 
 export const nodeUpgradeStates = [
   'waiting',
@@ -147,7 +147,9 @@ function summaryOf(
     upgrade.nodeIds === undefined
       ? ''
       : ' To upgrade the other nodes, run the command again without --node.'
-  return `The ${noun} is complete: ${count}.${rest}`
+  const absentCount = Nodes.filter((node) => node.State === 'absent').length
+  const absent = absentCount === 0 ? '' : ` ${formatAbsent(absentCount)}`
+  return `The ${noun} is complete: ${count}.${absent}${rest}`
 }
 
 function nodeProgress(view: View, upgrade: Upgrade, node: Node): NodeProgress | undefined {
@@ -207,11 +209,12 @@ function turnWords({ order, receivedBytes }: Turn): Words {
 }
 
 function planWords(plan: Exclude<NodePlan, { type: 'done' | 'unselected' }>, node: Node): Words {
+  const { state } = node.status
+  if (plan.type === 'postponed' ? state !== 'ready' : plan.type === 'pending' && state === 'down')
+    return { State: 'absent', Message: 'The node is down and will follow when it returns.' }
   switch (plan.type) {
     case 'pending':
-      return node.status.state === 'down'
-        ? { State: 'absent', Message: 'The node is down and will follow when it returns.' }
-        : { State: 'waiting', Message: 'Waiting.' }
+      return { State: 'waiting', Message: 'Waiting.' }
     case 'postponed':
       return {
         State: 'postponed',

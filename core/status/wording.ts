@@ -59,3 +59,10 @@ export function formatNames(names: readonly string[], partsMax = 4): string {
 export function asSentence(text: string): string {
   return /[.!?]$/.test(text) ? text : `${text}.`
 }
+
+/** Says how many nodes a finished change has not reached yet. */
+export function formatAbsent(count: number): string {
+  return count === 1
+    ? '1 node is down and will follow when it returns.'
+    : `${count} nodes are down and will follow when they return.`
+}

@@ -181,6 +181,10 @@ t.test('absent and new nodes catch up, unless they are newer or have the file', 
   fleet.start([good])
   t.equal(fleet.finish(), 'completed')
   t.same(fleet.states(), { m1: 'done', w1: 'absent' })
+  t.equal(
+    fleet.progress.Message,
+    'The upgrade is complete: 1 of 2 nodes is done. 1 node is down and will follow when it returns.',
+  )
   fleet.cut('w1', false)
   fleet.join('w2')
   fleet.join('w3', (agent) =>
@@ -233,6 +237,49 @@ t.test(
     t.equal(fleet.versions(), 'm1=2.0.0 w1=2.0.0')
   },
 )
+
+t.test(
+  'a worker that is lost during the trial of a proven file delays no other node',
+  async (t) => {
+    const fleet = new Fleet(['m1', 'w1', 'w2', 'w3'])
+    fleet.start([good])
+    untilStep(fleet, 'w2', 'hold')
+    fleet.cut('w2', true)
+    t.equal(fleet.finish(), 'completed')
+    fleet.until(() => fleet.lost.has('w2'))
+    t.same(fleet.states(), { m1: 'done', w1: 'done', w2: 'absent', w3: 'done' })
+    fleet.cut('w2', false)
+    fleet.run(hourMs)
+    t.notMatch(fleet.versions(), '1.0.0')
+  },
+)
+
+t.test('a second worker that is lost during its trial pauses the upgrade', async (t) => {
+  const fleet = new Fleet(['m1', 'w1', 'w2', 'w3'])
+  fleet.start([good])
+  for (const name of ['w2', 'w3']) {
+    untilStep(fleet, name, 'hold')
+    fleet.cut(name, true)
+  }
+  t.equal(fleet.finish(), 'paused')
+})
+
+t.test('a node that misses a rollback does not prevent the next one', async (t) => {
+  const fleet = new Fleet(['m1', 'w1'])
+  fleet.start([good])
+  fleet.finish()
+  fleet.start([fileOf('3.0.0')], { nodeIds: [fleet.agent('w1').id] })
+  fleet.finish()
+  fleet.cut('w1', true)
+  for (const version of ['2.0.0', '1.0.0']) {
+    fleet.change({ type: 'rollback' })
+    fleet.finish()
+    t.equal(fleet.versions(), `m1=${version} w1=3.0.0`)
+  }
+  fleet.cut('w1', false)
+  fleet.finish()
+  t.equal(fleet.versions(), 'm1=1.0.0 w1=2.0.0')
+})
 
 t.test('a rollback includes a node whose confirmation never arrived', async (t) => {
   const fleet = new Fleet(['m1', 'w1'])
