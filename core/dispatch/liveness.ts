@@ -374,12 +374,13 @@ export class Liveness {
 
   /**
    * Reports whether many nodes have failed together. A node counts as failed if its heartbeat is
-   * overdue or if it has recently stopped responding. At least a third of all nodes, and at least
-   * two nodes, must have failed.
+   * overdue or if it has recently stopped responding. At least a third of the nodes that were not
+   * already down, and at least two nodes, must have failed.
    */
   #isMassFailure(silentCount: number, nowMs: number): boolean {
     if (silentCount === 0) return false
     let together = silentCount
+    let absentCount = 0
     const lateMs = this.#options.heartbeatMs() * lostHeartbeats
     for (const [id, watched] of this.#nodes) {
       if (watched.state === 'restarting') continue
@@ -391,8 +392,9 @@ export class Liveness {
         nowMs - watched.heardAtMs >= lateMs &&
         nowMs < this.#endMs(id, watched, nowMs)
       if (isLost || isLate) together++
+      else if (watched.state === 'down') absentCount++
     }
-    return together >= 2 && together * 3 >= this.#nodes.size
+    return together >= 2 && together * 3 >= this.#nodes.size - absentCount
   }
 }
 

@@ -181,3 +181,14 @@ t.test('a shorter heartbeat period does not make the nodes overdue at once', asy
   t.same(beat(liveness, [], [41_000, 43_000]), [])
   t.same(beat(liveness, [], [44_000, 45_000]), ['na down'])
 })
+
+t.test('nodes that have long been down do not hide a mass failure of the others', async (t) => {
+  const nodes = Array.from({ length: 12 }, (_, at) => asId<NodeId>(`n${at}`))
+  const liveness = watching(...nodes)
+  beat(liveness, nodes.slice(0, 8), [1_000, 60_000])
+  t.same(beat(liveness, nodes.slice(3, 8), [61_000, 70_000]), [
+    'n0 unknown',
+    'n1 unknown',
+    'n2 unknown',
+  ])
+})
