@@ -9,6 +9,7 @@
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { buildsOf } from '../../core/control/image-ids.ts'
 import { revisionOf } from '../../core/object/stack-revision.ts'
 import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
@@ -111,7 +112,7 @@ export function createServiceImages(options: {
 
 /** Returns the images that services refer to, keyed by image ID. */
 function imagesOfServices(view: View): ReadonlyMap<string, ImageReference> {
-  const named = view.all('service').flatMap(({ imageIds = {} }) => Object.entries(imageIds))
+  const named = view.all('service').flatMap(buildsOf)
   for (const { history } of view.all('stack')) {
     const targets = [history?.good, revisionOf(history, history?.current)?.previous]
     const parts = targets.flatMap((number) => revisionOf(history, number)?.parts ?? [])

@@ -41,6 +41,15 @@ export function restoredImageIds(service: Service, target: ServiceSpec): ImageId
   ])
 }
 
+/** Returns the name and the ID of each build that the service runs or can roll back to. */
+export function buildsOf({ imageIds = {}, earlierImageIds = {} }: ImageIds): [string, string][] {
+  const earlier = Object.entries(earlierImageIds).map(([key, id]): [string, string] => [
+    key.slice(key.indexOf(' ') + 1),
+    id,
+  ])
+  return [...Object.entries(imageIds), ...earlier]
+}
+
 function pick(
   known: Readonly<Record<string, string | undefined>>,
   keys: readonly string[],

@@ -11,7 +11,7 @@ const idOf = (digit: string): string => `sha256:${digit.repeat(64)}`
 
 t.test('images that services and their previous specs use are fetched and kept', async (t) => {
   const clock = manualClock()
-  let services: readonly { readonly imageIds?: Readonly<Record<string, string>> }[] = []
+  let services: readonly object[] = []
   let labels: Readonly<Record<string, string>> = {}
   let [isManager, isOpen] = [true, true]
   const here = new Set([idOf('1')])
@@ -74,6 +74,10 @@ t.test('images that services and their previous specs use are fetched and kept',
   await look()
   t.strictSame([...(kept ?? [])], [idOf('4')])
   t.equal(asked.length, 2, 'nothing is fetched on a metered link')
+
+  services = [{ imageIds: { 'web:4': idOf('5') }, earlierImageIds: { '0 web:4': idOf('4') } }]
+  await look()
+  t.same(kept, new Set([idOf('5'), idOf('4')]), 'the build that a rollback restores is kept')
 
   isOpen = false
   kept = undefined
