@@ -66,3 +66,19 @@ export function formatAbsent(count: number): string {
     ? '1 node is down and will follow when it returns.'
     : `${count} nodes are down and will follow when they return.`
 }
+
+/** A node that did not answer a question to all nodes. */
+export interface MissedNode {
+  readonly name: string
+  readonly reason: string
+}
+
+/** Up to this many nodes are listed with their own reasons. */
+export const missedNodesMax = 4
+
+/** Combines many nodes into one entry, so that a warning stays short in a large cluster. */
+export function summarizeMissed(missed: readonly MissedNode[]): readonly MissedNode[] {
+  if (missed.length <= missedNodesMax) return missed
+  const name = formatNames(missed.map((each) => each.name).sort())
+  return [{ name, reason: 'the nodes are not available' }]
+}

@@ -16,6 +16,7 @@ import { retryOnConflict } from '../retry-on-conflict.ts'
 import { checkWait, type ServiceChange, waitOnServices } from '../services/progress.ts'
 import { hasEnded, waitUntilStopped } from '../tasks/stop-wait.ts'
 import { shouldWait } from '../wait-limit.ts'
+import { warnOfLostTasks } from './lost-tasks.ts'
 import { sourcesByStack, stackFilter } from './stack-list.ts'
 import { type Selection, type StackMember, selectMembers } from './stack-members.ts'
 
@@ -47,6 +48,12 @@ export async function stopStack(context: CommandContext): Promise<undefined> {
       continuing: `Stack ${stack} is only partly stopped. Repeat the command to stop the rest.`,
     })
   }
+  const chosenIds = new Set(selection.chosen.map(({ service }) => service.ID))
+  await warnOfLostTasks(
+    context,
+    stack,
+    tasks.filter(({ ServiceID = '' }) => chosenIds.has(ServiceID)),
+  )
   await warnAfterStop(context, selection, active)
   return undefined
 }

@@ -3,13 +3,14 @@
 
 import { startGroups } from '../../../core/stack/order.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
-import type { NetworkJson, NodeJson, ObjectJson, ServiceJson, TaskJson } from '../api-json.ts'
+import type { NetworkJson, ObjectJson, ServiceJson, TaskJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { attempt, type CommandContext, messageOf, throwAll } from '../command.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { writeLine } from '../messages.ts'
 import { compareText } from '../output/natural-order.ts'
-import { hasEnded, waitUntilStopped } from '../tasks/stop-wait.ts'
+import { waitUntilStopped } from '../tasks/stop-wait.ts'
 import { shouldWait } from '../wait-limit.ts'
+import { warnOfLostTasks } from './lost-tasks.ts'
 import { warnOfServiceName } from './project-names.ts'
 import { checkStackName, sourcePath, sourcesByStack, stackFilter } from './stack-list.ts'
 
@@ -49,7 +50,9 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
       writeLine(io.stdout, `Stack ${stack} no longer follows its source`)
     }
     // This comes first, because the removal deletes the tasks of lost nodes.
-    await warnOfLostNodes(context, stack, lost)
+    const query = { filters: formatFilters(stackFilter(stack)) }
+    const tasks = await api.get<readonly TaskJson[]>('/tasks', { query }).catch(() => [])
+    for (const id of await warnOfLostTasks(context, stack, tasks)) lost.add(id)
     const { services, networks, secrets, configs } = await stackObjects(api, stack)
     const all = [
       ...dependentsFirst(services),
@@ -70,14 +73,8 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
   const kept = volumes.length > 0 ? ' Its volumes were not deleted.' : ''
   for (const stack of volumes.length > 0 || shouldWait(context) ? removed : []) {
     const continuing = `The removal of stack ${stack} continues in the background.${kept}`
-    await waitUntilStopped(context, {
-      filters: stackFilter(stack),
-      // A node can be lost during the wait. Volumes are deleted only after all tasks have ended.
-      onWaiting: () => warnOfLostNodes(context, stack, lost),
-      isAwaited: ({ ID }) => volumes.length > 0 || !lost.has(ID),
-      isQuiet: true,
-      continuing,
-    })
+    // Volumes are deleted only after all tasks have ended.
+    await awaitRemoval(context, stack, { lost, isEveryTaskAwaited: volumes.length > 0, continuing })
   }
   throwAll(errors.map((error) => (kept === '' ? error : `${error}.${kept}`)))
   await data?.deleteVolumes(context, volumes)
@@ -105,31 +102,32 @@ async function withoutStateTarget(
   return secrets.filter((each) => each !== kept)
 }
 
-/** Names the nodes that are down and may still run tasks of the stack. Adds those tasks to `known`. */
-async function warnOfLostNodes(
-  { api, io }: CommandContext,
+/** Waits for the stack's tasks, except for those in `lost` unless `isEveryTaskAwaited` is true. */
+async function awaitRemoval(
+  context: CommandContext,
   stack: string,
-  known: Set<string>,
+  how: {
+    readonly lost: Set<string>
+    readonly isEveryTaskAwaited: boolean
+    readonly continuing: string
+  },
 ): Promise<void> {
-  // The removal must not fail for the sake of a warning.
-  const nodes = await api.get<readonly NodeJson[]>('/nodes').catch(() => [])
-  const down = new Map(
-    nodes
-      .filter(({ Status }) => Status?.State === 'down')
-      .map(({ ID, Description }) => [ID, Description?.Hostname ?? ID]),
-  )
-  if (down.size === 0) return
-  const query = { filters: formatFilters(stackFilter(stack)) }
-  const tasks = (await api.get<readonly TaskJson[]>('/tasks', { query }))
-    .filter(({ ID, NodeID = '' }) => down.has(NodeID) && !known.has(ID))
-    .filter((task) => !hasEnded(task) || task.Status?.State === 'orphaned')
-  for (const { ID } of tasks) known.add(ID)
-  const names = [...new Set(tasks.map(({ NodeID = '' }) => down.get(NodeID)))].join(', ')
-  if (names !== '')
-    writeWarning(
-      io,
-      `Containers of stack ${stack} may keep running until these nodes reconnect: ${names}.`,
-    )
+  const { lost, isEveryTaskAwaited, continuing } = how
+  // A node can be lost during the wait, and the leader then deletes its tasks.
+  let before: readonly TaskJson[] = []
+  const warn = async (living: readonly TaskJson[]): Promise<void> => {
+    const tasks = [...before, ...living].filter(({ ID }) => !lost.has(ID))
+    for (const id of await warnOfLostTasks(context, stack, tasks)) lost.add(id)
+    before = living
+  }
+  await waitUntilStopped(context, {
+    filters: stackFilter(stack),
+    onWaiting: warn,
+    isAwaited: ({ ID }) => isEveryTaskAwaited || !lost.has(ID),
+    isQuiet: true,
+    continuing,
+  })
+  await warn([])
 }
 
 /** A service, network, secret or config that is to be removed. */

@@ -2,11 +2,12 @@
 // across the nodes.
 
 import { createHash } from 'node:crypto'
+import { formatAbsent } from '../../../core/status/wording.ts'
 import { warnAboutKeys } from '../access/access.ts'
 import type { ClusterJson, ExternalCaJson, NodeJson, TlsInfoJson } from '../api-json.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { interruptible, pollEveryMs } from '../interruptible.ts'
-import { writeLine } from '../messages.ts'
+import { writeLine, writeWarning } from '../messages.ts'
 import { type ProgressWriter, progressWriter, writeContinuing } from '../output/progress-lines.ts'
 import { caConfig, readPem, updateCluster } from './cluster-spec.ts'
 import { activeTokenNames, warnAboutRevoked } from './named-tokens.ts'
@@ -126,7 +127,11 @@ async function followRotation(context: CommandContext, write: ProgressWriter): P
     for (let isDone = false; ; ) {
       const cluster = await api.get<ClusterJson>('/swarm')
       if (isDone) return
-      isDone = drawRotation(write, cluster, await api.get<readonly NodeJson[]>('/nodes'))
+      const nodes = await api.get<readonly NodeJson[]>('/nodes')
+      const present = nodes.filter(({ Status }) => Status?.State !== 'down')
+      isDone = drawRotation(write, cluster, present)
+      if (isDone && present.length < nodes.length)
+        writeWarning(io, formatAbsent(nodes.length - present.length))
       await io.sleep(pollEveryMs, signal)
       if (!signal.aborted) continue
       if (!isDone) writeContinuing(write, 'agent info')

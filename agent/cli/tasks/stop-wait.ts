@@ -27,7 +27,7 @@ export async function waitUntilStopped(
     /** Names what must also end after the tasks have stopped. */
     readonly readOthers?: (signal: AbortSignal) => Promise<readonly string[]>
     /** Runs after each poll that has found something to wait for. */
-    readonly onWaiting?: () => Promise<void>
+    readonly onWaiting?: (living: readonly TaskJson[]) => Promise<void>
     readonly isQuiet: boolean
     readonly continuing: string
   },
@@ -40,7 +40,7 @@ export async function waitUntilStopped(
     const living = tasks.filter((task) => !hasEnded(task) && how.isAwaited?.(task) !== false)
     const others = living.length === 0 ? ((await how.readOthers?.(signal)) ?? []) : []
     if (living.length + others.length === 0) return true
-    await how.onWaiting?.()
+    await how.onWaiting?.(living)
     if (how.isQuiet) return false
     const text =
       living.length > 0 ? await waitingFor(api, living) : `waiting for ${others.join(', ')}`

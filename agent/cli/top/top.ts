@@ -4,6 +4,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { applyChange, type Overview, type OverviewChange } from '../../../core/status/overview.ts'
+import { summarizeMissed } from '../../../core/status/wording.ts'
 import type { UsageSnapshot } from '../../../core/usage/usage.ts'
 import type { ApiClient } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -60,8 +61,9 @@ function printOnce(
   const services = serviceLines(scene, { order: 'trouble', filter: '' })
   if (format !== '') {
     io.stdout.writeVerbatim(formatServices(services, { format, isWhole }))
-    for (const { Name, Reason } of scene.usage?.Missed ?? []) {
-      writeWarning(io, `Resource usage is not available for ${Name}: ${Reason}`)
+    const missed = scene.usage?.Missed?.map(({ Name: name, Reason: reason }) => ({ name, reason }))
+    for (const { name, reason } of summarizeMissed(missed ?? [])) {
+      writeWarning(io, `Resource usage is not available for ${name}: ${reason}`)
     }
     return
   }

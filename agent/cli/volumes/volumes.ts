@@ -4,6 +4,7 @@
 import { hasCode } from '../../../core/base/error.ts'
 import { isId } from '../../../core/base/id.ts'
 import type { DataAction } from '../../../core/object/volume/data-report.ts'
+import { summarizeMissed } from '../../../core/status/wording.ts'
 import { formatFilters, type Query } from '../api.ts'
 import type { NodeJson, VolumeJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
@@ -84,9 +85,9 @@ export async function nodeQuery({ api, flags }: CommandContext, flag = 'node'): 
 function warnOfUnreachableNodes({ io }: CommandContext, { Missed = [] }: MissedJson): void {
   // Duplicate warnings are removed. They occur because a machine that has rejoined the cluster is
   // also listed under its former node IDs.
-  const texts = Missed.map(
-    ({ Hostname, Reason }) => `Volumes on ${Hostname} are not included: ${Reason}`,
-  )
+  const texts = summarizeMissed(
+    Missed.map(({ Hostname: name = '', Reason: reason = '' }) => ({ name, reason })),
+  ).map(({ name, reason }) => `Volumes on ${name} are not included: ${reason}`)
   for (const text of new Set(texts)) writeWarning(io, text)
 }
 

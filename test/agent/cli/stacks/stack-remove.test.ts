@@ -26,19 +26,29 @@ t.test('the removal of a stack names the lost nodes that may still run it', asyn
   })
 })
 
-t.test('the wait ends with a warning if a node is lost in the meantime', async (t) => {
-  let polls = 0
-  const server = await startApiServer({
-    'GET /nodes': () => ({
-      body: [{ ID: 'n2', Status: { State: ++polls > 2 ? 'down' : 'ready' } }],
-    }),
-    'GET /tasks': () => ({ body: [{ ID: 'task', NodeID: 'n2', Status: { State: 'running' } }] }),
-    'GET /services': () => ({ body: [{ ID: 'web', Spec: { Name: 'shop_web' } }] }),
-    'GET /': () => ({ body: [] }),
-    'DELETE /': () => ({ status: 204 }),
-  })
-  t.teardown(server.close)
-  const result = await run(['-H', server.host, 'stack', 'rm', '--detach=false', 'shop'])
-  t.match(result, { exitCode: 0, err: /^WARNING: .* n2\.\n$/ })
-  t.equal(polls, 3)
-})
+for (const fate of ['keeps', 'deletes']) {
+  t.test(
+    `the wait ends with a warning if the leader ${fate} the task of a node that it loses`,
+    async (t) => {
+      let polls = 0
+      const server = await startApiServer({
+        'GET /nodes': () => ({
+          body: [{ ID: 'n2', Status: { State: ++polls > 2 ? 'down' : 'ready' } }],
+        }),
+        'GET /tasks': () => ({
+          body:
+            fate === 'deletes' && polls > 1
+              ? []
+              : [{ ID: 'task', NodeID: 'n2', Status: { State: 'running' } }],
+        }),
+        'GET /services': () => ({ body: [{ ID: 'web', Spec: { Name: 'shop_web' } }] }),
+        'GET /': () => ({ body: [] }),
+        'DELETE /': () => ({ status: 204 }),
+      })
+      t.teardown(server.close)
+      const result = await run(['-H', server.host, 'stack', 'rm', '--detach=false', 'shop'])
+      t.match(result, { exitCode: 0, err: /^WARNING: .* n2\.\n$/ })
+      t.equal(polls, 3)
+    },
+  )
+}
