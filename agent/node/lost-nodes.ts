@@ -17,6 +17,8 @@ export interface LostNodeCaller {
 }
 
 const callMs = 10_000
+/** The nodes that are down take turns, because hundreds of them may be switched off for months. */
+const downCallsMax = 50
 
 export function createLostNodeCaller(options: {
   readonly ownId: NodeId
@@ -27,12 +29,18 @@ export function createLostNodeCaller(options: {
 }): LostNodeCaller {
   const { ownId, streams, clock } = options
   let cancel: (() => void) | undefined
+  let roundCount = 0
   const call = ({ isEveryone }: { readonly isEveryone: boolean }): void => {
     const machine = options.machine()
-    for (const node of machine?.isReady ? machine.view.all('node') : []) {
-      const { id, status, description } = node
+    const all = (machine?.isReady ? machine.view.all('node') : []).filter(({ id }) => id !== ownId)
+    const down = all.filter(({ status }) => status.state === 'down')
+    const from = (roundCount++ * downCallsMax) % Math.max(1, down.length)
+    const inTurn = [...down.slice(from), ...down.slice(0, from)].slice(0, downCallsMax)
+    const doubtful = all.filter(({ status: { state } }) => state !== 'ready' && state !== 'down')
+    for (const node of isEveryone ? all : [...doubtful, ...inTurn]) {
+      const { id, description } = node
       const port = description?.listenPort
-      if ((status.state === 'ready' && !isEveryone) || port === undefined || id === ownId) continue
+      if (port === undefined) continue
       const addresses = hostsOf(node).map((host) => ({ host, port }))
       streams.call(id, addresses)
     }
