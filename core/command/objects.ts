@@ -3,6 +3,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
+import { isAwaitingNodes } from '../control/absence.ts'
 import {
   type Config,
   encryptedLabel,
@@ -136,7 +137,13 @@ function remove(draft: Draft, kind: Kind, id: string): CommandAnswer {
         specsInUse(service).some((spec) => refersTo(spec, kind, id)) ||
         isBackupTarget(object, service.spec),
     )
-    .map((service) => service.spec.name)
+    .map((service) => {
+      const { spec } = service
+      const isCurrent = refersTo(spec, kind, id) || isBackupTarget(object, spec)
+      return isCurrent || !isAwaitingNodes(draft, service)
+        ? spec.name
+        : `${spec.name} (all its nodes are down, and a rollback needs the ${kind} until one of them has tried the update)`
+    })
   refuseInUse(object, [
     ...users,
     ...(object.kind === 'secret' ? hostSecretUsers(draft, object) : []),

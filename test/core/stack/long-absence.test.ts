@@ -112,6 +112,15 @@ t.test('the secret and the network of an absent node can be removed', async (t) 
   t.same(fleet.repair('b').run(30).actual(), ['good:0_2', 'good:0_2'])
 })
 
+t.test('the secret of the only version that has run stays until a node returns', async (t) => {
+  const fleet = deploy(deploy(new Fleet('a'), 1).cut('a').run(30), 2)
+  const { id } = fleet.cluster.view.named('secret', 'shop_users.1')
+  const remove = (): unknown => fleet.cluster.submit({ type: 'secret.remove', id })
+  t.throws(remove, /shop_web \(all its nodes are down, and a rollback needs the secret/)
+  fleet.repair('a').run(30)
+  t.doesNotThrow(remove)
+})
+
 t.test('a node that has not migrated restarts its own build of an image', async (t) => {
   const build = (version: number): Services =>
     withSecret(version, { image: 'good:0', imageId: `sha256:${String(version).repeat(64)}` })
