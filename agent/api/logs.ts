@@ -11,7 +11,9 @@ import { CodedError, formatError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { sanitizeText } from '../../core/base/text.ts'
 import { formatTime } from '../../core/base/time.ts'
+import { nodeName } from '../../core/object/node.ts'
 import { isEnded, stateRank, type Task } from '../../core/object/task.ts'
+import { formatNames, missedNodesMax } from '../../core/status/wording.ts'
 import { findService, findTask } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import { isOlder } from '../base/api-version.ts'
@@ -22,6 +24,7 @@ import type { TaskLogEntry, UnavailableLog } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { isOn, param, readTime } from './http/request-context.ts'
 import { joinFragments } from './log-fragments.ts'
+import { collectMissedLogs } from './missed-logs.ts'
 import { readView } from './read-view.ts'
 
 /**
@@ -187,7 +190,12 @@ async function warnOf(
     const hostname = view.get('node', nodeId)?.description?.hostname
     return `node ${hostname ?? nodeId} is not available${hostname === undefined ? '' : ` (${reason})`}`
   })
-  const text = `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${sanitizeText(names.join(', '))}\n`
+  const hostnames = missed.map(({ nodeId: id }) => nodeName(view.get('node', id) ?? { id }))
+  const reasons =
+    missed.length > missedNodesMax
+      ? `nodes ${formatNames(hostnames.sort())} are not available`
+      : names.join(', ')
+  const text = `warning: incomplete log stream. some logs could not be retrieved for the following reasons: ${sanitizeText(reasons)}\n`
   const entry: TaskLogEntry = {
     taskId: first.taskId,
     nodeId: first.nodeId,
@@ -203,16 +211,12 @@ async function warnOf(
 async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<void> {
   const { backend } = call.api
   const stop = new AbortController()
-  const warned = new Set<string>()
+  const missed = collectMissedLogs((nodes) => void warnOf(call, asked, nodes).catch(reject))
   const reader: Reader = {
     signal: AbortSignal.any([call.signal, stop.signal]),
     // With `follow`, a node whose logs are missing is reported immediately instead of at the end of
     // the stream, because the stream may never end.
-    onMissed: (missed) => {
-      if (warned.has(missed.nodeId)) return
-      warned.add(missed.nodeId)
-      warnOf(call, asked, [missed]).catch(reject)
-    },
+    onMissed: missed.add,
   }
   const { promise, resolve, reject } = Promise.withResolvers<void>()
   const followed = new Set<TaskId>()
@@ -251,6 +255,7 @@ async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<v
   } finally {
     unwatch()
     stop.abort()
+    missed.close()
   }
 }
 

@@ -195,7 +195,7 @@ function accessLogTargets(
     .filter((node) => supports(node, 'access-logs'))
   return {
     tasks: nodes.flatMap((node) => services.map((id) => ({ id, nodeId: node.id }))),
-    isAsked: (nodeId) => follow || view().get('node', nodeId)?.status.state !== 'down',
+    isAsked: (nodeId) => isWorthAsking(view(), nodeId, follow),
     isAlive: () => true,
   }
 }
@@ -219,8 +219,13 @@ function logTargets(
       const isKnown = nodeId !== undefined && view().get('node', nodeId) !== undefined
       return isKnown ? [{ id, nodeId }] : []
     }),
-    isAsked: (nodeId, tasks) =>
-      view().get('node', nodeId)?.status.state !== 'down' || tasks.some(isKept),
+    isAsked: (nodeId, tasks) => isWorthAsking(view(), nodeId, tasks.some(isKept)),
     isAlive: (tasks) => tasks.some(isKept),
   }
+}
+
+/** A node that is down without `downAtMs` is connected, and has only reported a fault. */
+function isWorthAsking(view: View, nodeId: NodeId, isLogOpen: boolean): boolean {
+  const status = view.get('node', nodeId)?.status
+  return status?.state !== 'down' || (isLogOpen && status.downAtMs === undefined)
 }

@@ -34,10 +34,7 @@ export interface LogRequest {
   readonly tasks: readonly { readonly id: TaskId; readonly nodeId: NodeId }[]
   readonly log: LogSelection
   readonly signal: AbortSignal
-  /**
-   * Reports whether to query the node. It returns false if the node is down and its tasks have
-   * moved elsewhere.
-   */
+  /** Reports whether to query the node now. A node that is down would only delay the other logs. */
   readonly isAsked: (nodeId: NodeId, tasks: readonly TaskId[]) => boolean
   /**
    * Reports whether these tasks can still produce output. If they cannot, a client that follows the
@@ -146,11 +143,12 @@ async function* readNode(
     if (!node.isMissed && !signal.aborted) onMissed({ nodeId, taskId, reason })
     node.isMissed = true
   }
-  if (!request.isAsked(nodeId, tasks)) return miss(`node ${nodeId} is down`)
   while (!signal.aborted) {
     const log = resumed(wanted, lastTime)
     const seen = new Map(lastTime)
     try {
+      if (!request.isAsked(nodeId, tasks))
+        throw new CodedError('unavailable', `node ${nodeId} is down`)
       for await (const entries of readOnce(context, nodeId, { tasks, log, signal })) {
         const fresh = seen.size === 0 ? entries : entries.filter((entry) => !isSeen(entry, seen))
         for (const entry of fresh) lastTime.set(entry.taskId, entry.time)
@@ -160,7 +158,7 @@ async function* readNode(
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
       miss(error.message)
-      if (!wanted.follow || !isRetried(error)) return
+      if (!wanted.follow || !isRetried(error) || !request.isAlive(tasks)) return
     }
     await context.clock.sleep(retryMs, signal).catch(() => undefined)
     if (!request.isAlive(tasks)) return

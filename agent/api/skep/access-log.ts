@@ -6,6 +6,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { supports } from '../../../core/object/agent-capability.ts'
 import type { Service } from '../../../core/object/service.ts'
+import { type MissedNode, summarizeMissed } from '../../../core/status/wording.ts'
 import { routesOfService } from '../../../core/store/hosts.ts'
 import { findService } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -14,6 +15,7 @@ import type { LogOptions } from '../../containers/executor.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { isOn, param, readTime } from '../http/request-context.ts'
 import { readTail } from '../logs.ts'
+import { collectMissedLogs } from '../missed-logs.ts'
 import { readView } from '../read-view.ts'
 
 /** A `tail` that selects all lines. Existing lines are sorted by time only if there is a `tail`. */
@@ -28,22 +30,29 @@ export async function accessLog(call: ClusterRequestContext): Promise<void> {
   const service = findService(view, param(call))
   checkLogged(view, service)
   const nameOf = (id: NodeId): string => view.get('node', id)?.description?.hostname ?? id
-  const warn = (id: NodeId, reason: string): void => {
-    const Warning = `The requests that node ${nameOf(id)} served may be missing: ${reason}.`
+  const warn = ({ name, reason }: MissedNode): void => {
+    const Warning = `The requests that node ${name} served may be missing: ${reason}.`
     response.write(`${JSON.stringify({ Warning })}\n`)
   }
+  const missed = collectMissedLogs((nodes) => {
+    const named = nodes.map(({ nodeId, reason }) => ({ name: nameOf(nodeId), reason }))
+    for (const each of summarizeMissed(named)) warn(each)
+  })
   const removed = new AbortController()
   const signal = AbortSignal.any([call.signal, removed.signal])
   // The log transport identifies an access log by the ID of its service (net/wire/log-messages.ts).
   const log = backend.logs([asId<TaskId>(service.id)], options, {
     signal,
-    onMissed: ({ nodeId, reason }) => warn(nodeId, reason),
+    onMissed: missed.add,
   })
   response.writeHead(200, { 'Content-Type': 'application/x-ndjson' })
   response.flushHeaders()
   for (const node of view.all('node')) {
     if (supports(node, 'domains') && !supports(node, 'access-logs'))
-      warn(node.id, 'its agent is too old to keep an access log, so upgrade the agent')
+      warn({
+        name: nameOf(node.id),
+        reason: 'its agent is too old to keep an access log, so upgrade the agent',
+      })
   }
   const unwatch = backend.watch(() => {
     if (backend.stale().view.get('service', service.id) === undefined) removed.abort()
@@ -59,6 +68,7 @@ export async function accessLog(call: ClusterRequestContext): Promise<void> {
     }
   } finally {
     unwatch()
+    missed.close()
   }
   response.end()
 }

@@ -169,3 +169,30 @@ t.test('following the newest lines of all tasks neither skips nor repeats a line
     ['new', 1_000],
   ])
 })
+
+t.test('a followed node is not asked while it is down, and is read when it returns', async (t) => {
+  const { id, peers } = makeMemoryNode(1, 'manager')
+  const events: string[] = []
+  const logs = createNodeLogs({
+    ownId: id,
+    peers,
+    managers: () => [id],
+    log: () => {},
+    executor: {
+      logs: async function* () {
+        yield [line(taskOf(id), 'back')]
+      },
+    },
+    clock: { ...manualClock(), sleep: async () => void events.push('pause'), randomBytes },
+  })
+  const entries = logs.read({
+    tasks: [{ id: taskOf(id), nodeId: id }],
+    log: { stdout: true, stderr: true, follow: true },
+    signal: new AbortController().signal,
+    onMissed: () => events.push('missed'),
+    isAsked: () => events.length === 3,
+    isAlive: () => true,
+  })
+  for await (const some of entries) events.push(...some.map(({ data }) => `${Buffer.from(data)}`))
+  t.same(events, ['missed', 'pause', 'pause', 'back'])
+})
