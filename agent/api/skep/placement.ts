@@ -146,6 +146,7 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
   const nodes = view
     .all('node')
     .filter((node) => isSelf(node) || tasks.some((task) => isAllowedOn(node, task)))
+    .sort((a, b) => Number(b.status.state === 'ready') - Number(a.status.state === 'ready'))
     .sort((a, b) => Number(isSelf(b)) - Number(isSelf(a)))
   const turn = createTurnLimiter(systemClock, 1)
   const describe = async (node: Node, at: number): Promise<unknown> => {
