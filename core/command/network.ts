@@ -125,7 +125,10 @@ export function removeNetwork(
     // instead of IDs.
     const { name, nodeId } = attachment
     const node = nodeName(draft.get('node', nodeId) ?? { id: nodeId })
-    throw inUse(network.spec.name, `container ${name} on node ${node}`)
+    // Skep cannot remove a user's container, so the subnet stays occupied on that node.
+    const isDown = draft.get('node', nodeId)?.status.state === 'down'
+    const remedy = `, which is down: disconnect the container when the node returns, or run "agent node rm ${nodeId}" if it never will`
+    throw inUse(network.spec.name, `container ${name} on node ${node}${isDown ? remedy : ''}`)
   }
   draft.remove('network', id)
   return { id, warnings: [] }

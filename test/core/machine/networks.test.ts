@@ -501,6 +501,8 @@ t.test(
     t.throws(() => cluster.submit({ type: 'network.remove', id: net }), {
       code: 'failed-precondition',
     })
+    cluster.leave('n2', { isShutDown: true })
+    t.throws(() => cluster.submit({ type: 'network.remove', id: net }), /which is down.*node rm n2/)
     cluster.submit({ type: 'node.remove', id: asId<NodeId>('n2'), force: true })
     cluster.advance(10)
     t.equal(cluster.view.get('attachment', id), undefined)
