@@ -18,7 +18,7 @@ export function equal(a: unknown, b: unknown): boolean {
   const [left, right] = [a as Record<string, unknown>, b as Record<string, unknown>]
   for (const key of Object.keys(left)) if (!equal(left[key], right[key])) return false
   for (const key of Object.keys(right)) {
-    if (right[key] !== undefined && !(key in left)) return false
+    if (right[key] !== undefined && !Object.hasOwn(left, key)) return false
   }
   return true
 }
