@@ -7,6 +7,7 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { findOutdatedEnv } from '../control/outdated-env.ts'
 import { releaseNodeVolumes } from '../control/volume/volumes.ts'
 import { asToken, isJoiningWith } from '../object/access/credential.ts'
 import { isRestarting } from '../object/agent-restart.ts'
@@ -112,10 +113,14 @@ export function updateNode(
   if (isDemoted || isPromoted) keepClusterName(draft, put)
   else put()
   const domain = draft.cluster()?.webUi?.domain
+  const outdated = equal(node.spec.labels, command.spec.labels)
+    ? []
+    : findOutdatedEnv(draft, nodeOf(draft, node.id))
   return {
     id: node.id,
     warnings: [
       ...objectLabelWarnings('node', { name: nodeName(node), labels: command.spec.labels }),
+      ...outdated.map((each) => `${each.message} ${each.help} ${each.command}`),
       ...(command.spec.role === node.spec.role ? [] : managerWarnings(draft)),
       ...(isDemoted && domain !== undefined
         ? [

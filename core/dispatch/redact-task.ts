@@ -12,6 +12,7 @@
 // predate redaction.
 
 import { allowed, clear, clearKeys, dropped, hidden, type Rules } from '../base/allow-list.ts'
+import { defined } from '../base/defined.ts'
 import { asId, type SecretId } from '../base/id.ts'
 import type { Mount, TaskSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -115,6 +116,7 @@ const rules: Rules<Task> = {
   ports: clear,
   networks: clear,
   genericResources: clear,
+  nodeEnv: hidden('environment'),
   volumes: clear,
   directories: clear,
   keepsImageVolumes: clear,
@@ -193,11 +195,10 @@ export function isRedactedPart(id: string): boolean {
  */
 export function withKnownParts(assigned: Task, known: Task | undefined): Task {
   if (!isRedacted(assigned) || known === undefined || isRedacted(known)) return assigned
-  const { spec: whole, registryAuth } = known
+  const { spec: whole, registryAuth, nodeEnv } = known
   // The managers change some of their own labels while a task runs.
   const serviceLabels = { ...known.serviceLabels, ...assigned.serviceLabels }
-  const login = registryAuth === undefined ? {} : { registryAuth }
-  return { ...assigned, spec: whole, serviceLabels, ...login }
+  return { ...assigned, spec: whole, serviceLabels, ...defined({ registryAuth, nodeEnv }) }
 }
 
 /**

@@ -64,6 +64,7 @@ export const agentCapabilities = {
   'hardware-labels': level(4, 'CDI devices and device rules'),
   'name-labels': level(4, 'links and domain names of containers'),
   'namespace-labels': level(4, 'shared namespaces'),
+  'node-env-label': level(5, 'variables from node labels'),
   'pin-label': level(4, 'pinned directories'),
   'ports-label': level(4, 'ports that are bound to an address'),
   'update-label': level(4, 'automatic image updates'),
@@ -86,6 +87,8 @@ export const agentCapabilities = {
   /** The node keeps the traffic of local networks and ports to itself. */
   'local-traffic': plugin,
   'namespace-modes': plugin,
+  /** The node knows the field `nodeEnv` of a task. */
+  'node-env': plugin,
   'port-addresses': plugin,
   'reported-health': plugin,
   /** The node lists and restores single paths, restores from other volumes, and undoes restores. */

@@ -298,6 +298,8 @@ export interface Task extends Meta<TaskId> {
   readonly networks: readonly NetworkAttachment[]
   /** The node's generic resources that the scheduler assigned to this task. */
   readonly genericResources?: readonly GenericResource[]
+  /** The `NAME=value` entries that the scheduler copied from the node's labels (node-env.ts). */
+  readonly nodeEnv?: readonly string[]
   /**
    * The task's named volumes that are stored on its node. Absent until all managers support volume
    * tracking.

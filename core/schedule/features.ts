@@ -9,6 +9,7 @@ import { type CapabilityOf, supports } from '../object/agent-capability.ts'
 import { namespacesLabel, networkOwnerOf } from '../object/host-access.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
+import { nodeEnvLabel } from '../object/node-env.ts'
 import { hasNodeScope, isOnEachNode } from '../object/node-scope.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -265,6 +266,14 @@ const features: readonly Feature[] = [
     label: 'a domain name',
     key: 'domainname',
     isUsed: ({ serviceLabels }) => (serviceLabels[domainNameLabel] ?? '') !== '',
+    runtimes: both,
+    released: [],
+  },
+  {
+    name: 'node-env',
+    label: 'variables from node labels',
+    key: 'labels',
+    isUsed: ({ serviceLabels }) => (serviceLabels[nodeEnvLabel] ?? '') !== '',
     runtimes: both,
     released: [],
   },

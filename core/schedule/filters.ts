@@ -14,6 +14,7 @@ import type { View } from '../store/view.ts'
 import { claim, formatAmounts } from './generic-resources.ts'
 import { explainHome, isAtHome } from './home.ts'
 import { networkFault } from './networks.ts'
+import { labelObstacles } from './node-labels.ts'
 import { type NodeUsage, tasksOf } from './node-usage.ts'
 import { explainObstacles, listNodes } from './obstacle.ts'
 import { certainObstaclesOn } from './requirements.ts'
@@ -118,13 +119,16 @@ export const filters: readonly Filter[] = [
       `the image is available only for ${(task.spec.placement?.platforms ?? []).map((each) => `${each.os ?? ''}/${each.architecture ?? ''}`).join(', ')}`,
   },
   {
+    name: 'labels',
+    passes: ({ node }, task) => labelObstacles(task.serviceLabels, node).length === 0,
+    explain: (count) => `missing label on ${nodes(count)}`,
+    advise: explainRequirements,
+  },
+  {
     name: 'requirements',
     passes: ({ node }, task) => certainObstaclesOn(node, task).length === 0,
     explain: (count) => `missing path, device or feature on ${nodes(count)}`,
-    advise: (out, task) =>
-      explainObstacles(
-        out.map(({ node }) => ({ node, obstacles: certainObstaclesOn(node, task) })),
-      ),
+    advise: explainRequirements,
   },
   {
     name: 'network',
@@ -175,6 +179,12 @@ export const filters: readonly Filter[] = [
   },
   ownerFilter,
 ]
+
+function explainRequirements(out: readonly NodeUsage[], task: Task): string {
+  return explainObstacles(
+    out.map(({ node }) => ({ node, obstacles: certainObstaclesOn(node, task) })),
+  )
+}
 
 /** Another filter may exclude the nodes that satisfy the constraints. */
 function explainConstraints(view: View, constraints: readonly string[]): string {

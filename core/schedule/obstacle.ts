@@ -4,7 +4,7 @@ import { type Node, nodeName } from '../object/node.ts'
 
 export interface Obstacle {
   /** `unanswered` means that the node has yet to report whether a path exists. */
-  readonly type: 'feature' | 'path' | 'unanswered'
+  readonly type: 'feature' | 'label' | 'path' | 'unanswered'
   /** False if the task might run nevertheless. Such a node is ranked lower, but is not excluded. */
   readonly isCertain: boolean
   /** What the task needs, such as "device /dev/ttyUSB0". */
@@ -14,6 +14,8 @@ export interface Obstacle {
   /** The reason and the remedy contain no node name, so that equal nodes can be listed together. */
   readonly reason: string
   readonly remedy: string
+  /** A command that follows the remedy, without the node that is its last argument. */
+  readonly nodeCommand?: string
 }
 
 export interface NodeObstacles {
@@ -38,7 +40,12 @@ export function explainObstacles(nodes: readonly NodeObstacles[]): string {
     )
     return `${name} (${shortened(reasons, itemsMax).join('; ')})`
   })
-  const remedies = [...new Set(all.map(({ remedy }) => remedy))].slice(0, itemsMax)
+  // Several nodes can have the same name, so a command needs the ID.
+  const remedyOf = ({ remedy, nodeCommand, node }: Obstacle & { readonly node: Node }): string =>
+    nodeCommand === undefined
+      ? remedy
+      : `${remedy} "${nodeCommand} ${nodes.length === 1 ? node.id : 'NODE'}"`
+  const remedies = [...new Set(all.map(remedyOf))].slice(0, itemsMax)
   return `it needs ${shortened(needs, itemsMax).join(' and ')}; ${remedies.join(', or ')}`
 }
 

@@ -4,10 +4,13 @@
 import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { socketDefaultAfter, socketOfTask } from '../object/docker-socket.ts'
 import { type Node, nodeName } from '../object/node.ts'
+import { nodeEnvLabel } from '../object/node-env.ts'
 import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { liftLabels, writtenLabels } from '../spec/lifted-labels.ts'
+import { serviceLabelFault } from '../spec/own-labels.ts'
 import type { View } from '../store/view.ts'
 import { hasPlatform, isAvailable, unavailableState } from './filters.ts'
 import { hasPathTemplates } from './host-paths.ts'
@@ -33,7 +36,10 @@ const unknownId = asId<ServiceId>('unknown-service-id')
 
 /** Returns a task like the first one that the spec would create. `service` is absent if it is new. */
 export function trialTask(spec: ServiceSpec, service?: Service): Task {
-  const { mode } = spec
+  // The leader has yet to lift the labels of a new spec.
+  const { mode, labels } = spec.task.container.labels?.[nodeEnvLabel]
+    ? liftLabels({ ...spec, labels: writtenLabels(spec.labels) }, serviceLabelFault).spec
+    : spec
   return {
     kind: 'task',
     id: asId<TaskId>('trial'),
@@ -42,7 +48,7 @@ export function trialTask(spec: ServiceSpec, service?: Service): Task {
     updatedAtMs: 0,
     serviceId: service?.id ?? unknownId,
     serviceName: spec.name,
-    serviceLabels: spec.labels,
+    serviceLabels: labels,
     slot: isGlobal(mode) ? 0 : 1,
     spec: spec.task,
     specVersion: 0,
@@ -132,6 +138,9 @@ function findUnmet(
   const subject = subjectOf(task)
   const names = listNodes(lacking.map(({ node }) => node))
   const absent = nodes.filter((node) => !isAvailable(node)).slice(0, 3)
+  const mayFail =
+    task.slot !== 0 ||
+    lacking.some(({ obstacles }) => obstacles.every(({ type }) => type !== 'label'))
   const sentences = isEverywhere
     ? [
         `No node can run ${subject} now: ${explainObstacles(lacking)}.`,
@@ -139,7 +148,9 @@ function findUnmet(
         ...absent.map((node) => `Node ${nodeName(node)} is ${unavailableState(node)}.`),
         'New tasks stay pending, and start automatically when a node can run them.',
         ...(isUpdate
-          ? ['A rolling update keeps the old tasks, and fails if the wait is long.']
+          ? [
+              `A rolling update keeps the old tasks${mayFail ? ', and fails if the wait is long' : ''}.`,
+            ]
           : []),
       ]
     : [

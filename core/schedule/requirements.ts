@@ -1,10 +1,11 @@
-// Compares everything that a task requires of a node's runtime and file system with that node.
+// Compares everything that a task requires of a node's runtime, labels and file system with that node.
 
 import type { Node } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import { featureObstacles, usesFeatures } from './features.ts'
 import { hardwareObstacles, hardwarePathsOf } from './hardware.ts'
 import { hostPathsOf, pathObstacles, usesHostPaths } from './host-paths.ts'
+import { labelObstacles } from './node-labels.ts'
 import type { Obstacle } from './obstacle.ts'
 
 const none: readonly Obstacle[] = []
@@ -29,6 +30,7 @@ export function obstaclesOn(node: Node, task: Task): readonly Obstacle[] {
   if (node.description === undefined || !hasRequirements(task)) return none
   return [
     ...featureObstacles(task, node.description),
+    ...labelObstacles(task.serviceLabels, node),
     ...pathObstacles(task, node),
     ...hardwareObstacles(task, node.description),
   ]

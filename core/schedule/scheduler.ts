@@ -12,6 +12,7 @@ import type { NodeId, ServiceId } from '../base/id.ts'
 import { withSocketOn } from '../object/docker-socket.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
+import { withNodeEnv } from '../object/node-env.ts'
 import { withHealthOn } from '../object/prior-health.ts'
 import { isWanted, slotKey, type Task } from '../object/task.ts'
 import { staysWithData, type Volume } from '../object/volume/volume.ts'
@@ -104,7 +105,7 @@ export function scheduleTasks(
     if (staysWithData(task)) limitPlaces ??= watchPlaces(draft)
     const volumes = claimVolumes(draft, task, chosen.node)
     const placed = draft.put<Task>({
-      ...withHealthOn(chosen.node, withSocketOn(chosen.node, task)),
+      ...withHealthOn(chosen.node, withSocketOn(chosen.node, withNodeEnv(chosen.node, task))),
       nodeId: chosen.node.id,
       networks,
       ...volumes,

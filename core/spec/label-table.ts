@@ -6,6 +6,7 @@
 import type { CapabilityOf } from '../object/agent-capability.ts'
 import { addressLabelFault } from '../object/fixed-address.ts'
 import { domainNameFault, linksFault, nameScopes } from '../object/name-scope.ts'
+import { nodeEnvFault } from '../object/node-env.ts'
 import { isOneOff } from '../object/one-off.ts'
 import { pullPolicies } from '../object/pull-policy.ts'
 import { isGlobal, type ServiceSpec } from '../object/service.ts'
@@ -167,6 +168,14 @@ const rows: Readonly<Record<string, LabelRow>> = {
     quoted: 'always',
     capability: 'name-labels',
   }),
+  // The role deploy can already read the labels of all nodes.
+  'skep.node-env': {
+    ...onContainer,
+    fault: nodeEnvFault,
+    grant: 'free',
+    quoted: 'always',
+    capability: 'node-env-label',
+  },
   'skep.health': service({ fault: oneOf(...healthModes), grant: 'free', quoted: 'always' }),
   'skep.restart': service({ fault: oneOf(...restartModes), grant: 'free', quoted: 'always' }),
   'skep.pull': service({ fault: oneOf(...pullPolicies), grant: 'free', quoted: 'always' }),

@@ -1,4 +1,4 @@
-// Lets the labels for copies and backups take effect on a service's container or volumes. The leader
+// Lets some labels, such as those for backups, take effect on a service's container or volumes. The leader
 // lifts them to the service's own labels, so that all other code and released agents read them in one
 // place. The service's own value takes precedence, then the container's, and then the first volume's.
 

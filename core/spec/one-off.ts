@@ -7,6 +7,7 @@ import { limits } from '../base/limits.ts'
 import { dependsOnLabel } from '../object/dependency.ts'
 import type { Labels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { nodeVariablesOf, withNodeVariables } from '../object/node-env.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import type { ContainerSpec, Mount, ServiceSpec } from '../object/service.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
@@ -48,9 +49,16 @@ export function oneOffSpec(spec: ServiceSpec, options: OneOffOptions): ServiceSp
     // A job that has both a home and a constraint would hold the whole stack on that node.
     ...(nodeId === undefined ? [hostPathsLabel] : []),
   ]
+  const given = new Set(changes.env?.map((entry) => entry.split('=', 1)[0]))
+  const variables = nodeVariablesOf({ ...container.labels, ...spec.labels }).filter(
+    ({ name }) => !given.has(name),
+  )
   return {
     name: `${spec.name.slice(0, limits.nameCharactersMax - ending.length)}${ending}`,
-    labels: { ...pick(spec.labels, labels), [oneOffLabel]: spec.name },
+    labels: {
+      ...withNodeVariables(pick(spec.labels, labels), variables),
+      [oneOffLabel]: spec.name,
+    },
     mode: { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 },
     // The task has the default log driver, because the client reads the output from the log.
     task: {

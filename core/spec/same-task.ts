@@ -8,6 +8,7 @@ import { defaultStopGraceNs, fullRestart } from '../object/defaults.ts'
 import { hostAccessOf, hostLabels } from '../object/host-access.ts'
 import type { Labels } from '../object/meta.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
+import { nodeVariablesOf } from '../object/node-env.ts'
 import type { ContainerSpec, Mount, Placement, PortConfig, TaskSpec } from '../object/service.ts'
 import { effectiveCapabilities } from './capabilities.ts'
 import { isSameHardware } from './hardware.ts'
@@ -58,6 +59,7 @@ const taskSettings = memoized((labels: Labels) => [
   isFailureRetried(labels),
   labels[domainNameLabel] ?? '',
   labels[linksLabel] ?? '',
+  nodeVariablesOf(labels),
 ])
 
 /** Every field must be listed, so that the author of a new list decides whether its order matters. */

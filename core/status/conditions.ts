@@ -26,6 +26,7 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
 import { findNetworkConditions } from './network-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
+import { findNodeEnvNotes } from './node-env-notes.ts'
 import { findReachConditions } from './reach-conditions.ts'
 import { findRemovedTaskNotes } from './removed-tasks.ts'
 import { findServiceConditions } from './service-conditions.ts'
@@ -83,6 +84,7 @@ const finders: readonly Finder[] = [
   { area: 'storage labels', kinds: ['volume'], find: findUnprotectedConditions },
   { area: 'removed services', kinds: [], find: findRemovedTaskNotes },
   { area: 'labels', kinds: [], find: findLabelNotes },
+  { area: 'variables from node labels', kinds: [], find: findNodeEnvNotes },
   {
     area: 'volume copies and backups',
     kinds: ['volume-copy', 'volume-failover', 'volume-move', 'volume-backup'],

@@ -34,7 +34,7 @@ export type TemplateTask = Pick<
   Task,
   'id' | 'serviceId' | 'serviceName' | 'serviceLabels' | 'slot' | 'nodeId' | 'spec'
 > &
-  Partial<Pick<Task, 'genericResources' | 'jobIteration'>>
+  Partial<Pick<Task, 'genericResources' | 'jobIteration' | 'nodeEnv'>>
 
 type NamedTask = Omit<TemplateTask, 'spec'>
 
@@ -71,18 +71,23 @@ type Expand = (text: string) => string
 
 /**
  * Returns the task's container spec with its templates expanded, and with its generic resources
- * added as environment variables. Throws `invalid-argument` with Swarm's message.
+ * and node labels added as environment variables. Throws `invalid-argument` with Swarm's message.
  */
 export function expandContainer(task: TemplateTask, node: TemplateHost): ContainerSpec {
   const { container } = task.spec
   const { env = [], hostname } = container
-  const resources = resourceEnv(task.genericResources ?? [])
+  const { nodeEnv = [], genericResources = [] } = task
+  const added = [...nodeEnv, ...resourceEnv(genericResources)]
+  // Programs disagree on which of two entries with the same name counts.
+  const own = env.filter(
+    (entry) => !nodeEnv.some((each) => each.startsWith(`${entry.split('=', 1)[0]}=`)),
+  )
   const expand = expander(task, node)
-  const all = wrapped('expanding env failed', () => env.map((entry) => expandEnv(expand, entry)))
+  const all = wrapped('expanding env failed', () => own.map((entry) => expandEnv(expand, entry)))
   const mounts = expandMounts(task, node)
   return {
     ...container,
-    ...(all.length + resources.length === 0 ? {} : { env: [...all, ...resources] }),
+    ...(all.length + added.length === 0 ? {} : { env: [...all, ...added] }),
     ...(mounts.length === 0 ? {} : { mounts }),
     ...(hostname === undefined ? {} : { hostname: expandHostname(task, node) }),
   }
@@ -347,7 +352,8 @@ export function expandPayload(
     ...functions,
     secret: file('secret'),
     config: file('config'),
-    env: (name) => variable(task.spec.container.env ?? [], String(name)),
+    env: (name) =>
+      variable([...(task.nodeEnv ?? []), ...(task.spec.container.env ?? [])], String(name)),
   })
   return encodeGoText(text)
 }

@@ -103,6 +103,37 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.match(await must('stack', 'up', '--detach=false', '-q'), 'Unchanged services: shop_db')
     })
 
+    await t.test('a node label reaches health checks, exec and service run', async (t) => {
+      const node = (await must('node', 'ls', '-q', '--filter', 'role=worker')).trim()
+      const label = (value: string) => cli('node', 'update', '--label-add', `site=${value}`, node)
+      const print = ['till', 'sh', '-c', 'echo $SHOP']
+      const created = await cli(
+        ...['service', 'create', '-d', '--name', 'till', '--mode', 'global', '--no-resolve-image'],
+        ...['--constraint', 'node.role==worker', '--stop-signal', 'KILL', '--env', 'SHOP='],
+        ...['--label', 'skep.pull=never', '--container-label', 'skep.node-env=SHOP=site'],
+        ...[
+          '--health-cmd',
+          'test -n "$SHOP"',
+          '--health-interval',
+          '200ms',
+          '--restart-delay',
+          '0s',
+        ],
+        ...[common.image, 'sleep', '100000'],
+      )
+      t.match(created.stderr, `--label-add site=VALUE ${node}`)
+      await label('{{ulm')
+      await until('a healthy task', async () =>
+        /Running +Running/.test(await must('service', 'ps', 'till')),
+      )
+      t.equal(await must('exec', ...print), '{{ulm\n')
+      t.equal(await must('service', 'run', '--rm', '-T', ...print), '{{ulm\n')
+      const [, remedy = ''] = /: agent (.*)/.exec((await label('rom')).stderr) ?? []
+      await worker.mustCli(...remedy.split(' '))
+      await until('the new value', async () => (await cli('exec', ...print)).stdout === 'rom\n')
+      await must('service', 'rm', 'till')
+    })
+
     await t.test('service run has the settings and the data of a running service', async (t) => {
       const before = await must('stack', 'ps', '-q')
       const script = 'echo $WORD $MORE; cat /run/secrets/key; head -1 /data/log; echo oops >&2'

@@ -1,0 +1,69 @@
+// Describes the tasks whose variables no longer match the labels of their node (skep.node-env), for
+// `node update` and `status`. Skep does not replace them, because editing a label must not cause an outage.
+
+import { quote } from '../base/schema.ts'
+import { type Node, nodeName } from '../object/node.ts'
+import { type OutdatedVariable, outdatedVariables } from '../object/node-env.ts'
+import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
+import { labelObstacles } from '../schedule/node-labels.ts'
+import type { View } from '../store/view.ts'
+
+export interface OutdatedEnv extends Pick<Task, 'serviceId' | 'serviceName'> {
+  readonly message: string
+  readonly help: string
+  readonly command: string
+}
+
+/** Returns one entry for each affected service on the node. A job gets the new values in its next run. */
+export function findOutdatedEnv(view: View, node: Node): readonly OutdatedEnv[] {
+  const variablesOf = (task: Task): readonly OutdatedVariable[] =>
+    outdatedVariables(task, node.spec.labels)
+  const outdated = view
+    .tasksOfNode(node.id)
+    .filter(
+      (task) => task.nodeEnv !== undefined && task.jobIteration === undefined && isWanted(task),
+    )
+    .filter(({ status: { state } }) => !isEnded(state) || state === 'orphaned')
+    .filter((task) => variablesOf(task).length > 0)
+  return [...Map.groupBy(outdated, ({ serviceId }) => serviceId).values()].flatMap((tasks) => {
+    const [first] = tasks
+    if (first === undefined) return []
+    const { serviceId, serviceName } = first
+    const message = `Service ${serviceName} on ${nodeName(node)} still has ${variablesOf(first).map(describe).join(', and ')}.`
+    return { serviceId, serviceName, message, ...remedyFor(node, first, tasks) }
+  })
+}
+
+const shownCharactersMax = 60
+
+function describe({ name, value, label, current }: OutdatedVariable): string {
+  const shown = (text: string): string =>
+    quote(text.length > shownCharactersMax ? `${text.slice(0, shownCharactersMax)}...` : text)
+  const change = current === undefined ? 'was removed' : `is now ${shown(current)}`
+  return `${name}=${shown(value)}, although the node label ${label} ${change}`
+}
+
+function remedyFor(
+  node: Node,
+  first: Task,
+  tasks: readonly Task[],
+): Pick<OutdatedEnv, 'help' | 'command'> {
+  const [obstacle] = labelObstacles(first.serviceLabels, node)
+  if (obstacle !== undefined) {
+    return {
+      help: `Its next task cannot start there without ${obstacle.requirement} (${obstacle.reason}). Run:`,
+      command: `${obstacle.nodeCommand} ${node.id}`,
+    }
+  }
+  // A stopped container of such a service would not be replaced.
+  if (first.spec.restart?.condition === 'none') {
+    return {
+      help: 'To replace its tasks on all nodes, run:',
+      command: `agent service update --force ${first.serviceName}`,
+    }
+  }
+  return {
+    help: `To replace its tasks on that node only, run there${node.status.state === 'down' ? ' after the node has returned' : ''}:`,
+    command: `agent container stop ${tasks.map(taskName).join(' ')}`,
+  }
+}
