@@ -38,6 +38,7 @@ import { isSameTask } from '../spec/same-task.ts'
 import type { View } from '../store/view.ts'
 import { isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
+import { isAwaitingLabel } from './label-waits.ts'
 
 /** Describes what a task is waiting for. */
 export interface Wait {
@@ -302,6 +303,7 @@ function isComplete(
     !slots.has(slotKey(task)) &&
     !isPutOff(task) &&
     !isSlotAbsent(view, { tasks: [task] }) &&
+    !isAwaitingLabel(view, task) &&
     task.desiredState !== 'remove'
   return slots.size > 0 && (mode.type !== 'global-job' || !tasks.some(isOpen))
 }

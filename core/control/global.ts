@@ -8,6 +8,7 @@ import { decideRestart } from '../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
+import { lacksVariables } from './label-waits.ts'
 import { isDirty, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 
 /**
@@ -24,7 +25,7 @@ export function coverNodes(pass: ControlPass, service: Service): void {
     if (!takesNewTasks(node) || !matchesNode(constraints, node)) continue
     const key = slotKey({ slot: 0, nodeId: node.id })
     const slot = slots.get(key)
-    const from = slot && findInterrupted(pass, service, slot)
+    const from = slot && findInterrupted(pass, service, slot, node)
     if (from !== undefined) {
       putTask(pass, service, { slot: from, desiredState: 'ready', from })
       continue
@@ -43,12 +44,19 @@ function findInterrupted(
   pass: ControlPass,
   service: Service,
   { tasks, active }: TaskSlot,
+  node: Node,
 ): Task | undefined {
-  if (!active.every(isHeldNewVersion)) return undefined
-  const last = tasks.findLast((task) => !isHeldNewVersion(task))
+  const isWaiting = (task: Task): boolean =>
+    isHeldNewVersion(task) ||
+    (task.nodeEnv === undefined && lacksVariables(node, task.serviceLabels))
+  if (!active.every(isWaiting)) return undefined
+  const last = tasks.findLast((task) => !isWaiting(task))
   if (last === undefined || last.status.state === 'shutdown' || !isDirty(service, last))
     return undefined
-  const isHeld = findWait(pass, service, false, last.nodeId)?.isLocal === true
+  if (lacksVariables(node, last.serviceLabels)) return undefined
+  const isHeld =
+    lacksVariables(node, service.spec.labels) ||
+    findWait(pass, service, false, last.nodeId)?.isLocal === true
   return isHeld && decideRestart(last, pass.draft.nowMs).isAllowed ? last : undefined
 }
 

@@ -11,6 +11,7 @@
 import { equal } from '../base/equal.ts'
 import { dayMs, minuteMs } from '../base/time.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { nodeVariablesOf } from '../object/node-env.ts'
 import { isOneOff } from '../object/one-off.ts'
 import { nextRunDateMs, type Plan, planAt, planNext, withRun } from '../object/schedule.ts'
 import {
@@ -73,6 +74,7 @@ export function changedJob(service: Service, spec: ServiceSpec, draft: Draft): J
 }
 
 function isLabelChange(from: ServiceSpec, to: ServiceSpec): boolean {
+  if (!equal(nodeVariablesOf(from.labels), nodeVariablesOf(to.labels))) return false
   return !equal(from.labels, to.labels) && equal({ ...from, labels: {} }, { ...to, labels: {} })
 }
 

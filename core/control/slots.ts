@@ -9,6 +9,7 @@ import { lookUp } from '../base/look-up.ts'
 import { dockerSocketLabel, socketOfTask } from '../object/docker-socket.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
 import type { Labels } from '../object/meta.ts'
+import { nodeVariablesOf, withNodeVariables } from '../object/node-env.ts'
 import { findHealthyNode } from '../object/prior-health.ts'
 import {
   isHostMode,
@@ -165,7 +166,7 @@ export function putTask(
     /** The desired state. For a job, `running` is converted to `complete`. */
     readonly desiredState: 'ready' | 'running'
     /** The spec and version to use instead of the service's current spec. */
-    readonly from?: Pick<Task, 'spec' | 'specVersion' | 'imageId'>
+    readonly from?: Pick<Task, 'spec' | 'specVersion' | 'imageId' | 'serviceLabels'>
     readonly restarts?: RestartHistory
     readonly startAtMs?: number
     readonly isHeldBack?: boolean
@@ -188,7 +189,10 @@ export function putTask(
     id: makeId<TaskId>(pass.random),
     serviceId: service.id,
     serviceName: service.spec.name,
-    serviceLabels: service.spec.labels,
+    // The node may lack a label that only the newer version needs.
+    serviceLabels: from
+      ? withNodeVariables(service.spec.labels, nodeVariablesOf(from.serviceLabels))
+      : service.spec.labels,
     slot: slot.slot,
     ...(slot.slot === 0 && slot.nodeId !== undefined ? { nodeId: slot.nodeId } : {}),
     spec,

@@ -23,6 +23,7 @@ import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import { restoredImageIds } from './image-ids.ts'
 import { withImageRollback } from './image-rollback.ts'
+import { isAwaitingLabel } from './label-waits.ts'
 import { hasLostClaims } from './rollback-claims.ts'
 import { withLoginFor } from './rollback-login.ts'
 import {
@@ -67,7 +68,7 @@ interface Progress {
   readonly watched: readonly Task[]
   /**
    * The tasks that have the newest spec, cannot be scheduled, and are in a slot without a running
-   * task. They do not block the update.
+   * task or wait for a node label. They do not block the update.
    */
   readonly placeless: readonly Task[]
   readonly slotCount: number
@@ -252,6 +253,7 @@ function progressOf(
       if (isUnderWay(service.updateStatus)) continue
     }
     if (isDirty(service, newest)) waiting.push(slot)
+    else if (isAwaitingLabel(pass.draft, newest)) placeless.push(newest)
     else if (hasHadTurn(pass, service, slot)) continue
     else if (isWaitingForNode(pass, newest)) {
       const isAlone = slot.active.every(({ status }) => status.state !== 'running')
@@ -454,6 +456,9 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
   const recheckedMs = pass.leadingSinceMs + Math.min(monitorMs, recheckMsMax)
   const doneMs = Math.max(lastMs + monitorMs, recheckedMs)
   if (placeless.some((task) => isMonitoringInterrupted(pass, service, task))) return
+  // If no node has the labels, the update stays open, so that the first node to get them is monitored.
+  const unlabelled = placeless.filter((task) => isAwaitingLabel(pass.draft, task))
+  if (unlabelled.length > 0 && unlabelled.length === progress.slotCount) return
   if (doneMs > pass.draft.nowMs) {
     pass.wake(doneMs)
     return

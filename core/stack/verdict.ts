@@ -3,6 +3,7 @@
 // monitoring period.
 
 import { attendanceOf, isAwaitingNodes, isSlotAbsent } from '../control/absence.ts'
+import { isAwaitingLabel } from '../control/label-waits.ts'
 import { hasCompleted, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
 import { isUnderWay } from '../control/update.ts'
 import { fullUpdate } from '../object/defaults.ts'
@@ -58,7 +59,7 @@ export function judgeService(
   // A replicated job must finish all its work, wherever that was begun.
   const isAbsenceIgnored = isGlobal(spec.mode) || (hasProof && job === undefined)
   const present = slots.filter((slot) => !(isAbsenceIgnored && isSlotAbsent(view, slot)))
-  const open = present.filter((slot) => !isDone(slot))
+  const open = present.filter((slot) => !isDone(slot) && !isAwaitingLabel(view, slot.active.at(-1)))
   const failures = open.flatMap((slot) => slotFailure(service, slot) ?? [])
   if (failures.length > present.length * fullUpdate(spec.update).maxFailureRatio)
     return { type: 'failed', reason: `${spec.name}: ${failures[0]}` }
