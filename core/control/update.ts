@@ -112,12 +112,11 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   // Without a node, the update stays open, so that the first node to return or join is monitored.
   if (status === undefined && isUntried(pass, service))
     return updateTasks(pass, startUpdate(pass, service))
-  if (
-    status?.state === 'updating' &&
-    slots.length === 0 &&
-    attendanceOf(pass.draft, service).absentCount > 0
-  )
-    return
+  if (status?.state === 'updating' && slots.length === 0) {
+    // A node whose heartbeat is late still counts as present, but takes no task.
+    const { presentCount, absentCount } = attendanceOf(pass.draft, service)
+    if (presentCount + absentCount > 0) return
+  }
   // Return early in the common case that nothing needs updating. Computing the update's progress
   // here would trigger a second controller pass for every new task.
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return

@@ -102,3 +102,12 @@ t.test('a node on which a scheduled job cannot start does not stop the schedule'
   fleet.run(2).kill('b', 'job').run(300)
   t.equal(fleet.cluster.worker('a').startCount, 6)
 })
+
+t.test('an update stays open while its nodes are silent but not yet down', async (t) => {
+  for (const seconds of [0, 1, 2, 3]) {
+    const fleet = new Fleet('a', 'b', 'c').settle(release(1))
+    fleet.deploy(release(2, { web: 'crash:500' }))
+    fleet.run(seconds).cut('a', 'b', 'c').run(30)
+    t.equal(fleet.repair('a').run(60).actual()[0], 'good:0_1', `cut after ${seconds} seconds`)
+  }
+})
