@@ -17,7 +17,9 @@ import {
   meshOf,
 } from '../dispatch/mesh.ts'
 import { ingressPolicyOf } from '../object/ingress-labels.ts'
+import type { IngressPolicy } from '../object/ingress-policy.ts'
 import { listenerKey, type PortConfig } from '../object/service.ts'
+import { isEnded, isWanted, mayRun } from '../object/task.ts'
 import { type DriverChange, isServing, type TaskDriver } from './task-driver.ts'
 import type { ClusterIngressRow } from './worker-events.ts'
 
@@ -123,6 +125,7 @@ export class PublishedPorts {
   }
 
   #rowOf(key: string, drivers: Drivers): ClusterIngressRow | undefined {
+    const own = this.#tasks.get(key).flatMap(({ owner }) => drivers.get(owner) ?? [])
     let row = ownRow(this.#tasks.get(key), drivers)
     for (const { owner, ports } of this.#services.get(key)) {
       const others = [...owner.tasks.values()].filter(({ id }) => !drivers.has(id))
@@ -135,7 +138,7 @@ export class PublishedPorts {
           protocol,
           ...defined({ hostAddress }),
           serviceName: owner.name,
-          policy: owner.policy,
+          policy: localPolicy(owner.policy, own),
           backends,
         }
       }
@@ -169,6 +172,23 @@ function ownRow(claims: readonly Claim<TaskId>[], drivers: Drivers): ClusterIngr
     policy: ingressPolicyOf(task.serviceLabels),
     backends: answering.map(({ backend }) => backend),
   }
+}
+
+/**
+ * Returns the policy for a service with these local tasks. With node scope, clients wait only for a
+ * task that is about to serve them, as during an update.
+ */
+export function localPolicy(policy: IngressPolicy, own: readonly TaskDriver[]): IngressPolicy {
+  return policy.scope !== 'node' || own.some(isExpected)
+    ? policy
+    : { ...policy, isFailingFast: true }
+}
+
+function isExpected(driver: TaskDriver): boolean {
+  const { task, status, restarts = task.restarts } = driver
+  if (!isWanted(task) || driver.isUnassigned || isEnded(status.state)) return false
+  const isHeld = !mayRun(task) && task.hold !== undefined
+  return driver.isPrepared && !isHeld && (restarts?.failures ?? 0) === 0
 }
 
 /** Returns the backend for a local task, or undefined if the task has no address. */

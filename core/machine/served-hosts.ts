@@ -21,7 +21,7 @@ import {
 import { webUiId } from '../object/domains/web-ui.ts'
 import { ingressPolicyOf } from '../object/ingress-labels.ts'
 import { soleListeningPort } from '../object/task.ts'
-import { ownBackend } from './published-ports.ts'
+import { localPolicy, ownBackend } from './published-ports.ts'
 import { type DriverChange, isRunning, isServing, type TaskDriver } from './task-driver.ts'
 import type { WatchedContainer, WorkerEffect } from './worker-events.ts'
 
@@ -266,7 +266,10 @@ function upstreamOf(
   return {
     key: upstreamKey(target),
     serviceName: service?.name ?? target.serviceName,
-    policy: service?.policy ?? ingressPolicyOf(own.at(-1)?.task.serviceLabels ?? {}),
+    policy: localPolicy(
+      service?.policy ?? ingressPolicyOf(own.at(-1)?.task.serviceLabels ?? {}),
+      own,
+    ),
     backends: target.serviceId === webUiId ? [webUiBackend] : [...here, ...there],
   }
 }

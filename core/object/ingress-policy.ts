@@ -15,6 +15,8 @@
 export interface IngressPolicy {
   /** The default is `cluster`. */
   readonly scope?: 'cluster' | 'node'
+  /** A node sets this field if it expects no task, so that clients fail instead of waiting. */
+  readonly isFailingFast?: true
   readonly prefer: 'even' | 'local'
   readonly affinity: 'none' | 'client'
   readonly proxyProtocol: 'none' | 'v1' | 'v2'

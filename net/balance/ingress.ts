@@ -423,13 +423,15 @@ class NodeIngress {
     // The other node then chooses another task, or holds the client until this node is back.
     if (this.#isFinishing) return { streams: [], datagrams: [] }
     if (this.#carriers === undefined) {
-      const entries = [...this.#entries.values()].filter(({ row }) => row.isHostMode !== true)
+      const entries = [...this.#entries.values()].filter(
+        ({ row }) => row.isHostMode !== true && isShared(row),
+      )
       const ports = [...entries.map(({ port }) => port), ...this.#leaving]
       const connectors = ports
         .filter((port) => port instanceof TcpPort)
         .map(({ connector }) => connector)
       this.#carriers = {
-        streams: byTarget([...connectors, ...this.#hosts.connectors()]),
+        streams: byTarget([...connectors, ...this.#hosts.connectors().filter(isShared)]),
         datagrams: byTarget(ports.filter((port) => port instanceof UdpPort)),
       }
     }
@@ -542,6 +544,11 @@ class NodeIngress {
     this.#hosts.close()
     await this.#sweeping
   }
+}
+
+/** A node with an outdated table may still forward clients to a service that now has node scope. */
+function isShared({ policy }: { readonly policy?: IngressPolicy | undefined }): boolean {
+  return policy?.scope !== 'node'
 }
 
 interface PoolOwner {

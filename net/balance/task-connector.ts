@@ -344,7 +344,7 @@ export class TaskConnector {
 
   #hold(search: Search, nowMs: number): void {
     const { clock, limits } = this.#options
-    const leftMs = search.giveUpAtMs - nowMs
+    const leftMs = this.policy?.isFailingFast === true ? 0 : search.giveUpAtMs - nowMs
     const isFull =
       search.request.isAdmitted !== true && this.#held.size >= limits.connectionsPerPortMax
     if (leftMs <= 0 || this.#isClosed || isFull) return search.settle(undefined)

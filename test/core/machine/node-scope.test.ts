@@ -109,3 +109,31 @@ t.test('a change of the label or of the constraints takes effect', async (t) => 
   t.same(after(scoped()), [onlyHere, []])
   t.same(after(scoped('depot')), [[], onlyHere])
 })
+
+t.test('clients wait during a local update, but not for a task that keeps failing', async (t) => {
+  const cluster = openFleet()
+  const running = (image: string): ServiceSpec => {
+    const base = scoped()
+    return { ...base, task: { ...base.task, container: { image } } }
+  }
+  const id = create(cluster, running('busy:2000'))
+  const watchGaps = (): readonly string[] => {
+    const seen = new Set<string>()
+    for (let step = 0; step < 300; step++) {
+      cluster.advance(100)
+      const tables = ['a', 'b'].map((node) => cluster.worker(node))
+      for (const { backends, policy } of tables.flatMap((it) => [
+        ...it.rows,
+        ...it.hosts.upstreams,
+      ]))
+        if (backends.length === 0) seen.add(policy.isFailingFast ? 'fails' : 'waits')
+    }
+    return [...seen]
+  }
+  settle(cluster)
+  update(cluster, id, running('well:2000'))
+  t.same(watchGaps(), ['waits'])
+  update(cluster, id, running('doomed:500'))
+  settle(cluster)
+  t.same(watchGaps(), ['fails'])
+})
