@@ -101,7 +101,7 @@ export interface LabelRow {
    */
   readonly quoted: 'always' | 'never' | RegExp
   /** What the label protects. Removing such a label puts data at risk or exposes the service. */
-  readonly protection?: 'access' | 'backups' | 'copies' | 'ports'
+  readonly protection?: 'access' | 'backups' | 'copies' | 'ports' | 'scope'
   /** What all managers must support before a service can have the label. */
   readonly capability?: CapabilityOf<'level'>
   /** Limits `capability` to this value, if older managers know the label's other values. */
@@ -275,7 +275,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'skep.host.log': { ...hostOption, quoted: 'always' },
   'skep.host.compress': { ...hostOption, quoted: 'always' },
 
-  'skep.ingress.scope': { ...ingress, capability: 'node-scope' },
+  'skep.ingress.scope': { ...ingress, capability: 'node-scope', protection: 'scope' },
   'skep.ingress.prefer': ingress,
   'skep.ingress.affinity': ingress,
   'skep.ingress.proxy-protocol': ingress,

@@ -1,6 +1,6 @@
-// A service's protections are its backups, its copies, the access control of its host names, and the
-// addresses to which its ports are bound. The table of labels says which labels they are. This file
-// carries protections from one spec to another, and names those that a change ends.
+// A service's protections are its backups, its copies, the access control of its host names, the
+// addresses to which its ports are bound, and its node scope. The table of labels says which labels they
+// are. This file carries protections from one spec to another, and names those that a change ends.
 
 import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
@@ -8,6 +8,7 @@ import { memoized, setOf } from '../base/maps.ts'
 import { hasHostLabel } from '../object/domains/host-labels.ts'
 import type { Labels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { hasNodeScope, scopeLabel } from '../object/node-scope.ts'
 import { isAnyAddress, type PortConfig, type ServiceSpec } from '../object/service.ts'
 import { copiesLabel } from '../object/volume/storage-labels.ts'
 import { pinLabel } from '../object/volume/volume.ts'
@@ -18,7 +19,13 @@ import { serviceLabelFault } from './own-labels.ts'
 
 export type Protection = NonNullable<LabelRow['protection']>
 
-export const allProtections: readonly Protection[] = ['access', 'backups', 'copies', 'ports']
+export const allProtections: readonly Protection[] = [
+  'access',
+  'backups',
+  'copies',
+  'ports',
+  'scope',
+]
 
 /** In this list, a label follows the labels that it requires. */
 export const protectionLabels = labelsWhere(({ protection }) => protection !== undefined)
@@ -32,6 +39,7 @@ const losses: Readonly<Record<string, string>> = {
   'skep.host.auth': 'its host names no longer ask for a password',
   'skep.host.allow': 'its host names now accept clients from all addresses',
   'skep.host.forward-auth': 'its host names no longer ask the authentication service',
+  [scopeLabel]: 'its ports and domains are open on all nodes, and lead to the tasks of all nodes',
 }
 
 /** Matches the labels of Traefik and Caddy that define access control or attach it to a route. */
@@ -57,6 +65,7 @@ export function withProtections(
   const has = effectiveLabels(target)
   const isKept = (label: string): boolean => {
     if (!had[label] || had[label] === has[label]) return false
+    if (label === scopeLabel && !hasNodeScope(had)) return false
     if (declared !== undefined) return has[label] === undefined && !declared.labels[label]
     return label !== copiesLabel || Number(had[label]) > Number(has[label] || 1)
   }
@@ -65,7 +74,7 @@ export function withProtections(
     const kind = labelTable.get(label)?.protection
     if (kind === 'ports' || !kinds.some((each) => each === kind)) continue
     // A directory has copies and backups only while it is pinned.
-    const pin = kind === 'access' || has[pinLabel] ? undefined : had[pinLabel]
+    const pin = kind === 'access' || kind === 'scope' || has[pinLabel] ? undefined : had[pinLabel]
     const labels = { ...spec.labels, ...defined({ [pinLabel]: pin }), [label]: had[label] ?? '' }
     const lifted = { ...spec, labels: { ...has, ...labels } }
     if ([pinLabel, label].every((each) => serviceLabelFault(lifted, each) === undefined))
@@ -113,6 +122,7 @@ export function protectionWarnings(
     if (isForeign)
       return `Service ${to.name} ${has[label] ? 'changes' : 'loses'} the label ${label}, which may control who can reach it.`
     if (kind === 'access' && !hasHostLabel(has)) return []
+    if (kind === 'scope' && !hasNodeScope(had)) return []
     const [old = '', now = ''] = [had[label], has[label]]
     const values = isQuotable(label, old, now) ? ` from "${old}" to "${now}"` : ''
     if (now !== '') return `Service ${to.name} changes ${label}${values}.`

@@ -45,6 +45,7 @@ const protectedClaims = {
   backups: claims.data,
   copies: claims.data,
   ports: claims.ports,
+  scope: (spec: ServiceSpec) => [...claims.hosts(spec), ...claims.ports(spec)],
 } satisfies Record<Protection, unknown>
 
 /** Returns the claims that `spec` has and `other` lacks. */

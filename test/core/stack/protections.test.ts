@@ -35,6 +35,7 @@ const examples: Readonly<Record<string, readonly [string, string]>> = {
     'https://auth.example/',
     'so its host names no longer ask the authentication service.',
   ],
+  'skep.ingress.scope': ['node', 'and lead to the tasks of all nodes.'],
 }
 const all = Object.fromEntries(Object.entries(examples).map(([label, [value]]) => [label, value]))
 const options = { secret: 1, isGuarded: true }
@@ -96,13 +97,20 @@ for (const [verb, good, failed] of [
 t.test('a manual rollback keeps backups and copies, and names the other protections', async (t) => {
   const site = new Site().settle({ web: web() }, options).settle({ web: web(all) }, options)
   const ended = Object.keys(all).filter((label) =>
-    /access|ports/.test(labelTable.get(label)?.protection ?? ''),
+    /access|ports|scope/.test(labelTable.get(label)?.protection ?? ''),
   )
   t.strictSame(named(site.rollBack()), ended)
   t.strictSame(
     Object.keys(all).filter((label) => !site.service('web').spec.labels[label]),
     ended,
   )
+})
+
+t.test('a return restores the node scope that the failed revision has widened', async (t) => {
+  const scope = (value: string): Labels => ({ 'skep.ingress.scope': value })
+  const site = new Site().settle({ web: web(scope('node')) }, options)
+  site.settle({ web: web(scope('cluster'), 'crash:100') }, options).run(30)
+  t.has(site.service('web').spec.labels, scope('node'))
 })
 
 t.test('a backup survives if all services that share its volume are renamed', async (t) => {
