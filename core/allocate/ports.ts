@@ -2,7 +2,7 @@
 // services, and an unspecified port is chosen from the dynamic range. An ingress port is reserved
 // on the whole cluster. A host-mode port is reserved on only one node, so this file checks it only
 // against ingress ports. The scheduler handles conflicts between the host-mode ports of tasks.
-// Ports on different addresses do not conflict.
+// Ports on different addresses do not conflict, and neither do those of disjoint node scopes.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -13,8 +13,11 @@ import {
   portKey,
   portsConflict,
   type Service,
+  type ServiceSpec,
   withAddress,
 } from '../object/service.ts'
+import { portsOf } from '../spec/bound-ports.ts'
+import { areDisjoint, type IngressScope, scopeOf, sharedPortAdvice } from '../spec/serving-nodes.ts'
 import type { View } from '../store/view.ts'
 
 /** The dynamic range of published ports, which is the same as in swarmkit's allocator. */
@@ -30,16 +33,17 @@ export function allocatePorts(
   view: View,
   options: {
     readonly serviceId: ServiceId
-    readonly wanted: readonly PortConfig[]
+    readonly spec: ServiceSpec
     readonly had?: readonly PortConfig[]
   },
 ): readonly PortConfig[] {
-  const { serviceId, wanted, had = [] } = options
+  const { serviceId, spec, had = [] } = options
+  const wanted = portsOf(spec)
   if (wanted.length === 0) return []
   const others = view.all('service').filter((service) => service.id !== serviceId)
   const taken = new Set<number>()
   for (const { endpoint } of others) for (const port of endpoint.ports) taken.add(portKey(port))
-  for (const port of wanted) if (taken.has(portKey(port))) checkFree(port, others)
+  for (const port of wanted) if (taken.has(portKey(port))) checkFree(port, scopeOf(spec), others)
   for (const port of wanted) taken.add(portKey(port))
   // A port keeps its number when its address changes, but does not take the number of a sibling.
   const isStillWanted = (old: PortConfig): boolean =>
@@ -75,15 +79,16 @@ function isNumbered(port: PortConfig): boolean {
   return port.publishedPort !== undefined && port.publishedPort !== 0
 }
 
-function checkFree(port: PortConfig, others: readonly Service[]): void {
+function checkFree(port: PortConfig, scope: IngressScope, others: readonly Service[]): void {
   if (!isNumbered(port)) return
   for (const service of others) {
     for (const used of service.endpoint.ports) {
       if (!portsConflict(used, port) || (isHostMode(used) && isHostMode(port))) continue
+      if (areDisjoint(scope, scopeOf(service.spec))) break
       const mode = isHostMode(used) ? 'a host-published' : 'an ingress'
       throw new CodedError(
         'invalid-argument',
-        `port '${withAddress(used.hostAddress, used.publishedPort ?? 0)}' is already in use by service '${service.spec.name}' (${service.id}) as ${mode} port`,
+        `port '${withAddress(used.hostAddress, used.publishedPort ?? 0)}' is already in use by service '${service.spec.name}' (${service.id}) as ${mode} port${sharedPortAdvice(scope, scopeOf(service.spec))}`,
       )
     }
   }

@@ -31,7 +31,6 @@ import {
   backupVerifyLabel,
 } from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
-import { portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
 import { serviceLabelWarnings } from '../spec/ignored-labels.ts'
 import { imagePolicyObstacle } from '../spec/image-policy.ts'
@@ -86,7 +85,7 @@ export function createService(
     spec,
     specVersion: draft.index,
     endpoint: {
-      ports: allocatePorts(draft, { serviceId: id, wanted: portsOf(spec) }),
+      ports: allocatePorts(draft, { serviceId: id, spec }),
       virtualIps: allocateVips(draft, { id, spec, had: [] }),
     },
     ...defined({ job, registryAuth: command.registryAuth, losses: command.losses }),

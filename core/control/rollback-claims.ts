@@ -4,6 +4,7 @@
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isHostMode, portsConflict, type Service, type ServiceSpec } from '../object/service.ts'
 import { portsOf } from '../spec/bound-ports.ts'
+import { areDisjoint, scopeOf } from '../spec/serving-nodes.ts'
 import { gainedData, heldData, writtenData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 
@@ -12,8 +13,9 @@ export function hasLostClaims(view: View, service: Service, target: ServiceSpec)
   const { id, spec, previousSpec = spec, updateStatus } = service
   const stack = spec.labels[namespaceLabel]
   const regained = stack === undefined ? [] : gainedData(target, spec)
-  const hasPort = ({ endpoint }: Service): boolean =>
-    endpoint.ports.some((used) =>
+  const hasPort = (other: Service): boolean =>
+    !areDisjoint(scopeOf(target), scopeOf(other.spec)) &&
+    other.endpoint.ports.some((used) =>
       portsOf(target).some(
         (port) => portsConflict(used, port) && !(isHostMode(used) && isHostMode(port)),
       ),

@@ -6,7 +6,6 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { isHostLabel } from '../object/domains/host-labels.ts'
 import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
-import { portsOf } from '../spec/bound-ports.ts'
 import type { Draft } from '../store/draft.ts'
 import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
@@ -46,7 +45,7 @@ export function putSpec(
       }),
       ports: allocatePorts(draft, {
         serviceId: service.id,
-        wanted: portsOf(spec),
+        spec,
         had: service.endpoint.ports,
       }),
     },

@@ -27,7 +27,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'core/proxy-labels': ['core/base', 'core/object'],
   'core/store': ['core/base', 'core/object', 'core/proxy-labels'],
   'core/compose': ['core/base', 'core/object', 'core/spec', 'core/template'],
-  'core/allocate': ['core/base', 'core/object', 'core/store'],
+  'core/allocate': ['core/base', 'core/object', 'core/spec', 'core/store'],
   'core/schedule': [
     'core/base',
     'core/object',

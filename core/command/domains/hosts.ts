@@ -18,6 +18,7 @@ import { isReservedByWebUi } from '../../object/domains/web-ui.ts'
 import { nodeName } from '../../object/node.ts'
 import type { Secret } from '../../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../../object/service.ts'
+import { sharedRouteAdvice } from '../../spec/serving-nodes.ts'
 import type { Draft } from '../../store/draft.ts'
 import {
   findTakenRoute,
@@ -47,7 +48,7 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
   checkUnreserved(draft, routes, id)
   const taken = findTakenRoute(draft, spec, id)
   if (taken !== undefined) {
-    const text = `host ${formatRoute(taken.route)} is already used by service ${taken.service.spec.name}`
+    const text = `host ${formatRoute(taken.route)} is already used by service ${taken.service.spec.name}${sharedRouteAdvice(spec.labels)}`
     throw new CodedError('already-exists', text)
   }
   checkHostLimits(draft, routes, id)

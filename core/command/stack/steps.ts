@@ -20,7 +20,6 @@ import {
 } from '../../object/stack-revision.ts'
 import type { Task } from '../../object/task.ts'
 import { mayAffectHosts } from '../../proxy-labels/foreign-routes.ts'
-import { portsOf } from '../../spec/bound-ports.ts'
 import { withoutProtections } from '../../spec/protections.ts'
 import { withNetworks } from '../../spec/same-service.ts'
 import { validateNetwork } from '../../spec/validate.ts'
@@ -193,7 +192,7 @@ function release(draft: Draft, { service: { id }, spec, isStopping }: ReleaseSte
   const { previousSpec: _previous, healthySpec: _healthy, ...service } = serviceOf(draft, id)
   const ports = allocatePorts(draft, {
     serviceId: id,
-    wanted: portsOf(spec),
+    spec,
     had: service.endpoint.ports,
   })
   draft.put<Service>({ ...service, spec, endpoint: { ...service.endpoint, ports } })

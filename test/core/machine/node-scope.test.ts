@@ -4,6 +4,7 @@ import t from 'tap'
 import type { Labels } from '../../../core/object/meta.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { areDisjoint, parseScope } from '../../../core/spec/serving-nodes.ts'
 import { backendsOn, labelNode, signAll, siteOn } from './support/host-story.ts'
 import { create, setNode, spec, update } from './support/one-service.ts'
 import { SmallCluster } from './support/small-cluster.ts'
@@ -136,4 +137,39 @@ t.test('clients wait during a local update, but not for a task that keeps failin
   update(cluster, id, running('doomed:500'))
   settle(cluster)
   t.same(watchGaps(), ['fails'])
+})
+
+t.test('services whose constraints exclude each other share a port and a domain', async (t) => {
+  const cluster = openFleet()
+  create(cluster, scoped())
+  const stock = (kind: string, labels: Labels = {}): ServiceSpec =>
+    scoped(kind, { 'skep.host': `${domain}:80/stock`, ...labels }, { name: 'stock' })
+  const id = create(cluster, stock('depot'))
+  const owners = (node: string): unknown => [
+    ...cluster.worker(node).rows.map((row) => `${row.serviceName} ${row.backends.length}`),
+    ...(siteOn(cluster, node, domain)?.routes.map((it) => (it.blockedBy ? 'blocked' : it.path)) ??
+      []),
+  ]
+  settle(cluster)
+  t.same(owners('a'), ['web 1', 'web 1', 'blocked', '/'])
+  labelNode(cluster, 'a', { kind: 'depot' })
+  settle(cluster)
+  for (const node of ['a', 'c']) t.same(owners(node), ['stock 1', 'stock 1', '/stock', 'blocked'])
+  t.same(owners('n1'), [])
+  for (const wider of [stock('shop'), stock('depot', { 'skep.ingress.scope': 'cluster' })])
+    t.throws(() => update(cluster, id, wider), /already in use.*exclude each other/)
+  t.throws(() => update(cluster, id, stock('depot', { 'skep.host': domain })), /another domain/)
+})
+
+t.test('scopes are disjoint only if no node can match both', async (t) => {
+  const scope = (text: string) => parseScope({ 'skep.ingress.scope': 'node' }, [`node.${text}`])
+  for (const [one, other, want] of [
+    ['labels.k==a', 'labels.k!=A', true],
+    ['labels.k==a', 'labels.k==A', false],
+    ['labels.k==a', 'labels.K==b', false],
+    ['labels.k==a', 'labels.k!=b', false],
+    ['labels.k!=a', 'labels.k!=b', false],
+    ['ip==10.0.0.0/8', 'ip==10.0.0.1', false],
+  ] as const)
+    t.equal(areDisjoint(scope(one), scope(other)), want, `${one} ${other}`)
 })

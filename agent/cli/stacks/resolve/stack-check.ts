@@ -8,7 +8,11 @@ import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import { findStackProblems } from '../../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../../core/compose/depends-on.ts'
-import { runsOnEachNode } from '../../../../core/compose/each-node.ts'
+import {
+  constraintsOf,
+  eachNodeLabels,
+  runsOnEachNode,
+} from '../../../../core/compose/each-node.ts'
 import { sharedNetworkText } from '../../../../core/compose/each-node-checks.ts'
 import { type Finding, placeOf } from '../../../../core/compose/place.ts'
 import { canPublishPorts } from '../../../../core/compose/service/namespaces.ts'
@@ -17,6 +21,7 @@ import { stackNetworks } from '../../../../core/compose/stack.ts'
 import { namespaceLabel, scopedName } from '../../../../core/compose/stack-json.ts'
 import { withStandIns } from '../../../../core/compose/stand-ins.ts'
 import { addressesOverlap } from '../../../../core/object/service.ts'
+import { areDisjoint, parseScope, sharedPortAdvice } from '../../../../core/spec/serving-nodes.ts'
 import type { NetworkJson, ServiceJson } from '../../api-json.ts'
 import type { CliIo } from '../../cli-io.ts'
 import { type CommandContext, exitError } from '../../command.ts'
@@ -192,22 +197,26 @@ async function findTakenPorts(
         mode: port.PublishMode ?? 'ingress',
         address: port.HostIp,
         name: spec?.Name ?? '',
+        scope: parseScope(spec?.Labels ?? {}, spec?.TaskTemplate?.Placement?.Constraints),
       })),
     )
   const byPort = Map.groupBy(used, ({ port }) => port)
   return wanted.flatMap(({ key, port, mode, address }) => {
     const name = scopedName(stack, key)
+    const labels = { ...file.services[key]?.deploy?.labels, ...eachNodeLabels(file) }
+    const scope = parseScope(labels, constraintsOf(file, key))
     const users = byPort.get(port) ?? []
     byPort.set(port, users)
     const other = users.find(
       (one) =>
         addressesOverlap(one.address, address) &&
         one.name !== name &&
+        !areDisjoint(scope, one.scope) &&
         (one.mode !== 'host' || mode !== 'host'),
     )
-    users.push({ port, mode, address, name })
+    users.push({ port, mode, address, name, scope })
     if (other === undefined) return []
-    const message = `services.${key}.ports: port ${port} is already in use by service ${other.name}`
+    const message = `services.${key}.ports: port ${port} is already in use by service ${other.name}${sharedPortAdvice(scope, other.scope)}`
     return [{ place: ['services', key, 'ports'], message }]
   })
 }

@@ -1,6 +1,7 @@
 // Checks before a deployment that the host names of a stack are free, and that their secrets exist.
 
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { eachNodeLabels } from '../../../../core/compose/each-node.ts'
 import type { Finding } from '../../../../core/compose/place.ts'
 import { namespaceLabel, scopedName, secretName } from '../../../../core/compose/stack-json.ts'
 import {
@@ -10,6 +11,7 @@ import {
 } from '../../../../core/object/domains/host-labels.ts'
 import type { Labels } from '../../../../core/object/meta.ts'
 import { versionLabel } from '../../../../core/object/secret.ts'
+import { sharedRouteAdvice } from '../../../../core/spec/serving-nodes.ts'
 import type { ServiceJson } from '../../api-json.ts'
 import type { CommandContext } from '../../command.ts'
 import type { LoadedFiles } from './compose-files.ts'
@@ -62,10 +64,11 @@ export function* findTakenRoutes(
 ): Generator<Finding, void, undefined> {
   const owners = new Map(others)
   for (const key of Object.keys(file.services)) {
+    const advice = sharedRouteAdvice({ ...labelsOf(file, key), ...eachNodeLabels(file) })
     for (const route of routesIn(labelsOf(file, key))) {
       const owner = owners.get(route)
       if (owner === undefined) owners.set(route, scopedName(stack, key))
-      else yield labelProblem(key, `host ${route} is already used by service ${owner}`)
+      else yield labelProblem(key, `host ${route} is already used by service ${owner}${advice}`)
     }
   }
 }
