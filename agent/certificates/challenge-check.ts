@@ -8,7 +8,8 @@
 // public host name may not be reachable from inside.
 
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
-import { hostsOf } from '../../core/store/hosts.ts'
+import { isInScope } from '../../core/spec/serving-nodes.ts'
+import { hostsOf, scopesOfRoute } from '../../core/store/hosts.ts'
 import type { View } from '../../core/store/view.ts'
 import { dialTcp } from '../../net/linux/sockets/tcp-socket.ts'
 import type { Clock } from '../base/clock.ts'
@@ -50,10 +51,12 @@ const answerBytesMax = 4_096
 export function addressesToCheck(view: View, name: string): readonly string[] {
   const routes = hostsOf(view).get(name)?.routes ?? []
   const rules = routes.map(({ route }) => parseConstraints(route.nodes))
+  const scopes = routes.flatMap((route) => scopesOfRoute(view, route))
   const addresses = view
     .all('node')
     .filter((node) => node.status.state === 'ready')
     .filter((node) => rules.some((constraints) => matchesNode(constraints, node)))
+    .filter((node) => scopes.some((scope) => isInScope(scope, node)))
     .flatMap(({ status }) => status.address ?? [])
   return [...new Set(addresses)].slice(0, nodesMax)
 }

@@ -56,6 +56,7 @@ import type { CommandContext } from './context.ts'
 import { dockerPathWarnings } from './docker-paths.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
 import { localNetworkWarnings } from './network.ts'
+import { scopeWarnings } from './scope-warnings.ts'
 import { followHold, withoutHoldLabel } from './swarm-hold.ts'
 import { checkVersion } from './version.ts'
 import { checkWriters } from './volume/second-writers.ts'
@@ -141,6 +142,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     ...dockerPathWarnings(view, spec),
     ...serviceLabelWarnings(spec),
     ...hostWarnings(view, spec),
+    ...scopeWarnings(view, spec),
   ]
 }
 

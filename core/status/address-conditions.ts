@@ -12,6 +12,7 @@ import {
   withAddress,
 } from '../object/service.ts'
 import { isEnded, isUp } from '../object/task.ts'
+import { isInScope, scopeOf } from '../spec/serving-nodes.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
 
@@ -25,7 +26,9 @@ export function findAddressConditions(view: View): readonly FoundCondition[] {
   return view.all('service').flatMap((service) => {
     const ports = service.endpoint.ports.filter(({ hostAddress }) => hostAddress !== undefined)
     if (ports.length === 0) return []
-    const nodes = view.all('node').filter(({ status }) => status.state !== 'down')
+    const nodes = view
+      .all('node')
+      .filter((node) => node.status.state !== 'down' && isInScope(scopeOf(service.spec), node))
     const used = new Set(
       view
         .tasksOfService(service.id)

@@ -5,7 +5,7 @@
 import { equal } from '../base/equal.ts'
 import type { Certificate, KeyedChain } from '../object/domains/certificate.ts'
 import { wildcardOver } from '../object/domains/host-name.ts'
-import { type Host, hostsOf, nodesOfHost } from './hosts.ts'
+import { type Host, hostsOf, nodesOfHost, scopesOfHost } from './hosts.ts'
 import type { View } from './view.ts'
 
 export interface ServedCertificate {
@@ -55,14 +55,18 @@ export function servedOf({
 /**
  * Returns the wildcard host name that covers the given host name. Returns undefined if using the
  * wildcard certificate would send its private key to nodes that the label `skep.host.nodes`
- * excludes.
+ * or a node scope excludes.
  */
 export function wildcardFor(view: View, host: Host): Host | undefined {
   const wildcard = hostsOf(view).get(wildcardOver(host.name))
   if (wildcard === undefined || wildcard === host) return undefined
   const allowed = nodesOfHost(wildcard)
   const isShared = allowed.length === 0 || equal(allowed, nodesOfHost(host))
-  return isShared ? wildcard : undefined
+  const scopes = scopesOfHost(view, wildcard)
+  const isWithin =
+    scopes.includes('cluster') ||
+    scopesOfHost(view, host).every((own) => scopes.some((scope) => equal(scope, own)))
+  return isShared && isWithin ? wildcard : undefined
 }
 
 /**

@@ -193,6 +193,11 @@ export function scopesOfRoute(
   })
 }
 
+/** Returns the scopes of all services of a host name. A node outside all of them does not serve it. */
+export function scopesOfHost(view: View, { routes }: Host): readonly IngressScope[] {
+  return routes.flatMap((route) => scopesOfRoute(view, route))
+}
+
 /**
  * Returns a route that the spec's `skep.host` label adds but that already belongs to another
  * service, if there is such a route.

@@ -7,6 +7,7 @@ import { defined } from '../../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { BackendReport, NodePorts, PortReport } from '../../../core/object/port-report.ts'
 import type { PortConfig, Service } from '../../../core/object/service.ts'
+import { isInScope, scopeOf } from '../../../core/spec/serving-nodes.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ControlApi } from '../backend.ts'
 
@@ -20,7 +21,8 @@ export async function portStats(
 ): Promise<Document | undefined> {
   const ports = service.endpoint.ports.filter(({ publishMode }) => publishMode !== 'host')
   if (ports.length === 0) return undefined
-  const nodes = [...view.all('node')].map(({ id, status }) => ({
+  const serving = view.all('node').filter((node) => isInScope(scopeOf(service.spec), node))
+  const nodes = serving.map(({ id, status }) => ({
     id,
     isDown: status.state === 'down',
   }))

@@ -4,7 +4,7 @@
 import { acceptsPrivateNames, acmeOf } from '../../object/cluster.ts'
 import { isPrivateName } from '../../object/domains/host-labels.ts'
 import { wildcardFor } from '../../store/certificates.ts'
-import type { Host } from '../../store/hosts.ts'
+import { type Host, hostsOf, scopesOfHost } from '../../store/hosts.ts'
 import type { View } from '../../store/view.ts'
 import { dnsSecretNameOf, isCoveredByDns } from './certificate-dns.ts'
 
@@ -53,6 +53,15 @@ function usesAcme(view: View, { name, https }: Pick<Host, 'name' | 'https'>): bo
 /** Reports whether the label explicitly asks for a certificate from the ACME server. */
 export function asksForAcme({ type }: Host['https']): boolean {
   return type === 'acme' || type === 'dns'
+}
+
+/** Returns advice if only the nodes of a node scope can answer the host name's http-01 challenges. */
+export function unreachableChallengeAdvice(view: View, name: string): string | undefined {
+  const host = hostsOf(view).get(name)
+  if (host === undefined || scopesOfHost(view, host).includes('cluster')) return undefined
+  if (sourceOf(view, host).type !== 'authority' || dnsSecretNameOf(view, host) !== undefined)
+    return undefined
+  return `The certificate authority validates ${name} on port 80, where only the nodes of its service answer. If they are behind NAT, set skep.host.https to dns:SECRET for a DNS challenge, to secret:NAME for your own certificate, or to local for the internal CA.`
 }
 
 /**

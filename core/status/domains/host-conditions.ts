@@ -3,6 +3,7 @@
 
 import { defined } from '../../base/defined.ts'
 import { dayMs, formatDay } from '../../base/time.ts'
+import { unreachableChallengeAdvice } from '../../control/domains/certificate-source.ts'
 import {
   type CertificateStatus,
   certificateStatus,
@@ -73,7 +74,7 @@ function ofCertificate(
       sinceMs: sinceMs ?? certificate?.updatedAtMs ?? nowMs,
       isUrgent: isWithout,
       follows: [],
-      ...defined({ serviceId }),
+      ...defined({ serviceId, help: unreachableChallengeAdvice(view, name) }),
     },
   ]
 }

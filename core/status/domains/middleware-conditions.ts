@@ -7,6 +7,7 @@ import { featuresOf } from '../../object/domains/host-middleware.ts'
 import { hasNewGuard } from '../../object/domains/host-route.ts'
 import { type Node, nodeName } from '../../object/node.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
+import { isInScope } from '../../spec/serving-nodes.ts'
 import { blockReason } from '../../store/host-passwords.ts'
 import {
   hostsOf,
@@ -14,6 +15,7 @@ import {
   offlineRule,
   type RouteOwner,
   type ServiceRoute,
+  scopesOfRoute,
 } from '../../store/hosts.ts'
 import type { View } from '../../store/view.ts'
 import type { FoundCondition } from '../condition.ts'
@@ -68,6 +70,7 @@ function ofOutdatedNode(view: View, node: Node, isAsked: ServiceFilter): readonl
       ({ route, service }) =>
         isAsked(service) &&
         featuresOf(route).length > 0 &&
+        scopesOfRoute(view, { route, service }).some((scope) => isInScope(scope, node)) &&
         matchesNode(parseConstraints([...nodesOfHost(host), ...route.nodes]), node),
     ),
   )

@@ -1,11 +1,15 @@
 // Tests the ports and domains of services with skep.ingress.scope=node.
 
 import t from 'tap'
+import { addressesToCheck } from '../../../agent/certificates/challenge-check.ts'
+import { present } from '../../../core/base/assert.ts'
+import type { ClusterSpec } from '../../../core/object/cluster.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { areDisjoint, parseScope } from '../../../core/spec/serving-nodes.ts'
-import { backendsOn, labelNode, signAll, siteOn } from './support/host-story.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
+import { backendsOn, labelNode, makeSecret, named, signAll, siteOn } from './support/host-story.ts'
 import { create, setNode, spec, update } from './support/one-service.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
@@ -17,7 +21,7 @@ function openFleet(): SmallCluster {
   const cluster = new SmallCluster()
   cluster.plugins = reportedFeatures('docker')
   for (const [name, kind] of Object.entries({ a: 'shop', b: 'shop', c: 'depot' })) {
-    cluster.startWorker(name)
+    cluster.startWorker(name, { reported: { floating: [] } })
     cluster.advance(1_000)
     labelNode(cluster, name, { kind })
   }
@@ -172,4 +176,131 @@ t.test('scopes are disjoint only if no node can match both', async (t) => {
     ['ip==10.0.0.0/8', 'ip==10.0.0.1', false],
   ] as const)
     t.equal(areDisjoint(scope(one), scope(other)), want, `${one} ${other}`)
+})
+
+function problems(cluster: SmallCluster, kind: string): readonly string[] {
+  const { conditions } = conditionsOf(cluster.view, { nowMs: cluster.nowMs + 600_000 })
+  return conditions.filter((each) => each.kind === kind).map(({ message }) => message)
+}
+
+t.test('the label is refused while a manager is older', async (t) => {
+  const cluster = openFleet()
+  cluster.stateLevel = 4
+  cluster.startWorker('n1')
+  cluster.advance(1_000)
+  const id = create(cluster, spec('good'))
+  const labelled = spec('good', {}, { labels: { 'skep.ingress.scope': 'node' } })
+  t.throws(() => update(cluster, id, labelled), { code: 'failed-precondition' })
+  t.throws(() => create(cluster, { ...labelled, name: 'other' }), { code: 'failed-precondition' })
+})
+
+t.test('routes from Caddy labels and from a shared Traefik service stay local', async (t) => {
+  const caddy = { caddy: domain, 'caddy.reverse_proxy': '{{upstreams 80}}' }
+  const traefik = {
+    'com.docker.stack.namespace': 'shop',
+    'traefik.enable': 'true',
+    'traefik.http.routers.pos.rule': `Host(\`${domain}\`)`,
+    'traefik.http.services.pos.loadbalancer.server.port': '80',
+  }
+  for (const [proxy, labels] of [
+    ['caddy', caddy],
+    ['traefik', traefik],
+  ] as const) {
+    const cluster = openFleet()
+    cluster.submit({ type: 'host-labels.set', proxy })
+    create(cluster, scoped('shop', {}, { labels: { ...labels, 'skep.ingress.scope': 'node' } }))
+    settle(cluster)
+    t.same([served(cluster, 'a'), served(cluster, 'n1')], [onlyHere, []])
+    if (proxy === 'caddy') continue
+    create(cluster, scoped('depot', {}, { name: 'cloud', labels, endpoint: { ports: [] } }))
+    settle(cluster)
+    t.same([served(cluster, 'a'), served(cluster, 'n1')], [onlyHere, ['c:80']])
+  }
+})
+
+t.test("a wildcard's private key stays within its scope", async (t) => {
+  const cluster = openFleet()
+  create(cluster, scoped('shop', { 'skep.host': `*.${domain}:80` }))
+  create(cluster, named(`www.${domain}:80`, { name: 'cloud' }))
+  settle(cluster)
+  t.match(siteOn(cluster, 'c', `www.${domain}`)?.certificate?.key, 'key of www.')
+})
+
+t.test('an ACME order does not wait for nodes outside the scope', async (t) => {
+  const cluster = openFleet()
+  create(cluster, scoped('kiosk'))
+  t.same(addressesToCheck(cluster.view, domain), [])
+})
+
+t.test('authentication stays on the node, and only a node that lacks it is reported', async (t) => {
+  const cluster = openFleet()
+  const labels = { 'skep.ingress.scope': 'node' }
+  create(cluster, scoped('shop', {}, { name: 'auth', labels, endpoint: { ports: [] } }))
+  const guard = { 'skep.host.forward-auth': 'http://auth:9000/' }
+  const id = create(cluster, scoped('shop', guard))
+  settle(cluster)
+  const auth = cluster.worker('a').hosts.upstreams.find(({ serviceName }) => serviceName === 'auth')
+  t.same(
+    auth?.backends.map((each) => 'address' in each),
+    [true],
+  )
+  for (const node of ['a', 'b']) cluster.cut(node)
+  cluster.advance(600_000)
+  t.same(problems(cluster, 'host'), [])
+  update(cluster, id, scoped('depot', guard))
+  settle(cluster)
+  t.match(problems(cluster, 'host'), [/auth has skep.ingress.scope=node, and no task on c:/])
+})
+
+t.test('a deployment names each setting that a node cannot work with', async (t) => {
+  const configure = (change: Partial<ClusterSpec>) => (cluster: SmallCluster) => {
+    const { version, spec } = present(cluster.view.cluster(), 'the cluster')
+    const unlockKey = new Uint8Array(32)
+    cluster.submit({
+      type: 'cluster.update',
+      version,
+      spec: { ...spec, ...change },
+      rotate: {},
+      unlockKey,
+    })
+  }
+  const float =
+    (...constraints: string[]) =>
+    (cluster: SmallCluster) =>
+      cluster.submit({ type: 'address.add', address: '192.168.0.50', constraints })
+  const noSecrets = configure({ labels: { 'skep.offline-secrets': 'false' } })
+  const autolock = configure({ encryption: { autoLockManagers: true } })
+  const host = (https: string) =>
+    scoped('shop', { 'skep.host': 'pos.shop.com', 'skep.host.https': https })
+  const rows: readonly (readonly [ServiceSpec, RegExp, ((cluster: SmallCluster) => unknown)?])[] = [
+    [scoped(), /^$/],
+    [host('auto'), /validates pos.shop.com on port 80.*dns:SECRET/],
+    [host('local'), /^$/],
+    [host('local'), /--offline-secrets=true/, noSecrets],
+    [host('off'), /^$/, noSecrets],
+    [
+      host('secret:tls'),
+      /secret tls has the label/,
+      (it) => makeSecret(it, 'tls', { 'skep.offline': 'false' }),
+    ],
+    [scoped(), /^$/, autolock],
+    [{ ...scoped(), task: spec('good').task }, /such as n1.*agent unlock/, autolock],
+    [
+      { ...scoped(), task: spec('good', { restart: { condition: 'none' } }).task },
+      /condition is none/,
+    ],
+    [scoped(), /floating address 192.168.0.50/, float()],
+    [scoped(), /^$/, float('node.labels.kind==depot')],
+    [
+      scoped('shop', { 'skep.host.forward-auth': 'http://auth:9000/' }),
+      /auth can be on another node/,
+      (it) => create(it, spec('good', {}, { name: 'auth' })),
+    ],
+  ]
+  for (const [wanted, warning, prepare] of rows) {
+    const cluster = openFleet()
+    prepare?.(cluster)
+    const { warnings } = cluster.submit({ type: 'service.create', spec: wanted })
+    t.match(warnings.join(), warning)
+  }
 })
