@@ -348,7 +348,10 @@ export class NodeWorker {
     // Close the worker host first, because it would otherwise restart the stopped containers.
     this.host.close()
     await this.storage.close()
-    const turns = planShutdown(this.host.running().map(({ task }) => task))
+    const turns = planShutdown(
+      this.host.running().map(({ task }) => task),
+      this.host.tasks(),
+    )
     await this.executor
       .stopAll(signal, stopInTurns(turns, this.#options.clock))
       .catch((error: unknown) => {

@@ -63,7 +63,7 @@ import {
 } from './task-driver.ts'
 import { finishHandovers } from './task-handover.ts'
 import { findOwner, followOwner, ownerWait } from './task-network.ts'
-import { findLocalWait, findRemoteDependents } from './task-order.ts'
+import { findLocalWait, findRemoteDependents, isCompletedJob } from './task-order.ts'
 import {
   lastWriter,
   missingVolume,
@@ -246,7 +246,7 @@ export class WorkerMachine {
     this.#updateOverlay(effects)
     this.#report(effects)
     this.#release(effects)
-    this.#storeHealth(effects)
+    this.#storeOutcomes(effects)
     this.#before.clear()
     const ports = this.#ports.next(this.#drivers)
     if (ports !== undefined) effects.push({ type: 'serve', ...ports })
@@ -573,8 +573,9 @@ export class WorkerMachine {
     effects: WorkerEffect[],
   ): boolean {
     const { task } = driver
+    const times = { nowMs, aloneSinceMs: this.#isAlone ? this.#cutOffSinceMs : undefined }
     const order =
-      operation === 'start' ? findLocalWait(driver, this.#drivers.values(), nowMs) : undefined
+      operation === 'start' ? findLocalWait(driver, this.#drivers.values(), times) : undefined
     if (order !== undefined) {
       this.#orderUntilMs = Math.min(order.untilMs, this.#orderUntilMs ?? Infinity)
     }
@@ -675,11 +676,12 @@ export class WorkerMachine {
       .map((driver) => ({ id: driver.task.id, status: driver.status }))
   }
 
-  /** After a reboot without managers, only the disk knows that a task has been healthy. */
-  #storeHealth(effects: WorkerEffect[]): void {
-    const isChanged = this.#driversOf(this.#before.keys()).some(({ task, status }) => {
-      const was = this.#before.get(task.id)?.status ?? status
-      return Boolean(was.hasBeenHealthy) !== Boolean(status.hasBeenHealthy)
+  /** After a reboot without managers, only the disk knows that a task has been healthy or completed. */
+  #storeOutcomes(effects: WorkerEffect[]): void {
+    const isChanged = this.#driversOf(this.#before.keys()).some((is) => {
+      const was = this.#before.get(is.task.id) ?? is
+      if (isCompletedJob(was) !== isCompletedJob(is)) return true
+      return Boolean(was.status.hasBeenHealthy) !== Boolean(is.status.hasBeenHealthy)
     })
     // Restored assignments may lack their confidential parts, so they are never written back.
     if (isChanged && this.#isAssigned) effects.push({ type: 'store', ...this.#stored() })

@@ -63,6 +63,22 @@ export const knownDependencies = memoized((labels: Labels): readonly Dependency[
   return items.flatMap((item) => readDependency(item.trim()) ?? [])
 })
 
+/**
+ * Returns the dependencies that order a restart. A completed job does not run again, so the job's own
+ * dependencies are included. `jobLabelsOf` returns undefined for a name that is not a job.
+ */
+export function restartDependencies(
+  labels: Labels,
+  jobLabelsOf: (name: string) => Labels | undefined,
+): readonly Dependency[] {
+  const keyOf = ({ service, condition }: Dependency): string => `${service} ${condition}`
+  const found = new Map(knownDependencies(labels).map((each) => [keyOf(each), each]))
+  for (const { service } of found.values()) {
+    for (const each of knownDependencies(jobLabelsOf(service) ?? {})) found.set(keyOf(each), each)
+  }
+  return [...found.values()]
+}
+
 /** Reports whether a service with these labels needs the named service to be running. */
 export function dependsOn(labels: Labels, name: string): boolean {
   if (labels[dependsOnLabel]?.includes(name) !== true) return false
