@@ -19,7 +19,9 @@ import {
   type DependencyCondition,
   dependsOnLabel,
   knownDependencies,
+  restartDependencies,
 } from '../object/dependency.ts'
+import type { Labels } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
@@ -93,7 +95,10 @@ export function findWait(
   isAgain: boolean,
   nodeId: NodeId | undefined,
 ): Wait | undefined {
-  const waits = knownDependencies(spec.labels).flatMap((dependency) => {
+  const dependencies = isAgain
+    ? allDependencies(pass.draft, spec.labels)
+    : knownDependencies(spec.labels)
+  const waits = dependencies.flatMap((dependency) => {
     const { condition, isOptional } = dependency
     const node = sharedNode(pass.draft, spec, dependency, nodeId)
     // This version of the service has run before, so the job that it depends on has already done
@@ -111,6 +116,14 @@ export function findWait(
     return [{ text, isFailing: dependencyState.isFailing && !isOrder, isLocal: node !== undefined }]
   })
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
+}
+
+/** Returns the dependencies in the labels, and those of the jobs among them. */
+export function allDependencies(view: View, labels: Labels): readonly Dependency[] {
+  return restartDependencies(labels, (name) => {
+    const other = view.named('service', name)
+    return other?.job && other.spec.labels
+  })
 }
 
 /** Reports whether the service waits for a global service or job that also runs on this node. */

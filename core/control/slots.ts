@@ -239,13 +239,13 @@ function holdOf(
   },
 ): TaskHold | undefined {
   const { specVersion, next, nodeId } = task
-  if (findWait(pass, service, false, nodeId) === undefined) return undefined
+  const waits = (isAgain: boolean): boolean =>
+    findWait(pass, service, isAgain, nodeId) !== undefined
+  if (!waits(false) && !waits(true)) return undefined
   const onlyOn = hasLocalDependency(pass.draft, service, nodeId) ? nodeId : undefined
   const key = `${specVersion} ${service.specVersion} ${service.job?.iteration} ${service.updateStatus?.state} ${onlyOn}`
   const isAgain = hasRunOnce(pass, key, () => hasVersionRun(pass, service, specVersion, onlyOn))
-  return isAgain && findWait(pass, service, true, nodeId) === undefined
-    ? undefined
-    : { next, isAgain }
+  return waits(isAgain) ? { next, isAgain } : undefined
 }
 
 /** Reports whether a version, by default the current one, has run in the cluster or on one node. */

@@ -3,9 +3,9 @@
 
 import { equal } from '../base/equal.ts'
 import { asId, type NodeId, type ServiceId } from '../base/id.ts'
+import { allDependencies } from '../control/dependencies.ts'
 import { supports } from '../object/agent-capability.ts'
 import { isOnlyAlertChange } from '../object/cluster.ts'
-import { knownDependencies } from '../object/dependency.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
@@ -121,7 +121,7 @@ function markDependents(view: View, changes: readonly Change[], dirty: Set<Servi
   if (held.length === 0) return
   const names = new Set(changes.flatMap((change) => changedService(view, change) ?? []))
   for (const id of new Set(held.map(({ serviceId }) => serviceId))) {
-    const dependencies = knownDependencies(view.get('service', id)?.spec.labels ?? {})
+    const dependencies = allDependencies(view, view.get('service', id)?.spec.labels ?? {})
     if (dependencies.some(({ service }) => names.has(service))) dirty.add(id)
   }
 }

@@ -39,7 +39,7 @@ function runningAfter(cluster: SmallCluster, ms: number): readonly string[] {
     .sort()
 }
 
-for (const isOffline of [true]) {
+for (const isOffline of [true, false]) {
   t.test(
     `the order passes through a completed job, ${isOffline ? 'offline' : 'online'}`,
     async (t) => {
