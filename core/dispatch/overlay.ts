@@ -241,19 +241,22 @@ function withChanges<Id extends string, Item extends { readonly id: Id }>(
  * the managers.
  */
 export interface ServingChange {
+  /** The stopped task whose endpoint this task takes over. */
+  readonly replacedId?: string
   readonly id: string
   readonly isServing: boolean
 }
 
 /** Returns the network state in which the given changes override `isServing` of the endpoints. */
 export function withServing(state: NetworkState, changes: readonly ServingChange[]): NetworkState {
-  const endpoints = changes.flatMap(({ id, isServing }) => {
-    const endpoint = state.endpoints.get(id)
-    return endpoint === undefined ? [] : [{ ...endpoint, isServing }]
+  const endpoints = changes.flatMap(({ id, isServing, replacedId = id }) => {
+    const endpoint = state.endpoints.get(replacedId)
+    return endpoint === undefined ? [] : [{ ...endpoint, id, isServing }]
   })
+  const replaced = changes.flatMap(({ replacedId }) => replacedId ?? [])
   return endpoints.length === 0
     ? state
-    : { ...state, endpoints: withChanges(state.endpoints, endpoints, []) }
+    : { ...state, endpoints: withChanges(state.endpoints, endpoints, replaced) }
 }
 
 /**

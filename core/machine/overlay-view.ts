@@ -2,25 +2,34 @@
 // serving status of the node's own tasks. The node learns that status before the managers do. While
 // the node is disconnected, the managers do not learn the status at all.
 
+import { sharesAddress } from '../allocate/slot-addresses.ts'
 import { equal } from '../base/equal.ts'
 import type { NetworkId, TaskId } from '../base/id.ts'
 import { changedKeys, Groups } from '../base/maps.ts'
 import {
   applyOverlay,
   emptyOverlay,
+  type NetworkState,
   type OverlayChange,
   type OverlayState,
   overlayOf,
   type ServingChange,
   withServing,
 } from '../dispatch/overlay.ts'
-import { type DriverChange, isLingering, isServing, type TaskDriver } from './task-driver.ts'
+import { isWanted, mayRun } from '../object/task.ts'
+import {
+  type DriverChange,
+  isLingering,
+  isRunning,
+  isServing,
+  type TaskDriver,
+} from './task-driver.ts'
 
 export class OverlayView {
   /** The state that the managers have sent. */
   #assigned: OverlayState = emptyOverlay
-  /** Whether each of this node's tasks is ready to receive traffic, grouped by network. */
-  readonly #own = new Groups<NetworkId, TaskId, ServingChange>()
+  /** This node's tasks, grouped by network. */
+  readonly #own = new Groups<NetworkId, TaskId, TaskDriver>()
   /**
    * `#last` is the last result of `next`. `#laid` holds the status of the local tasks that `next`
    * applied to each network.
@@ -58,11 +67,11 @@ export class OverlayView {
   }
 
   follow({ id, was, is }: DriverChange): void {
-    const serves = is !== undefined && servesOverlay(is)
-    if (was?.task === is?.task && was !== undefined && servesOverlay(was) === serves) return
+    const isSame = was !== undefined && was.task === is?.task
+    if (isSame && servesOverlay(was) === servesOverlay(is) && isRunning(was) === isRunning(is))
+      return
     for (const { networkId } of was?.task.networks ?? []) this.#own.set(networkId, id, undefined)
-    for (const { networkId } of is?.task.networks ?? [])
-      this.#own.set(networkId, id, { id, isServing: serves })
+    for (const { networkId } of is?.task.networks ?? []) this.#own.set(networkId, id, is)
     for (const { networkId } of [was, is].flatMap((driver) => driver?.task.networks ?? [])) {
       if (!this.#stale.has(networkId)) this.#stale.set(networkId, 'own')
     }
@@ -78,9 +87,7 @@ export class OverlayView {
     let isChanged = this.#isAssignedAnew
     for (const [id, reason] of this.#stale) {
       const network = this.#assigned.networks.get(id)
-      const changes = this.#own
-        .get(id)
-        .filter((own) => network?.endpoints.get(own.id)?.isServing === !own.isServing)
+      const changes = network === undefined ? [] : localChanges(network, this.#own.get(id))
       if (reason === 'own' && equal(changes, this.#laid.get(id) ?? [])) continue
       isChanged = true
       if (changes.length === 0) this.#laid.delete(id)
@@ -94,6 +101,35 @@ export class OverlayView {
     this.#last = { networks, nodes: this.#assigned.nodes }
     return this.#last
   }
+}
+
+/**
+ * Only the owner of a slot's address has an endpoint. A successor that starts without a manager
+ * (task-handover.ts) takes that endpoint over, because it could otherwise neither resolve names nor
+ * be found.
+ */
+function localChanges(
+  { endpoints }: NetworkState,
+  own: readonly TaskDriver[],
+): readonly ServingChange[] {
+  const stopped = own.filter(
+    (each) => endpoints.has(each.task.id) && !mayRun(each.task) && !isRunning(each),
+  )
+  const changes = new Map<TaskId, ServingChange>()
+  for (const driver of own) {
+    const { task } = driver
+    const change = { id: task.id, isServing: servesOverlay(driver) }
+    const endpoint = endpoints.get(task.id)
+    if (endpoint?.isServing === !change.isServing && !changes.has(task.id))
+      changes.set(task.id, change)
+    if (endpoint !== undefined || !isWanted(task) || !(mayRun(task) || isRunning(driver))) continue
+    const replacedId = stopped.find(
+      (other) => other.task.serviceId === task.serviceId && sharesAddress(task, other.task),
+    )?.task.id
+    if (task.slot === 0 && replacedId !== undefined)
+      changes.set(replacedId, { ...change, replacedId })
+  }
+  return [...changes.values()]
 }
 
 /** A lingering task serves only other containers, and no longer serves published ports. */

@@ -4,7 +4,8 @@ import t from 'tap'
 import { planShutdown } from '../../../core/machine/task-order.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
-import { create, spec } from './support/one-service.ts'
+import { networkSpec } from '../command/access/support.ts'
+import { create, spec, update } from './support/one-service.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
 function onBox(name: string, image: string, dependsOn = ''): ServiceSpec {
@@ -78,4 +79,31 @@ t.test('a completed job does not run again, even if its container is gone', asyn
   reboot(cluster)
   cluster.advance(60_000)
   t.equal(cluster.worker('box').startCount, 1)
+})
+
+t.test('a task that takes over without a manager gets the endpoint of its slot', async (t) => {
+  const cluster = deploy()
+  const { id: target } = cluster.submit({ type: 'network.create', spec: networkSpec('net') })
+  const db = (image: string): ServiceSpec => {
+    const base = onBox('db', image)
+    return { ...base, task: { ...base.task, networks: [{ target, aliases: [] }] } }
+  }
+  const id = create(cluster, db('busy:8000'))
+  cluster.advance(30_000)
+  update(cluster, id, db('good'))
+  cluster.advance(3_000)
+  for (const interrupt of [
+    () => cluster.cut('box'),
+    () => reboot(cluster),
+    () => cluster.repair('box'),
+  ]) {
+    interrupt()
+    t.same(runningAfter(cluster, 60_000), ['db'])
+    const { overlay, machine } = cluster.worker('box')
+    const endpoints = [...overlay.networks.values()].flatMap((it) => [...it.endpoints.values()])
+    t.same(
+      endpoints.map((it) => [it.id, it.isServing]),
+      [[machine.running()[0]?.task.id, true]],
+    )
+  }
 })
