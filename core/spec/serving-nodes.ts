@@ -3,32 +3,25 @@
 // task is replaced, and while it is offline.
 
 import { memoized } from '../base/maps.ts'
+import type { IngressScope } from '../object/ingress-scope.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
 import { hasNodeScope } from '../object/node-scope.ts'
-import type { ServiceSpec } from '../object/service.ts'
 import { type Constraint, isNodeKey, matchesNode, parseConstraints } from './constraint.ts'
 
-/** The placement constraints of a service with node scope, or `cluster` for any other service. */
-export type IngressScope = 'cluster' | readonly Constraint[]
-
-export const scopeOf = memoized(
-  ({ labels, task }: ServiceSpec): IngressScope => parseScope(labels, task.placement?.constraints),
-)
-
-export function parseScope(labels: Labels, constraints: readonly string[] = []): IngressScope {
-  return hasNodeScope(labels) ? parseConstraints(constraints) : 'cluster'
-}
+const parseOnce = memoized(parseConstraints)
 
 export function isInScope(scope: IngressScope, node: Node | undefined): boolean {
   if (scope === 'cluster') return true
-  return node !== undefined && node.spec.availability !== 'drain' && matchesNode(scope, node)
+  return (
+    node !== undefined && node.spec.availability !== 'drain' && matchesNode(parseOnce(scope), node)
+  )
 }
 
 /** Reports whether no node can ever be in both scopes, so that two services can publish the same port. */
 export function areDisjoint(one: IngressScope, other: IngressScope): boolean {
   if (one === 'cluster' || other === 'cluster') return false
-  return one.some((a) => other.some((b) => contradict(a, b)))
+  return parseOnce(one).some((a) => parseOnce(other).some((b) => contradict(a, b)))
 }
 
 function contradict(a: Constraint, b: Constraint): boolean {

@@ -2,13 +2,14 @@
 // requests is missing or unreachable. Nodes report the failures of outside servers themselves.
 
 import { supports } from '../../object/agent-capability.ts'
+import { scopeOf } from '../../object/ingress-scope.ts'
 import { nodeNetworkOf } from '../../object/network.ts'
 import { type Node, nodeName } from '../../object/node.ts'
 import { hasNodeScope } from '../../object/node-scope.ts'
 import type { Service } from '../../object/service.ts'
 import { isUp, isWanted } from '../../object/task.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
-import { isInScope, scopeOf } from '../../spec/serving-nodes.ts'
+import { isInScope } from '../../spec/serving-nodes.ts'
 import { isStopped } from '../../spec/stopped.ts'
 import { type AuthService, authServiceOf } from '../../store/auth-services.ts'
 import { routesOfService } from '../../store/hosts.ts'
