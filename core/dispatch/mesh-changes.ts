@@ -67,8 +67,9 @@ export function meshChanges(
       crossed.length === 0 ? common : { ...common, services: [...common.services, ...crossed] }
     const own = meshOn(view, all, id)
     if (own !== all) {
-      const left = new Set(all.services).difference(new Set(own.services))
-      const removedServices = [...own.removedServices, ...[...left].map((each) => each.id)]
+      const kept = new Set(own.services)
+      const left = all.services.filter((each) => !kept.has(each))
+      const removedServices = [...own.removedServices, ...left.map((each) => each.id)]
       changes.set(id, { ...own, removedServices })
     } else if (own !== noMeshChange) changes.set(id, own)
   }
