@@ -117,8 +117,13 @@ export async function removeNode(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const view = await backend.read()
   const node = findNode(view, param(call))
-  const warnings = departureWarnings(view, node)
-  await backend.submit({ type: 'node.remove', id: node.id, force: isOn(call, 'force') })
+  const losses = departureWarnings(view, node)
+  const answer = await backend.submit({
+    type: 'node.remove',
+    id: node.id,
+    force: isOn(call, 'force'),
+  })
+  const warnings = [...losses, ...answer.warnings]
   // Docker's CLI does not show the response.
   for (const warning of warnings) call.api.log('warn', 'node.warning', { node: node.id, warning })
   sendWarnings(call, warnings)

@@ -53,6 +53,7 @@ const volumePrune = () => import('./skep/volume-prune.ts')
 const clusterVolumes = () => import('./skep/cluster-volumes.ts')
 const dataPlaces = () => import('./skep/data-places.ts')
 const dial = () => import('./skep/dial.ts')
+const nodeReplacement = () => import('./skep/node-replacement.ts')
 const nodeLogs = () => import('./skep/node-log.ts')
 const placement = () => import('./skep/placement.ts')
 const previews = () => import('./skep/previews.ts')
@@ -127,6 +128,8 @@ export const routes: readonly ClusterRoute[] = [
   route('any', 'GET /skep/usage', lazy(usage, 'showUsage')),
   // This is the former path of the route above. Clients from earlier releases still use this path.
   route('any', 'GET /skep/figures', lazy(usage, 'showUsage')),
+  route('admin', 'POST /skep/nodes/{id}/replacement', lazy(nodeReplacement, 'replaceNode')),
+  route('admin', 'DELETE /skep/nodes/{id}/replacement', lazy(nodeReplacement, 'cancelReplacement')),
   route('admin', 'GET /skep/nodes/{id}/logs', lazy(nodeLogs, 'nodeLog')),
   // server.ts handles a request for this route that upgrades the connection.
   {

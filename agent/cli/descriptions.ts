@@ -65,6 +65,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Turns workers into managers. The cluster accepts changes only while more than half of its managers are reachable (quorum), so three managers tolerate one failure and five tolerate two.',
   'node rm':
     'Removes a node that is down. Run "agent leave" on the node first, and demote a manager before that. --force also removes a worker that is still running. Volume data on the node is not moved to another node.',
+  'node replace':
+    'Skep drains NEW, and restores the latest backups that OLD has made of the volumes of its global services. It then gives NEW the labels of OLD, removes OLD, and starts the tasks. The changes since those backups are lost. If the command is interrupted, run it again.',
   'node update':
     'Changes the labels, role or availability of a node. "drain" moves its tasks to other nodes, "pause" keeps them but assigns no new tasks, and "active" returns the node to service. A task with a named volume moves only if the volume has a copy on another node. Otherwise it stops, and waits until the node is active again.',
   reconnect:

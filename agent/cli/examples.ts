@@ -131,6 +131,10 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'node ls': ['node ls', 'node ls --filter role=manager'],
   'node promote': ['node promote n2 n3'],
   'node ps': ['node ps', 'node ps --filter desired-state=running n2'],
+  'node replace': [
+    'node replace shop7 shop7b',
+    'node replace --accept-loss shop_cache shop7 shop7b',
+  ],
   'node rm': ['node rm n4', 'node rm --force n4'],
   'node update': [
     'node update --availability drain n2',

@@ -41,6 +41,7 @@ import type {
   NodeSpec,
   NodeState,
 } from '../object/node.ts'
+import type { ReplacementCommand } from '../object/node-replacement.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { RevisionCommand } from '../object/stack-revision.ts'
@@ -279,6 +280,7 @@ export type Command =
   | SourceCommand
   | RevisionCommand
   | FloatingCommand
+  | ReplacementCommand
   | StorageCommand
   | StateBackupCommand
   | ImagePolicyCommand

@@ -8,6 +8,7 @@ import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { findOutdatedEnv } from '../control/outdated-env.ts'
+import { formerNodeOf, rememberRemoved } from '../control/replace/former-node.ts'
 import { releaseNodeVolumes } from '../control/volume/volumes.ts'
 import { asToken, isJoiningWith } from '../object/access/credential.ts'
 import { isRestarting } from '../object/agent-restart.ts'
@@ -20,6 +21,7 @@ import {
   nodeName,
   troubleKeyOf,
 } from '../object/node.ts'
+import { continueAdvice } from '../object/node-replacement.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateNode } from '../spec/validate.ts'
 import { keepClusterName } from '../store/cluster-name.ts'
@@ -68,6 +70,13 @@ export function joinNode(
       `node ${nodeName(known)} is already a member with a different key`,
     )
   }
+  const successor = draft
+    .all('node')
+    .find(({ replacement }) => replacement?.isFinished && replacement.oldId === id)
+  if (successor !== undefined) {
+    const text = `node ${id} was replaced by ${nodeName(successor)}, so its data is outdated: run "agent leave --force", remove its volumes, and join as a new node`
+    throw new CodedError('failed-precondition', text)
+  }
   if (draft.count('node') >= limits.nodesMax) {
     const text = `node ${id} (${address}) cannot join: a cluster has at most ${limits.nodesMax} nodes; remove unused nodes with "agent node rm"`
     throw new CodedError('resource-exhausted', text)
@@ -105,6 +114,11 @@ export function updateNode(
   const node = nodeOf(draft, command.id)
   checkVersion(node, command.version)
   validateNode(command.spec)
+  if (node.replacement?.isFinished === false && command.spec.availability !== 'drain') {
+    const { oldId, oldHostname } = node.replacement
+    const text = `node ${nodeName(node)} must stay drained until it has the data of ${oldHostname}: ${continueAdvice({ oldId, newId: node.id })}`
+    throw new CodedError('failed-precondition', text)
+  }
   const isDemoted = node.spec.role === 'manager' && command.spec.role === 'worker'
   if (isDemoted) checkDemotion(draft, node, context)
   const isPromoted = node.spec.role === 'worker' && command.spec.role === 'manager'
@@ -226,13 +240,15 @@ export function removeNode(
   if (!command.force && (node.status.state === 'ready' || isRestarting(node))) {
     throw new CodedError('failed-precondition', `node ${node.id} is not down and can't be removed`)
   }
+  rememberRemoved(draft, node.id)
   releaseNodeVolumes(draft, node)
   returnUse(draft, node)
   draft.remove('node', node.id)
   for (const { id, nodeId } of draft.all('attachment')) {
     if (nodeId === node.id) draft.remove('attachment', id)
   }
-  return { id: node.id, warnings: [] }
+  const hint = `To give the labels and backups of ${nodeName(node)} to a new machine, run "agent node replace ${node.id} NEW".`
+  return { id: node.id, warnings: formerNodeOf(draft, node.id) === undefined ? [] : [hint] }
 }
 
 /** Removes a node that started to join the cluster but never sent its description. */

@@ -58,6 +58,7 @@ import {
   setNodeState,
   updateNode,
 } from './node.ts'
+import { advanceReplacement, cancelReplacement, finishReplacement } from './node-replacement.ts'
 import {
   createConfig,
   createSecret,
@@ -107,6 +108,9 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'node.rekey': rekeyNode,
   'node.forget': forgetNode,
   'node.remove': removeNode,
+  'node.replace': advanceReplacement,
+  'node.replace-finish': finishReplacement,
+  'node.replace-cancel': cancelReplacement,
   'node.retire': retireManager,
   'node.describe': describeNode,
   'node.state': setNodeState,

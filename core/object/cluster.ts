@@ -7,6 +7,7 @@ import type { StoredAlertState } from './alert.ts'
 import type { WebUi } from './domains/web-ui.ts'
 import type { FloatingAddress } from './floating-address.ts'
 import type { Annotations, Meta } from './meta.ts'
+import type { FormerNode } from './node-replacement.ts'
 import type { HeldData } from './swarm-hold.ts'
 import type { Timeline } from './timeline.ts'
 import type { StateBackup } from './volume/state-backup.ts'
@@ -230,6 +231,8 @@ export interface Cluster extends Meta<ClusterId> {
   readonly stateLevel?: number
   /** The data of imported services that Docker Swarm has not released yet. */
   readonly heldData?: readonly HeldData[]
+  /** The latest removed nodes that had volumes of global services, for `agent node replace`. */
+  readonly removedNodes?: readonly FormerNode[]
   /** The time of the last backup. Absent if no backup has been recorded. */
   readonly lastBackupMs?: number
   /** The schedule of the backups of the cluster state, and their last result. */

@@ -6,6 +6,7 @@ import type { CredentialId, NodeId } from '../base/id.ts'
 import { hourMs } from '../base/time.ts'
 import type { FloatingReport } from './floating-address.ts'
 import type { Labels, Meta } from './meta.ts'
+import type { NodeReplacement } from './node-replacement.ts'
 import type { UnansweredTask } from './port-check.ts'
 import type { ExecutableReport } from './upgrade.ts'
 import type { DataReport } from './volume/data-report.ts'
@@ -340,6 +341,10 @@ export interface Node extends Meta<NodeId> {
     /** The duration after which the node is removed if it is a worker and is down. */
     readonly removeAfterMs?: number
   }
+  /** Takes the place of the host name in the names of the node's backup repositories. */
+  readonly backupName?: string
+  /** Present if the node has replaced another node, or has begun to. */
+  readonly replacement?: NodeReplacement
   readonly description?: NodeDescription
   readonly status: NodeStatus
   /** The latest report on the data of the node's volumes. A released leader does not update it. */
@@ -363,6 +368,11 @@ export interface Node extends Meta<NodeId> {
 /** Returns the name to show for a node, which is its hostname or else its ID. */
 export function nodeName(node: Pick<Node, 'id' | 'description'>): string {
   return node.description?.hostname ?? node.id
+}
+
+/** Returns the name that follows the "@" in the repositories of the node's global services. */
+export function backupNameOf(node: Node): string {
+  return node.backupName ?? nodeName(node)
 }
 
 /**

@@ -59,7 +59,11 @@ const finders: readonly Finder[] = [
   { area: 'this agent', kinds: ['agent'], find: findAgentConditions },
   { area: 'node certificates', kinds: ['node'], find: findTrustConditions },
   { area: 'nodes', kinds: ['leader', 'managers', 'node'], find: findNodeConditions },
-  { area: 'node roles', kinds: ['node-left', 'node-unknown', 'role'], find: findMemberConditions },
+  {
+    area: 'node roles',
+    kinds: ['node-left', 'node-replacement', 'node-unknown', 'role'],
+    find: findMemberConditions,
+  },
   { area: 'paths between nodes', kinds: ['overlay'], find: findReachConditions },
   { area: 'join tokens', kinds: ['join-token'], find: findTokenConditions },
   { area: 'access keys', kinds: ['access-key'], find: findKeyConditions },

@@ -90,6 +90,15 @@ export const conditionKinds = {
     // A node leaves only on request.
     alert: undefined,
   },
+  /** `agent node replace` is running or was interrupted. */
+  'node-replacement': {
+    summary: 'the replacement of a node is unfinished',
+    alert: {
+      delayMs: 60 * minuteMs,
+      over: 'no longer has an unfinished replacement',
+      was: 'had an unfinished replacement',
+    },
+  },
   /** A machine was recently rejected because its join token is expired or used up. */
   'join-token': {
     summary: 'a machine cannot join',

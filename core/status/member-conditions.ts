@@ -1,6 +1,7 @@
 // Finds the nodes that are neither down nor known to be in order: nodes whose state is unknown, nodes
-// that have left, and nodes whose promotion or demotion has not finished.
+// that have left, and nodes whose promotion, demotion or replacement has not finished.
 
+import { formerNodeOf } from '../control/replace/former-node.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { hasLeft, type Node, nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
@@ -21,6 +22,7 @@ export function findMemberConditions(
   return [
     ...inService.filter((node) => isUnknown(node) && !untrusted.has(node.id)).map(nodeUnknown),
     ...inService.filter(hasLeft).map(nodeLeft),
+    ...nodes.flatMap((node) => replacing(view, node)),
     ...nodesUnconfirmed(inService.filter(isReady), context),
     ...nodes.filter(isReady).flatMap((node) => roleChanging(node, context)),
   ]
@@ -44,6 +46,26 @@ function common(node: Node, kind: FoundCondition['kind']) {
     isUrgent: false,
     follows: [],
   }
+}
+
+function replacing(view: View, node: Node): readonly FoundCondition[] {
+  if (node.replacement?.isFinished !== false) return []
+  const { oldId, oldHostname, startedAtMs } = node.replacement
+  const title = `${nodeName(node)} has not finished replacing ${oldHostname}`
+  const isObsolete =
+    view.get('node', oldId)?.status.state === 'ready' || formerNodeOf(view, oldId) === undefined
+  return [
+    {
+      ...common(node, 'node-replacement'),
+      title,
+      message: `${title}, so it runs no tasks.`,
+      sinceMs: startedAtMs,
+      help: isObsolete
+        ? `${oldHostname} has returned or can no longer be replaced. Cancel the replacement:`
+        : 'Unless the command is still running, repeat it:',
+      command: `agent node replace ${isObsolete ? '--cancel ' : ''}${oldId} ${node.id}`,
+    },
+  ]
 }
 
 function nodeUnknown(node: Node): FoundCondition {

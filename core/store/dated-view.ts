@@ -133,6 +133,7 @@ function nodeWithTimes(node: Node, convert: Convert): Node {
     status: converted(node.status, ['downAtMs'], convert),
     ...defined({
       troublesSinceMs: since && converted(since, Object.keys(since), convert),
+      replacement: node.replacement && converted(node.replacement, ['startedAtMs'], convert),
       dropouts: node.dropouts && converted(node.dropouts, ['endedAtMs'], convert),
     }),
   }
@@ -190,7 +191,11 @@ function clusterWithTimes(cluster: Cluster, convert: Convert): Cluster {
   }
   const stateBackup =
     cluster.stateBackup && converted(cluster.stateBackup, ['sinceMs', 'succeededAtMs'], convert)
-  return { ...converted(cluster, ['lastBackupMs'], convert), ...defined({ told, stateBackup }) }
+  const removedNodes = cluster.removedNodes?.map((each) => converted(each, ['lostAtMs'], convert))
+  return {
+    ...converted(cluster, ['lastBackupMs'], convert),
+    ...defined({ told, stateBackup, removedNodes }),
+  }
 }
 
 function converted<T extends object>(object: T, keys: readonly (keyof T)[], convert: Convert): T {

@@ -28,10 +28,16 @@ export function knownIdentity(
 ): DataIdentity | undefined {
   const used = view.get('volume', name)?.places.filter(({ isUnclaimed }) => !isUnclaimed) ?? []
   const place = used.length === 1 ? used[0] : used.find((each) => each.nodeId === nodeId)
-  return (
-    dataOn(view, place?.nodeId, name)?.identity ??
-    groupIdentity(groupOn(view, place?.nodeId, [name]), name)
-  )
+  return identityOn(view, place?.nodeId, name)
+}
+
+/** Returns the identity that the node has last reported for its own data. */
+export function identityOn(
+  view: View,
+  nodeId: NodeId | undefined,
+  name: string,
+): DataIdentity | undefined {
+  return dataOn(view, nodeId, name)?.identity ?? groupIdentity(groupOn(view, nodeId, [name]), name)
 }
 
 /** Reports whether the node's copy still has files that a restore has replaced on the primary. */

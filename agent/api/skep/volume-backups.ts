@@ -94,11 +94,7 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
   const subject = { volume: plan.name, ...defined({ backup: plan.request.backupId }) }
   const Warning =
     type === 'files' ? undefined : await auditJob(call, { job: auditedAs[type], ...subject })
-  const send = async (message: BackupMessage & { readonly Error?: string }): Promise<void> => {
-    if (response.writableEnded) return
-    if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/x-ndjson' })
-    if (!response.write(`${JSON.stringify(message)}\n`)) await drained(response)
-  }
+  const send = messageWriter(response)
   try {
     await runPlan(call, plan, send)
     if (Warning !== undefined) await send({ Warning })
@@ -107,6 +103,17 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     await send({ Error: `the job on ${nameOfNode(view, plan.nodeId)} failed: ${reasonOf(error)}` })
   }
   response.end()
+}
+
+/** Returns a function that writes one line of a job's response. */
+export function messageWriter(
+  response: ClusterRequestContext['response'],
+): (message: BackupMessage & { readonly Error?: string }) => Promise<void> {
+  return async (message) => {
+    if (response.writableEnded) return
+    if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/x-ndjson' })
+    if (!response.write(`${JSON.stringify(message)}\n`)) await drained(response)
+  }
 }
 
 /** Lets the node do the job, and then records its result in the cluster state. */

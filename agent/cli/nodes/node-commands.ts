@@ -69,6 +69,33 @@ export const nodeCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'replace',
+    usage: '[OPTIONS] OLD NEW',
+    short: 'Give the labels and backups of a lost node to a new node',
+    arguments: exactly(2),
+    flags: [
+      {
+        name: 'accept-loss',
+        kind: 'list',
+        help: 'Continue WITHOUT THE DATA of this volume or directory',
+      },
+      {
+        name: 'backup',
+        kind: 'list',
+        help: 'Restore the backup with this ID instead of the latest',
+      },
+      { name: 'cancel', kind: 'bool', help: 'Give up an unfinished replacement' },
+      {
+        name: 'force',
+        short: 'f',
+        kind: 'bool',
+        help: 'Use a new node that seems to be in use, and set its data aside',
+      },
+    ],
+    run: async (context) => (await import('./node-replace.ts')).replaceNode(context),
+  },
+  {
+    type: 'command',
     name: 'rm',
     aliases: ['remove'],
     usage: '[OPTIONS] NODE [NODE...]',

@@ -213,25 +213,35 @@ function checkRestoreFlags({ args, flags }: CommandContext): void {
   }
 }
 
-/** Starts a job, prints its messages, and yields them. Progress is shown only on a terminal. */
 async function* follow(
   context: CommandContext,
   action: string,
   more: Query = {},
 ): AsyncGenerator<MessageJson> {
-  const { api, args, io } = context
+  const { args, io } = context
   const output = action.startsWith('download') || action === 'files' ? io.stderr : io.stdout
-  const write = progressWriter(output, { isQuiet: false })
   const query = { ...(await queryOf(context)), ...more, backup: args[1] }
-  const { body } = await api
-    .stream('POST', pathOf(context, action), { query })
-    .catch((error: unknown) => {
-      if (!hasCode(error, 'not-found') || !reasonOf(error).endsWith('page not found')) throw error
-      throw exitError(
-        'the manager runs an older agent that does not support this request; run "agent upgrade"',
-        1,
-      )
-    })
+  yield* followJob(context, { path: pathOf(context, action), query, output })
+}
+
+/** Starts a job, prints its messages, and yields them. Progress is shown only on a terminal. */
+export async function* followJob(
+  { api, args, io }: CommandContext,
+  job: {
+    readonly path: string
+    readonly query: Query
+    readonly output: CommandContext['io']['stdout']
+  },
+): AsyncGenerator<MessageJson> {
+  const { path, query, output } = job
+  const write = progressWriter(output, { isQuiet: false })
+  const { body } = await api.stream('POST', path, { query }).catch((error: unknown) => {
+    if (!hasCode(error, 'not-found') || !reasonOf(error).endsWith('page not found')) throw error
+    throw exitError(
+      'the manager runs an older agent that does not support this request; run "agent upgrade"',
+      1,
+    )
+  })
   for await (const { value } of readJsonLines<MessageJson>(body)) {
     const { Status, Current = 0, Total = 0, Message } = value
     if (value.Error !== undefined) throw exitError(value.Error, 1)

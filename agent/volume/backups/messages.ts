@@ -111,6 +111,8 @@ export interface BackupMessage {
   readonly File?: FileJson
   /** One entry of a list. */
   readonly Backup?: BackupJson
+  /** The stamp of that entry, as restic's tags. Released agents send none. */
+  readonly Tags?: readonly string[]
   /** A part of a download, in base64. */
   readonly Data?: string
 }
@@ -137,6 +139,8 @@ export interface BackupClient {
 export const dataBytesMax = 48 * 1024
 export const messageCharactersMax = 4 * dataBytesMax
 const wordCharactersMax = 64
+const tagCharactersMax = 128
+const tagsMax = 32
 
 /** Only managers may send a request, so its orders and tasks are trusted like assignments. */
 export const readBackupRequest = struct<BackupRequest>('request', {
@@ -185,5 +189,6 @@ export const readBackupMessage = struct<BackupMessage>('message', {
       Current: optional(flag),
     }),
   ),
+  Tags: optional(list(text(tagCharactersMax), tagsMax)),
   Data: optional(text(messageCharactersMax)),
 })

@@ -23,6 +23,7 @@ import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { accessPath } from '../../base/path-process.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { Snapshot } from '../restic/snapshots.ts'
+import { tagsOf } from '../restic/tags.ts'
 import type { BackupDirectories } from '../stores/directory-streams.ts'
 import { watchRequest } from '../stores/slow-target.ts'
 import type { StepResult } from './backup.worker.ts'
@@ -239,7 +240,9 @@ class Operation {
 
   async #list(): Promise<void> {
     const [catalog] = await this.#repositories.list()
-    for (const Backup of listedBackups(catalog)) await this.#send({ Backup })
+    const tags = new Map(catalog.snapshots.map(({ id, stamp }) => [id, stamp && tagsOf(stamp)]))
+    for (const Backup of listedBackups(catalog))
+      await this.#send({ Backup, Tags: tags.get(Backup.ID) ?? [] })
     // A listing proves that a new secret opens the backups. It may be older than a concurrent backup.
     const survey = this.#repositories.survey(catalog)
     if (survey.evidence?.content === 'files')

@@ -23,7 +23,12 @@ import {
   volumeUses,
 } from '../../control/volume/volume-uses.ts'
 import { putPlaces } from '../../control/volume/volumes.ts'
-import { describeVolume, type Volume, type VolumePlace } from '../../object/volume/volume.ts'
+import {
+  describeVolume,
+  isGlobalSlot,
+  type Volume,
+  type VolumePlace,
+} from '../../object/volume/volume.ts'
 import { cutOf } from '../../object/volume/volume-copy.ts'
 import type { StorageCommand, VolumeGroup, VolumeMove } from '../../object/volume/volume-group.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -278,7 +283,7 @@ export function checkRestored(
   if (places.some((place) => place.nodeId === nodeId)) return []
   // The slot of a global service belongs to its node.
   const movable = places
-    .filter(({ slots }) => !slots.some((slot) => slot.includes('.node:')))
+    .filter(({ slots }) => !slots.some(isGlobalSlot))
     .map((place) => place.nodeId)
   const sources = movable.filter((id) => isVolumeLost(view, id, name))
   if (sources.length === 0 && movable[0] !== undefined) {

@@ -12,6 +12,8 @@ import { isOffline } from '../../dispatch/files.ts'
 import { withLogin } from '../../dispatch/logins.ts'
 import { meshNode } from '../../dispatch/mesh-changes.ts'
 import { supports } from '../../object/agent-capability.ts'
+import { backupNameOf } from '../../object/node.ts'
+import { isReplacing } from '../../object/node-replacement.ts'
 import type { ClusterObject } from '../../object/object.ts'
 import type { Task } from '../../object/task.ts'
 import { locationOf, parseTarget } from '../../object/volume/backup-target.ts'
@@ -188,7 +190,8 @@ function ordersOf(
       !isLossy(move) && {
         move: { toNodeId: move.toNodeId, isFlushing: isPromoting || move.phase === 'flushing' },
       }),
-    backups: backups.map(({ name, use }) =>
+    // During a replacement, only some of the volumes may have been restored.
+    backups: (isReplacing(view.get('node', primaryId)) ? [] : backups).map(({ name, use }) =>
       backupOrderOf(view, { name, task: { ...use.task, nodeId: primaryId } }),
     ),
   }
@@ -218,8 +221,8 @@ export function backupOrderOf(
   const policy = backupPolicyOf(serviceLabels)
   const secret = view.named('secret', policy.targetName)
   const target = secret?.spec.data
-  const hostname = slot === 0 ? view.get('node', nodeId)?.description?.hostname : undefined
-  const repository = repositoryName(name, hostname)
+  const node = slot === 0 ? view.get('node', nodeId) : undefined
+  const repository = repositoryName(name, node && backupNameOf(node))
   const groups = groupsOf(view, name).filter(({ isRetired }) => !isRetired)
   const group =
     groups.find(({ primaryId }) => primaryId === nodeId) ?? (slot === 0 ? undefined : groups[0])

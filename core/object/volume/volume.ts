@@ -226,3 +226,8 @@ export function isRemoteVolume(of: {
 export function serviceOfSlot(slot: string): string {
   return slot.slice(0, slot.lastIndexOf('.'))
 }
+
+/** Reports whether one of a place's `slots` belongs to a global service or job. */
+export function isGlobalSlot(slot: string): boolean {
+  return slot.includes('.node:')
+}

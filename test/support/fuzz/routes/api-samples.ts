@@ -169,6 +169,16 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
     refusal: /out of sequence/,
   },
   'DELETE /nodes/{id}': { ...node, query: { force: false }, refusal: /is a cluster manager/ },
+  'POST /skep/nodes/{id}/replacement': {
+    ...node,
+    query: { node: '$node', force: false, 'accept-loss': 'app_data', backup: 'c3e4c775' },
+    refusal: /the same node/,
+  },
+  'DELETE /skep/nodes/{id}/replacement': {
+    ...node,
+    query: { node: '$node' },
+    refusal: /no unfinished replacement/,
+  },
   'GET /skep/nodes/{id}/drain': node,
   'GET /skep/nodes/{id}/logs': { ...node, query: period, isStream: true },
 

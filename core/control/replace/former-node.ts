@@ -1,0 +1,81 @@
+// Describes a node for its replacement, and keeps that description when the node is removed.
+
+import { present } from '../../base/assert.ts'
+import { defined } from '../../base/defined.ts'
+import type { NodeId } from '../../base/id.ts'
+import { supports } from '../../object/agent-capability.ts'
+import type { Cluster } from '../../object/cluster.ts'
+import { backupNameOf, type Node, nodeName } from '../../object/node.ts'
+import { type FormerNode, type FormerVolume, isReplacing } from '../../object/node-replacement.ts'
+import { isOneOff } from '../../object/one-off.ts'
+import { isGlobalSlot } from '../../object/volume/volume.ts'
+import { volumesOn } from '../../schedule/volumes.ts'
+import type { Draft } from '../../store/draft.ts'
+import type { View } from '../../store/view.ts'
+import { identityOn } from '../../store/volume-data.ts'
+
+/** The records are part of the cluster object. This is room for about 100 nodes with two volumes each. */
+const removedCharactersMax = 64 * 1024
+
+/** Returns the description of a node, which may have been removed. */
+export function formerNodeOf(view: View, id: NodeId): FormerNode | undefined {
+  const node = view.get('node', id)
+  if (node === undefined) return removedNodesOf(view).find((each) => each.id === id)
+  return {
+    id,
+    hostname: nodeName(node),
+    backupName: backupNameOf(node),
+    labels: node.spec.labels,
+    lostAtMs: node.status.downAtMs ?? node.updatedAtMs,
+    hasUntaggedBackups: !supports(node, 'data-identity'),
+    volumes: isReplacing(node) ? [] : globalVolumesOf(view, node),
+  }
+}
+
+/** Returns the removed nodes that can still be replaced, starting with the latest. */
+export function removedNodesOf(view: View): readonly FormerNode[] {
+  return (view.cluster()?.removedNodes ?? []).filter(({ id }) => view.get('node', id) === undefined)
+}
+
+/** Call this before the node's volumes are released. */
+export function rememberRemoved(draft: Draft, id: NodeId): void {
+  const former = formerNodeOf(draft, id)
+  if (former === undefined || former.volumes.length === 0) return
+  let room = removedCharactersMax
+  const removedNodes = [former, ...removedNodesOf(draft)].filter((each) => {
+    const { length } = JSON.stringify(each)
+    if (length > room) return false
+    room -= length
+    return true
+  })
+  draft.put<Cluster>({ ...present(draft.cluster(), 'the cluster'), removedNodes })
+}
+
+export function forgetRemoved(draft: Draft, id: NodeId): void {
+  const cluster = draft.cluster()
+  if (!cluster?.removedNodes?.some((each) => each.id === id)) return
+  draft.put<Cluster>({
+    ...cluster,
+    removedNodes: cluster.removedNodes.filter((each) => each.id !== id),
+  })
+}
+
+function globalVolumesOf(view: View, node: Node): readonly FormerVolume[] {
+  // A volume that tasks only read has no slots.
+  const mounted = view
+    .tasksOfNode(node.id)
+    .filter(({ slot, serviceLabels }) => slot === 0 && !isOneOff(serviceLabels))
+    .flatMap((task) => volumesOn(node, task).map(({ name }) => name))
+  return view
+    .all('volume')
+    .flatMap(({ name, places }) => {
+      const { slots } = places.find(({ nodeId, isMade }) => nodeId === node.id && isMade) ?? {}
+      if (slots === undefined) return []
+      if (!(slots.length === 0 ? mounted.includes(name) : slots.some(isGlobalSlot))) return []
+      const identity =
+        identityOn(view, node.id, name) ??
+        node.replacement?.restored.find((each) => each.name === name)?.identity
+      return { name, slots, ...defined({ identity }) }
+    })
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
+}
