@@ -15,6 +15,7 @@ import { isRestarting } from '../object/agent-restart.ts'
 import {
   type Dropouts,
   dropoutNoteMs,
+  hasLeft,
   memberIdOf,
   type Node,
   type NodeDescription,
@@ -27,7 +28,7 @@ import { validateNode } from '../spec/validate.ts'
 import { keepClusterName } from '../store/cluster-name.ts'
 import type { Draft } from '../store/draft.ts'
 import { epochOf, succeedsKey } from '../store/key-order.ts'
-import { agentOf, checkLevel, levelFault } from '../store/level.ts'
+import { agentOf, allManagersSupport, checkLevel, levelFault } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { returnUse, takeUse, usableToken } from './join-token.ts'
@@ -304,6 +305,7 @@ export function describeNode(
     description,
     ...troubleTimes(node, description, draft.nowMs),
     ...defined({
+      backupName: distinctBackupName(draft, node, description.hostname),
       trustedKey: command.trustedKey,
       dropouts: dropoutsAfter(node, command.dropoutMs, draft.nowMs),
     }),
@@ -317,6 +319,21 @@ export function describeNode(
   // again, and most descriptions are unchanged.
   if (!equal(described, node)) draft.put<Node>(described)
   return { id: node.id, warnings: [] }
+}
+
+/**
+ * Returns a name for the repositories of a node whose new host name is taken. Nodes that share a
+ * repository wait for each other's locks, and download each other's metadata.
+ */
+function distinctBackupName(draft: Draft, node: Node, hostname: string): string | undefined {
+  if (node.backupName !== undefined || node.description?.hostname === hostname) return undefined
+  const isTaken = draft
+    .all('node')
+    .some(
+      (each) => !hasLeft(each) && [each.description?.hostname, each.backupName].includes(hostname),
+    )
+  const isDistinct = isTaken && allManagersSupport(draft, 'node-replacement')
+  return isDistinct ? `${hostname}-${node.id.slice(0, 6)}` : undefined
 }
 
 function dropoutsAfter(
