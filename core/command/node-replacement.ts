@@ -10,7 +10,7 @@ import {
   requireUnused,
 } from '../control/replace/plan.ts'
 import { takeOver } from '../control/replace/take-over.ts'
-import { usedPlaces } from '../control/volume/volume-uses.ts'
+import { isUsedOn } from '../control/volume/volume-uses.ts'
 import type { Node } from '../object/node.ts'
 import {
   isReplacing,
@@ -95,9 +95,7 @@ export function requireBegun(
 }
 
 function remainingWork(view: View, { old, node, volumes }: ReplacementPlan): readonly string[] {
-  const left = view
-    .all('volume')
-    .filter(({ name }) => usedPlaces(view, name).some(({ nodeId }) => nodeId === old.id))
+  const left = view.all('volume').filter(({ name }) => isUsedOn(view, old.id, name))
   const excluded = view.all('service').filter(({ spec }) => {
     const constraints = parseConstraints(spec.task.placement?.constraints ?? [])
     return matchesNode(constraints, asFormer(node, old)) && !matchesNode(constraints, node)

@@ -327,11 +327,7 @@ export function describeNode(
  */
 function distinctBackupName(draft: Draft, node: Node, hostname: string): string | undefined {
   if (node.backupName !== undefined || node.description?.hostname === hostname) return undefined
-  const isTaken = draft
-    .all('node')
-    .some(
-      (each) => !hasLeft(each) && [each.description?.hostname, each.backupName].includes(hostname),
-    )
+  const isTaken = draft.nodesNamed(hostname).some((each) => !hasLeft(each))
   const isDistinct = isTaken && allManagersSupport(draft, 'node-replacement')
   return isDistinct ? `${hostname}-${node.id.slice(0, 6)}` : undefined
 }

@@ -27,7 +27,7 @@ import { labelsOfVolume } from '../spec/lifted-labels.ts'
 import { checkTarget, type UsableTarget } from '../store/backup-targets.ts'
 import type { View } from '../store/view.ts'
 import { dataOn, knownIdentity } from '../store/volume-data.ts'
-import { groupOn, isNodeLost } from '../store/volume-groups.ts'
+import { groupOn, isNodeLost, placeOn } from '../store/volume-groups.ts'
 import { isBypassed } from './outside-data.ts'
 
 /** The reasons why no backup counts, each with a phrase for lists. */
@@ -197,19 +197,19 @@ function isGone(view: View, nodeId: NodeId | undefined): boolean {
 
 /** Returns the target that the volume's services name. As in a group, the first schedule decides. */
 function targetNameOf(view: View, { name, nodeId }: Place): string | undefined {
-  const place = view.get('volume', name)?.places.find((each) => each.nodeId === nodeId)
+  const place = placeOn(view, nodeId, name)
   const writers = (place?.slots ?? []).map(serviceOfSlot)
   const users = view
     .all('service')
     .filter(({ spec: { labels } }) => labels[backupScheduleLabel] || labels[backupTargetLabel])
     .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
     .flatMap(({ id, spec }): readonly Labels[] => {
-      const tasks = view.tasksOfService(id)
-      const here = tasks.filter((task) => task.nodeId === nodeId)
+      const here = view.tasksOfNode(nodeId).filter((task) => task.serviceId === id)
       const mounts = (spec.task.container.mounts ?? []).filter(({ source }) => source === name)
       const isWriter = writers.includes(spec.name)
       if (mounts.length > 0) {
-        const isHere = isWriter || here.length > 0 || tasks.every((task) => !task.nodeId)
+        const isHere =
+          isWriter || here.length > 0 || view.tasksOfService(id).every((task) => !task.nodeId)
         return isHere ? [labelsOfVolume(spec.labels, mounts)] : []
       }
       // The mount's source may be a template.

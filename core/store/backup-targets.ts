@@ -29,15 +29,14 @@ export function targetOf(view: Pick<View, 'all'>, name: string): BackupTarget {
  * exactly one node has that ID or host name.
  */
 export function directoryNodeOf(
-  view: Pick<View, 'all'>,
+  view: Pick<View, 'get' | 'nodesNamed'>,
   { location }: BackupTarget,
 ): NodeId | undefined {
   if (location.type !== 'directory' || location.node === undefined) return undefined
-  const [node, ...others] = view
-    .all('node')
-    .filter(
-      (each) => !hasLeft(each) && [each.id, each.description?.hostname].includes(location.node),
-    )
+  const named = [view.get('node', location.node) ?? [], view.nodesNamed(location.node)].flat()
+  const [node, ...others] = [...new Set(named)].filter(
+    (each) => !hasLeft(each) && [each.id, each.description?.hostname].includes(location.node),
+  )
   if (node !== undefined && others.length === 0) return node.id
   const problem = node === undefined ? 'no node' : 'more than one node'
   const text = `the backup target has SKEP_NODE=${location.node}, but ${problem} has that name: see "agent node ls"`

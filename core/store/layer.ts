@@ -23,6 +23,8 @@ type IdSets = Map<string, Set<string>>
 /** The task indexes: by service, node, network, state and short container ID. */
 export type TaskIndex = 'service' | 'node' | 'network' | 'state' | 'container'
 
+/** No node has this ID. */
+const spreadKey = '*'
 const noMark: Mark = { index: 0, object: undefined }
 const noMarks: ReadonlyMap<string, Mark> = new Map()
 
@@ -32,6 +34,8 @@ export class Layer {
   readonly #marks = new Map<ObjectKind, Map<string, Mark>>()
   /** Maps names to IDs, for each kind that has unique names. */
   readonly #names = new Map<ObjectKind, Map<string, string>>()
+  /** Indexes nodes and volume groups by the results of `keysOf`. */
+  readonly #keyed = new Map<ObjectKind, IdSets>()
   readonly #tasks = new Map<TaskIndex, IdSets>()
   /**
    * Maps each node ID to a cache token. The token is replaced whenever this layer changes one of
@@ -58,6 +62,10 @@ export class Layer {
 
   taskIds(of: TaskIndex, id: string): ReadonlySet<string> | undefined {
     return this.#tasks.get(of)?.get(id)
+  }
+
+  keyedIds(kind: ObjectKind, key: string): Iterable<string> {
+    return this.#keyed.get(kind)?.get(key) ?? []
   }
 
   turnOfNode(id: string): object | undefined {
@@ -96,6 +104,7 @@ export class Layer {
       this.#servicesWithHosts ??= new Set()
       this.#servicesWithHosts.add(object.id)
     }
+    for (const key of keysOf(object)) addTo(tableIn(this.#keyed, object.kind), key, object.id)
     if (object.kind !== 'task') return
     addTo(this.#index('service'), object.serviceId, object.id)
     addTo(this.#index('node'), object.nodeId ?? '', object.id)
@@ -139,6 +148,7 @@ export class Layer {
     if (name !== undefined && names?.get(name) === object.id) names.delete(name)
     this.#turn(object)
     if (object.kind === 'service') this.#servicesWithHosts?.delete(object.id)
+    for (const key of keysOf(object)) removeFrom(tableIn(this.#keyed, object.kind), key, object.id)
     if (object.kind !== 'task') return
     removeFrom(this.#index('service'), object.serviceId, object.id)
     removeFrom(this.#index('node'), object.nodeId ?? '', object.id)
@@ -198,6 +208,8 @@ export function viewOf(layers: readonly Layer[]): View {
   }
   const tasks = (of: TaskIndex, id: string): readonly Task[] =>
     objectsOf('task', (layer) => layer.taskIds(of, id) ?? []) as Task[]
+  const keyed = <Kind extends ObjectKind>(kind: Kind, key: string): readonly ObjectOf<Kind>[] =>
+    objectsOf(kind, (layer) => layer.keyedIds(kind, key)) as ObjectOf<Kind>[]
   return {
     get: <Kind extends ObjectKind>(kind: Kind, id: string) =>
       get(kind, id) as ObjectOf<Kind> | undefined,
@@ -219,6 +231,9 @@ export function viewOf(layers: readonly Layer[]): View {
     tasksOfContainer: (id) => tasks('container', shortId({ id })),
     pendingTasks: () => tasks('state', 'pending'),
     readyTasks: () => tasks('state', 'ready'),
+    nodesNamed: (name) => keyed('node', name),
+    groupsOfNode: (id) => keyed('volume-group', id),
+    spreadGroups: () => keyed('volume-group', spreadKey),
     servicesWithHosts: () => objectsOf('service', (layer) => layer.servicesWithHosts) as Service[],
     turnOfHosts: () => layers.flatMap((layer) => layer.turnOfHosts ?? []),
     cluster: () => {
@@ -232,6 +247,15 @@ export function viewOf(layers: readonly Layer[]): View {
     },
     count,
   }
+}
+
+function keysOf(object: ClusterObject): readonly string[] {
+  if (object.kind === 'node')
+    return [object.description?.hostname, object.backupName].flatMap((name) => name ?? [])
+  if (object.kind !== 'volume-group') return []
+  const { primaryId, wanted, move, copies, dropIds = [], setAside } = object
+  const isSpread = wanted || move || copies.length + dropIds.length + setAside.length > 0
+  return isSpread ? [primaryId, spreadKey] : [primaryId]
 }
 
 function mayHaveHosts(object: ClusterObject | undefined): boolean {

@@ -4,9 +4,11 @@
 
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
 import type { Cluster } from '../object/cluster.ts'
+import type { Node } from '../object/node.ts'
 import type { ObjectKind, ObjectOf } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import type { VolumeGroup } from '../object/volume/volume-group.ts'
 
 export interface View {
   /** Returns the object with this kind and ID. */
@@ -30,6 +32,12 @@ export interface View {
   readonly pendingTasks: () => readonly Task[]
   /** Returns the tasks in the state `ready`, which are prepared but have not started yet. */
   readonly readyTasks: () => readonly Task[]
+  /** Returns the nodes that have this host name or `backupName`. */
+  readonly nodesNamed: (name: string) => readonly Node[]
+  /** Returns the volume groups whose primary is the node, including retired groups. */
+  readonly groupsOfNode: (id: NodeId) => readonly VolumeGroup[]
+  /** Returns the volume groups that involve other nodes than their primary, or ask for copies. */
+  readonly spreadGroups: () => readonly VolumeGroup[]
   /** Returns the services whose labels may define host names. */
   readonly servicesWithHosts: () => readonly Service[]
   /**

@@ -7,10 +7,10 @@ import { isEnded } from '../object/task.ts'
 import { formatTaskWait, missingVolumeWait } from '../object/task-wait.ts'
 import { type DataIdentity, groupIdentity, isExchanged } from '../object/volume/data-identity.ts'
 import type { DataReport, SetAsideData } from '../object/volume/data-report.ts'
-import { claimsOf } from '../object/volume/volume.ts'
+import { claimsOf, isGlobalSlot } from '../object/volume/volume.ts'
 import type { VolumeCopy, VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
-import { completeCopies, groupOn, isNodeLost } from './volume-groups.ts'
+import { completeCopies, groupOn, isNodeLost, placeOn } from './volume-groups.ts'
 
 export function dataOn(
   view: Pick<View, 'get'>,
@@ -26,9 +26,10 @@ export function knownIdentity(
   nodeId: NodeId | undefined,
   name: string,
 ): DataIdentity | undefined {
+  const own = nodeId === undefined ? undefined : placeOn(view, nodeId, name)
+  if (own !== undefined && !own.isUnclaimed) return identityOn(view, nodeId, name)
   const used = view.get('volume', name)?.places.filter(({ isUnclaimed }) => !isUnclaimed) ?? []
-  const place = used.length === 1 ? used[0] : used.find((each) => each.nodeId === nodeId)
-  return identityOn(view, place?.nodeId, name)
+  return used.length === 1 ? identityOn(view, used[0]?.nodeId, name) : undefined
 }
 
 /** Returns the identity that the node has last reported for its own data. */
@@ -81,7 +82,8 @@ export function newerHolder(
   mayBeCopy: boolean = dataOn(view, nodeId, name)?.loss === 'moved',
 ): Node | undefined {
   const own = knownIdentity(view, nodeId, name)
-  if (own === undefined) return undefined
+  // The data of a global service does not move.
+  if (own === undefined || placeOn(view, nodeId, name)?.slots.some(isGlobalSlot)) return undefined
   const epochOn = (node: Node): number => {
     const { identity, loss } = dataOn(view, node.id, name) ?? {}
     return loss === undefined && identity?.id === own.id && identity.nodeId === node.id
@@ -140,7 +142,7 @@ export function setAsideOn(view: View, nodeId: NodeId | undefined): readonly Set
   const node = view.get('node', nodeId ?? '')
   if (node === undefined) return []
   const all = new Map<string, SetAsideVolume>()
-  for (const { setAside, lastMove, updatedAtMs } of view.all('volume-group')) {
+  for (const { setAside, lastMove, updatedAtMs } of view.spreadGroups()) {
     for (const { name } of setAside.filter((each) => each.nodeId === node.id)) {
       const from = name.slice(0, name.lastIndexOf('_'))
       all.set(name, {

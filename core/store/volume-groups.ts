@@ -2,6 +2,7 @@
 
 import type { NodeId } from '../base/id.ts'
 import { nodeName } from '../object/node.ts'
+import { placesByNode, type VolumePlace } from '../object/volume/volume.ts'
 import { copiedNames, partOf } from '../object/volume/volume-copy.ts'
 import type { VolumeCopy, VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
@@ -13,17 +14,28 @@ export function groupsOf(view: Pick<View, 'all'>, name: string): readonly Volume
 
 /** Returns the group whose primary is the node and that contains any of the volumes. */
 export function groupOn(
-  view: Pick<View, 'all'>,
+  view: Pick<View, 'groupsOfNode'>,
   nodeId: NodeId | undefined,
   names: readonly string[],
 ): VolumeGroup | undefined {
-  return names.flatMap((name) => groupsOf(view, name)).find((each) => each.primaryId === nodeId)
+  const own =
+    nodeId === undefined ? [] : view.groupsOfNode(nodeId).filter((each) => !each.isRetired)
+  return names.flatMap((name) => own.filter((each) => each.names.includes(name)))[0]
+}
+
+export function placeOn(
+  view: Pick<View, 'get'>,
+  nodeId: NodeId,
+  name: string,
+): VolumePlace | undefined {
+  const volume = view.get('volume', name)
+  return volume && placesByNode(volume).get(nodeId)
 }
 
 /** Reports whether the node has a copy of the volume, which includes a copy that it must delete. */
-export function holdsCopy(view: Pick<View, 'all' | 'get'>, nodeId: NodeId, name: string): boolean {
+export function holdsCopy(view: View, nodeId: NodeId, name: string): boolean {
   return view
-    .all('volume-group')
+    .spreadGroups()
     .some(
       (group) => holdersOf(group).includes(nodeId) && heldNames(view, group, nodeId).includes(name),
     )

@@ -330,7 +330,7 @@ function lostVolumes(
     .filter(({ places }) => places.some((each) => isHere(each) && each.isMade))
     .map(({ name }) => name)
   const grouped = view
-    .all('volume-group')
+    .spreadGroups()
     .flatMap((group) =>
       group.copies.filter(isHere).flatMap((copy) => copiedNames(copy, group.names)),
     )

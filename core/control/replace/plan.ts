@@ -23,7 +23,7 @@ import { successorOf, volumesOn } from '../../schedule/volumes.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import { labelsOfVolume } from '../../spec/lifted-labels.ts'
 import type { View } from '../../store/view.ts'
-import { usedPlaces } from '../volume/volume-uses.ts'
+import { isUsedOn } from '../volume/volume-uses.ts'
 import { formerNodeOf } from './former-node.ts'
 
 export interface ReplacementPlan {
@@ -121,9 +121,7 @@ function newFault(view: View, old: FormerNode, node: Node): string | undefined {
  */
 function signOfUse(view: View, old: FormerNode, node: Node, nowMs: number): string | undefined {
   if (node.replacement !== undefined) return `it has replaced ${node.replacement.oldHostname}`
-  const volume = view
-    .all('volume')
-    .find(({ name }) => usedPlaces(view, name).some(({ nodeId }) => nodeId === node.id))
+  const volume = view.all('volume').find(({ name }) => isUsedOn(view, node.id, name))
   if (volume === undefined && !view.tasksOfNode(node.id).some(isWanted)) return undefined
   const label = Object.entries(node.spec.labels).find(
     ([key, value]) => lookUp(old.labels, key) !== value,

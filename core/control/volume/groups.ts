@@ -1,5 +1,5 @@
 // This controller forms, merges and ends volume groups, and runs the other storage controllers on
-// each group. It examines all groups at once, because a group outlives the services that use it.
+// each group. It runs apart from the controllers of services, because a group outlives the services that use it.
 
 import { type Bugs, bugRetryMs, fatalBugs } from '../../base/bugs.ts'
 import { equal } from '../../base/equal.ts'
@@ -20,11 +20,17 @@ import { followFailover, followLease } from './failover.ts'
 import { groupPolicyOf } from './group-policy.ts'
 import { canSplit, formGroup, retireGroup, splitGroup } from './members.ts'
 import { abandonMove, advanceMove, followDrain, hasWaited, movePlace } from './moves.ts'
-import { usedPlaces, usesOfGroup, type VolumeUse, volumeUses } from './volume-uses.ts'
+import { groupsAround, isUsedOn, usedPlaces, usesOfGroup, type VolumeUse } from './volume-uses.ts'
 
-export function reconcileGroups(pass: ControlPass, bugs: Bugs = fatalBugs): void {
+/** `changedIds` limits the pass to the groups that changes on these nodes can affect. */
+export function reconcileGroups(
+  pass: ControlPass,
+  bugs: Bugs = fatalBugs,
+  changedIds?: Iterable<NodeId>,
+): void {
   const { draft, random } = pass
-  const uses = volumeUses(draft)
+  const { uses, groups } = groupsAround(draft, changedIds)
+  const liveGroups = (): readonly VolumeGroup[] => groups().filter(isLive)
   // The later steps rely on the earlier ones, so they skip the volumes for which a step has thrown.
   const failed = new Set<string>()
   const step = (names: readonly string[], write: () => void): void => {
@@ -33,9 +39,9 @@ export function reconcileGroups(pass: ControlPass, bugs: Bugs = fatalBugs): void
     for (const name of names) failed.add(name)
     pass.wake(draft.nowMs + bugRetryMs)
   }
-  for (const group of liveGroups(draft)) step(group.names, () => followPrimary(pass, group))
-  for (const group of liveGroups(draft)) step(group.names, () => releaseLost(pass, group, uses))
-  for (const { id, primaryId, names } of liveGroups(draft)) {
+  for (const group of liveGroups()) step(group.names, () => followPrimary(pass, group))
+  for (const group of liveGroups()) step(group.names, () => releaseLost(pass, group, uses))
+  for (const { id, primaryId, names } of liveGroups()) {
     if (!isLive(draft.get('volume-group', id))) continue
     step(names, () => formGroup(draft, { primaryId, names }, { uses, random }))
   }
@@ -43,7 +49,7 @@ export function reconcileGroups(pass: ControlPass, bugs: Bugs = fatalBugs): void
     if (!wantsGroup(task.serviceLabels) || groupOn(draft, primaryId, names) !== undefined) continue
     step(names, () => formGroup(draft, { primaryId, names }, { uses, random }))
   }
-  for (const stored of draft.all('volume-group')) {
+  for (const stored of groups()) {
     step(stored.names, () => {
       const known = withoutRemovedNodes(draft, stored)
       const group = known.isRetired ? known : controlGroup(pass, known, uses)
@@ -51,10 +57,6 @@ export function reconcileGroups(pass: ControlPass, bugs: Bugs = fatalBugs): void
       else if (isOver(pass, group)) draft.remove('volume-group', group.id)
     })
   }
-}
-
-function liveGroups(view: View): readonly VolumeGroup[] {
-  return view.all('volume-group').filter(isLive)
 }
 
 function isLive(group: VolumeGroup | undefined): boolean {
@@ -112,15 +114,15 @@ function releaseLost(
  */
 function followPrimary({ draft, random }: ControlPass, group: VolumeGroup): void {
   const { primaryId: fromNodeId, names } = group
-  const isOn = (id: NodeId, name: string): boolean =>
-    usedPlaces(draft, name).some(({ nodeId }) => nodeId === id)
-  const gone = names.filter((name) => !isOn(fromNodeId, name))
+  const gone = names.filter((name) => !isUsedOn(draft, fromNodeId, name))
   if (gone.length === 0) return
   const volumes = names.filter((name) => !isDirectoryName(name))
   const heirs = usedPlaces(draft, gone[0] ?? '').filter(
     ({ nodeId }) => groupOn(draft, nodeId, names) === undefined,
   )
-  const toNodeId = heirs.find(({ nodeId }) => volumes.every((name) => isOn(nodeId, name)))?.nodeId
+  const toNodeId = heirs.find(({ nodeId }) =>
+    volumes.every((name) => isUsedOn(draft, nodeId, name)),
+  )?.nodeId
   if (toNodeId === undefined) {
     // The copies of a lost primary may be the only way to recover its other volumes.
     const isNeeded = isNodeLost(draft, fromNodeId) && gone.length < names.length

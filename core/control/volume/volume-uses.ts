@@ -4,21 +4,25 @@
 import { defined } from '../../base/defined.ts'
 import type { NodeId } from '../../base/id.ts'
 import { lookUp } from '../../base/look-up.ts'
+import { memoized } from '../../base/maps.ts'
 import { networkOwnerOf } from '../../object/host-access.ts'
 import type { Node } from '../../object/node.ts'
 import { isOneOff } from '../../object/one-off.ts'
-import type { Service } from '../../object/service.ts'
+import { isGlobal, type Service } from '../../object/service.ts'
 import { compareInSlot, isEnded, isUp, isWanted, slotKey, type Task } from '../../object/task.ts'
 import {
   claimsOf,
+  isGlobalSlot,
   serviceOfSlot,
   staysWithData,
+  type Volume,
   type VolumePlace,
 } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { trialTask } from '../../schedule/placement-check.ts'
 import { slotOf, volumesOn } from '../../schedule/volumes.ts'
 import type { View } from '../../store/view.ts'
+import { placeOn } from '../../store/volume-groups.ts'
 
 export interface VolumeUse {
   readonly nodeId: NodeId
@@ -29,27 +33,53 @@ export interface VolumeUse {
   readonly isWriter: boolean
 }
 
-/** Returns the uses of all volumes, sorted by service name and slot. */
-export function volumeUses(view: View): readonly VolumeUse[] {
+const replicaSlotsOf = memoized(({ places }: Volume): readonly string[] =>
+  places.flatMap(({ slots }) => slots).filter((slot) => !isGlobalSlot(slot)),
+)
+const usesByNode = memoized((uses: readonly VolumeUse[]) =>
+  Map.groupBy(uses, ({ nodeId }) => nodeId),
+)
+
+/** Returns the uses of all volumes, sorted by service name and slot. `nodeIds` limits those of global services. */
+export function volumeUses(view: View, nodeIds?: readonly NodeId[]): readonly VolumeUse[] {
   const services = view
     .all('service')
     // A one-off job is bound to its node, but must not keep the data from moving.
     .filter(({ spec }) => !isOneOff(spec.labels))
     .filter(({ spec }) => staysWithData({ spec: spec.task, serviceLabels: spec.labels }))
     .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
-  const recorded = Map.groupBy(
-    view.all('volume').flatMap(({ places }) => places.flatMap(({ slots }) => slots)),
-    serviceOfSlot,
-  )
+  const recorded = Map.groupBy(view.all('volume').flatMap(replicaSlotsOf), serviceOfSlot)
   const [anyNode] = view.all('node')
   if (anyNode === undefined) return []
   return services.flatMap((service) => {
-    const tasks = view.tasksOfService(service.id).toSorted(compareInSlot)
+    const selected =
+      nodeIds !== undefined && isGlobal(service.spec.mode)
+        ? nodeIds
+            .flatMap((id) => view.tasksOfNode(id))
+            .filter(({ serviceId }) => serviceId === service.id)
+        : view.tasksOfService(service.id)
+    const tasks = selected.toSorted(compareInSlot)
     const slots = Map.groupBy(tasks, slotKey)
     return trialsOf(service, tasks, recorded.get(service.spec.name) ?? []).flatMap(
       (task) => useOf(view, task, { tasks: slots.get(slotKey(task)) ?? [], anyNode }) ?? [],
     )
   })
+}
+
+/**
+ * Returns the groups that a change on the nodes can affect, and the uses on their primaries. The result omits
+ * only the groups that merely back up the global services of other nodes. Without nodes, it omits nothing.
+ */
+export function groupsAround(
+  view: View,
+  changedIds: Iterable<NodeId> | undefined,
+): { readonly uses: readonly VolumeUse[]; readonly groups: () => readonly VolumeGroup[] } {
+  if (changedIds === undefined)
+    return { uses: volumeUses(view), groups: () => view.all('volume-group') }
+  const primaryIds = view.spreadGroups().map(({ primaryId }) => primaryId)
+  const replicaIds = volumeUses(view, []).map(({ nodeId }) => nodeId)
+  const ids = [...new Set([...changedIds, ...primaryIds, ...replicaIds])]
+  return { uses: volumeUses(view, ids), groups: () => ids.flatMap((id) => view.groupsOfNode(id)) }
 }
 
 /** Returns a task for each slot that has or had tasks. */
@@ -83,7 +113,7 @@ function useOf(
 ): VolumeUse | undefined {
   const lastId = tasks.findLast(({ nodeId }) => nodeId !== undefined)?.nodeId
   const mounted = volumesOn(view.get('node', lastId ?? '') ?? anyNode, task)
-  const places = mounted.flatMap(({ name }) => usedPlaces(view, name))
+  const places = task.slot === 0 ? [] : mounted.flatMap(({ name }) => usedPlaces(view, name))
   const nodeIds = new Set(places.map(({ nodeId }) => nodeId))
   // Only the slots that write to a volume are recorded with its location.
   const nodeId =
@@ -116,16 +146,16 @@ export function isOutOfUse(view: View, nodeId: NodeId, name: string): boolean {
   return slots.length > 0 && slots.every((slot) => running.has(slot))
 }
 
-function isUsedOn(view: View, nodeId: NodeId, name: string): boolean {
-  return usedPlaces(view, name).some((place) => place.nodeId === nodeId)
+export function isUsedOn(view: View, nodeId: NodeId, name: string): boolean {
+  const place = placeOn(view, nodeId, name)
+  return place?.isMade === true && place.isUnclaimed !== true
 }
 
 type Members = Pick<VolumeGroup, 'primaryId' | 'names'>
 
 export function usesOfGroup(uses: readonly VolumeUse[], group: Members): readonly VolumeUse[] {
-  return uses.filter(
-    ({ nodeId, names }) =>
-      nodeId === group.primaryId && names.some((name) => group.names.includes(name)),
+  return (usesByNode(uses).get(group.primaryId) ?? []).filter(({ names }) =>
+    names.some((name) => group.names.includes(name)),
   )
 }
 
@@ -137,10 +167,8 @@ export function linkedNames(uses: readonly VolumeUse[], group: Members): readonl
   const linked = usesOfGroup(uses, group)
   const isGuestOf = (guest: VolumeUse, owner: VolumeUse): boolean =>
     networkOwnerOf(guest.task.serviceLabels) === owner.task.serviceName
-  const partners = uses.filter(
-    (use) =>
-      use.nodeId === group.primaryId &&
-      linked.some((each) => isGuestOf(use, each) || isGuestOf(each, use)),
+  const partners = (usesByNode(uses).get(group.primaryId) ?? []).filter((use) =>
+    linked.some((each) => isGuestOf(use, each) || isGuestOf(each, use)),
   )
   const names = new Set([...group.names, ...[...linked, ...partners].flatMap((use) => use.names)])
   return names.size === group.names.length

@@ -4,17 +4,17 @@ import { type Bugs, contain, fatalBugs } from '../../base/bugs.ts'
 import { defined } from '../../base/defined.ts'
 import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
-import type { NodeId } from '../../base/id.ts'
+import type { NodeId, VolumeGroupId } from '../../base/id.ts'
+import { indexBy } from '../../base/maps.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { isLossy } from '../../control/volume/moves.ts'
-import { type VolumeUse, volumeUses } from '../../control/volume/volume-uses.ts'
+import { groupsAround, type VolumeUse } from '../../control/volume/volume-uses.ts'
 import { isOffline } from '../../dispatch/files.ts'
 import { withLogin } from '../../dispatch/logins.ts'
 import { meshNode } from '../../dispatch/mesh-changes.ts'
 import { supports } from '../../object/agent-capability.ts'
 import { backupNameOf } from '../../object/node.ts'
 import { isReplacing } from '../../object/node-replacement.ts'
-import type { ClusterObject } from '../../object/object.ts'
 import type { Task } from '../../object/task.ts'
 import { locationOf, parseTarget } from '../../object/volume/backup-target.ts'
 import { backupPolicyOf, repositoryName } from '../../object/volume/storage-labels.ts'
@@ -24,26 +24,37 @@ import {
   noOrders,
   type StorageOrders,
 } from '../../object/volume/storage-order.ts'
-import { staysWithData } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { judgeBackup } from '../../schedule/usable-backup.ts'
 import { directoryNodeOf } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
 import { knownIdentity } from '../../store/volume-data.ts'
-import { groupsOf, heldNames, isCopyLost } from '../../store/volume-groups.ts'
+import { groupOn, groupsOf, heldNames, isCopyLost } from '../../store/volume-groups.ts'
+import { storageScopeOf } from './storage-scope.ts'
+
+/** Everything that one group adds to the orders of the nodes. */
+interface GroupShare {
+  readonly primaryId: NodeId
+  readonly orders: readonly (readonly [NodeId, GroupOrder])[]
+  readonly peers: NonNullable<StorageOrders['peers']>
+  /** The backup directories that the primary uses. */
+  readonly directories: readonly { readonly nodeId: NodeId; readonly path: string }[]
+}
 
 export class OrderFeed {
   readonly #view: View
   readonly #bugs: Bugs
-  #orders: ReadonlyMap<NodeId, StorageOrders>
+  readonly #shares: Map<VolumeGroupId, GroupShare>
+  readonly #orders = new Map<NodeId, StorageOrders>()
 
   /** If the orders of a group throw, the group keeps its last orders, including those of `previous`. */
   constructor(view: View, options: { bugs?: Bugs; previous?: OrderFeed | undefined } = {}) {
     const { bugs = fatalBugs, previous } = options
     this.#view = view
     this.#bugs = bugs
-    this.#orders = storageOrders(view, bugs, previous === undefined ? new Map() : previous.#orders)
+    this.#shares = new Map(previous === undefined ? [] : previous.#shares)
+    this.#update(undefined)
   }
 
   /** Returns the node's orders, or undefined if it has none. */
@@ -53,71 +64,90 @@ export class OrderFeed {
 
   /** Returns the orders that the changes have altered. The view must include the changes. */
   take(applied: readonly Applied[]): ReadonlyMap<NodeId, StorageOrders> {
+    if (this.#isIdle) return new Map()
+    const scopes = applied.map(({ before, after }) => storageScopeOf(before, after))
+    if (scopes.includes('all')) return this.#update(undefined)
+    const changedIds = scopes.filter((scope) => scope !== 'all').flat()
+    return changedIds.length === 0 ? new Map() : this.#update(changedIds)
+  }
+
+  get #isIdle(): boolean {
+    return this.#shares.size === 0 && this.#view.count('volume-group') === 0
+  }
+
+  #update(changedIds: readonly NodeId[] | undefined): ReadonlyMap<NodeId, StorageOrders> {
     const changed = new Map<NodeId, StorageOrders>()
-    const old = this.#orders
-    if (old.size === 0 && this.#view.count('volume-group') === 0) return changed
-    if (!applied.some(({ before, after }) => concernsStorage(after ?? before))) return changed
-    this.#orders = storageOrders(this.#view, this.#bugs, old)
-    for (const id of new Set([...old.keys(), ...this.#orders.keys()])) {
-      const orders = this.#orders.get(id)
-      if (!equal(orders, old.get(id))) changed.set(id, orders ?? noOrders)
+    const nodeIds = new Set(this.#isIdle ? [] : this.#renewShares(changedIds).flatMap(receiversOf))
+    if (nodeIds.size === 0) return changed
+    const sorted = [...this.#shares].sort(([a], [b]) => (a < b ? -1 : 1))
+    const byNode = indexBy(
+      sorted.map(([, share]) => share),
+      receiversOf,
+    )
+    for (const id of nodeIds) {
+      const shares = supports(this.#view.get('node', id), 'volume-copies')
+        ? byNode.get(id)
+        : undefined
+      const orders = combineShares(id, shares ?? [])
+      if (!equal(orders, this.#orders.get(id) ?? noOrders)) changed.set(id, orders)
+      if (equal(orders, noOrders)) this.#orders.delete(id)
+      else this.#orders.set(id, orders)
     }
     return changed
   }
-}
 
-/** Reports whether a change to the object can affect a volume group or its orders. */
-export function concernsStorage(object: ClusterObject | undefined): boolean {
-  if (object?.kind === 'task') return staysWithData(object)
-  return ['volume-group', 'volume', 'service', 'node', 'cluster', 'secret', 'login'].includes(
-    object?.kind ?? '',
-  )
-}
-
-function storageOrders(
-  view: View,
-  bugs: Bugs,
-  old: ReadonlyMap<NodeId, StorageOrders>,
-): ReadonlyMap<NodeId, StorageOrders> {
-  if (view.count('volume-group') === 0) return new Map()
-  const uses = volumeUses(view)
-  const groups = view.all('volume-group').toSorted((a, b) => (a.id < b.id ? -1 : 1))
-  const orders = groups.flatMap((group) => {
-    const subject = `the copies and backups of volume ${group.names[0]}`
-    return (
-      contain(bugs, subject, () => ordersOf(view, group, uses)) ??
-      [...old].flatMap(([nodeId, own]) =>
-        own.groups.filter(({ id }) => id === group.id).map((order) => [nodeId, order] as const),
-      )
-    )
-  })
-  const clients = orders.flatMap(([clientId, order]) =>
-    (order.type === 'primary' ? order.backups : []).flatMap(({ target }) => {
-      const directory = directoryOf(view, target)
-      return directory === undefined ? [] : [{ ...directory, clientId }]
-    }),
-  )
-  const result = new Map<NodeId, StorageOrders>()
-  for (const { id } of view.all('node').filter((node) => supports(node, 'volume-copies'))) {
-    const paths = Map.groupBy(
-      clients.filter(({ nodeId }) => nodeId === id),
-      ({ path }) => path,
-    )
-    const copies = groups.flatMap((group) => (group.primaryId === id ? group.copies : []))
-    const peers = [...new Set(copies.map(({ nodeId }) => nodeId))]
-      .flatMap((nodeId) => view.get('node', nodeId) ?? [])
-      .map(meshNode)
-    const own = {
-      ...(peers.length > 0 && { peers }),
-      groups: orders.filter(([nodeId]) => nodeId === id).map(([, order]) => order),
-      directories: [...paths].map(([path, all]) => ({
-        path,
-        nodeIds: [...new Set(all.map(({ clientId }) => clientId))],
-      })),
+  /** Returns the old and new versions of the shares whose nodes may need other orders. */
+  #renewShares(changedIds: readonly NodeId[] | undefined): readonly GroupShare[] {
+    const [view, shares] = [this.#view, this.#shares]
+    const touched: GroupShare[] = []
+    for (const [id, share] of changedIds === undefined ? shares : []) {
+      touched.push(share)
+      if (view.get('volume-group', id) === undefined) shares.delete(id)
     }
-    if (!equal(own, noOrders)) result.set(id, own)
+    const { uses, groups } = groupsAround(view, changedIds)
+    for (const group of groups()) {
+      const subject = `the copies and backups of volume ${group.names[0]}`
+      const share = contain(this.#bugs, subject, () => shareOf(view, group, uses))
+      const old = shares.get(group.id)
+      if (share === undefined || equal(share, old)) continue
+      touched.push(old ?? share, share)
+      shares.set(group.id, share)
+    }
+    return touched
   }
-  return result
+}
+
+function shareOf(view: View, group: VolumeGroup, uses: readonly VolumeUse[]): GroupShare {
+  const orders = ordersOf(view, group, uses)
+  return {
+    primaryId: group.primaryId,
+    orders,
+    peers: group.copies.flatMap(({ nodeId }) => view.get('node', nodeId) ?? []).map(meshNode),
+    directories: orders
+      .flatMap(([, order]) => (order.type === 'primary' ? order.backups : []))
+      .flatMap(({ target }) => directoryOf(view, target) ?? []),
+  }
+}
+
+function receiversOf({ orders, directories }: GroupShare): readonly NodeId[] {
+  return [...orders.map(([nodeId]) => nodeId), ...directories.map(({ nodeId }) => nodeId)]
+}
+
+function combineShares(id: NodeId, shares: readonly GroupShare[]): StorageOrders {
+  const peers = shares.flatMap((share) => (share.primaryId === id ? share.peers : []))
+  const paths = indexBy(shares, ({ directories }) =>
+    directories.flatMap(({ nodeId, path }) => (nodeId === id ? path : [])),
+  )
+  return {
+    ...(peers.length > 0 && { peers: [...new Map(peers.map((peer) => [peer.id, peer])).values()] }),
+    groups: shares.flatMap(({ orders }) =>
+      orders.flatMap(([nodeId, order]) => (nodeId === id ? order : [])),
+    ),
+    directories: [...paths].map(([path, all]) => ({
+      path,
+      nodeIds: [...new Set(all.map(({ primaryId }) => primaryId))],
+    })),
+  }
 }
 
 function ordersOf(
@@ -201,7 +231,7 @@ function ordersOf(
 /** A node that still has the copy of a removed volume must not take it for a new volume of that name. */
 function mustDropFirst(view: View, { id, names }: VolumeGroup, nodeId: NodeId): boolean {
   return view
-    .all('volume-group')
+    .spreadGroups()
     .filter((other) => other.id !== id && other.dropIds?.includes(nodeId))
     .some((other) => heldNames(view, other, nodeId).some((name) => names.includes(name)))
 }
@@ -223,9 +253,8 @@ export function backupOrderOf(
   const target = secret?.spec.data
   const node = slot === 0 ? view.get('node', nodeId) : undefined
   const repository = repositoryName(name, node && backupNameOf(node))
-  const groups = groupsOf(view, name).filter(({ isRetired }) => !isRetired)
   const group =
-    groups.find(({ primaryId }) => primaryId === nodeId) ?? (slot === 0 ? undefined : groups[0])
+    groupOn(view, task.nodeId, [name]) ?? (slot === 0 ? undefined : groupsOf(view, name)[0])
   const storedAt = group && storedLocationOf(view, group, { name, repository, serviceName })
   return {
     name,

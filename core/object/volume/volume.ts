@@ -3,6 +3,7 @@
 // data. A pinned bind directory has such an object too, whose name is the directory's path.
 
 import type { NodeId, VolumeId } from '../../base/id.ts'
+import { memoized } from '../../base/maps.ts'
 import type { Labels, Meta } from '../meta.ts'
 import type { Mount, TaskSpec } from '../service.ts'
 import type { DataReport } from './data-report.ts'
@@ -73,6 +74,12 @@ export interface Volume extends Meta<VolumeId> {
    */
   readonly isRemote?: boolean
 }
+
+/** The volume of a global service has as many places as the cluster has nodes. */
+export const placesByNode = memoized(
+  ({ places }: Volume): ReadonlyMap<NodeId, VolumePlace> =>
+    new Map(places.map((place) => [place.nodeId, place])),
+)
 
 /**
  * Reports whether two locations hold the same volume, by comparing their creation times. This

@@ -43,11 +43,10 @@ export function findDataConditions(
 
 function lostData(view: View, node: Node, nowMs: number): readonly FoundCondition[] {
   const { id: nodeId } = node
-  const grouped = view
-    .all('volume-group')
-    .flatMap((group) => (group.primaryId === nodeId && !group.isRetired ? group.names : []))
+  const grouped = view.groupsOfNode(nodeId).flatMap((group) => (group.isRetired ? [] : group.names))
   const lost = (node.data ?? []).flatMap(({ name, loss }) => (loss === undefined ? [] : name))
-  const uses = lost.length === 0 ? [] : volumeUses(view).filter((use) => use.nodeId === nodeId)
+  const uses =
+    lost.length === 0 ? [] : volumeUses(view, [nodeId]).filter((use) => use.nodeId === nodeId)
   const used = lost.filter((name) => uses.some(({ names }) => names.includes(name)))
   return [...new Set([...grouped, ...used])].flatMap((name) => {
     const isMoving = groupOn(view, nodeId, [name])?.move !== undefined
@@ -93,7 +92,7 @@ function replacedData(node: Node): readonly FoundCondition[] {
 /** A node gives up a volume only after it has seen the volume's disk again. */
 function awaitedDisks(view: View, node: Node): readonly FoundCondition[] {
   return view
-    .all('volume-group')
+    .spreadGroups()
     .filter(({ dropIds }) => dropIds?.includes(node.id))
     .flatMap(({ names }) => names)
     .filter((name) => dataOn(view, node.id, name)?.loss === 'unmounted')

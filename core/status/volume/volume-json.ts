@@ -72,7 +72,7 @@ export function storageJson(
       Notes: [{ Text: `set aside from ${aside.from}`, IsProblem: aside.cause !== 'restored' }],
     }
   }
-  for (const group of view.all('volume-group')) {
+  for (const group of [groupOn(view, nodeId, [name]) ?? [], view.spreadGroups()].flat()) {
     if (group.isRetired === true || !group.names.includes(name)) continue
     const { primaryId, copies, move } = partOf(group, [name])
     const own = copies.find((each) => each.nodeId === nodeId)

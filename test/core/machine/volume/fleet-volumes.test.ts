@@ -1,0 +1,47 @@
+// Tests that the volumes and backups of one box do not depend on the other boxes.
+
+import t from 'tap'
+import { fatalBugs } from '../../../../core/base/bugs.ts'
+import { GroupRunner } from '../../../../core/machine/volume/group-runner.ts'
+import { OrderFeed } from '../../../../core/machine/volume/order-feed.ts'
+import { objectKinds } from '../../../../core/object/object.ts'
+import { Store } from '../../../../core/store/store.ts'
+import { Visits } from '../../../support/visits.ts'
+import { Shops } from '../support/shops.ts'
+
+t.test('an event on one box reads no task or group of another box', async (t) => {
+  const { view, nowMs } = new Shops(['a', 'b', 'c'])
+  const [store, visits, runner] = [new Store(), new Visits(), new GroupRunner()]
+  const watched = objectKinds
+    .flatMap((kind) => view.all(kind))
+    .map((object) => {
+      const box = object.nodeId ?? object.primaryId
+      return box === undefined ? object : visits.watch(object, box)
+    })
+  store.restore(1, watched)
+  const feed = new OrderFeed(store.committed)
+  const run = () => runner.run({ draft: store.draft({ index: 2, nowMs }) }, fatalBugs)
+  run()
+  visits.take()
+  const task = view.tasksOfNode('b').find(({ serviceName }) => serviceName === 'db')
+  for (const object of [view.get('node', 'b'), task, ...view.groupsOfNode('b')]) {
+    runner.follow(store.committed, [{ type: 'put', object }], nowMs)
+    t.equal(runner.wakeAtMs, nowMs)
+    run()
+    feed.take([{ before: object, after: object }])
+    t.same(visits.take(), ['b'], object.kind)
+  }
+})
+
+t.test('a box is sent no orders while other boxes come and go', async (t) => {
+  const shops = new Shops(['a', 'b'])
+  const { storage } = shops.worker('a')
+  shops.add('twin', { site: 'c', hostname: 'a' })
+  shops.lose('b')
+  shops.submit({ type: 'node.remove', id: 'b', force: false })
+  shops.advance(5_000)
+  t.equal(shops.worker('a').storage, storage)
+  const fresh = new OrderFeed(shops.view)
+  t.same(shops.worker('n1').storage.orders, fresh.complete('n1'))
+  t.equal(fresh.complete('twin').groups[0].backups[0].repository, 'data@a-twin')
+})
