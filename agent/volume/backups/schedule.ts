@@ -1,6 +1,7 @@
 // Decides when this node runs its scheduled backups and test restores. The node needs no manager for
 // this. Runs that were missed, for example while the machine was off, are replaced by a single run.
-// A failed run is repeated after a growing delay, or immediately if its orders have changed. A backup
+// A failed run is repeated after a growing delay, or immediately if its orders have changed. The delay
+// ends early when the node returns from an outage, which may have hidden the target too. A backup
 // is also due immediately if the managers have none at the current target.
 //
 // If the date is stepped back, scheduled times can occur twice, because an extra backup is harmless.
@@ -38,6 +39,8 @@ interface Failure {
   readonly dateMs: number
   readonly steadyMs: number
   readonly retentionError: string | undefined
+  /** True if the node has been without its managers since the failure. */
+  readonly wasOffline?: boolean
 }
 
 const retryMsMin = minuteMs
@@ -77,6 +80,8 @@ export class BackupSchedule {
     const [job] = this.#jobs
     const dateMs = this.#clock.nowMs()
     if (job === undefined || dateMs < earliestDateMs) return job && { job, waitMs: Infinity }
+    for (const [key, failure] of isLeaseOver ? this.#failures : [])
+      this.#failures.set(key, { ...failure, wasOffline: true })
     const marks = this.#jobs.map((each): [string, Mark] => {
       const { servedMs = dateMs, hasSucceeded = false } = this.#marks.get(keyOf(each)) ?? {}
       return [keyOf(each), { servedMs: Math.min(servedMs, dateMs), hasSucceeded }]
@@ -85,7 +90,8 @@ export class BackupSchedule {
     return this.#jobs
       .map((each) => ({
         job: each,
-        waitMs: isLeaseOver && each.hasFailover ? Infinity : this.#waitMs(each, dateMs),
+        waitMs:
+          isLeaseOver && each.hasFailover ? Infinity : this.#waitMs(each, dateMs, isLeaseOver),
       }))
       .sort((one, other) => one.waitMs - other.waitMs)[0]
   }
@@ -124,7 +130,7 @@ export class BackupSchedule {
       this.#failures.set(key, { count, backups: job.backups, dateMs, steadyMs, retentionError })
   }
 
-  #waitMs(job: ScheduledJob, dateMs: number): number {
+  #waitMs(job: ScheduledJob, dateMs: number, isLeaseOver: boolean): number {
     // A locked manager has no secrets yet. The managers report a secret that does not exist.
     if (job.backups.some(({ target }) => target === undefined)) return Infinity
     // A test restore waits for the first scheduled backup at its target.
@@ -142,7 +148,10 @@ export class BackupSchedule {
     if (failure === undefined && isTargetEmpty) return 0
     if (failure === undefined) return untilNextMs(this.#marks.get(keyOf(job))?.servedMs ?? dateMs)
     if (!equal(failure.backups, job.backups)) return 0
-    const delayMs = Math.min(retryMsMin * 2 ** (failure.count - 1), retryMsMax)
+    const isBack = failure.wasOffline === true && !isLeaseOver
+    const delayMs = isBack
+      ? retryMsMin
+      : Math.min(retryMsMin * 2 ** (failure.count - 1), retryMsMax)
     const retryMs = failure.steadyMs + delayMs - this.#clock.steadyMs()
     return Math.min(retryMs, untilNextMs(failure.dateMs))
   }

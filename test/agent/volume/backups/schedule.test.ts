@@ -132,3 +132,17 @@ t.test('each change of the target causes one immediate backup', async (t) => {
   assign('c', true)
   t.equal(schedule.next()?.waitMs, 0)
 })
+
+t.test('a backup that failed during an outage is repeated when the node is back', async (t) => {
+  const { schedule, pass, backup } = setUp(t)
+  for (let count = 0; count < 8; count++) schedule.finish(backup, false)
+  pass(minuteMs)
+  t.equal(schedule.next(true)?.waitMs, 127 * minuteMs)
+  t.equal(schedule.next(false)?.waitMs, 0)
+  schedule.finish(backup, false)
+  t.equal(
+    schedule.next(false)?.waitMs,
+    179 * minuteMs,
+    'a failure with a connection keeps its delay',
+  )
+})
