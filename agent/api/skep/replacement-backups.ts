@@ -136,5 +136,6 @@ function orderOf(
 ): BackupOrder {
   const user = task ?? { serviceName: '', serviceLabels: {}, slot: 0, nodeId: node.id }
   const repository = repositoryName(name, old.backupName)
-  return { ...backupOrderOf(view, { name, task: user }), repository, ...defined({ identity }) }
+  const { ownerId: _newId, ...order } = backupOrderOf(view, { name, task: user })
+  return { ...order, repository, ...defined({ identity }) }
 }

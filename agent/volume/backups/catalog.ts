@@ -3,6 +3,7 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import { type BackupSurvey, originsMax } from '../../../core/object/volume/backup-survey.ts'
@@ -23,6 +24,8 @@ export interface Subject {
   readonly name: string
   readonly repository: string
   readonly asker: Asker
+  /** See `BackupOrder`. The catalog omits the backups of the other nodes. */
+  readonly ownerId?: NodeId | undefined
   /** True if this cluster has used the repository at this target, which must therefore exist. */
   readonly isExpected: boolean
 }

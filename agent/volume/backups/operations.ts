@@ -94,7 +94,7 @@ export async function runOperation(
   const hasTask = request.source === undefined && request.tasks[0]?.nodeId === ownId
   const subjects: Subject[] = []
   for (const order of orders) {
-    const { name, repository, storedAt } = order
+    const { name, repository, storedAt, ownerId } = order
     const target = targetOf(order)
     const identity =
       request.type === 'backup'
@@ -104,7 +104,13 @@ export async function runOperation(
       storedAt === locationOf(target, ownId, repository) ||
       known.at(locationOf(target, ownId)).includes(repository)
     const asker = identity === undefined ? { clusterId } : { ...identity, clusterId }
-    subjects.push({ name, repository, asker, isExpected: isKnown && !request.isRepositoryNew })
+    subjects.push({
+      name,
+      repository,
+      asker,
+      ownerId,
+      isExpected: isKnown && !request.isRepositoryNew,
+    })
   }
   return await new Operation(parts, request, subjects, client).run()
 }

@@ -15,6 +15,7 @@ import {
 } from '../../../core/object/volume/backup-survey.ts'
 import { locationOf } from '../../../core/object/volume/backup-target.ts'
 import { decideDestruction } from '../../../core/object/volume/destruction.ts'
+import { isOfNeighbour } from '../../../core/object/volume/retention.ts'
 import type { Retention } from '../../../core/object/volume/storage-labels.ts'
 import { formatCount } from '../../../core/status/wording.ts'
 import { withDeadline } from '../../../net/base/abort.ts'
@@ -220,10 +221,11 @@ export class Repositories {
 
   async #read(): Promise<readonly [Catalog, ...Catalog[]]> {
     const results = await this.run({ type: 'list' })
-    const [first, ...rest] = this.#options.input.subjects.map((subject, at) => ({
-      ...subject,
-      ...present(results[at]?.listing, 'a listing'),
-    }))
+    const [first, ...rest] = this.#options.input.subjects.map((subject, at) => {
+      const listing = present(results[at]?.listing, 'a listing')
+      const snapshots = listing.snapshots.filter((each) => !isOfNeighbour(each, subject))
+      return { ...subject, ...listing, snapshots }
+    })
     return [present(first, 'a subject'), ...rest]
   }
 

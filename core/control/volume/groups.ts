@@ -5,9 +5,10 @@ import { type Bugs, bugRetryMs, fatalBugs } from '../../base/bugs.ts'
 import { equal } from '../../base/equal.ts'
 import type { NodeId } from '../../base/id.ts'
 import { hourMs, minuteMs } from '../../base/time.ts'
+import { slotKey } from '../../object/task.ts'
 import { caughtUp, groupIdentity } from '../../object/volume/data-identity.ts'
 import { wantsGroup } from '../../object/volume/storage-labels.ts'
-import { isDirectoryName } from '../../object/volume/volume.ts'
+import { isDirectoryName, type VolumePlace } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { tryWrite } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
@@ -117,9 +118,12 @@ function followPrimary({ draft, random }: ControlPass, group: VolumeGroup): void
   const gone = names.filter((name) => !isUsedOn(draft, fromNodeId, name))
   if (gone.length === 0) return
   const volumes = names.filter((name) => !isDirectoryName(name))
-  const heirs = usedPlaces(draft, gone[0] ?? '').filter(
-    ({ nodeId }) => groupOn(draft, nodeId, names) === undefined,
-  )
+  // A volume that only its own node's global tasks have written is another site's data.
+  const isSeparate = ({ nodeId, slots }: VolumePlace): boolean =>
+    slots.length > 0 && slots.every((slot) => slot.endsWith(`.${slotKey({ slot: 0, nodeId })}`))
+  const heirs = usedPlaces(draft, gone[0] ?? '')
+    .filter((place) => !isSeparate(place))
+    .filter(({ nodeId }) => groupOn(draft, nodeId, names) === undefined)
   const toNodeId = heirs.find(({ nodeId }) =>
     volumes.every((name) => isUsedOn(draft, nodeId, name)),
   )?.nodeId

@@ -6,6 +6,7 @@ import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
 import { indexBy } from '../../base/maps.ts'
+import { removedNodesOf } from '../../control/replace/former-node.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { isLossy } from '../../control/volume/moves.ts'
 import { groupsAround, type VolumeUse } from '../../control/volume/volume-uses.ts'
@@ -13,7 +14,7 @@ import { isOffline } from '../../dispatch/files.ts'
 import { withLogin } from '../../dispatch/logins.ts'
 import { meshNode } from '../../dispatch/mesh-changes.ts'
 import { supports } from '../../object/agent-capability.ts'
-import { backupNameOf } from '../../object/node.ts'
+import { backupNameOf, hasLeft } from '../../object/node.ts'
 import { isReplacing } from '../../object/node-replacement.ts'
 import type { Task } from '../../object/task.ts'
 import { locationOf, parseTarget } from '../../object/volume/backup-target.ts'
@@ -29,7 +30,7 @@ import { judgeBackup } from '../../schedule/usable-backup.ts'
 import { directoryNodeOf } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
-import { knownIdentity } from '../../store/volume-data.ts'
+import { identityOn, knownIdentity } from '../../store/volume-data.ts'
 import { groupOn, groupsOf, heldNames, isCopyLost } from '../../store/volume-groups.ts'
 import { storageScopeOf } from './storage-scope.ts'
 
@@ -251,8 +252,17 @@ export function backupOrderOf(
   const policy = backupPolicyOf(serviceLabels)
   const secret = view.named('secret', policy.targetName)
   const target = secret?.spec.data
-  const node = slot === 0 ? view.get('node', nodeId) : undefined
-  const repository = repositoryName(name, node && backupNameOf(node))
+  const node = view.get('node', nodeId)
+  const backupName = node
+    ? backupNameOf(node)
+    : removedNodesOf(view).find(({ id }) => id === nodeId)?.backupName
+  const repository = repositoryName(name, slot === 0 ? backupName : undefined)
+  const isShared =
+    slot === 0 &&
+    backupName !== undefined &&
+    view
+      .nodesNamed(backupName)
+      .some((each) => each.id !== nodeId && !hasLeft(each) && backupNameOf(each) === backupName)
   const group =
     groupOn(view, task.nodeId, [name]) ?? (slot === 0 ? undefined : groupsOf(view, name)[0])
   const storedAt = group && storedLocationOf(view, group, { name, repository, serviceName })
@@ -261,7 +271,8 @@ export function backupOrderOf(
     repository,
     serviceName,
     policy,
-    ...defined({ identity: knownIdentity(view, task.nodeId, name) }),
+    ...defined({ identity: (slot === 0 ? identityOn : knownIdentity)(view, task.nodeId, name) }),
+    ...(isShared && defined({ ownerId: task.nodeId })),
     ...defined({ storedAt, target, targetNodeId: directoryOf(view, target)?.nodeId }),
     ...defined({ secretId: secret?.id }),
     ...(judgeBackup(view, { name, nodeId: task.nodeId }).type === 'new-target' && {

@@ -3,6 +3,7 @@
 // therefore has a stamp, which gives its origin, its order and its age without relying on its date.
 
 import { equal } from '../../base/equal.ts'
+import type { NodeId } from '../../base/id.ts'
 import { dayMs, formatTime, hourMs } from '../../base/time.ts'
 import type { BackupOrigin } from './data-identity.ts'
 import {
@@ -243,6 +244,16 @@ export function historyOf<T extends Backup>(
   return stampedOf(backups).filter(({ stamp: { origin } }) =>
     isOwnHistory({ origin, own, isConfirmed }),
   )
+}
+
+/** Reports whether the backup belongs to another node that shares the repository of the node `ownerId`. */
+export function isOfNeighbour(
+  { stamp }: Backup,
+  { asker, ownerId }: { readonly asker: Asker; readonly ownerId?: NodeId | undefined },
+): boolean {
+  if (ownerId === undefined || stamp === undefined) return false
+  const { clusterId, nodeId, id } = stamp.origin
+  return clusterId === asker.clusterId && nodeId !== ownerId && id !== asker.id
 }
 
 /** Orders backups from the oldest to the newest. Those without a stamp come first. */

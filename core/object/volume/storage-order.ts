@@ -76,6 +76,8 @@ export interface BackupOrder {
   readonly name: string
   /** The name of the volume's repository below the target. */
   readonly repository: string
+  /** The volume's node, if other nodes use the same repository for their own data. */
+  readonly ownerId?: NodeId
   readonly serviceName: string
   /** The identity that the managers have last learned for the data that the tasks use. */
   readonly identity?: DataIdentity

@@ -3,10 +3,12 @@
 import t from 'tap'
 import { fatalBugs } from '../../../../core/base/bugs.ts'
 import { GroupRunner } from '../../../../core/machine/volume/group-runner.ts'
-import { OrderFeed } from '../../../../core/machine/volume/order-feed.ts'
+import { backupOrderOf, OrderFeed } from '../../../../core/machine/volume/order-feed.ts'
 import { objectKinds } from '../../../../core/object/object.ts'
+import { isOfNeighbour } from '../../../../core/object/volume/retention.ts'
 import { Store } from '../../../../core/store/store.ts'
 import { Visits } from '../../../support/visits.ts'
+import { update } from '../support/one-service.ts'
 import { Shops } from '../support/shops.ts'
 
 t.test('an event on one box reads no task or group of another box', async (t) => {
@@ -44,4 +46,45 @@ t.test('a box is sent no orders while other boxes come and go', async (t) => {
   const fresh = new OrderFeed(shops.view)
   t.same(shops.worker('n1').storage.orders, fresh.complete('n1'))
   t.equal(fresh.complete('twin').groups[0].backups[0].repository, 'data@a-twin')
+})
+
+t.test("a box gets neither the identity nor the group of another box's data", async (t) => {
+  const shops = new Shops(['a'])
+  const data = [{ name: 'data', identity: { id: 'x', epoch: 1, nodeId: 'a' } }]
+  shops.submit({ type: 'volumes.report', nodeId: 'a', names: ['data'], data })
+  shops.add('b')
+  const task = { serviceName: 'db', serviceLabels: {}, slot: 0 }
+  const identityOf = (nodeId: string) =>
+    backupOrderOf(shops.view, { name: 'data', task: { ...task, nodeId } }).identity?.id
+  t.same([identityOf('a'), identityOf('b')], ['x', undefined])
+  // The group of box a remains for its ended schedule, and box b gets none.
+  const { id, spec } = shops.view.named('service', 'db')
+  update(shops, id, { ...spec, labels: {} })
+  shops.change('b', { labels: { kind: 'shop' } })
+  shops.lose('a')
+  shops.submit({ type: 'node.remove', id: 'a', force: false })
+  shops.advance(5_000)
+  t.same(shops.view.groupsOfNode('b'), [])
+})
+
+t.test('boxes that already share a repository see only their own backups', async (t) => {
+  const { view } = new Shops(['a', 'b', 'c'])
+  const [store, { description }] = [new Store(), view.get('node', 'a')]
+  store.restore(
+    1,
+    view.all('node').map((node) => (node.id === 'b' ? { ...node, description } : node)),
+  )
+  const task = { serviceName: 'db', serviceLabels: {}, slot: 0 }
+  const ownerOf = (nodeId: string) =>
+    backupOrderOf(store.committed, { name: 'data', task: { ...task, nodeId } }).ownerId
+  t.same(['a', 'b', 'c'].map(ownerOf), ['a', 'b', undefined])
+  const isHidden = (clusterId: string, id: string, nodeId: string) =>
+    isOfNeighbour(
+      { stamp: { origin: { clusterId, id, nodeId } } },
+      { asker: { clusterId: 'here', id: 'x' }, ownerId: 'a' },
+    )
+  t.ok(isHidden('here', 'y', 'b'))
+  t.notOk(isHidden('here', 'y', 'a'), 'its earlier data')
+  t.notOk(isHidden('here', 'x', 'old'), 'the box that it has replaced')
+  t.notOk(isHidden('former', 'y', 'b'), 'the cluster before a rebuild')
 })
