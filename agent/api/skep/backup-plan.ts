@@ -4,6 +4,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
+import { formerNodeOf } from '../../../core/control/replace/former-node.ts'
 import { pauseOf } from '../../../core/control/volume/group-policy.ts'
 import { type VolumeUse, volumeUses } from '../../../core/control/volume/volume-uses.ts'
 import { backupOrderOf } from '../../../core/machine/volume/order-feed.ts'
@@ -19,6 +20,7 @@ import {
 import { cleanPath } from '../../../core/object/volume/task-storage.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
 import { trialTask } from '../../../core/schedule/placement-check.ts'
+import { formatNames } from '../../../core/status/wording.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
 import {
   findSetAside,
@@ -28,7 +30,7 @@ import {
   requireOnNode,
 } from '../../../core/store/restore-sources.ts'
 import type { View } from '../../../core/store/view.ts'
-import { nameOfNode } from '../../../core/store/volume-groups.ts'
+import { isNodeLost, nameOfNode } from '../../../core/store/volume-groups.ts'
 import {
   type Acceptance,
   type BackupRequest,
@@ -86,7 +88,7 @@ export function planJob(call: ClusterRequestContext, view: View, type: JobType):
   }
   for (const { policy } of repositoryOrders(request).slice(0, 1))
     requireTarget(view, policy.targetName)
-  const refusal = refusalOf(view, nodeId, type)
+  const refusal = refusalOf(view, { name, nodeId }, type)
   if (refusal !== undefined && !readingTypes.includes(type)) throw refusal
   const kept =
     type === 'undo' ? lastRestoreOf(view, name, nodeId) : findSetAside(view, query.from, nodeId)
@@ -154,7 +156,9 @@ function soleHolderOf(view: View, name: string): NodeId | undefined {
   const holders = holdersOf(view, name)
   if (holders.length <= 1) return holders[0]
   const names = holders.map((id) => nameOfNode(view, id)).sort()
-  const text = `${describeVolume(name)} exists on several nodes (${names.join(', ')}); select one with --node`
+  const absentCount = holders.filter((id) => isNodeLost(view, id)).length
+  const absent = absentCount === 0 ? '' : `; ${absentCount} absent`
+  const text = `${describeVolume(name)} exists on several nodes (${formatNames(names)}${absent}); select one with --node`
   throw new CodedError('invalid-argument', text)
 }
 
@@ -183,7 +187,16 @@ function findUser(
   const chosen =
     target ?? (user === undefined ? (formerTargetOf(view, name) ?? fallback) : undefined)
   const labels: Labels = { ...user?.serviceLabels, ...defined({ [backupTargetLabel]: chosen }) }
-  return { uses, user, task: { serviceName: '', slot: 1, ...user, serviceLabels: labels, nodeId } }
+  const slot = isGlobalVolume(view, { name, nodeId }) ? 0 : 1
+  return { uses, user, task: { serviceName: '', slot, ...user, serviceLabels: labels, nodeId } }
+}
+
+/** Reports whether a global service has used the volume on the node, even if either has been removed. */
+function isGlobalVolume(
+  view: View,
+  { name, nodeId }: Pick<BackupPlan, 'name' | 'nodeId'>,
+): boolean {
+  return formerNodeOf(view, nodeId)?.volumes.some((each) => each.name === name) === true
 }
 
 function findSource(
@@ -242,10 +255,18 @@ function withBackupLabels(tasks: readonly Task[]): Task | undefined {
   return tasks.find(hasLabels) ?? tasks[0]
 }
 
-function refusalOf(view: View, nodeId: NodeId, type: JobType): CodedError | undefined {
+function refusalOf(
+  view: View,
+  place: Pick<BackupPlan, 'name' | 'nodeId'>,
+  type: JobType,
+): CodedError | undefined {
+  const { nodeId } = place
   const [node, name] = [view.get('node', nodeId), nameOfNode(view, nodeId)]
   if (node?.status.state !== 'ready') {
-    const text = `node ${name} is ${node?.status.state ?? 'not in the cluster'}; wait until it is ready, or continue on another node WITHOUT THE LATEST CHANGES, with "agent volume mv --force" if that node has a copy, or else with "agent volume restore --node NODE"`
+    const remedy = isGlobalVolume(view, place)
+      ? `"agent node replace ${nodeId} NEW"`
+      : '"agent volume mv --force" if that node has a copy, or else with "agent volume restore --node NODE"'
+    const text = `node ${name} is ${node?.status.state ?? 'not in the cluster'}; wait until it is ready, or continue on another node WITHOUT THE LATEST CHANGES, with ${remedy}`
     return new CodedError('unavailable', text)
   }
   const isSelective = selectiveTypes.some((each) => each === type)

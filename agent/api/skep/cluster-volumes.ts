@@ -30,6 +30,7 @@ import {
 import { copiedNames } from '../../../core/object/volume/volume-copy.ts'
 import { labelWarnings } from '../../../core/spec/ignored-labels.ts'
 import { protectionOf, storageJson } from '../../../core/status/volume/volume-json.ts'
+import { formatNames } from '../../../core/status/wording.ts'
 import { isInUse } from '../../../core/store/level.ts'
 import { checkFilters, parseFilters } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -597,7 +598,7 @@ function rejectIfUnavailable(
 }
 
 function notFound(name: string, missed: readonly Missed[]): CodedError {
-  const names = missed.map(({ Hostname }) => Hostname).join(', ')
+  const names = formatNames(missed.map(({ Hostname }) => Hostname))
   const but = names === '' ? '' : ` on the reachable nodes (unreachable: ${names})`
   return new CodedError('not-found', `get ${name}: no such volume${but}`)
 }

@@ -109,7 +109,13 @@ function describeLast(noun: string, atMs: number | undefined, { nowMs }: StatusC
 /** Returns the value for --node, if several nodes have a volume of this name. */
 function selectorOf(view: View, { primaryId }: VolumeGroup, name: string): string | undefined {
   const isOnSeveral = (view.get('volume', name)?.places.length ?? 0) > 1
-  return isOnSeveral ? nameOfNode(view, primaryId) : undefined
+  if (!isOnSeveral) return undefined
+  const node = view.get('node', primaryId)
+  // A node may have a `backupName` because its host name is ambiguous.
+  const hostname = nameOfNode(view, primaryId)
+  return node?.backupName !== undefined || view.nodesNamed(hostname).length > 1
+    ? primaryId
+    : hostname
 }
 
 function unusableTarget(

@@ -1,0 +1,29 @@
+// Tests the jobs on the backups of one box of a fleet.
+
+import t from 'tap'
+import { planJob } from '../../../../agent/api/skep/backup-plan.ts'
+import { Shops } from '../../../core/machine/support/shops.ts'
+
+const shops = new Shops(['a', 'b', 'c', 'd', 'e'])
+shops.lose('a')
+
+function plan(type: string, query = '') {
+  const api = { backend: { state: () => ({ nodeId: 'n1' }) } }
+  return planJob({ api, params: ['data'], query: new URLSearchParams(query) }, shops.view, type)
+}
+
+t.test('a job without a node counts the absent boxes', async (t) => {
+  t.throws(() => plan('backup'), /a, b, c and 2 others; 1 absent/)
+})
+
+t.test('a job that needs an absent box names its replacement', async (t) => {
+  t.throws(() => plan('restore', 'node=a'), /agent node replace a NEW/)
+})
+
+t.test("a box's backups are found after the box or its service was removed", async (t) => {
+  shops.submit({ type: 'node.remove', id: 'a', force: false })
+  t.has(plan('list', 'node=a'), { nodeId: 'n1', request: { backups: [{ repository: 'data@a' }] } })
+  shops.submit({ type: 'service.remove', id: shops.view.named('service', 'db').id })
+  shops.advance(5_000)
+  t.has(plan('list', 'node=b'), { nodeId: 'b', request: { backups: [{ repository: 'data@b' }] } })
+})
