@@ -94,7 +94,6 @@ t.test('a mistake or a missing target changes nothing', async (t) => {
   await sell(second, 'empty')
   renameSync(target, `${target}.away`)
   const refused = await cli(`node replace box ${ids[second]}`)
-  t.comment(refused.stderr)
   t.match(refused, { code: 1, stderr: '--accept-loss data' })
   renameSync(`${target}.away`, target)
   t.equal(await read(second), 'migrated empty empty')
@@ -112,12 +111,10 @@ t.test(
     t.match((await cli('status')).stdout, `agent node replace ${ids[first]} ${ids[second]}`)
     renameSync(`${packs}.away`, packs)
     const output = await must(`node replace box ${ids[second]}`)
-    t.comment(output)
     t.match(output, new RegExp(`Restored backup ${history[0]} from .* UTC into volume data`))
     t.equal(output.match(/set aside/g)?.length, 1, 'the directory is not restored twice')
     t.equal(await read(second), 'migrated apple pear migrated pear')
     t.match(await must(`node replace box ${ids[second]}`), 'has already replaced')
-    t.comment((await cli('status')).stdout, await must('volume ls'))
   },
 )
 
@@ -127,7 +124,6 @@ t.test('the old box cannot come back', async (t) => {
     { what: 'its tasks to stop', timeoutMs },
     async () => (await cluster.agent(first).json({ path: '/containers/json' })).length === 0,
   )
-  t.comment((await cluster.cli(first, 'status')).stdout)
   const result = await cluster.cli(first, 'join', '--readmit', await must('token worker -q'))
   t.match(result, { code: 1, stderr: 'was replaced' })
   await lab.host(first).powerOff()
@@ -150,7 +146,6 @@ t.test('a box with another name continues the backups', async (t) => {
   await must('node replace box n6')
   t.equal(await read(fourth), 'migrated apple pear migrated plum migrated plum')
   await waitFor({ what: 'a quiet status', timeoutMs }, async () => (await cli('status')).code === 0)
-  t.comment(await must('status'), await must('volume ls'))
   t.notMatch(await must('status'), /volume|data/)
   t.same((await backupsOf(fourth)).slice(1), history)
   t.equal(
