@@ -86,7 +86,7 @@ export async function nodeQuery({ api, flags }: CommandContext, flag = 'node'): 
 
 function warnOfUnreachableNodes({ io }: CommandContext, { Missed = [] }: MissedJson): void {
   if (Missed.length > explainedNodesMax) {
-    const names = formatNames(Missed.map(({ Hostname }) => Hostname).sort(compareNatural))
+    const names = formatNames(Missed.map(({ Hostname = '' }) => Hostname).sort(compareNatural))
     writeWarning(
       io,
       `Volumes on ${Missed.length} nodes are not included, because those nodes are absent or did not respond: ${names}`,

@@ -29,7 +29,7 @@ export function holdingsOf(view: View, nodeId: NodeId): NodeHoldings {
 }
 
 export function ownedVolumes(view: View, nodeId: NodeId | undefined): readonly OwnedVolume[] {
-  const uses = volumeUses(view, [nodeId]).filter((use) => use.nodeId === nodeId)
+  const uses = volumeUses(view, nodeId && [nodeId]).filter((use) => use.nodeId === nodeId)
   const active = uses.filter(({ task }) =>
     view
       .tasksOfService(task.serviceId)

@@ -25,7 +25,7 @@ function viewWith({ primary = next, identity = old, copy = {}, node = {} }) {
   return viewOf([
     worker('n1', { says, data: [{ name: 'db', identity: primary }] }),
     worker('n2', { says, data: [{ name: 'db', identity }], ...node }),
-    { kind: 'volume-group', id: 'g', names: ['db'], primaryId: 'n1', copies },
+    { kind: 'volume-group', setAside: [], id: 'g', names: ['db'], primaryId: 'n1', copies },
   ])
 }
 
