@@ -26,7 +26,7 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, readFlag, sendWarnings } from '../http/request-context.ts'
 import { untilReported } from './node-report.ts'
 import { findBackups, type ReplacementJob, restoreRequest } from './replacement-backups.ts'
-import { messageWriter } from './volume-backups.ts'
+import { messageWriter, runOnNode } from './volume-backups.ts'
 
 const pollMs = 250
 /** The new nodes of the requests in progress. A second request would restore the same volumes again. */
@@ -125,7 +125,7 @@ async function restore(job: ReplacementJob, pair: NodePair, chosen: ChosenBackup
   const { backend } = call.api
   const name = chosen.volume.newName
   let result: BackupMessage = {}
-  await backend.runBackupRequest(pair.newId, restoreRequest(job, chosen), {
+  await runOnNode(call, pair.newId, restoreRequest(job, chosen), {
     signal: call.signal,
     send: async ({ Status, Current, Total, Warning, Restored, SetAside }) => {
       // A command on another manager may have cancelled the replacement, or started the tasks.

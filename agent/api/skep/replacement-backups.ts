@@ -23,6 +23,7 @@ import type { View } from '../../../core/store/view.ts'
 import type { BackupRequest, SendMessage } from '../../volume/backups/messages.ts'
 import { stampOf } from '../../volume/restic/tags.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
+import { runOnNode } from './volume-backups.ts'
 
 export interface ReplacementJob extends ReplacementPlan {
   readonly call: ClusterRequestContext
@@ -89,7 +90,7 @@ async function listRestorable(
   if (directoryNodeOf(view, target) === old.id)
     throw new CodedError('not-found', `the target "${targetName}" is a directory on the old node`)
   const all: Backup[] = []
-  await call.api.backend.runBackupRequest(node.id, listRequest(job, volume), {
+  await runOnNode(call, node.id, listRequest(job, volume), {
     signal: call.signal,
     send: async ({ Backup, Tags = [], ...message }) => {
       if (Backup === undefined) return await send(message)

@@ -30,6 +30,7 @@ import { dataOn, isVolumeLost } from '../../../core/store/volume-data.ts'
 import { groupOn, nameOfNode } from '../../../core/store/volume-groups.ts'
 import { drained } from '../../base/drained.ts'
 import {
+  type BackupClient,
   type BackupJson,
   type BackupMessage,
   type BackupRequest,
@@ -63,7 +64,7 @@ export async function listBackups(call: ClusterRequestContext): Promise<void> {
   const { name, nodeId, request } = planJob(call, view, 'list')
   const backups: BackupJson[] = []
   const warnings = new URLSearchParams()
-  await call.api.backend.runBackupRequest(nodeId, request, {
+  await runOnNode(call, nodeId, request, {
     send: async ({ Backup, Warning }) => {
       if (Backup !== undefined) backups.push(Backup)
       if (Warning !== undefined) warnings.append('warning', Warning)
@@ -105,6 +106,22 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
   response.end()
 }
 
+/** Runs a request on a node. The error of a lost connection does not say which node was lost. */
+export async function runOnNode(
+  { api: { backend } }: ClusterRequestContext,
+  nodeId: NodeId,
+  request: BackupRequest,
+  client: BackupClient,
+): Promise<void> {
+  await backend.runBackupRequest(nodeId, request, client).catch((cause: unknown) => {
+    const { view } = backend.stale()
+    const isReady = view.get('node', nodeId)?.status.state === 'ready'
+    if (!(cause instanceof CodedError) || isReady || nodeId === backend.state().nodeId) throw cause
+    const text = `node ${nameOfNode(view, nodeId)} became unreachable (${cause.message}); check "agent node ls", and try again`
+    throw new CodedError(cause.code, text, { cause })
+  })
+}
+
 /** Returns a function that writes one line of a job's response. */
 export function messageWriter(
   response: ClusterRequestContext['response'],
@@ -129,7 +146,7 @@ async function runPlan(
   }
   let before = look()
   let result: BackupMessage = {}
-  await backend.runBackupRequest(nodeId, request, {
+  await runOnNode(call, nodeId, request, {
     send: async ({ Survey, Restored, ...message }) => {
       result = { ...result, ...defined({ Survey, Restored, SetAside: message.SetAside }) }
       // The node's last step is the exchange of the files.

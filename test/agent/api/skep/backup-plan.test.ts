@@ -2,6 +2,8 @@
 
 import t from 'tap'
 import { planJob } from '../../../../agent/api/skep/backup-plan.ts'
+import { runOnNode } from '../../../../agent/api/skep/volume-backups.ts'
+import { CodedError } from '../../../../core/base/error.ts'
 import { Shops } from '../../../core/machine/support/shops.ts'
 
 const shops = new Shops(['a', 'b', 'c', 'd', 'e'])
@@ -18,6 +20,16 @@ t.test('a job without a node counts the absent boxes', async (t) => {
 
 t.test('a job that needs an absent box names its replacement', async (t) => {
   t.throws(() => plan('restore', 'node=a'), /agent node replace a NEW/)
+})
+
+t.test('a job whose box drops out names that box', async (t) => {
+  const backend = {
+    state: () => ({ nodeId: 'n1' }),
+    stale: () => shops,
+    runBackupRequest: () => Promise.reject(new CodedError('unavailable', 'no response')),
+  }
+  await t.rejects(runOnNode({ api: { backend } }, 'a'), { message: /^node a became unreachable/ })
+  await t.rejects(runOnNode({ api: { backend } }, 'b'), { message: /^no response$/ })
 })
 
 t.test("a box's backups are found after the box or its service was removed", async (t) => {
