@@ -125,6 +125,7 @@ function allMetrics(target = 'RESTIC_REPOSITORY=sftp:nas:/b\nRESTIC_PASSWORD=pw'
   const extended = {
     ...view(),
     all,
+    groupsOfNode: () => [group],
     named: () => ({ createdAtMs: 0, spec: { data: Buffer.from(target) } }),
     get: (kind, id) => (kind === 'upgrade' ? upgrade : view().get(kind, id)),
     cluster: () => ({ ...view().cluster(), floatingAddresses, stateBackup: backup }),
