@@ -143,6 +143,8 @@ interface Worker {
 
 export class SmallCluster {
   nowMs = 1_000_000
+  /** Called when a container starts, and when its program exits without a request to stop. */
+  onProgram?: (hostname: string, container: Container) => void
   /** The UTC offsets of the only time zones that the manager knows. */
   readonly zones = new Map([['Asia/Kathmandu', 20_700_000]])
   readonly #queue: { atMs: number; readonly run: () => void }[] = []
@@ -547,6 +549,7 @@ export class SmallCluster {
   #exit(worker: Worker, container: Container, exitCode: number): void {
     container.state = 'ended'
     container.exitCode = exitCode
+    this.onProgram?.(worker.hostname, container)
     const exit = { exitCode, isOomKilled: false }
     this.#work(worker, { type: 'exited', nowMs: this.nowMs, taskId: container.task.id, exit })
   }
@@ -772,11 +775,17 @@ export class SmallCluster {
     worker.disk.make(container.volumes)
     container.state = 'running'
     worker.startCount++
+    this.onProgram?.(worker.hostname, container)
     const later = (run: () => void): void => this.#at(this.nowMs + ms, run)
     if (['crash', 'done', 'doomed'].includes(behaviour)) {
       later(() => {
+        // The agent may have been restarted in the meantime.
         if (container.state === 'running')
-          this.#exit(worker, container, behaviour === 'done' ? 0 : 1)
+          this.#exit(
+            this.#workers.get(worker.id) ?? worker,
+            container,
+            behaviour === 'done' ? 0 : 1,
+          )
       })
     }
     const report = (health: 'healthy' | 'unhealthy', afterMs: number): void =>

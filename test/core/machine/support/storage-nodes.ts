@@ -1,6 +1,7 @@
 // Carries out storage orders on the nodes of the small cluster. The decisions come from the agent's
 // own planner, and each tick performs one step, so that a fault can hit between any two steps.
 
+import { defined } from '../../../../core/base/defined.ts'
 import type { NodeId } from '../../../../core/base/id.ts'
 import { decideUpdate } from '../../../../core/machine/volume/order-decisions.ts'
 import {
@@ -340,10 +341,10 @@ export class StorageNodes {
         peer.disk.content(name)?.clear()
         for (const [slot, value] of cut[at] ?? [])
           peer.disk.content(name)?.set(slot, isLast ? value : tornValue)
+        const { identity: _old, ...record } = { hadFiles: true, ...peer.disk.data.get(name) }
         peer.disk.data.set(name, {
-          hadFiles: true,
-          ...peer.disk.data.get(name),
-          identity: facts[at]?.identity,
+          ...record,
+          ...defined({ identity: facts[at]?.identity }),
         })
         if (!isLast) continue
         this.#members.set(`${peer.hostname} ${name}`, `${id} ${names}`)

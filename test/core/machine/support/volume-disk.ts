@@ -63,7 +63,7 @@ export class VolumeDisk {
             type: 'seen',
             path: '/disk',
             hasFiles: content.size > 0,
-            mark: { directoryId, fileSystem: 'ext4', mountPoint },
+            mark: { directoryId, diskId: '', fileSystem: 'ext4', mountPoint },
           }
     const record = checkData(this.data.get(name) ?? { hadFiles: false }, observed, false)
     if (this.data.has(name)) this.data.set(name, record)

@@ -1,6 +1,7 @@
 // A manager without tasks, and boxes that run the stack "shop" as global services and jobs.
 
 import { open } from '../../machine/support/one-service.ts'
+import type { Container } from '../../machine/support/small-cluster.ts'
 import { type Entry, type Services, Site } from './site.ts'
 
 const placement = { constraints: ['node.role==worker'] }
@@ -78,7 +79,8 @@ export class Fleet extends Site {
 
   #observe(box: string): void {
     const containers = [...this.cluster.worker(box).containers.values()]
-    const versionOf = ({ task }): number => Number(task.spec.container.image.split('_')[1] ?? 0)
+    const versionOf = ({ task }: Container): number =>
+      Number(task.spec.container.image.split('_')[1] ?? 0)
     const migrations = containers.filter(
       ({ task }) =>
         this.cluster.worker(box).machine.drivers.get(task.id)?.status.state === 'complete',
