@@ -6,6 +6,7 @@ import { fail, makeCheckers, Violation } from './checkers.ts'
 import { endClients, timeOut, turn } from './clients.ts'
 import { restore } from './disk.ts'
 import { armFaults, cut, cutPair, freeDisk, leaderNode } from './faults.ts'
+import { runFleet } from './fleet-faults.ts'
 import { findAnomaly } from './history.ts'
 import { doWork, finishSync } from './host.ts'
 import { runManagers } from './managers.ts'
@@ -37,18 +38,26 @@ export interface Result {
 /** A run lasts at least this much virtual time, and continues until the cluster has converged. */
 const runMsMin = 60_000
 const convergeMsMax = 180_000
+/** A fleet takes almost as long as the rest of a seed, so only every fifth seed has one. */
+const seedsPerFleet = 5
 
-/** Simulates plain Raft members, then complete managers, and then their clocks and addresses. */
+/** Simulates plain Raft members, then complete managers, their clocks and addresses, and a fleet. */
 export function runSeed(seed: number, trace?: (line: string) => void): Result {
   const result = runPlan(drawPlan(seed), trace)
   if (result.failure !== undefined) return result
   const managers = runManagers(seed, trace)
   const boards = runBoards(seed, trace)
-  const failure = managers.failure ?? boards.failure
+  const fleet = seed % seedsPerFleet === 0 ? runFleet(seed / seedsPerFleet, trace) : undefined
+  const failure = managers.failure ?? boards.failure ?? fleet?.failure
   return {
     ...result,
     failure: failure === undefined ? undefined : `managers: ${failure}`,
-    counts: new Map([...result.counts, ...managers.counts, ...boards.counts]),
+    counts: new Map([
+      ...result.counts,
+      ...managers.counts,
+      ...boards.counts,
+      ...(fleet?.counts ?? []),
+    ]),
   }
 }
 
