@@ -4,7 +4,7 @@
 import { hasCode } from '../../../core/base/error.ts'
 import { isId } from '../../../core/base/id.ts'
 import type { DataAction } from '../../../core/object/volume/data-report.ts'
-import { formatNames, summarizeMissed } from '../../../core/status/wording.ts'
+import { summarizeMissed } from '../../../core/status/wording.ts'
 import { formatFilters, type Query } from '../api.ts'
 import type { NodeJson, VolumeJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
@@ -41,8 +41,6 @@ const unknown = 'N/A'
 /** The default table shortens its STATUS column to fit, unless very long names leave too little room. */
 const tableWidthMax = 120
 const statusWidthMin = 30
-/** More unreachable nodes than this are counted in one warning. */
-const explainedNodesMax = 3
 
 const volumeForm: ListForm = {
   typeName: '*formatter.volumeContext',
@@ -85,14 +83,6 @@ export async function nodeQuery({ api, flags }: CommandContext, flag = 'node'): 
 }
 
 function warnOfUnreachableNodes({ io }: CommandContext, { Missed = [] }: MissedJson): void {
-  if (Missed.length > explainedNodesMax) {
-    const names = formatNames(Missed.map(({ Hostname = '' }) => Hostname).sort(compareNatural))
-    writeWarning(
-      io,
-      `Volumes on ${Missed.length} nodes are not included, because those nodes are absent or did not respond: ${names}`,
-    )
-    return
-  }
   // Duplicate warnings are removed. They occur because a machine that has rejoined the cluster is
   // also listed under its former node IDs.
   const texts = summarizeMissed(

@@ -81,13 +81,3 @@ t.test('a long list of files is one table, which starts before the list has ende
   t.ok(rows.map((row) => row.slice(column)).join() === files.map(({ Path }) => Path).join())
   t.match(await list([...messages, { Error: 'the connection was lost' }]), /^TYPE.*\n.* 10000\n/)
 })
-
-t.test('many absent nodes are counted in one warning', async (t) => {
-  const Missed = Array.from({ length: 40 }, () => ({ Hostname: 'box', Reason: 'node box is down' }))
-  const server = await startApiServer({ 'GET /skep/volumes': () => ({ body: { Missed } }) })
-  t.teardown(server.close)
-  t.match(
-    (await run(['-H', server.host, 'volume', 'ls'])).err,
-    /^WARNING: Volumes on 40 nodes .*\n$/,
-  )
-})
