@@ -173,7 +173,7 @@ function serviceDeviationOf({ view, service }: Subject, missingCount: number): s
   if (surplusCount > 0) return `${formatCount(surplusCount, 'task')} must still stop`
   if (!isUnderWay(service.updateStatus)) return undefined
   return isAwaitingNodes(view, service)
-    ? 'all its nodes are down, so the new version has not been tried'
+    ? 'none of its nodes is available, so the new version has not been tried'
     : 'the new tasks are being monitored'
 }
 

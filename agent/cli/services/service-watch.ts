@@ -9,6 +9,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { minuteMs, nsPerMs } from '../../../core/base/time.ts'
+import { isOnEachNode } from '../../../core/object/node-scope.ts'
 import { delayMsMax, stableMs } from '../../../core/schedule/restart-policy.ts'
 import { isAwaitingHealth } from '../../../core/spec/lifecycle-labels.ts'
 import type { ServiceJson } from '../api-json.ts'
@@ -186,9 +187,10 @@ export function isRolledBack({ service, change, hasSeenUpdate }: Watch): boolean
   return !isRollbackState(earlier?.State) || earlier?.StartedAt !== status?.StartedAt
 }
 
-/** Reports whether all nodes of a global service or job are down. */
+/** Reports whether all nodes of a global service or job are down, or its fleet has none yet. */
 export function lacksAllNodes(service: ServiceJson | undefined): boolean {
-  return service?.Nodes?.Present === 0 && service.Nodes.Absent > 0
+  if (service?.Nodes?.Present !== 0) return false
+  return service.Nodes.Absent > 0 || isOnEachNode(service.Spec?.Labels ?? {})
 }
 
 function isRollbackState(state = ''): boolean {

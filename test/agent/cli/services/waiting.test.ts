@@ -338,3 +338,10 @@ t.test('a wait says how many nodes are absent, and ends immediately if all are',
     /^WARNING: web: all nodes are down \(3\), so the change has not been tried[^\n]*\n$/,
   )
 })
+
+t.test('a deployment does not wait for the first box of a fleet', async (t) => {
+  const Spec = { Mode: { Global: {} }, Labels: { 'io.skep.stack.each-node': 'true' } }
+  const fields = { Spec, Nodes: { Present: 0, Absent: 0 } }
+  const { seconds, errors } = await wait(t, { services: { web: () => [] }, fields })
+  t.same([seconds, errors], [0, []])
+})
