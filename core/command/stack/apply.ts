@@ -38,6 +38,9 @@ type Of<Type> = Extract<RevisionCommand, { readonly type: Type }>
 /** Another manager accepts at most this many warnings in an answer. */
 const answerWarningsMax = 100
 
+const fleetLevelWarning =
+  'The cluster now uses state version 5. Skep 0.3.0 and older can no longer be its managers.'
+
 export function uploadPart(
   draft: Draft,
   { stack, prefix, part }: Of<'stack.upload'>,
@@ -58,6 +61,7 @@ export function applyRevision(
   const { stack, target, intent, isRepeating, isGuarded, timeoutMs } = command
   const author = present(context.author, 'the author of a revision')
   checkBase(draft, command)
+  const hadFleets = isInUse(draft, 'node-scope')
   const raised = raiseLevel(draft)
   for (const part of command.parts) putPart(draft, stack, part)
   const ids = command.revisions.flatMap(({ parts }) => parts)
@@ -89,7 +93,15 @@ export function applyRevision(
     rollout,
   )
   removeUnusedParts(draft, stack)
-  return { id: stack, warnings: [...new Set([...raised, ...warnings])].slice(0, answerWarningsMax) }
+  return {
+    id: stack,
+    warnings: [
+      ...new Set([
+        ...(hadFleets || !isInUse(draft, 'node-scope') ? raised : [fleetLevelWarning]),
+        ...warnings,
+      ]),
+    ].slice(0, answerWarningsMax),
+  }
 }
 
 export function inheritVerdict(draft: Draft, command: Of<'stack.inherit'>): CommandAnswer {

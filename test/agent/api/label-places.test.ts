@@ -86,6 +86,8 @@ const samples: Readonly<Record<string, Sample | string>> = {
   'skep.host.sticky': onHost('true'),
   'skep.host.log': onHost('true'),
   'skep.host.compress': onHost('true'),
+  'skep.node-env': 'SHOP=site',
+  'skep.ingress.scope': onHost('node'),
   'skep.ingress.prefer': onHost('local'),
   'skep.ingress.affinity': onHost('client'),
   'skep.ingress.proxy-protocol': onHost('v2'),
@@ -127,7 +129,7 @@ t.teardown(async () => {
   await engine.close()
   rmSync(directory, { recursive: true, force: true })
 })
-const nodeId = await learnLevel(api, 4)
+const nodeId = await learnLevel(api, 5)
 const view = () => api.backend.stale().view
 await api.ask('POST', '/secrets/create', {
   Name: 'users',
