@@ -31,6 +31,11 @@ export function attendanceOf(view: View, { spec }: Pick<Service, 'spec'>): Atten
   }
 }
 
+/** Reports whether any node, in whatever state, satisfies the constraints of a global service or job. */
+export function hasNodes(view: View, service: Pick<Service, 'spec'>): boolean {
+  return Object.values(attendanceOf(view, service)).some((count) => count > 0)
+}
+
 /**
  * Reports whether all nodes of a global service or job are absent, or its stack has no node yet. If
  * the rest of the stack has nodes, a service that matches none is simply not meant to run.

@@ -18,7 +18,7 @@ import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { allProtections, withProtections } from '../spec/protections.ts'
-import { attendanceOf } from './absence.ts'
+import { hasNodes } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import { restoredImageIds } from './image-ids.ts'
@@ -112,11 +112,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   // Without a node, the update stays open, so that the first node to return or join is monitored.
   if (status === undefined && isUntried(pass, service))
     return updateTasks(pass, startUpdate(pass, service))
-  if (status?.state === 'updating' && slots.length === 0) {
-    // A node whose heartbeat is late still counts as present, but takes no task.
-    const { presentCount, absentCount } = attendanceOf(pass.draft, service)
-    if (presentCount + absentCount > 0) return
-  }
+  if (status?.state === 'updating' && slots.length === 0 && hasNodes(pass.draft, service)) return
   // Return early in the common case that nothing needs updating. Computing the update's progress
   // here would trigger a second controller pass for every new task.
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
@@ -188,14 +184,14 @@ function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly
   return slotsOf(pass.draft.tasksOfService(service.id))
 }
 
-/** Reports whether a global service with absent nodes has a new spec that has not started anywhere. */
+/** Reports whether a global service has a new spec that has not started anywhere. */
 function isUntried({ draft }: ControlPass, service: Service): boolean {
   if (service.spec.mode.type !== 'global') return false
   const started = draft.tasksOfService(service.id).filter(hasEverStarted)
   return (
     started.length > 0 &&
     started.every((task) => isDirty(service, task)) &&
-    attendanceOf(draft, service).absentCount > 0
+    hasNodes(draft, service)
   )
 }
 

@@ -1,6 +1,6 @@
 // Checks a plan for a stack that runs on each node (core/compose/each-node.ts), or is about to.
 
-import { attendanceOf } from '../control/absence.ts'
+import { hasNodes } from '../control/absence.ts'
 import { eachNodeKey, isOnEachNode } from '../object/node-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { RevisionService, StackContent } from '../object/stack-revision.ts'
@@ -29,7 +29,7 @@ export function unmatchedWarnings(view: View, specs: readonly ServiceSpec[]): re
     ({ task }) => (task.placement?.constraints ?? []).join(' and '),
   )
   return [...byConstraints].flatMap(([constraints, [spec]]) =>
-    spec === undefined || Object.values(attendanceOf(view, { spec })).some(Boolean)
+    spec === undefined || hasNodes(view, { spec })
       ? []
       : `No node matches ${constraints} yet. ${eachNodeKey} starts the services on a node as soon as it matches; "agent node update --label-add KEY=VALUE NODE" sets a label.`,
   )

@@ -111,3 +111,17 @@ t.test('an update stays open while its nodes are silent but not yet down', async
     t.equal(fleet.repair('a').run(60).actual()[0], 'good:0_1', `cut after ${seconds} seconds`)
   }
 })
+
+for (const availability of ['drain', 'pause']) {
+  t.test(`an update is monitored when the only node ends its ${availability}`, async (t) => {
+    const fleet = new Fleet('a').settle(web('good:1'))
+    const set = (availability: string): Fleet => {
+      const { id, version, spec } = fleet.cluster.view.get('node', 'a')
+      fleet.cluster.submit({ type: 'node.update', id, version, spec: { ...spec, availability } })
+      return fleet
+    }
+    fleet.deploy(web('slow:9000'))
+    set(availability).run(1).settle(web('crash:500'))
+    t.same(set('active').run(40).actual(), ['good:1'])
+  })
+}
