@@ -55,3 +55,19 @@ for (const [command, warning] of [
     })
   })
 }
+
+t.test('an error keeps an ID that is part of a name, or whose host name is shared', async (t) => {
+  const [lone, twin] = ['a', 'b'].map((letter) => letter.repeat(25))
+  const node = (ID: string, Hostname: string) => () => ({ body: { ID, Description: { Hostname } } })
+  const fail = (message: string) => () => ({ status: 400, body: { message } })
+  const server = await startApiServer({
+    'POST /skep/nodes/old/replacement': fail(`${lone} and ${twin} lack data.${lone}`),
+    [`GET /nodes/${lone}`]: node(lone, 'shop7'),
+    'GET /nodes/shop7': node(lone, 'shop7'),
+    [`GET /nodes/${twin}`]: node(twin, 'box'),
+    'GET /nodes/box': fail('node box is ambiguous (2 matches found)'),
+  })
+  t.teardown(server.close)
+  const { err } = await run(['-H', server.host, 'node', 'replace', 'old', 'new'])
+  t.match(err, `shop7 and ${twin} lack data.${lone}`)
+})
