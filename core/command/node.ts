@@ -28,7 +28,7 @@ import { validateNode } from '../spec/validate.ts'
 import { keepClusterName } from '../store/cluster-name.ts'
 import type { Draft } from '../store/draft.ts'
 import { epochOf, succeedsKey } from '../store/key-order.ts'
-import { agentOf, allManagersSupport, checkLevel, levelFault } from '../store/level.ts'
+import { agentOf, allManagersSupport, checkLevel, isInUse, levelFault } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { returnUse, takeUse, usableToken } from './join-token.ts'
@@ -327,7 +327,12 @@ export function describeNode(
  */
 function distinctBackupName(draft: Draft, node: Node, hostname: string): string | undefined {
   if (node.backupName !== undefined || node.description?.hostname === hostname) return undefined
-  const isTaken = draft.nodesNamed(hostname).some((each) => !hasLeft(each))
+  // Outside a fleet, a machine may reuse the name of a lost node in order to find that node's backups.
+  // A restored cluster does not know yet which nodes are lost.
+  const isAlive = (each: Node): boolean =>
+    isInUse(draft, 'node-replacement') ||
+    (each.status.state === 'ready' && draft.cluster()?.epoch === undefined)
+  const isTaken = draft.nodesNamed(hostname).some((each) => !hasLeft(each) && isAlive(each))
   const isDistinct = isTaken && allManagersSupport(draft, 'node-replacement')
   return isDistinct ? `${hostname}-${node.id.slice(0, 6)}` : undefined
 }

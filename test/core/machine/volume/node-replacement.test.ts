@@ -195,3 +195,12 @@ t.test('the volumes of one service come from one run', async (t) => {
   t.throws(() => choose([wiped]), /larger data with "--backup d3"/)
   t.same(choose([wiped], 'd4'), ['d4'])
 })
+
+t.test('outside a fleet, only the name of a working node counts as taken', async (t) => {
+  const shops = new Shops([])
+  shops.add('a', { site: 'a', hostname: 'box' })
+  shops.lose('box')
+  for (const id of ['new', 'twin']) shops.add(id, { hostname: 'box' })
+  const backupNames = ['new', 'twin'].map((id) => shops.view.get('node', id).backupName)
+  t.strictSame(backupNames, [undefined, 'box-twin'])
+})
