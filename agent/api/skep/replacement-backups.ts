@@ -14,8 +14,14 @@ import {
 import type { PlannedVolume, ReplacementPlan } from '../../../core/control/replace/plan.ts'
 import { pauseOf } from '../../../core/control/volume/group-policy.ts'
 import { backupOrderOf } from '../../../core/machine/volume/order-feed.ts'
+import { replicaPathOf } from '../../../core/object/volume/replica-volumes.ts'
 import type { Backup } from '../../../core/object/volume/retention.ts'
-import { backupPolicyOf, repositoryName } from '../../../core/object/volume/storage-labels.ts'
+import {
+  backupPolicyOf,
+  backupScheduleLabel,
+  backupTargetLabel,
+  repositoryName,
+} from '../../../core/object/volume/storage-labels.ts'
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
@@ -31,7 +37,7 @@ export interface ReplacementJob extends ReplacementPlan {
   readonly send: SendMessage
 }
 
-/** Throws unless each volume either has a backup or is named by the parameter `accept-loss`. */
+/** Throws unless each volume has a backup, is incidental, or is named by the parameter `accept-loss`. */
 export async function findBackups(job: ReplacementJob): Promise<readonly ChosenBackup[]> {
   const { call, old, volumes, send } = job
   const [lostNames, askedIds] = [call.query.getAll('accept-loss'), call.query.getAll('backup')]
@@ -53,6 +59,7 @@ export async function findBackups(job: ReplacementJob): Promise<readonly ChosenB
       listed.push({ volume, backups: await listRestorable(job, volume, askedIds) })
     } catch (error) {
       if (!(error instanceof CodedError) || call.signal.aborted) throw error
+      if (error.code === 'not-found' && isIncidental(volume)) continue
       await send({
         Warning: `Skep cannot restore ${describeVolume(volume.name)}: ${error.message}.`,
       })
@@ -62,6 +69,12 @@ export async function findBackups(job: ReplacementJob): Promise<readonly ChosenB
   if (flags.length === 0) return chooseBackups(listed, askedIds)
   const text = `${old.hostname} was not replaced, because some of its data cannot be restored; correct the cause, or continue WITHOUT THAT DATA by adding "${flags.join(' ')}"`
   throw new CodedError('failed-precondition', text)
+}
+
+/** Reports whether the volume has no name of its own, and nobody has asked for its backups. */
+function isIncidental({ name, task }: PlannedVolume): boolean {
+  if (task === undefined || replicaPathOf(task.serviceName, name) === undefined) return false
+  return !task.serviceLabels[backupScheduleLabel] && !task.serviceLabels[backupTargetLabel]
 }
 
 /** Returns the request that restores the backup on the new node. */
