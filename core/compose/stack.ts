@@ -439,7 +439,7 @@ function restartPolicy(
   { file, isJob }: { readonly file: ComposeFile; readonly isJob: boolean },
 ) {
   // The restart label prevents the one attempt. The limit matters to agents that do not know it.
-  if (isRunOnce(file, service) && !isJob) return { Condition: 'on-failure', MaxAttempts: 1 }
+  if (isRunOnce(file, service, isJob)) return { Condition: 'on-failure', MaxAttempts: 1 }
   const { restart = '', deploy = {} } = service
   const policy = deploy.restart_policy
   if (policy !== undefined) {

@@ -4,6 +4,7 @@
 import { healthLabel, restartLabel } from '../../spec/lifecycle-labels.ts'
 import type { ComposeFile, ComposeService } from '../compose-file.ts'
 import { isAwaitedToComplete } from '../depends-on.ts'
+import { runsOnEachNode } from '../each-node.ts'
 import type { ReadFile } from '../read.ts'
 import { type Json, prune } from '../stack-json.ts'
 
@@ -11,11 +12,13 @@ const namesMax = 10
 
 /**
  * Reports whether the file forbids restarting the service's program. Such a task is still replaced
- * if a reboot or the loss of its node interrupts it.
+ * if a reboot or the loss of its node interrupts it. A job is replaced only in a project on each node,
+ * where a power failure would otherwise keep one node on the old version until the next deployment.
  */
-export function isRunOnce({ rules }: ComposeFile, service: ComposeService): boolean {
+export function isRunOnce(file: ComposeFile, service: ComposeService, isJob: boolean): boolean {
   const { restart, deploy } = service
-  return rules === 'compose' && restart === 'no' && deploy?.restart_policy === undefined
+  if (file.rules !== 'compose' || deploy?.restart_policy !== undefined) return false
+  return isJob ? runsOnEachNode(file) && (restart || 'no') === 'no' : restart === 'no'
 }
 
 /** Returns a note that names the services which Skep restarts although Compose would not, or ''. */
@@ -38,7 +41,7 @@ export function restartNote(file: ComposeFile): string {
 export function lifecycleLabels(file: ComposeFile, service: ComposeService, isJob: boolean): Json {
   if (file.rules !== 'compose') return {}
   const { labels = {}, update_config: update } = service.deploy ?? {}
-  const isOnce = isRunOnce(file, service) && !isJob
+  const isOnce = isRunOnce(file, service, isJob)
   return prune({
     // A rolling update relies on health checks to notice a broken version.
     [healthLabel]: labels[healthLabel] ?? (update === undefined ? 'report' : ''),

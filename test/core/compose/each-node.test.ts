@@ -54,6 +54,23 @@ t.test('services and jobs become global, and stay on their node', async (t) => {
   t.same(homeServices(file), [])
 })
 
+t.test('a migration runs again after a power failure, but only in a fleet', async (t) => {
+  const pos = {
+    image: 'pos',
+    depends_on: { migrate: { condition: 'service_completed_successfully' } },
+  }
+  const policyOf = (migrate: object, more = {}) => {
+    const { task, labels } = read({ pos, migrate: { image: 'pos', ...migrate } }, more).specOf(
+      'migrate',
+    )
+    return [task.restart?.condition, labels['skep.restart']]
+  }
+  for (const migrate of [{}, { restart: 'no' }])
+    t.same(policyOf(migrate), ['on-failure', 'interrupted'])
+  t.same(policyOf({ deploy: { restart_policy: { condition: 'none' } } }), ['none', undefined])
+  t.same(policyOf({}, { [key]: false }), ['none', undefined])
+})
+
 t.test('true and an empty list mean all nodes, and false turns the key off', async (t) => {
   const modeWith = (value: unknown) =>
     read({ db: { image: 'db' } }, { [key]: value }).specOf('db').mode.type
