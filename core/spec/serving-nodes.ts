@@ -8,8 +8,12 @@ import type { Labels } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
 import { hasNodeScope } from '../object/node-scope.ts'
 import { type Constraint, isNodeKey, matchesNode, parseConstraints } from './constraint.ts'
+import { noNode } from './stopped.ts'
 
-const parseOnce = memoized(parseConstraints)
+/** A stopped service keeps its routes, so that its requests do not fall to a wildcard on another node. */
+const parseOnce = memoized((scope: readonly string[]) =>
+  parseConstraints(scope.filter((each) => each !== noNode)),
+)
 
 export function isInScope(scope: IngressScope, node: Node | undefined): boolean {
   if (scope === 'cluster') return true

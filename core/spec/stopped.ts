@@ -10,7 +10,7 @@ import type { ServiceMode, ServiceSpec } from '../object/service.ts'
 
 export const stoppedLabel = 'io.skep.stack.stopped'
 
-const noNode = 'node.id==stopped'
+export const noNode = 'node.id==stopped'
 
 /** Reports whether `stack stop` has stopped the service, and it has not been scaled up since. */
 export function isStopped({ labels, mode, task }: ServiceSpec): boolean {

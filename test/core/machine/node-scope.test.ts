@@ -9,6 +9,7 @@ import type { Labels } from '../../../core/object/meta.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { areDisjoint } from '../../../core/spec/serving-nodes.ts'
+import { withStop } from '../../../core/spec/stopped.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { backendsOn, labelNode, makeSecret, named, signAll, siteOn } from './support/host-story.ts'
 import { create, setNode, spec, update } from './support/one-service.ts'
@@ -113,6 +114,7 @@ t.test('a change of the label or of the constraints takes effect', async (t) => 
     ['a,b', 'a,b', 'a:80,b:80'],
   ])
   t.same(after(scoped()), [onlyHere, []])
+  t.same(after(withStop(scoped())), [['', '', ''], []])
   t.same(after(scoped('depot')), [[], onlyHere])
 })
 
