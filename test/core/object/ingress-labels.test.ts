@@ -41,7 +41,7 @@ const refused: readonly { readonly label: string; readonly text: string; readonl
     {
       label: 'perfer',
       text: 'local',
-      why: 'the options are skep.ingress.prefer, skep.ingress.affinity',
+      why: 'the options are skep.ingress.scope, skep.ingress.prefer, skep.ingress.affinity',
     },
     { label: 'constructor', text: 'x', why: 'unknown option' },
   ]
