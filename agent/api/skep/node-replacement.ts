@@ -80,6 +80,7 @@ async function runJob(job: ReplacementJob): Promise<void> {
   const pair = { oldId: old.id, newId: node.id }
   const isForced = readFlag(call, 'force')
   if (!isForced && !isReplacing(node)) requireUnused(view, job, systemClock.nowMs())
+  if (volumes.length > 0) await send({ Message: `Looking for the backups of ${old.hostname}.` })
   const chosen = await findBackups(job)
   await backend.submit({ type: 'node.replace', ...pair, isForced })
   await untilStopped(job, pair)

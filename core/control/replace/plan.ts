@@ -61,7 +61,9 @@ export function planReplacement(view: View, { oldId, newId }: NodePair): Replace
       const withLabel = (label: string): Mounted | undefined =>
         users.find(({ task }) => task.serviceLabels[label])
       const user = withLabel(backupScheduleLabel) ?? withLabel(backupTargetLabel) ?? users[0]
-      return { ...volume, newName: user?.newName ?? volume.name, task: user?.task }
+      // An anonymous volume ends with the node's ID, also while no service mounts it.
+      const newName = user?.newName ?? volume.name.replace(new RegExp(`\\.${oldId}$`), `.${newId}`)
+      return { ...volume, newName, task: user?.task }
     })
   return { old, node, volumes }
 }
@@ -120,6 +122,7 @@ function newFault(view: View, old: FormerNode, node: Node): string | undefined {
  * volumes, because its token has given it labels. Returns a clause that follows "because".
  */
 function signOfUse(view: View, old: FormerNode, node: Node, nowMs: number): string | undefined {
+  if (node.spec.role === 'manager') return 'it is a manager'
   if (node.replacement !== undefined) return `it has replaced ${node.replacement.oldHostname}`
   const volume = view.all('volume').find(({ name }) => isUsedOn(view, node.id, name))
   if (volume === undefined && !view.tasksOfNode(node.id).some(isWanted)) return undefined
@@ -166,7 +169,9 @@ function mountsOf(view: View, old: FormerNode, node: Node): readonly Mounted[] {
           ...trial,
           spec: { ...trial.spec, container: { ...container, mounts: [mount] } },
         }
-        const [name, newName] = [before, node].map((each) => volumesOn(each, single)[0]?.name)
+        const [name, newName] = [before, node].map(
+          (each) => volumesOn(each, { ...single, nodeId: each.id })[0]?.name,
+        )
         const task = { ...trial, serviceLabels: labelsOfVolume(trial.serviceLabels, [mount]) }
         return name === undefined || newName === undefined ? [] : { name, newName, task }
       })

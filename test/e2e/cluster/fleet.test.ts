@@ -152,8 +152,8 @@ await t.test('returning and new boxes migrate before they start the application'
 
 await t.test("a replacement starts with the dead box's labels and data", async (t) => {
   await ask(n5, [`${byPort[0]}?sell`])
-  for (const box of [n5, n3])
-    t.match(await runLong('volume', 'backup', '--node', nameOf(box), 'shop_data'), { code: 0 })
+  const id = await manager.mustCli('node', 'inspect', '--format', '{{.ID}}', 'n5')
+  t.match(await runLong('volume', 'backup', `shop_db.var.lib.postgresql.data.${id}`), { code: 0 })
   await lab.host(n5).powerOff()
   await disconnect(n5)
   await joinFleet(n8)

@@ -85,6 +85,7 @@ t.test('the wrong nodes are refused', async (t) => {
     ['new', 'a', /swapped/],
     ['new', 'new', /same node/],
     ['b', 'new', /not down/],
+    ['a', 'n1', /is a manager/],
     ['a', 'older', /agent upgrade/],
     ['a', 'late', /label site=c/],
     ['a', 'b', /joined before/],
@@ -203,4 +204,11 @@ t.test('outside a fleet, only the name of a working node counts as taken', async
   for (const id of ['new', 'twin']) shops.add(id, { hostname: 'box' })
   const backupNames = ['new', 'twin'].map((id) => shops.view.get('node', id).backupName)
   t.strictSame(backupNames, [undefined, 'box-twin'])
+})
+
+t.test("a volume that is named after the node's ID gets the new ID", async (t) => {
+  for (const template of ['{{.Task.Slot}}', '{{.Node.ID}}']) {
+    const { volumes } = planReplacement(open({}, `data.${template}`).view, pair)
+    t.has(volumes, [{ name: 'data.a', newName: 'data.new' }], template)
+  }
 })
