@@ -1,13 +1,15 @@
 // Checks a plan for a stack that runs on each node (core/compose/each-node.ts), or is about to.
 
 import { hasNodes } from '../control/absence.ts'
+import { type Node, nodeName } from '../object/node.ts'
 import { eachNodeKey, isOnEachNode } from '../object/node-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { RevisionService, StackContent } from '../object/stack-revision.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { eachNodeChangeText } from '../spec/validate-service.ts'
 import type { View } from '../store/view.ts'
 import type { StackState } from './state.ts'
-import type { PlanRefusal } from './steps.ts'
+import type { PlanRefusal, StackPlan } from './steps.ts'
 
 /**
  * Refuses to add the key to a running stack or to remove it, even if all services get new names.
@@ -33,4 +35,33 @@ export function unmatchedWarnings(view: View, specs: readonly ServiceSpec[]): re
       ? []
       : `No node matches ${constraints} yet. ${eachNodeKey} starts the services on a node as soon as it matches; "agent node update --label-add KEY=VALUE NODE" sets a label.`,
   )
+}
+
+/** Names the nodes that lose the whole stack. If no node keeps it, the constraints have a mistake. */
+export function checkLostNodes(
+  view: View,
+  { stack, services }: StackState,
+  specs: readonly ServiceSpec[],
+): Pick<StackPlan, 'warnings' | 'refusals'> {
+  const kept = nodesOf(view, specs)
+  const running = [...services.values()].map(({ stored }) => stored)
+  const lost = [...nodesOf(view, running)].filter((node) => !kept.has(node))
+  if (lost.length === 0 || !specs.some(({ labels }) => isOnEachNode(labels)))
+    return { warnings: [], refusals: [] }
+  const names = lost.map(nodeName).sort()
+  const where = names.length === 1 ? names[0] : `${names.length} nodes, such as ${names[0]}`
+  if (kept.size > 0) {
+    const warning = `Stack ${stack} stops on ${where}, because its constraints no longer match there. The volumes stay.`
+    return { warnings: [warning], refusals: [] }
+  }
+  const constraints = specs[0]?.task.placement?.constraints?.join(' and ')
+  const message = `no node matches ${constraints}, so stack ${stack} would stop on ${where}: correct ${eachNodeKey}, or label the nodes first`
+  return { warnings: [], refusals: [{ service: '', place: [], message }] }
+}
+
+function nodesOf(view: View, specs: readonly ServiceSpec[]): ReadonlySet<Node> {
+  const all = specs
+    .filter(({ labels }) => isOnEachNode(labels))
+    .map(({ task }) => parseConstraints(task.placement?.constraints ?? []))
+  return new Set(view.all('node').filter((node) => all.some((each) => matchesNode(each, node))))
 }

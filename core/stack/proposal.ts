@@ -28,7 +28,7 @@ import {
   planDeployment,
   type StackRequest,
 } from './deployment.ts'
-import { unmatchedWarnings } from './each-node.ts'
+import { checkLostNodes, unmatchedWarnings } from './each-node.ts'
 import { familyOf } from './files.ts'
 import { createPacker } from './parts.ts'
 import { hasOtherImage, isChangingStep } from './plan.ts'
@@ -104,9 +104,17 @@ export function proposeDeployment(
   const specs = content.services.map(({ spec }) => spec)
   // The role `deploy` must not learn the names of other stacks' volumes.
   const ofRename = state.isConfined ? [] : renameWarnings(view, stack, specs)
+  const lost = checkLostNodes(view, state, specs)
   const plan = {
     ...full,
-    warnings: [...full.warnings, ...ofRename, ...ofKept, ...options.imageWarnings],
+    refusals: [...full.refusals, ...lost.refusals],
+    warnings: [
+      ...full.warnings,
+      ...lost.warnings,
+      ...ofRename,
+      ...ofKept,
+      ...options.imageWarnings,
+    ],
   }
   const packer = createPacker(view, stack, options.token)
   const revisions: ProposedRevision[] = [
@@ -144,7 +152,14 @@ export function proposeDeployment(
     view.all('service').map(({ spec }) => spec),
   )
   return {
-    plan: { ...plan, warnings: [...plan.warnings, ...ofJobs, ...unmatchedWarnings(view, specs)] },
+    plan: {
+      ...plan,
+      warnings: [
+        ...plan.warnings,
+        ...ofJobs,
+        ...(plan.refusals.length > 0 ? [] : unmatchedWarnings(view, specs)),
+      ],
+    },
     number,
     commands: [...uploads, apply],
   }

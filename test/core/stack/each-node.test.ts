@@ -132,3 +132,12 @@ t.test('all services try a new version on the same box first', async (t) => {
   t.same(fleet.run(3).actual('db'), fleet.actual('web'))
   t.same(fleet.actual().toSorted(), ['good:1', 'good:1', 'good:2'])
 })
+
+t.test('constraints that would stop the stack on all its nodes are refused', async (t) => {
+  const on = (constraint: string) => ({
+    web: onEachNode('good:1', { task: { placement: { constraints: [constraint] } } }),
+  })
+  const fleet = openFleet('a', 'b').settle(on('node.role==worker')).cut('b').run(30)
+  t.throws(() => fleet.deploy(on('node.labels.kind==shops')), /would stop on 2 nodes/)
+  t.match(fleet.deploy(on('node.hostname==a')).join(), 'Stack shop stops on b,')
+})
