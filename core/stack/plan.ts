@@ -166,10 +166,17 @@ function actionOf(
   // No user has asked a return to start a service that the failed deployment has left stopped.
   if (intent === 'return' && isStopped(stored) && isSameService(spec, before.spec))
     return { action: 'keep', isForced: false }
-  if (isStopped(stored) || !isSameService(spec, before.spec)) return { action: 'update', isForced }
+  if (isStopped(stored)) return { action: 'update', isForced }
+  const isRun = isJob(spec.mode) && !spec.labels[scheduleLabel]
+  if (!isSameService(spec, before.spec)) {
+    // A deployment repeats every job, but a change of labels alone would not run one.
+    const isRelabelled =
+      isRun && isSameService({ ...spec, labels: before.spec.labels }, before.spec)
+    return { action: 'update', isForced: isForced || (isRepeating && isRelabelled) }
+  }
   const isRetried = updateState.endsWith('paused') && (isRepeating || intent === 'rollback')
   const isDue =
-    (isJob(spec.mode) && !spec.labels[scheduleLabel]) ||
+    isRun ||
     updateState === 'rollback_completed' ||
     // A label of a volume takes effect only now, for example because the stack has got its grant.
     !equal(effectiveLabels(spec), stored.labels)
