@@ -36,7 +36,8 @@ import {
 import { formatTaskWait, type TaskWait } from '../object/task-wait.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
-import { isSameTask } from '../spec/same-task.ts'
+import { isSameHostAccess, isSameTask } from '../spec/same-task.ts'
+import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
 import { isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
@@ -297,7 +298,9 @@ function isBeingReplaced(
   const isUpdating = node
     ? !updateStatus?.state.endsWith('paused')
     : updateStatus?.state === 'updating'
-  return isUpdating && !isSameTask(task.spec, spec.task)
+  const isSame =
+    isSameTask(task.spec, spec.task) && isSameHostAccess(task.serviceLabels, spec.labels)
+  return isUpdating && !isSame
 }
 
 function isComplete(
@@ -359,7 +362,8 @@ function progressOf(
       .filter(({ status }) => isEnded(status.state) && status.error !== undefined)
       .toSorted((a, b) => b.status.atMs - a.status.atMs)
     const how = active.length === 0 ? 'which has stopped' : 'which keeps failing'
-    const why = last?.status.error === undefined ? '' : `: ${last.status.error}`
+    const why =
+      last?.status.error === undefined ? '' : `${placeOf(pass.draft, last)}: ${last.status.error}`
     return { isComing: false, isFailing: true, reason: `${how}${why}` }
   }
   return until(untilMs)

@@ -18,6 +18,7 @@ import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { allProtections, withProtections } from '../spec/protections.ts'
+import { placeOf } from '../store/task-place.ts'
 import { hasNodes } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
@@ -118,7 +119,9 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
   const progress = progressOf(pass, { service, slots, config })
   if (isUnderWay(status) && config.failureAction !== 'continue' && isOverRatio(progress, config)) {
-    stopUpdate(pass, service, { cause: causeOf(service, progress), failed: progress.failed })
+    const [first] = progress.failed
+    const cause = `${causeOf(service, progress)}${first ? placeOf(pass.draft, first) : ''}`
+    stopUpdate(pass, service, { cause, failed: progress.failed })
     return
   }
   if (progress.waiting.length === 0 && progress.moving.length === 0) {

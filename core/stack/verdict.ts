@@ -14,6 +14,7 @@ import { withoutTaskPrefix } from '../object/task-failure.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isStopped } from '../spec/stopped.ts'
+import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
 
 export type ServiceVerdict =
@@ -60,9 +61,12 @@ export function judgeService(
   const isAbsenceIgnored = isGlobal(spec.mode) || (hasProof && job === undefined)
   const present = slots.filter((slot) => !(isAbsenceIgnored && isSlotAbsent(view, slot)))
   const open = present.filter((slot) => !isDone(slot) && !isAwaitingLabel(view, slot.active.at(-1)))
-  const failures = open.flatMap((slot) => slotFailure(service, slot) ?? [])
+  const failures = open.flatMap((slot) => {
+    const [failure, task] = [slotFailure(service, slot), slot.tasks[0]]
+    return failure === undefined || task === undefined ? [] : `${placeOf(view, task)}: ${failure}`
+  })
   if (failures.length > present.length * fullUpdate(spec.update).maxFailureRatio)
-    return { type: 'failed', reason: `${spec.name}: ${failures[0]}` }
+    return { type: 'failed', reason: `${spec.name}${failures[0]}` }
   const { presentCount, excusedCount } = attendanceOf(view, service)
   const isMeantToRun = isGlobal(spec.mode) ? presentCount + excusedCount > 0 : slots.length > 0
   const isWaiting =

@@ -15,8 +15,9 @@ import {
 } from '../object/port-check.ts'
 import { type PortConfig, withAddress } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
+import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
-import { placeOf, shortName } from './task-messages.ts'
+import { shortName } from './task-messages.ts'
 import { formatNames } from './wording.ts'
 
 export interface PortProblem {

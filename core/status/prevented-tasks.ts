@@ -6,9 +6,10 @@ import { sanitizeText } from '../base/text.ts'
 import { hasCompleted, isDirty, type TaskSlot } from '../control/slots.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isPrevented, isUp, type Task } from '../object/task.ts'
+import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
-import { failureReason, placeOf, shortName } from './task-messages.ts'
+import { failureReason, shortName } from './task-messages.ts'
 
 /** Reports the first of the service's slots whose latest attempt was prevented from starting. */
 export function findPreventedTasks(

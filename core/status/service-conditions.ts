@@ -11,7 +11,7 @@ import { hasCompleted, isActive, isDirty, slotsOf, type TaskSlot } from '../cont
 import { describeCheck } from '../object/failed-check.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
-import { isExcused, isUp, type Task, type TaskState } from '../object/task.ts'
+import { isExcused, isHeldNewVersion, isUp, type Task, type TaskState } from '../object/task.ts'
 import { awaitedService, parseTaskWait } from '../object/task-wait.ts'
 import { claimsOf, staysWithData } from '../object/volume/volume.ts'
 import { blockingNetworks } from '../schedule/networks.ts'
@@ -22,6 +22,7 @@ import { explainVolumesInLines } from '../schedule/volume-waits.ts'
 import { slotOf } from '../schedule/volumes.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isFailureRetried, isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
 import { isNodeLost } from '../store/volume-groups.ts'
 import { checkEach, describeService } from './check.ts'
@@ -41,7 +42,6 @@ import {
   isClusterWait,
   isFailedStart,
   isOutOfMemory,
-  placeOf,
   shortName,
   waitOf,
 } from './task-messages.ts'
@@ -138,7 +138,7 @@ export function countNew(service: Service, slots: readonly TaskSlot[]): number {
 export function countUpdated(service: Service, slots: readonly TaskSlot[]): number {
   return slots.filter(({ active, tasks }) => {
     const latest = active.at(-1) ?? tasks.at(-1)
-    return latest !== undefined && !isDirty(service, latest)
+    return latest !== undefined && !isDirty(service, latest) && !isHeldNewVersion(latest)
   }).length
 }
 
@@ -251,7 +251,9 @@ function tasksFail(
   ]
 }
 
-function restartHelp({ spec: { name } }: Service): string {
+function restartHelp({ spec: { name }, job }: Service): string {
+  if (job !== undefined)
+    return `Correct the cause, and then run the whole job again with "agent service update --force ${name}".`
   return `To start the task again, run "agent service update --force ${name}". To restart it after every failure, add "restart: unless-stopped" to its Compose file.`
 }
 
@@ -294,6 +296,8 @@ function remedyOf({ spec: { name } }: Service, ended: Task | undefined): string 
     ended !== undefined && (ended.status.state === 'orphaned' || isExcused(ended.status))
   if (isLost) return `agent service update --force ${name}`
   const isLogged = ended === undefined || !isFailedStart(ended.status)
+  // The logs of a global service mix all nodes.
+  if (isLogged && ended?.slot === 0) return `agent service logs --tail 20 ${ended.id}`
   return `agent service ${isLogged ? 'logs --tail 20' : 'ps --no-trunc'} ${name}`
 }
 
@@ -329,7 +333,8 @@ function tasksWait(
   },
 ): readonly FoundCondition[] {
   const tasks = waiting.flatMap(({ active }) => active.slice(-1))
-  const [task] = tasks
+  // A wait for a dependency is reported with that dependency, and must not hide another cause.
+  const task = tasks.find(({ status }) => status.state === 'pending') ?? tasks[0]
   if (task === undefined) return []
   const volumes = volumesOfSlot(view, task)
   const ages = volumes.flatMap((each) =>

@@ -16,10 +16,11 @@ import { isUp, isWanted, type Task } from '../object/task.ts'
 import { parseTaskWait, subjectOfWait } from '../object/task-wait.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
+import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { type ShownDownload, shownDownload } from './task-download.ts'
-import { placeOf, shortName } from './task-messages.ts'
+import { shortName } from './task-messages.ts'
 import { formatClock, formatCount } from './wording.ts'
 
 /** How long a transition may make no progress. A large image can take this long on a slow link. */

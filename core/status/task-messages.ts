@@ -1,6 +1,5 @@
 // Formats task names and task errors for lists and messages.
 
-import { nodeName } from '../object/node.ts'
 import type { TaskSpec } from '../object/service.ts'
 import { shownSlot, type Task } from '../object/task.ts'
 import { hasProgramRun, parseTaskFailure, withoutTaskPrefix } from '../object/task-failure.ts'
@@ -23,15 +22,6 @@ export function shortName(
 ): string {
   const slot = shownSlot(task)
   return slot === 0 ? task.serviceName : `${task.serviceName}.${slot}`
-}
-
-/**
- * Returns a suffix such as " on edge-3" for a task of a global service. The name of such a task is
- * not enough to identify the task.
- */
-export function placeOf(view: View, { slot, nodeId }: Task): string {
-  const node = slot !== 0 || nodeId === undefined ? undefined : view.get('node', nodeId)
-  return node === undefined ? '' : ` on ${nodeName(node)}`
 }
 
 /** Returns the image without its digest, as `service ls` shows it. */

@@ -140,7 +140,7 @@ async function poll(wait: Wait, signal: AbortSignal): Promise<boolean> {
   await Promise.all(
     open.map(async (watch) => {
       const task = taskToExplain(watch, snapshots.get(watch.change.id)?.tasks ?? [], nowMs)
-      if (task !== undefined) await explain(nameOf(watch), task)
+      if (task !== undefined) await explain(nameOf(watch), task, isGlobal(watch))
     }),
   )
   const around = {
@@ -206,7 +206,7 @@ async function explainEnding(
     watches.map(async (watch) => {
       const tasks = oldestFirst(history.get(watch.change.id)?.tasks ?? [])
       const task = watch.obstacle?.task ?? tasks.findLast(isSuspect)
-      if (task !== undefined) await explain(nameOf(watch), task)
+      if (task !== undefined) await explain(nameOf(watch), task, isGlobal(watch))
     }),
   )
   return history
@@ -244,4 +244,9 @@ function nameOf({ service, change }: Watch): string {
 
 function idsOf(watches: readonly Watch[]): readonly string[] {
   return watches.map(({ change }) => change.id)
+}
+
+function isGlobal({ service }: Watch): boolean {
+  const { Global, GlobalJob } = service?.Spec?.Mode ?? {}
+  return (Global ?? GlobalJob) !== undefined
 }

@@ -183,6 +183,11 @@ async function chooseNode(
   const meant = named.length > 0 ? named : all.filter(({ ID }) => ID.startsWith(asked))
   const found = meant.filter(({ ID }) => allowed.has(ID))
   if (found[0] !== undefined && found.length === 1) return found[0].ID
+  if (asked !== '' && found.length === 0)
+    throw exitError(
+      `service ${name} does not run on node ${JSON.stringify(asked)}: see "agent service ps ${name}"`,
+      1,
+    )
   const matching = asked === '' ? '' : ` that match ${JSON.stringify(asked)}`
   throw exitError(
     `service ${name} runs separately on ${found.length} nodes${matching}: choose one of its nodes with --slot NODE, by a name or an ID from "agent node ls"`,

@@ -10,11 +10,12 @@ import type { ApiClient } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
 import { messageOf } from '../command.ts'
 import { readFrames } from '../containers/conversation.ts'
+import { objectName } from '../object-names.ts'
 import { fullError } from '../tasks/task-errors.ts'
 import { isFailure } from './obstacles.ts'
 
 /** Explains a task, unless another task of the service was explained with the same reason. */
-export type TaskExplainer = (service: string, task: TaskJson) => Promise<void>
+export type TaskExplainer = (service: string, task: TaskJson, isGlobal?: boolean) => Promise<void>
 
 const logLinesMax = 10
 const lineCharactersMax = 500
@@ -26,12 +27,16 @@ const logMsMax = 5000
 export function taskExplainer(api: ApiClient, print: (text: string) => void): TaskExplainer {
   const explained = new Set<string>()
   let logCount = 0
-  return async (service, task) => {
+  return async (service, task, isGlobal = false) => {
     const key = `${service} ${describeTask('', { ...task, Slot: 0 })}`
     if (explained.has(key)) return
     explained.add(key)
     const lines = hasRun(task) && logCount++ < logsMax ? await quoteLog(api, task) : []
-    print([describeTask(service, task), ...lines].join('\n'))
+    const isPerNode = isGlobal && task.NodeID
+    const name = isPerNode
+      ? `${service} on ${await objectName(api, 'node', task.NodeID ?? '')}`
+      : service
+    print([describeTask(name, task), ...lines].join('\n'))
   }
 }
 

@@ -86,6 +86,8 @@ export function findBackupConditions(
 }
 
 function endedSchedules(view: View, group: VolumeGroup, context: StatusContext): FoundCondition[] {
+  // An absent node keeps its last schedule, and gets the tasks of a new service only when it returns.
+  if (view.get('node', group.primaryId)?.status.state === 'down') return []
   return endedBackupsOf(group).map(({ name, sinceMs, backup }) => ({
     id: `volume-backup:ended:${group.primaryId}:${name}`,
     kind: 'volume-backup',

@@ -128,7 +128,8 @@ function setAsideData(
   const text = isRedundant
     ? `holds ${from} as it was when ${node} shut down. The failover has kept all of that data.`
     : causeTexts[cause](from)
-  const restore = `agent volume restore --from ${shellWord(name)}`
+  const selector = usedPlaces(view, from).length > 1 ? `--node ${shellWord(node)} ` : ''
+  const restore = `agent volume restore ${selector}--from ${shellWord(name)}`
   const size = weightBytes === undefined ? '' : ` Its size is about ${formatBytes(weightBytes)}.`
   return {
     id: `volume-set-aside:${nodeId}:${name}`,

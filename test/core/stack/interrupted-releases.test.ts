@@ -87,3 +87,10 @@ t.test('a box that is cut off while its old task stops starts the new task', asy
   t.equal(fleet.repair('a').run(30).cluster.worker('a').startCount, startCount)
   t.equal(fleet.service('web').updateStatus?.state, 'completed')
 })
+
+t.test('a migration waits for a database that is replaced because of a label', async (t) => {
+  const fleet = new Fleet('a', 'b').settle(project(1, 1))
+  const next = project(2, 1)
+  fleet.deploy({ ...next, db: { ...next.db, labels: { 'skep.privileged': 'true' } } })
+  t.same(fleet.run(1).actual('job'), ['', ''])
+})

@@ -144,3 +144,17 @@ t.test('a new node whose migration fails counts as a missing replica', async (t)
   const fleet = new Fleet('a').settle(release(1)).join('b').run(2).kill('b', 'job').run(10)
   t.match(countTasks(fleet.cluster.view, fleet.service('web')), { running: 1, desired: 2 })
 })
+
+t.test('a deployment repeats a job whose labels alone have changed', async (t) => {
+  const fleet = new Fleet('a').settle(release(1)).join('b').run(2).kill('b', 'job').run(10)
+  const { job, web } = release(1)
+  fleet.settle({ job: { ...job, labels: { team: 'till' } }, web })
+  t.same(fleet.actual(), ['good:0_1', 'good:0_1'])
+})
+
+t.test('a failed deployment names the node', async (t) => {
+  const fleet = new Fleet('a', 'b').settle(release(1))
+  fleet.deploy(release(2))
+  fleet.run(2).kill('b', 'job').run(30)
+  t.match(fleet.history.revisions.at(-1).failure, / on b\b/)
+})

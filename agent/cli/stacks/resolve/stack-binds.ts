@@ -2,9 +2,10 @@
 // and the deployed services, and applies the plan to a stack that follows Compose's rules.
 
 import { present } from '../../../../core/base/assert.ts'
-import { hasCode } from '../../../../core/base/error.ts'
+import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import { findStackProblems, trialService } from '../../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
+import { runsOnEachNode } from '../../../../core/compose/each-node.ts'
 import { absolutePath } from '../../../../core/compose/resolve.ts'
 import {
   type DeployedBinds,
@@ -23,10 +24,12 @@ import type { LocalTree } from '../../../../core/compose/service/sent-files.ts'
 import { scopedName } from '../../../../core/compose/stack-json.ts'
 import { toWindows, windowsRootOf } from '../../../../core/compose/windows-paths.ts'
 import type { PathKind } from '../../../../core/object/node.ts'
+import { isOnEachNode } from '../../../../core/object/node-scope.ts'
 import { isCreatablePath, isDockerSocket } from '../../../../core/object/volume/task-storage.ts'
 import { hostPathsLabel } from '../../../../core/object/volume/volume.ts'
 import { liftable } from '../../../../core/spec/lifted-labels.ts'
 import { parseHostPaths } from '../../../../core/spec/project-home.ts'
+import { eachNodeChangeText } from '../../../../core/spec/validate-service.ts'
 import { defaultSocket } from '../../../base/daemon-flags.ts'
 import type { InfoJson, ServiceJson } from '../../api-json.ts'
 import type { LocalFiles } from '../../cli-io.ts'
@@ -62,6 +65,9 @@ export async function withPlannedBinds(
   }
   const { uses, readTree, isRepository } = await examineMounts(await io.localFiles(), loaded)
   const services = await stackServices(api, stack)
+  // The plan would refuse this too, but only after advice that overwrites the files of one node.
+  if (!runsOnEachNode(file) && services.some(({ Spec }) => isOnEachNode(Spec?.Labels ?? {})))
+    throw new CodedError('invalid-argument', eachNodeChangeText(stack, false))
   const deployed = deployedBinds(loaded, services)
   const records = [...deployed.values()].flatMap(({ record }) => Object.entries(record.paths))
   const known = { stack, remembered: new Map(records) }

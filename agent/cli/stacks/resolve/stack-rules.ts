@@ -15,13 +15,14 @@ import {
 } from '../../../../core/compose/rules.ts'
 import { chooseRules, type RulesChoice } from '../../../../core/compose/rules-choice.ts'
 import type { Json } from '../../../../core/compose/stack-json.ts'
+import { eachNodeKey } from '../../../../core/object/node-scope.ts'
 import { editionLabel, rulesLabel } from '../../../../core/object/stack.ts'
 import type { CliIo } from '../../cli-io.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import type { FlagValues } from '../../flags/flags.ts'
 import { writeLine } from '../../messages.ts'
 import { stackServices } from '../stack-list.ts'
-import { formatFinding, type Source } from './source-file.ts'
+import { formatFinding, hasPlace, type Source } from './source-file.ts'
 
 /** The cluster's answer about the rules of a stack. `stored` is absent for a new stack. */
 export interface DeployedRules {
@@ -75,7 +76,9 @@ export function decideRules(io: CliIo, subject: string, from: RulesSources): Sta
         ? { rules: from.stored.rules, reason: 'it was deployed with them' }
         : (stated ?? chooseRules(sources, from))
   const other = rules === 'swarm' ? 'compose' : 'swarm'
-  const hint = from.asked === undefined ? ` Use --rules ${other} to change this.` : ''
+  // Under Swarm's rules, the nodes of a fleet would not get the project's files.
+  const isSettled = rules === 'compose' && sources.some(({ data }) => hasPlace(data, [eachNodeKey]))
+  const hint = from.asked === undefined && !isSettled ? ` Use --rules ${other} to change this.` : ''
   writeLine(io.stderr, `${subject} follows ${rulesTitles[rules]} because ${reason}.${hint}`)
   return rules
 }
