@@ -65,11 +65,15 @@ t.test(
     t.match(await awaitSeries('skep_slot_memory_bytes > 0'), [
       { service: 'web', slot: '1', node: 'n3' },
     ])
-    const texts = await Promise.all(targets.map((target) => curl(`http://${target}/metrics`)))
-    t.same(
-      texts.map((text) => text.includes('skep_node_up')),
-      [true, false, false],
-    )
+    // A busy cluster may elect another leader, and exports no cluster metrics in between.
+    const isOfLeader = (text: string): boolean => text.includes('skep_node_up')
+    const { texts, at, body } = await waitFor({ what: 'a lasting leader', timeoutMs }, async () => {
+      const texts = await Promise.all(targets.map((target) => curl(`http://${target}/metrics`)))
+      const at = texts.findIndex(isOfLeader)
+      const { body } = await agents[at].request({ path: '/skep/metrics?scope=cluster' })
+      return isOfLeader(body) && { texts, at, body }
+    })
+    t.equal(texts.filter(isOfLeader).length, 1)
     for (const text of texts) {
       t.equal(lintMetrics(text), '')
       t.same(
@@ -77,9 +81,8 @@ t.test(
         [],
       )
     }
-    const { body } = await first.request({ path: '/skep/metrics?scope=cluster' })
-    t.same(servedMetrics(body), servedMetrics(texts[0]))
-    t.notMatch((await first.request({ path: '/skep/metrics' })).body, 'skep_node_up')
+    t.same(servedMetrics(body), servedMetrics(texts[at]))
+    t.notMatch((await agents[at].request({ path: '/skep/metrics' })).body, 'skep_node_up')
   },
 )
 
