@@ -5,8 +5,8 @@ import { present } from '../../../core/base/assert.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
-import { shellWord } from '../../../core/base/shell-word.ts'
 import { printableJson } from '../../../core/base/text.ts'
+import { volumeCommand } from '../../../core/object/volume/backup-commands.ts'
 import { type DataIdentity, isExchanged } from '../../../core/object/volume/data-identity.ts'
 import { lossTexts } from '../../../core/object/volume/data-report.ts'
 import { exchangedIdentity } from '../../../core/object/volume/restored-identity.ts'
@@ -29,6 +29,8 @@ export interface RestoreParts {
 export interface Destination extends BackupClient, Omit<Exchange, 'identify'> {
   readonly parts: RestoreParts
   readonly name: string
+  /** True if other nodes may have a volume of this name, because a global service uses it. */
+  readonly isPerNode: boolean
   /** The identity that the managers know. */
   readonly known: DataIdentity | undefined
 }
@@ -57,7 +59,18 @@ export async function inspectDestination(
     const Warning = `The disk of ${describeVolume(name)} is not mounted, so the files go to the file system that contains its mount point. A disk that is mounted there later hides them.`
     await send({ Warning })
   }
-  return { parts, name, known, isIntact, tasks, paths: isIntact ? paths : undefined, send, signal }
+  const isPerNode = tasks.some(({ slot }) => slot === 0)
+  return {
+    isPerNode,
+    parts,
+    name,
+    known,
+    isIntact,
+    tasks,
+    paths: isIntact ? paths : undefined,
+    send,
+    signal,
+  }
 }
 
 /** Returns undefined for files that cannot be read, which must not prevent their replacement. */
@@ -92,7 +105,7 @@ export async function identifyExchange(
 
 /** Notifies the copies, the manager and the user that the files have been exchanged. */
 export async function announceRestore(
-  { parts, name, known, send, signal }: Destination,
+  { parts, name, isPerNode, known, send, signal }: Destination,
   result: {
     /** Describes where the files came from. */
     readonly source: string
@@ -116,5 +129,6 @@ export async function announceRestore(
     Message: `The previous files are now in ${describeVolume(aside)}.`,
     SetAside: aside,
   })
-  await send({ Message: `To put them back, run "agent volume restore --undo ${shellWord(name)}".` })
+  const undo = volumeCommand('restore --undo', name, isPerNode ? parts.ownId : undefined)
+  await send({ Message: `To put them back, run "${undo}".` })
 }

@@ -113,7 +113,12 @@ export function protectionOf(
   const hasCopy = group?.wanted && currentCopies(view, group, name).length > 0
   const copy = hasCopy ? (['copy'] as const) : []
   const { type, atMs } = judgeBackup(view, { name, nodeId })
-  return type === 'usable' ? [...copy, atMs === undefined ? 'manual backup' : 'backup'] : copy
+  // The replacement of a node continues the scheduled backups of its predecessor.
+  const isInherited = [view.get('node', nodeId ?? '')?.replacement?.restored, group?.backups].every(
+    (all) => all?.some((each) => each.name === name),
+  )
+  const isManual = atMs === undefined && !isInherited
+  return type === 'usable' ? [...copy, isManual ? 'manual backup' : 'backup'] : copy
 }
 
 /** Returns the status without the successes that no longer protect the volume. */

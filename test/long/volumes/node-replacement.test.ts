@@ -147,6 +147,7 @@ t.test('a box with another name continues the backups', async (t) => {
   t.equal(await read(fourth), 'migrated apple pear migrated plum migrated plum')
   await waitFor({ what: 'a quiet status', timeoutMs }, async () => (await cli('status')).code === 0)
   t.notMatch(await must('status'), /volume|data/)
+  t.match(await must('volume ls'), / data +n6 .* {2}backup$/m)
   t.same((await backupsOf(fourth)).slice(1), history)
   t.equal(
     await must(`volume restore --node n6 --path log --output - data ${history[1]}`),
@@ -157,4 +158,9 @@ t.test('a box with another name continues the backups', async (t) => {
   t.equal((await backupsOf(fourth)).length, 1, 'the retention covers the backups of earlier boxes')
   t.equal((await backupsOf(neighbour)).length, 1)
   t.equal(await read(neighbour), 'migrated other other')
+})
+
+t.test('the command that a restore suggests for undoing it selects the box', async (t) => {
+  const [, undo] = /run "agent (.*--undo.*)"/.exec(await must('volume restore --node n6 data'))
+  t.match(await cli(undo), { code: 0 })
 })
