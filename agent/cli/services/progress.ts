@@ -139,7 +139,10 @@ async function poll(wait: Wait, signal: AbortSignal): Promise<boolean> {
   display.summarize(converged.filter(({ service }) => !lacksAllNodes(service)).length)
   await Promise.all(
     open.map(async (watch) => {
-      const task = taskToExplain(watch, snapshots.get(watch.change.id)?.tasks ?? [], nowMs)
+      const task = taskToExplain(watch, snapshots.get(watch.change.id)?.tasks ?? [], {
+        nowMs,
+        startMs: wait.startMs,
+      })
       if (task !== undefined) await explain(nameOf(watch), task, isGlobal(watch))
     }),
   )
@@ -168,13 +171,14 @@ function tolerate(wait: Wait, error: unknown): undefined {
 function taskToExplain(
   watch: Watch,
   tasks: readonly TaskJson[],
-  nowMs: number,
+  { nowMs, startMs }: { readonly nowMs: number; readonly startMs: number },
 ): TaskJson | undefined {
   const { obstacle, earlierFailures, verdict } = watch
   if (obstacle === undefined) {
     // A task can fail and be replaced between two polls. A rollback brings old failures into view.
     const isNew = (task: TaskJson): boolean =>
-      hasFailedSince(task, nowMs - recoveryMs) && !earlierFailures?.has(task.ID)
+      hasFailedSince(task, Math.max(nowMs - recoveryMs, startMs - leadMs)) &&
+      !earlierFailures?.has(task.ID)
     return tasks.find(isNew)
   }
   const { type, task, sinceMs } = obstacle
