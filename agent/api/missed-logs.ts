@@ -1,4 +1,4 @@
-// Collects the nodes whose logs are missing from a stream. All nodes that are down are found at once,
+// Collects the nodes whose logs are missing from a stream. All nodes that are down are found together,
 // and they share one warning.
 
 import type { NodeId } from '../../core/base/id.ts'

@@ -153,7 +153,7 @@ function updatePaused(
   const runningCount = countNew(service, slots)
   const updatedCount = countUpdated(service, slots)
   const progress = `${updatedCount} of ${formatCount(slots.length, 'task')} ${updatedCount === 1 ? 'was' : 'were'} ${isBack ? 'rolled back' : 'updated'}`
-  const running = updatedCount === 0 ? '' : ` (${runningCount} running)`
+  const running = updatedCount === 0 ? '' : ` (${runningCount} of those running)`
   const mayGoBack = !isBack && status.isWaiting !== true && previousSpec !== undefined
   return [
     {

@@ -191,7 +191,7 @@ t.test('an offline box starts in order with any date', async (t) => {
   t.same(boxes.map(steps), [want, want])
 })
 
-t.test('a box finishes the update of its database by itself', async (t) => {
+t.test('a box finishes the update of its database without a manager', async (t) => {
   await deploy({ db: 2 }, '--detach')
   await onBoxes(async (box) => {
     await awaitStep(box, 'stopping')

@@ -1,4 +1,4 @@
-// Tells the user which nodes are down and cannot stop the containers of a stack.
+// Reports which nodes are down and cannot stop the containers of a stack.
 
 import { formatNames } from '../../../core/status/wording.ts'
 import type { NodeJson, TaskJson } from '../api-json.ts'

@@ -27,7 +27,7 @@ t.test("a path outside the stack's data is refused", async (t) => {
     await t.rejects(attempt(root), { code: 'invalid-argument' })
 })
 
-t.test('initial files never stand in for a directory that was lost', async (t) => {
+t.test('initial files never replace a directory that was lost', async (t) => {
   await t.rejects(attempt(`${data}/a`, [{ name: `${data}/a`, isNew: true }]), /would create/)
   for (const name of [data, `${data}/a`, `${data}/a/b`])
     await t.resolves(attempt(`${data}/a`, [{ name, isNew: false }]), name)

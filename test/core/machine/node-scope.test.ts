@@ -77,7 +77,7 @@ t.test('a node serves only its own task, and other nodes receive nothing', async
   }
 })
 
-t.test('a drained or relabelled node stops listening, and no other node is told', async (t) => {
+t.test('a drained or relabelled node stops listening, and no other node is notified', async (t) => {
   const cluster = openFleet()
   create(cluster, scoped())
   settle(cluster)

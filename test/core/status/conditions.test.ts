@@ -550,7 +550,7 @@ t.test('a paused update counts updated tasks even if they are all failing', asyn
   update(small, id, spec('crash:500', {}, two))
   small.advance(60_000)
   while (small.view.all('task').some(({ status }) => status.state === 'running')) small.advance(100)
-  t.match(wrongIn(small)[0], / 2 of 2 tasks were updated \(0 running\)\.$/)
+  t.match(wrongIn(small)[0], / 2 of 2 tasks were updated \(0 of those running\)\.$/)
 })
 
 t.test('problems of equal urgency are ordered by impact before age', async (t) => {
