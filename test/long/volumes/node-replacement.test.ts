@@ -161,6 +161,7 @@ t.test('a box with another name continues the backups', async (t) => {
 })
 
 t.test('the command that a restore suggests for undoing it selects the box', async (t) => {
+  await must('node update --availability drain --wait n6')
   const [, undo] = /run "agent (.*--undo.*)"/.exec(await must('volume restore --node n6 data'))
   t.match(await cli(undo), { code: 0 })
 })
