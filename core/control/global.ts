@@ -8,7 +8,7 @@ import { decideRestart } from '../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
-import { lacksVariables } from './label-waits.ts'
+import { isUnprepared } from './label-waits.ts'
 import { isDirty, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 
 /**
@@ -47,15 +47,14 @@ function findInterrupted(
   node: Node,
 ): Task | undefined {
   const isWaiting = (task: Task): boolean =>
-    isHeldNewVersion(task) ||
-    (task.nodeEnv === undefined && lacksVariables(node, task.serviceLabels))
+    isHeldNewVersion(task) || (task.nodeEnv === undefined && isUnprepared(node, task.serviceLabels))
   if (!active.every(isWaiting)) return undefined
   const last = tasks.findLast((task) => !isWaiting(task))
   if (last === undefined || last.status.state === 'shutdown' || !isDirty(service, last))
     return undefined
-  if (lacksVariables(node, last.serviceLabels)) return undefined
+  if (isUnprepared(node, last.serviceLabels)) return undefined
   const isHeld =
-    lacksVariables(node, service.spec.labels) ||
+    isUnprepared(node, service.spec.labels) ||
     findWait(pass, service, false, last.nodeId)?.isLocal === true
   return isHeld && decideRestart(last, pass.draft.nowMs).isAllowed ? last : undefined
 }

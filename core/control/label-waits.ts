@@ -1,11 +1,13 @@
-// Recognizes the tasks of global services and jobs that wait for a label of their node (skep.node-env).
-// Such a node is treated like an absent one: it says nothing about a version, and delays no other node.
+// Recognizes the tasks of global services and jobs that wait for a label of their node (skep.node-env),
+// or for its upgrade. Such a node is treated like an absent one: it says nothing about a version, and delays
+// no other node.
 
 import { supports } from '../object/agent-capability.ts'
 import { knownDependencies } from '../object/dependency.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
 import { nodeEnvLabel } from '../object/node-env.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import { isEnded, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
 import { labelObstacles } from '../schedule/node-labels.ts'
 import type { View } from '../store/view.ts'
@@ -18,7 +20,7 @@ export function isAwaitingLabel(view: View, task: Task | undefined): boolean {
   for (const each of awaited) {
     const { slot, status, serviceLabels } = each
     if (slot !== 0 || !isWanted(each) || isEnded(status.state)) continue
-    if (status.state === 'pending' && lacksVariables(node, serviceLabels)) return true
+    if (status.state === 'pending' && isUnprepared(node, serviceLabels)) return true
     if (!isHeldNewVersion(each)) continue
     const required = knownDependencies(serviceLabels).filter(({ isOptional }) => !isOptional)
     for (const other of view.tasksOfNode(node.id))
@@ -27,8 +29,9 @@ export function isAwaitingLabel(view: View, task: Task | undefined): boolean {
   return false
 }
 
-/** Reports whether the node lacks a label that a service needs, or is too old to pass it on. */
-export function lacksVariables(node: Node, serviceLabels: Labels): boolean {
+/** Reports whether the node lacks a label that a service needs, or its agent is too old for fleets. */
+export function isUnprepared(node: Node, serviceLabels: Labels): boolean {
+  if (isOnEachNode(serviceLabels) && !supports(node, 'local-traffic')) return true
   if (!serviceLabels[nodeEnvLabel]) return false
   return !supports(node, 'node-env') || labelObstacles(serviceLabels, node).length > 0
 }

@@ -141,3 +141,10 @@ t.test('constraints that would stop the stack on all its nodes are refused', asy
   t.throws(() => fleet.deploy(on('node.labels.kind==shops')), /would stop on 2 nodes/)
   t.match(fleet.deploy(on('node.hostname==a')).join(), 'Stack shop stops on b,')
 })
+
+t.test('a box with an older agent gets no task, and does not undo the deployment', async (t) => {
+  const fleet = openFleet('a').settle({ web: onEachNode('good:1') })
+  fleet.cluster.plugins = []
+  fleet.join('old').settle({ web: onEachNode('good:2') }, { isGuarded: true, timeoutMs: 30_000 })
+  t.same(fleet.run(60).actual(), ['good:2', ''])
+})
