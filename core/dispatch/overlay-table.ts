@@ -350,7 +350,7 @@ export class OverlayTable {
     return changes
   }
 
-  /** Returns the nodes that may have been told about the changed nodes, and the relays. */
+  /** Returns the nodes that may know the changed nodes, and the relays. */
   #peersOf(changedNodes: ReadonlyMap<NodeId, OverlayNode | undefined>): Iterable<NodeId> {
     const networks = new Set<NetworkId>()
     for (const [id, was] of changedNodes) {

@@ -6,8 +6,8 @@
 //
 // A node is told about a network while the node has an attached container or an unfinished task on
 // that network. A node is told about another node while the two share a network, or if one of them
-// can relay the other's traffic. A local network is not shared: each node is told only about its own
-// endpoints and about the names of the services.
+// can relay the other's traffic. A local network is not shared: each node receives only its own
+// endpoints and the names of the services.
 
 import { endpointMac } from '../allocate/mac.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'

@@ -71,7 +71,7 @@ export async function findBackups(job: ReplacementJob): Promise<readonly ChosenB
   throw new CodedError('failed-precondition', text)
 }
 
-/** Reports whether the volume has no name of its own, and nobody has asked for its backups. */
+/** Reports whether the volume is anonymous, and its service has no backup schedule or target. */
 function isIncidental({ name, task }: PlannedVolume): boolean {
   if (task === undefined || replicaPathOf(task.serviceName, name) === undefined) return false
   return !task.serviceLabels[backupScheduleLabel] && !task.serviceLabels[backupTargetLabel]

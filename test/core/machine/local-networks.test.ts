@@ -69,7 +69,7 @@ function attach(
   })
 }
 
-t.test('a node is told about its own endpoints, and about no other node', async (t) => {
+t.test('a node receives its own endpoints, and nothing about other nodes', async (t) => {
   const { cluster, net } = openShops()
   makeService(cluster, onBoxes('db', [net]))
   makeService(cluster, onBoxes('kiosk', [net], 'node.hostname==b'))

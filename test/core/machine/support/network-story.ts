@@ -1,4 +1,4 @@
-// Creates networks and their services in a small cluster, and checks what the nodes are told.
+// Creates networks and their services in a small cluster, and checks the assignments of the nodes.
 
 import type { Test } from 'tap'
 import { asId, type NetworkId, type ServiceId } from '../../../../core/base/id.ts'
