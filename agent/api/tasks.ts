@@ -1,6 +1,6 @@
 // Implements the /tasks routes, except for logs, which are in logs.ts.
 
-import { isDirty } from '../../core/control/slots.ts'
+import { isDirty } from '../../core/control/task-change.ts'
 import type { Task } from '../../core/object/task.ts'
 import { outsideDataFailure } from '../../core/schedule/outside-data.ts'
 import { formatTask } from '../../core/spec/task-json.ts'

@@ -9,7 +9,8 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { isUnprepared } from './label-waits.ts'
-import { isDirty, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
+import { putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
+import { isDirty } from './task-change.ts'
 
 /**
  * Creates the missing tasks of a global service. enforce.ts removes tasks from nodes that are no

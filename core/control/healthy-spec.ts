@@ -8,7 +8,8 @@ import { ranMsOf, stableMs } from '../schedule/restart-policy.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import { isSlotAbsent } from './absence.ts'
-import { isDirty, slotsOf, type TaskSlot } from './slots.ts'
+import { slotsOf, type TaskSlot } from './slots.ts'
+import { isDirty } from './task-change.ts'
 import { forwardConfigOf } from './update-settings.ts'
 
 /** Reports whether a task has run the spec for the monitoring period, and no present task contradicts that. */

@@ -17,8 +17,9 @@ import { healthMessages } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import { isAwaitingNodes, isSlotAbsent } from './absence.ts'
 import { takesNewTasks } from './global.ts'
-import { isDirty, slotsOf, type TaskSlot } from './slots.ts'
+import { slotsOf, type TaskSlot } from './slots.ts'
 import { awaitsOnlyNodes } from './source-deployment.ts'
+import { isDirty } from './task-change.ts'
 import { isUnderWay } from './update.ts'
 
 /** A past check. It counts only while the service's `policyKey` is unchanged. */

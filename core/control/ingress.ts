@@ -5,7 +5,8 @@ import { equal } from '../base/equal.ts'
 import { isHostMode, listenerKey, type PortConfig, type Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
-import { hostPorts, isActive } from './slots.ts'
+import { isActive } from './slots.ts'
+import { hostPorts } from './task-change.ts'
 
 /** Copies the service's current ingress ports to its active tasks. */
 export function followIngress(pass: ControlPass, service: Service): void {

@@ -11,7 +11,8 @@ import { isGlobal, type Service } from '../object/service.ts'
 import { isHeldNewVersion } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait, type Wait } from './dependencies.ts'
-import { hasEverStarted, isActive, isDirty } from './slots.ts'
+import { hasEverStarted, isActive } from './slots.ts'
+import { isDirty } from './task-change.ts'
 import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
 
 /**

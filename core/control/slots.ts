@@ -3,21 +3,12 @@
 // task and a few finished tasks. During a restart or an update, it has two active tasks.
 
 import { defined } from '../base/defined.ts'
-import { equal } from '../base/equal.ts'
 import { makeId, type NodeId, type TaskId } from '../base/id.ts'
 import { lookUp } from '../base/look-up.ts'
-import { dockerSocketLabel, socketOfTask } from '../object/docker-socket.ts'
-import { fixedAddressesOf } from '../object/fixed-address.ts'
-import type { Labels } from '../object/meta.ts'
+import { socketOfTask } from '../object/docker-socket.ts'
 import { nodeVariablesOf, withNodeVariables } from '../object/node-env.ts'
 import { findHealthyNode } from '../object/prior-health.ts'
-import {
-  isHostMode,
-  type PortConfig,
-  type Service,
-  type ServiceSpec,
-  type TaskSpec,
-} from '../object/service.ts'
+import type { Service, TaskSpec } from '../object/service.ts'
 import {
   compareInSlot,
   type DesiredState,
@@ -30,11 +21,11 @@ import {
 } from '../object/task.ts'
 import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
-import { portsOf } from '../spec/bound-ports.ts'
-import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
+import { isSameTask } from '../spec/same-task.ts'
 import { taskCountOf, workloadShareOf } from '../spec/workload.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findWait, hasLocalDependency } from './dependencies.ts'
+import { isDirty } from './task-change.ts'
 
 export interface TaskSlot {
   readonly key: string
@@ -110,40 +101,6 @@ export function isMissedJob({ slot, jobIteration, status }: Task): boolean {
     status.state === 'orphaned' &&
     status.container === undefined
   )
-}
-
-/** Reports whether the task differs from what the service's current spec would create. */
-export function isDirty(service: Service, task: Task): boolean {
-  if (task.specVersion === service.specVersion) return false
-  return (
-    !isSameLabels(task.serviceLabels, service.spec.labels) ||
-    task.hasClusterSocket !== socketOfTask(service).hasClusterSocket ||
-    !isSameTask(task.spec, service.spec.task) ||
-    !isSamePorts(hostPorts(task.ports), hostPorts(service.endpoint.ports))
-  )
-}
-
-/** Reports whether changing from one spec to the other requires new tasks. */
-export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
-  return (
-    !isSameLabels(from.labels, to.labels) ||
-    (from.labels[dockerSocketLabel] ?? '') !== (to.labels[dockerSocketLabel] ?? '') ||
-    !isSameTask(from.task, to.task) ||
-    !isSamePorts(hostPorts(portsOf(from)), hostPorts(portsOf(to)))
-  )
-}
-
-/** Compares the service labels that cannot change while a task runs. */
-function isSameLabels(a: Labels, b: Labels): boolean {
-  return isSameHostAccess(a, b) && equal(fixedAddressesOf(a), fixedAddressesOf(b))
-}
-
-/**
- * Returns the host-mode ports, which are bound when the container starts. Ingress ports are left
- * out, because they can change without a restart.
- */
-export function hostPorts(ports: readonly PortConfig[]): readonly PortConfig[] {
-  return ports.filter(isHostMode)
 }
 
 /**

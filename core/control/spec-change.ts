@@ -9,7 +9,7 @@ import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
 import type { Draft } from '../store/draft.ts'
 import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
-import { isTaskChange } from './slots.ts'
+import { isTaskChange } from './task-change.ts'
 
 /** Stores a new spec. The update controller notices the change through `specVersion`. */
 export function putSpec(

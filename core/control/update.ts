@@ -30,8 +30,6 @@ import { withLoginFor } from './rollback-login.ts'
 import {
   fitsAfterStopping,
   hasEverStarted,
-  isDirty,
-  isTaskChange,
   isUnschedulable,
   putShutdown,
   putTask,
@@ -39,6 +37,7 @@ import {
   type TaskSlot,
 } from './slots.ts'
 import { putSpec, withoutTakenHosts } from './spec-change.ts'
+import { isDirty, isTaskChange } from './task-change.ts'
 import {
   forwardConfigOf,
   isOnTrial,

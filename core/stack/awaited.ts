@@ -4,7 +4,7 @@
 // later rollbacks. If a service is awaited needlessly, its unrelated crash undoes a sound deployment.
 
 import { equal } from '../base/equal.ts'
-import { isTaskChange } from '../control/slots.ts'
+import { isTaskChange } from '../control/task-change.ts'
 import type { Service } from '../object/service.ts'
 import {
   type Intent,

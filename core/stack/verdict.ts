@@ -4,7 +4,8 @@
 
 import { attendanceOf, isAwaitingNodes, isSlotAbsent } from '../control/absence.ts'
 import { isAwaitingLabel } from '../control/label-waits.ts'
-import { hasCompleted, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
+import { hasCompleted, slotsOf, type TaskSlot } from '../control/slots.ts'
+import { isDirty } from '../control/task-change.ts'
 import { isUnderWay } from '../control/update.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import { scheduleLabel } from '../object/schedule.ts'

@@ -3,8 +3,8 @@
 
 import { present } from '../base/assert.ts'
 import { formatDuration, nsPerMs } from '../base/time.ts'
-import { isTaskChange } from '../control/slots.ts'
 import { isRolledBack } from '../control/source-deployment.ts'
+import { isTaskChange } from '../control/task-change.ts'
 import { recheckMsMax } from '../control/update.ts'
 import { forwardConfigOf, monitorMsOf } from '../control/update-settings.ts'
 import { type Rollout, revisionOf, type StackHistory } from '../object/stack-revision.ts'

@@ -3,7 +3,8 @@
 
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
-import { hasCompleted, isDirty, type TaskSlot } from '../control/slots.ts'
+import { hasCompleted, type TaskSlot } from '../control/slots.ts'
+import { isDirty } from '../control/task-change.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isPrevented, isUp, type Task } from '../object/task.ts'
 import { placeOf } from '../store/task-place.ts'

@@ -2,7 +2,7 @@
 
 import { present } from '../../base/assert.ts'
 import { CodedError } from '../../base/error.ts'
-import { isTaskChange } from '../../control/slots.ts'
+import { isTaskChange } from '../../control/task-change.ts'
 import { isOpenRollout } from '../../object/rollout-phase.ts'
 import { type RevisionCommand, revisionOf, type StackHistory } from '../../object/stack-revision.ts'
 import { isSameService } from '../../spec/same-service.ts'

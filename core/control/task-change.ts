@@ -1,0 +1,44 @@
+// Decides whether a task must be replaced because its service has changed.
+
+import { equal } from '../base/equal.ts'
+import { dockerSocketLabel, socketOfTask } from '../object/docker-socket.ts'
+import { fixedAddressesOf } from '../object/fixed-address.ts'
+import type { Labels } from '../object/meta.ts'
+import { isHostMode, type PortConfig, type Service, type ServiceSpec } from '../object/service.ts'
+import type { Task } from '../object/task.ts'
+import { portsOf } from '../spec/bound-ports.ts'
+import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
+
+/** Reports whether the task differs from what the service's current spec would create. */
+export function isDirty(service: Service, task: Task): boolean {
+  if (task.specVersion === service.specVersion) return false
+  return (
+    !isSameLabels(task.serviceLabels, service.spec.labels) ||
+    task.hasClusterSocket !== socketOfTask(service).hasClusterSocket ||
+    !isSameTask(task.spec, service.spec.task) ||
+    !isSamePorts(hostPorts(task.ports), hostPorts(service.endpoint.ports))
+  )
+}
+
+/** Reports whether changing from one spec to the other requires new tasks. */
+export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
+  return (
+    !isSameLabels(from.labels, to.labels) ||
+    (from.labels[dockerSocketLabel] ?? '') !== (to.labels[dockerSocketLabel] ?? '') ||
+    !isSameTask(from.task, to.task) ||
+    !isSamePorts(hostPorts(portsOf(from)), hostPorts(portsOf(to)))
+  )
+}
+
+/** Compares the service labels that cannot change while a task runs. */
+function isSameLabels(a: Labels, b: Labels): boolean {
+  return isSameHostAccess(a, b) && equal(fixedAddressesOf(a), fixedAddressesOf(b))
+}
+
+/**
+ * Returns the host-mode ports, which are bound when the container starts. Ingress ports are left
+ * out, because they can change without a restart.
+ */
+export function hostPorts(ports: readonly PortConfig[]): readonly PortConfig[] {
+  return ports.filter(isHostMode)
+}
