@@ -69,6 +69,7 @@ import {
 } from './objects.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
 import { applyRevision, inheritVerdict, uploadPart } from './stack/apply.ts'
+import { promotePilot } from './stack/pilot.ts'
 import { advanceRollout } from './stack/rollout.ts'
 import {
   beginAttempt,
@@ -145,6 +146,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'stack.deny': denyGrants,
   'stack.upload': uploadPart,
   'stack.apply': applyRevision,
+  'stack.promote': promotePilot,
   'stack.inherit': inheritVerdict,
   'stack.advance': advanceRollout,
   'stack.follow': followStack,

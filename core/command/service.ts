@@ -10,13 +10,16 @@ import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import { findCycle } from '../control/dependencies.ts'
+import { withFallbacks } from '../control/fallback.ts'
 import { isHealthy } from '../control/healthy-spec.ts'
 import { imageIdsAfter, restoredImageIds } from '../control/image-ids.ts'
 import { withImageRollback, withoutStaleCheck } from '../control/image-rollback.ts'
 import { newJob } from '../control/jobs.ts'
+import { isHeldOn } from '../control/node-version.ts'
 import { withLeftVolumes } from '../control/replica-volumes.ts'
 import { putSpec } from '../control/spec-change.ts'
 import { removeTasks } from '../control/stop-order.ts'
+import { isTaskChange } from '../control/task-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { socketDefaultAfter } from '../object/docker-socket.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
@@ -45,6 +48,7 @@ import { withoutStop } from '../spec/stopped.ts'
 import { retentionNotes } from '../spec/storage-rules.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { validateService, validateServiceChange } from '../spec/validate-service.ts'
+import { openPilotText } from '../stack/pilot.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -146,7 +150,22 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
   ]
 }
 
+/** Changes a service by hand. During a pilot, it is unclear which nodes should get other tasks. */
 export function updateService(
+  draft: Draft,
+  command: Extract<Command, { type: 'service.update' }>,
+): CommandAnswer {
+  const { id, spec, pilot } = serviceOf(draft, command.id)
+  const answer = changeService(draft, command)
+  const refusal = pilot && openPilotText(draft, spec.labels[namespaceLabel] ?? '')
+  const next = serviceOf(draft, id).spec
+  const isLeaving = spec.labels[namespaceLabel] !== next.labels[namespaceLabel]
+  if (refusal !== undefined && (isLeaving || isTaskChange(withoutStop(spec), withoutStop(next))))
+    throw new CodedError('conflict', `service ${spec.name} was not changed, because ${refusal}`)
+  return answer
+}
+
+export function changeService(
   draft: Draft,
   command: Extract<Command, { type: 'service.update' }>,
 ): CommandAnswer {
@@ -164,7 +183,10 @@ export function updateService(
   const { registryAuth: auth, previousRegistryAuth: before = auth } = service
   const kept = command.registryAuthFrom === 'previous-spec' ? before : auth
   const registryAuth = command.registryAuth ?? kept
-  const healthySpec = isHealthy(draft, service, draft.nowMs) ? service.spec : service.healthySpec
+  const healthySpec =
+    service.pilot === undefined && isHealthy(draft, service, draft.nowMs)
+      ? service.spec
+      : service.healthySpec
   const isFollowed = draft.get('stack', spec.labels[namespaceLabel] ?? '')?.source !== undefined
   // An update that changes nothing, or only stops or starts the service, must not destroy the target
   // of a rollback.
@@ -172,7 +194,8 @@ export function updateService(
   const previousSpec = (isRepeated && service.previousSpec) || service.spec
   putSpec(draft, {
     service: {
-      ...withoutStaleCheck(service, spec),
+      // The nodes that have fallen back try again, unless the update is not meant for them.
+      ...withFallbacks(withoutStaleCheck(service, spec), (id) => isHeldOn(draft, service, id)),
       ...socketDefaultAfter(service, spec),
       ...defined({ registryAuth, previousRegistryAuth: isRepeated ? before : auth, healthySpec }),
       ...imageIdsAfter(service, { spec, imageId: command.imageId }, [

@@ -3,11 +3,13 @@
 
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
+import type { ServiceSpec } from '../object/service.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { isEnded, type Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
+import { isHeldOn } from './node-version.ts'
 
 /** The nodes that satisfy the constraints of a global service or job. Other services have none. */
 export interface Attendance {
@@ -17,11 +19,9 @@ export interface Attendance {
   readonly excusedCount: number
 }
 
-export function attendanceOf(view: View, { spec }: Pick<Service, 'spec'>): Attendance {
-  const constraints = parseConstraints(spec.task.placement?.constraints ?? [])
-  const nodes = isGlobal(spec.mode)
-    ? view.all('node').filter((node) => matchesNode(constraints, node))
-    : []
+/** Leaves out the nodes that a pilot holds. */
+export function attendanceOf(view: View, service: Pick<Service, 'spec' | 'pilot'>): Attendance {
+  const nodes = nodesOfAny(view, [service.spec]).filter(({ id }) => !isHeldOn(view, service, id))
   const active = nodes.filter((node) => node.spec.availability === 'active')
   const presentCount = active.filter(isPresent).length
   return {
@@ -31,8 +31,18 @@ export function attendanceOf(view: View, { spec }: Pick<Service, 'spec'>): Atten
   }
 }
 
+/** Returns the nodes that satisfy the constraints of at least one of these global services or jobs. */
+export function nodesOfAny(view: View, specs: readonly ServiceSpec[]): readonly Node[] {
+  const all = specs
+    .filter(({ mode }) => isGlobal(mode))
+    .map(({ task }) => parseConstraints(task.placement?.constraints ?? []))
+  return all.length === 0
+    ? []
+    : view.all('node').filter((node) => all.some((each) => matchesNode(each, node)))
+}
+
 /** Reports whether any node, in whatever state, satisfies the constraints of a global service or job. */
-export function hasNodes(view: View, service: Pick<Service, 'spec'>): boolean {
+export function hasNodes(view: View, service: Pick<Service, 'spec' | 'pilot'>): boolean {
   return Object.values(attendanceOf(view, service)).some((count) => count > 0)
 }
 

@@ -8,6 +8,8 @@
 // calls `wake`.
 
 import type { Random } from '../base/random.ts'
+import type { Node } from '../object/node.ts'
+import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
 
@@ -32,6 +34,23 @@ export interface ControlContext {
  */
 export interface ControlPass extends ControlContext {
   readonly draft: Draft
+  /** Limits the pass to the nodes that are meant to run one version (cohorts.ts). */
+  readonly cohort?: readonly Node[]
+}
+
+export type Controller = (pass: ControlPass, service: Service) => void
+
+/** Returns the nodes that the pass covers. */
+export function nodesIn({ draft, cohort }: ControlPass): readonly Node[] {
+  return cohort ?? draft.all('node')
+}
+
+/** Returns the service's tasks on the nodes that the pass covers. */
+export function tasksIn({ draft, cohort }: ControlPass, { id }: Service): readonly Task[] {
+  if (cohort === undefined) return draft.tasksOfService(id)
+  return cohort.flatMap((node) =>
+    draft.tasksOfNode(node.id).filter(({ serviceId }) => serviceId === id),
+  )
 }
 
 /**

@@ -42,6 +42,7 @@ import type { View } from '../store/view.ts'
 import { isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { isAwaitingLabel } from './label-waits.ts'
+import { fallbackOn, serviceOn } from './node-version.ts'
 
 /** Describes what a task is waiting for. */
 export interface Wait {
@@ -222,10 +223,14 @@ function dependencyStateOf(
   isOrder: boolean,
   node: Node | undefined,
 ): DependencyState | undefined {
-  const service = pass.draft.named('service', name)
-  if (service === undefined) {
+  const stored = pass.draft.named('service', name)
+  if (stored === undefined) {
     return { isComing: false, isFailing: false, reason: 'but that service does not exist yet' }
   }
+  // A new version may rely on the new version of its dependency.
+  if (!isOrder && fallbackOn(pass.draft, stored, node?.id) !== undefined)
+    return { isComing: false, isFailing: true, reason: 'which has fallen back to an older version' }
+  const service = serviceOn(pass.draft, stored, node?.id)
   const tasks = tasksOfCurrentRun(pass, service, node)
   const reached = tasks.filter(
     (task) =>

@@ -1,16 +1,21 @@
 // This controller runs one task of a global service on every eligible node, including nodes that
 // join later.
 
+import { defined } from '../base/defined.ts'
+import { lookUp } from '../base/look-up.ts'
 import type { Node } from '../object/node.ts'
-import type { Service } from '../object/service.ts'
+import type { Service, TaskVersion } from '../object/service.ts'
 import { isHeldNewVersion, slotKey, type Task } from '../object/task.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { withConstraints } from '../spec/stopped.ts'
 import type { ControlPass } from './controller.ts'
+import { nodesIn, tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
+import { restoredImageIds } from './image-ids.ts'
 import { isUnprepared } from './label-waits.ts'
 import { putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
-import { isDirty } from './task-change.ts'
+import { isDirty, isTaskChange } from './task-change.ts'
 
 /**
  * Creates the missing tasks of a global service. enforce.ts removes tasks from nodes that are no
@@ -18,11 +23,11 @@ import { isDirty } from './task-change.ts'
  */
 export function coverNodes(pass: ControlPass, service: Service): void {
   if (service.spec.mode.type !== 'global') return
-  const tasks = pass.draft.tasksOfService(service.id)
+  const tasks = tasksIn(pass, service)
   const slots = new Map(slotsOf(tasks).map((slot) => [slot.key, slot]))
   const taken = takenSlots(tasks)
   const constraints = parseConstraints(service.spec.task.placement?.constraints ?? [])
-  for (const node of pass.draft.all('node')) {
+  for (const node of nodesIn(pass)) {
     if (!takesNewTasks(node) || !matchesNode(constraints, node)) continue
     const key = slotKey({ slot: 0, nodeId: node.id })
     const slot = slots.get(key)
@@ -33,7 +38,32 @@ export function coverNodes(pass: ControlPass, service: Service): void {
     }
     if (slot !== undefined && (slot.active.length > 0 || isDone(pass, service, slot))) continue
     const desiredState = taken.has(key) ? 'ready' : 'running'
-    putTask(pass, service, { slot: { slot: 0, nodeId: node.id }, desiredState })
+    const safe = defined({ from: versionBeforePause(service, slot) })
+    putTask(pass, service, { slot: { slot: 0, nodeId: node.id }, desiredState, ...safe })
+  }
+}
+
+/** Returns the last healthy version, if the update has paused before it reached the node. */
+function versionBeforePause(
+  service: Service,
+  slot: TaskSlot | undefined,
+): (TaskVersion & Pick<Task, 'serviceLabels'>) | undefined {
+  const { spec, specVersion, healthySpec, updateStatus } = service
+  if (updateStatus?.state !== 'paused' || updateStatus.isWaiting === true) return undefined
+  if (healthySpec === undefined || !isTaskChange(healthySpec, spec)) return undefined
+  if (slot?.tasks.some((task) => !isDirty(service, task))) return undefined
+  const { imageIds } = { ...service, ...restoredImageIds(service, healthySpec) }
+  const { task, labels } = withConstraints(
+    healthySpec,
+    () => spec.task.placement?.constraints ?? [],
+  )
+  const imageId = lookUp(imageIds, task.container.image)
+  // Any lower number marks the task as outdated.
+  return {
+    spec: task,
+    specVersion: specVersion - 1,
+    serviceLabels: labels,
+    ...defined({ imageId }),
   }
 }
 
@@ -51,12 +81,12 @@ function findInterrupted(
     isHeldNewVersion(task) || (task.nodeEnv === undefined && isUnprepared(node, task.serviceLabels))
   if (!active.every(isWaiting)) return undefined
   const last = tasks.findLast((task) => !isWaiting(task))
-  if (last === undefined || last.status.state === 'shutdown' || !isDirty(service, last))
-    return undefined
+  if (last === undefined || !isDirty(service, last)) return undefined
   if (isUnprepared(node, last.serviceLabels)) return undefined
-  const isHeld =
-    isUnprepared(node, service.spec.labels) ||
-    findWait(pass, service, false, last.nodeId)?.isLocal === true
+  const wait = findWait(pass, service, false, last.nodeId)
+  // A task that a drain has stopped is resumed only if the new version cannot follow.
+  if (last.status.state === 'shutdown' && wait?.isFailing !== true) return undefined
+  const isHeld = isUnprepared(node, service.spec.labels) || wait?.isLocal === true
   return isHeld && decideRestart(last, pass.draft.nowMs).isAllowed ? last : undefined
 }
 

@@ -21,6 +21,7 @@ import { defined } from '../base/defined.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
+import { tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { mayStayOnNode } from './enforce.ts'
 import { createSlotSummary, type SlotSummary } from './slot-summary.ts'
@@ -61,7 +62,7 @@ interface Handover {
 
 /** Advances every slot of the service by stopping replaced tasks and starting waiting tasks. */
 export function handOver(pass: ControlPass, service: Service): void {
-  const tasks = pass.draft.tasksOfService(service.id)
+  const tasks = tasksIn(pass, service)
   const leaving = takenSlots(tasks.filter(({ desiredState }) => desiredState === 'remove'))
   const slots = slotsOf(tasks)
   const summary = createSlotSummary(pass, service, slots)

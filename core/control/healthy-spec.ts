@@ -2,12 +2,15 @@
 // evidence is in the tasks, and outlasts the absence of their nodes.
 
 import { nsPerMs } from '../base/time.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isExcused, type Task } from '../object/task.ts'
 import { ranMsOf, stableMs } from '../schedule/restart-policy.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import { isSlotAbsent } from './absence.ts'
+import { isVersionAtFault } from './node-failures.ts'
+import { fallbackOn } from './node-version.ts'
 import { slotsOf, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { forwardConfigOf } from './update-settings.ts'
@@ -31,7 +34,14 @@ export function isHealthy(view: View, service: Service, nowMs: number): boolean 
   if (!(service.updateStatus?.state ?? 'completed').endsWith('completed')) {
     return present.length > 0 && open.length === 0
   }
-  if (open.some(({ tasks }) => isFailing(currentOf(tasks), monitorMs))) return false
+  // A node that has fallen back says nothing against a version that the others run.
+  const failedCount = open.filter(
+    ({ tasks }) =>
+      isFailing(currentOf(tasks), monitorMs) && !fallbackOn(view, service, tasks[0]?.nodeId),
+  ).length
+  const tally = { failedCount, slotCount: present.length }
+  if (isOnEachNode(service.spec.labels) ? isVersionAtFault(view, service, tally) : failedCount > 0)
+    return false
   if (open.length < present.length) return true
   // The loss of a node is noticed late, so a task that keeps crashing can seem to have run for long.
   const hasProved = (task: Task): boolean =>

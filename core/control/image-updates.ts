@@ -14,6 +14,7 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import type { Service } from '../object/service.ts'
 import { isUp } from '../object/task.ts'
 import { healthMessages } from '../spec/lifecycle-labels.ts'
+import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { isAwaitingNodes, isSlotAbsent } from './absence.ts'
 import { takesNewTasks } from './global.ts'
@@ -127,6 +128,8 @@ export function reasonToSkip(
     (isAway || !awaitsOnlyNodes(view, stack.name, stack.source))
   )
     return 'its stack was being deployed'
+  if (historyOf(view, spec.labels[namespaceLabel] ?? '')?.pilot !== undefined)
+    return 'its stack had a pilot'
   const tasks = view.tasksOfService(id)
   const serving = tasks.filter(isUp)
   // A new image, and also its rollback, would spread the paused change to the tasks that still work.

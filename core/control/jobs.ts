@@ -27,7 +27,9 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import { historyOf } from '../store/stack-history.ts'
 import type { ControlPass } from './controller.ts'
+import { nodesIn, tasksIn } from './controller.ts'
 import { takesNewTasks } from './global.ts'
+import { withCommonRun } from './pilot.ts'
 import {
   affordableCount,
   hasCompleted,
@@ -105,7 +107,10 @@ export function runSchedule(pass: ControlPass, service: Service): void {
   const next = planNext(spec.labels, { served: withRun(spec.labels, plan, draft) }, draft)
   if (next === undefined) return
   const iteration = job.lastExecutionMs === undefined ? job.iteration : job.iteration + 1
-  put({ iteration, lastExecutionMs: draft.nowMs, ...next })
+  draft.put<Service>({
+    ...withCommonRun(service),
+    job: { iteration, lastExecutionMs: draft.nowMs, ...next },
+  })
   pass.wake(dueMsOf(next))
 }
 
@@ -139,7 +144,7 @@ function followClock(spec: ServiceSpec, job: JobStatus, draft: Draft): Plan | un
 export function runJob(pass: ControlPass, service: Service): void {
   const { job, spec } = service
   if (job?.lastExecutionMs === undefined) return
-  const all = pass.draft.tasksOfService(service.id)
+  const all = tasksIn(pass, service)
   const isOfNow = (task: Task): boolean => task.jobIteration === job.iteration
   const spared = findSpared(pass, service)
   for (const task of all) if (!isOfNow(task) && !spared.has(task)) endFormer(pass, service, task)
@@ -209,8 +214,7 @@ function endFormer(pass: ControlPass, { spec }: Service, task: Task): void {
 
 function coverNodes(pass: ControlPass, service: Service, begun: ReadonlySet<Task['nodeId']>): void {
   const constraints = parseConstraints(service.spec.task.placement?.constraints ?? [])
-  const open = pass.draft
-    .all('node')
+  const open = nodesIn(pass)
     .filter((node) => !begun.has(node.id) && takesNewTasks(node) && matchesNode(constraints, node))
     .map(({ id }) => ({ slot: 0, nodeId: id }))
   putJobTasks(pass, service, open)
@@ -226,7 +230,7 @@ function putJobTasks(
   slots: readonly Pick<Task, 'slot' | 'nodeId'>[],
 ): void {
   if (slots.length === 0) return
-  const tasks = pass.draft.tasksOfService(service.id)
+  const tasks = tasksIn(pass, service)
   const taken = new Set(
     tasks.filter((task) => !isEnded(task.status.state) || isMissedJob(task)).map(slotKey),
   )

@@ -7,10 +7,14 @@
 // The first deployment of a service is paused in the same way, so that a waiting client learns
 // about the failure.
 
+import { isOnEachNode } from '../object/node-scope.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { isHeldNewVersion } from '../object/task.ts'
+import { attendanceOf } from './absence.ts'
 import type { ControlPass } from './controller.ts'
+import { tasksIn } from './controller.ts'
 import { findWait, type Wait } from './dependencies.ts'
+import { isVersionAtFault } from './node-failures.ts'
 import { hasEverStarted, isActive } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
@@ -21,17 +25,28 @@ import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
  * are waiting for dependencies.
  */
 export function haltOnFailedDependency(pass: ControlPass, service: Service): void {
+  // An older version has no update to halt.
+  if (service !== pass.draft.get('service', service.id)) return
   const { updateStatus: status, ...rest } = service
-  const tasks = pass.draft.tasksOfService(service.id).filter(isActive)
+  const tasks = tasksIn(pass, service).filter(isActive)
   const hasOlderTasks = (): boolean =>
     service.job === undefined && tasks.some((task) => isDirty(service, task))
   const held = tasks.filter((task) => isHeldNewVersion(task) && !isDirty(service, task))
   const nodeIds =
     isGlobal(service.spec.mode) && held.length > 0 ? held.map(({ nodeId }) => nodeId) : [undefined]
-  const findFailures = (): readonly Wait[] =>
-    nodeIds
+  const findFailures = (): readonly Wait[] => {
+    const all = nodeIds
       .flatMap((id) => findWait(pass, service, false, id) ?? [])
       .filter(({ isFailing }) => isFailing)
+    if (all.length === 0 || !isOnEachNode(service.spec.labels)) return all
+    const tally = {
+      failedCount: all.length,
+      slotCount: attendanceOf(pass.draft, service).presentCount,
+    }
+    return isVersionAtFault(pass.draft, service, tally)
+      ? all
+      : all.filter(({ isLocal }) => !isLocal)
+  }
   if (status?.isWaiting === true) {
     if (findFailures().length > 0) return
     const { isWaiting: _over, ...before } = status
@@ -47,9 +62,7 @@ export function haltOnFailedDependency(pass: ControlPass, service: Service): voi
   const isLate = (): boolean =>
     !isUnderWay(status) &&
     (status !== undefined ||
-      pass.draft
-        .tasksOfService(service.id)
-        .some((task) => hasEverStarted(task) && !isDirty(service, task)))
+      tasksIn(pass, service).some((task) => hasEverStarted(task) && !isDirty(service, task)))
   const wait = findFailures().find(({ isLocal }) => !(isLocal && isLate()))
   if (wait === undefined) return
   // A service that is only being scaled up has no update to roll back, so the scale-up is paused

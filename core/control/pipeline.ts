@@ -7,17 +7,19 @@
 import { type Bugs, bugRetryMs, fatalBugs } from '../base/bugs.ts'
 import type { ServiceId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
-import type { Service } from '../object/service.ts'
 import { scheduleTasks } from '../schedule/scheduler.ts'
 import { type Draft, tryWrite } from '../store/draft.ts'
-import type { ControlPass } from './controller.ts'
+import { inCohorts } from './cohorts.ts'
+import type { Controller, ControlPass } from './controller.ts'
 import { evictTasks, orphanLost } from './enforce.ts'
+import { fallBackNodes } from './fallback.ts'
 import { coverNodes } from './global.ts'
 import { handOver } from './handover.ts'
 import { recordImageUpdate } from './image-revisions.ts'
 import { followIngress } from './ingress.ts'
 import { runJob, runSchedule } from './jobs.ts'
 import { haltOnFailedDependency } from './order.ts'
+import { admitPilotNodes } from './pilot.ts'
 import { followHome } from './project-home.ts'
 import { reapTasks } from './reap.ts'
 import { rebalanceTasks } from './rebalance.ts'
@@ -32,22 +34,18 @@ import { followFailoverLabel } from './volume/failover.ts'
 import { followPins } from './volume/pinned-directories.ts'
 import { endOtherWriters, followVolumes } from './volume/volumes.ts'
 
-const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = [
+const controllers: readonly Controller[] = [
   followHome,
   followImageVolumes,
   followPins,
   followVolumes,
   followFailoverLabel,
   evictTasks,
-  restartTasks,
-  scaleReplicas,
-  coverNodes,
+  admitPilotNodes,
+  fallBackNodes,
+  inCohorts(restartTasks, scaleReplicas, coverNodes),
   runSchedule,
-  runJob,
-  haltOnFailedDependency,
-  updateTasks,
-  rebalanceTasks,
-  handOver,
+  inCohorts(runJob, haltOnFailedDependency, updateTasks, rebalanceTasks, handOver),
   endOtherWriters,
   claimReplicaVolumes,
   recordBindOrigins,

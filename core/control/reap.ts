@@ -9,6 +9,8 @@ import type { Service } from '../object/service.ts'
 import { isEnded, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
+import { evidenceOf } from './node-trial.ts'
+import { offeredOn } from './node-version.ts'
 import { hasCompleted, slotsOf, type TaskSlot } from './slots.ts'
 import { isUnderWay } from './update.ts'
 
@@ -27,10 +29,14 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
   const limit = pass.draft.cluster()?.spec.orchestration.taskHistoryLimit ?? 0
   if (limit < 0) return
   for (const slot of slotsOf(tasks)) {
+    if (slot.tasks.length <= limit) continue
     const reserving = tasksToInheritFrom(slot.tasks)
-    const inUse = tasksInUse(slot)
+    const inUse = [
+      ...tasksInUse(slot),
+      ...(service ? evidenceOf(pass.draft, service, slot, pass.draft.nowMs) : []),
+    ]
     const isNeeded = (task: Task): boolean =>
-      inUse.includes(task) || isCounted(service, task) || reserving.includes(task)
+      inUse.includes(task) || isCounted(pass.draft, service, task) || reserving.includes(task)
     const old = slot.tasks.filter((task) => !isNeeded(task) && isGone(pass.draft, task))
     const kept = Math.max(limit, slot.active.length, isInTrial(service, slot) ? triesKept : 1)
     const excess = Math.min(old.length, slot.tasks.length - kept)
@@ -60,7 +66,7 @@ export function tasksInUse({ number, tasks, active }: TaskSlot): readonly Task[]
  * so this task would otherwise be kept forever.
  */
 function hasLostSlot(view: View, service: Service | undefined, task: Task): boolean {
-  if (task.slot !== 0 || task.nodeId === undefined || isCounted(service, task)) return false
+  if (task.slot !== 0 || task.nodeId === undefined || isCounted(view, service, task)) return false
   return view.get('node', task.nodeId) === undefined
 }
 
@@ -83,8 +89,9 @@ function isInTrial(service: Service | undefined, { tasks, active }: TaskSlot): b
  * Reports whether the task completed in the job's current run. If such a task were deleted, the job
  * would repeat the task's work.
  */
-function isCounted(service: Service | undefined, task: Task): boolean {
-  return hasCompleted(task) && task.jobIteration === service?.job?.iteration
+function isCounted(view: View, service: Service | undefined, task: Task): boolean {
+  if (service === undefined || !hasCompleted(task)) return false
+  return task.jobIteration === offeredOn(view, service, task.nodeId).job?.iteration
 }
 
 /**

@@ -30,7 +30,7 @@ import { trackVolumes } from './volume/volumes.ts'
 /** Adds a mount for each VOLUME path that a task has reported. */
 export function followImageVolumes({ draft }: ControlPass, service: Service): void {
   if (!keepsImageVolumes(service.spec)) return
-  const { id, spec, previousSpec, healthySpec } = service
+  const { id, spec, previousSpec, healthySpec, pilot } = service
   const tasks = currentTasks(draft, service)
   const reported = tasks.flatMap((task) => {
     const { anonymous = [], replicaPaths: named = [] } = task.status.storage ?? {}
@@ -46,6 +46,13 @@ export function followImageVolumes({ draft }: ControlPass, service: Service): vo
     ...defined({
       previousSpec: previousSpec && withImpliedMounts(previousSpec, paths),
       healthySpec: healthySpec && withImpliedMounts(healthySpec, paths),
+      pilot: pilot && {
+        ...pilot,
+        fleet: {
+          ...pilot.fleet,
+          spec: withImpliedMounts({ ...spec, task: pilot.fleet.spec }, paths).task,
+        },
+      },
     }),
   })
   for (const task of draft.tasksOfService(id)) {

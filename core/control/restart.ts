@@ -9,12 +9,13 @@ import { formatRestartDelay } from '../object/task-failure.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
 import { decideRestart, ranMsOf, stableMs } from '../schedule/restart-policy.ts'
 import type { ControlPass } from './controller.ts'
+import { tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
 
 /** Marks exited tasks as shut down, and creates replacements according to the restart policy. */
 export function restartTasks(pass: ControlPass, service: Service): void {
-  for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
+  for (const slot of slotsOf(tasksIn(pass, service))) {
     // A node failure can stop several tasks of the same slot (replica). Only the task with the
     // oldest spec version is replaced, because that task was the one serving requests.
     let isReplaced = false

@@ -13,6 +13,7 @@ import {
   compareInSlot,
   type DesiredState,
   isEnded,
+  isExcused,
   isWanted,
   type RestartHistory,
   slotKey,
@@ -301,4 +302,15 @@ export function affordableCount(pass: ControlPass, { spec }: Service, wanted: nu
   const countMax = Math.ceil((taskCountOf(spec) * passShareMax) / workloadShareOf(spec))
   if (wanted > countMax) pass.wake(pass.draft.nowMs + passPauseMs)
   return Math.min(wanted, countMax)
+}
+
+/** Reports whether the task exited through its own fault within the monitoring period. */
+export function hasFailed(task: Task, monitorMs: number): boolean {
+  if (isExcused(task.status)) return false
+  const { state, atMs, runningSinceMs } = task.status
+  const isFailure =
+    state === 'failed' ||
+    state === 'rejected' ||
+    (state === 'complete' && (task.spec.restart?.condition ?? 'any') === 'any')
+  return isFailure && atMs - (runningSinceMs ?? atMs) <= monitorMs
 }

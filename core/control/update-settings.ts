@@ -4,6 +4,7 @@ import { minuteMs, nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
 import { isLeased } from '../object/lease.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service, UpdateConfig } from '../object/service.ts'
 import { isEnded, isExcused, type Task } from '../object/task.ts'
 import { isSoleWriter } from '../object/volume/volume.ts'
@@ -43,9 +44,11 @@ export function monitorMsOf(config: Required<UpdateConfig>): number {
   return Math.max(config.monitorNs, config.delayNs) / nsPerMs
 }
 
-/** Reports whether an unattended update is in progress. Such an update also judges reported health. */
-export function isOnTrial({ unattended, updateStatus }: Service): boolean {
-  return unattended !== undefined && updateStatus?.state === 'updating'
+/** Reports whether an update that also judges reported health is in progress: an unattended one, or a fleet's. */
+export function isOnTrial({ spec, unattended, updateStatus }: Service): boolean {
+  return (
+    (unattended !== undefined || isOnEachNode(spec.labels)) && updateStatus?.state === 'updating'
+  )
 }
 
 /** Reports whether the update must wait for a running task to pass its health check. */

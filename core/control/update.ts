@@ -21,15 +21,17 @@ import { allProtections, withProtections } from '../spec/protections.ts'
 import { placeOf } from '../store/task-place.ts'
 import { hasNodes } from './absence.ts'
 import type { ControlPass } from './controller.ts'
+import { tasksIn } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import { restoredImageIds } from './image-ids.ts'
 import { withImageRollback } from './image-rollback.ts'
-import { isAwaitingLabel } from './label-waits.ts'
+import { hasWorkedAnywhere, isSidelined, isVersionAtFault } from './node-failures.ts'
 import { hasLostClaims } from './rollback-claims.ts'
 import { withLoginFor } from './rollback-login.ts'
 import {
   fitsAfterStopping,
   hasEverStarted,
+  hasFailed,
   isUnschedulable,
   putShutdown,
   putTask,
@@ -68,7 +70,7 @@ interface Progress {
   readonly watched: readonly Task[]
   /**
    * The tasks that have the newest spec, cannot be scheduled, and are in a slot without a running
-   * task or wait for a node label. They do not block the update.
+   * task, or are sidelined. They do not block the update.
    */
   readonly placeless: readonly Task[]
   readonly slotCount: number
@@ -112,12 +114,17 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   // Without a node, the update stays open, so that the first node to return or join is monitored.
   if (status === undefined && isUntried(pass, service))
     return updateTasks(pass, startUpdate(pass, service))
-  if (status?.state === 'updating' && slots.length === 0 && hasNodes(pass.draft, service)) return
+  const isEmpty = slots.length === 0 && rejectedTasks(pass, service).length === 0
+  if (status?.state === 'updating' && isEmpty && hasNodes(pass.draft, service)) return
   // Return early in the common case that nothing needs updating. Computing the update's progress
   // here would trigger a second controller pass for every new task.
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
   const progress = progressOf(pass, { service, slots, config })
-  if (isUnderWay(status) && config.failureAction !== 'continue' && isOverRatio(progress, config)) {
+  if (
+    isUnderWay(status) &&
+    config.failureAction !== 'continue' &&
+    isOverRatio(pass, service, progress)
+  ) {
     const [first] = progress.failed
     const cause = `${causeOf(service, progress)}${first ? placeOf(pass.draft, first) : ''}`
     stopUpdate(pass, service, { cause, failed: progress.failed })
@@ -136,7 +143,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
       ? Infinity
       : Math.min(config.parallelism - progress.moving.length, roomInWave(pass, current, progress))
   let begun = 0
-  for (const slot of progress.waiting) {
+  for (const slot of inTurn(service, progress.waiting)) {
     if (begun >= room) break
     if (isInBackoff(pass, current, slot)) continue
     beginSlot(pass, current, slot)
@@ -149,10 +156,11 @@ export function updateTasks(pass: ControlPass, service: Service): void {
  * and whose nodes satisfy the new constraints. As in Swarm, such tasks are not replaced.
  * Returns true if there were any.
  */
-function keepWellPlaced({ draft }: ControlPass, service: Service): boolean {
+function keepWellPlaced(pass: ControlPass, service: Service): boolean {
+  const { draft } = pass
   const { task: spec } = service.spec
   const constraints = spec.placement?.constraints ?? []
-  const kept = draft.tasksOfService(service.id).filter((task) => {
+  const kept = tasksIn(pass, service).filter((task) => {
     if (!isUp(task) || task.nodeId === undefined || !isDirty(service, task)) return false
     const placement = { ...task.spec.placement, constraints }
     if (isDirty(service, { ...task, spec: { ...task.spec, placement } })) return false
@@ -169,7 +177,7 @@ function keepWellPlaced({ draft }: ControlPass, service: Service): boolean {
  * slots.
  */
 function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly TaskSlot[] {
-  const slots = slotsOf(pass.draft.tasksOfService(service.id))
+  const slots = slotsOf(tasksIn(pass, service))
   const needless = slots.flatMap(({ active }) => {
     const isFitting = (task: Task): boolean =>
       task.status.state === 'running' && !isDirty(service, task)
@@ -183,7 +191,7 @@ function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly
   })
   if (needless.length === 0) return slots
   for (const task of needless) putShutdown(pass, task)
-  return slotsOf(pass.draft.tasksOfService(service.id))
+  return slotsOf(tasksIn(pass, service))
 }
 
 /** Reports whether a global service has a new spec that has not started anywhere. */
@@ -226,7 +234,8 @@ function progressOf(
 ): Progress {
   const waiting: TaskSlot[] = []
   const moving: TaskSlot[] = []
-  const failed: Task[] = []
+  const rejected = rejectedTasks(pass, service)
+  const failed = [...rejected]
   const watched: Task[] = []
   const placeless: Task[] = []
   const sinceMs = service.updateStatus?.startedAtMs ?? 0
@@ -250,7 +259,7 @@ function progressOf(
       if (isUnderWay(service.updateStatus)) continue
     }
     if (isDirty(service, newest)) waiting.push(slot)
-    else if (isAwaitingLabel(pass.draft, newest)) placeless.push(newest)
+    else if (isSidelined(pass.draft, newest)) placeless.push(newest)
     else if (hasHadTurn(pass, service, slot)) continue
     else if (isWaitingForNode(pass, newest)) {
       const isAlone = slot.active.every(({ status }) => status.state !== 'running')
@@ -273,7 +282,15 @@ function progressOf(
     else if (isUnsettled(pass, newest, sinceMs, config)) moving.push(slot)
     else watched.push(...slot.tasks.filter((task) => task.createdAtMs >= sinceMs))
   }
-  return { waiting, moving, failed, watched, placeless, slotCount: slots.length }
+  return { waiting, moving, failed, watched, placeless, slotCount: slots.length + rejected.length }
+}
+
+/** Returns the tasks of this update whose nodes have fallen back, and so have left the cohort. */
+function rejectedTasks({ draft }: ControlPass, service: Service): readonly Task[] {
+  const sinceMs = service.updateStatus?.startedAtMs ?? Infinity
+  return Object.values(service.fallbacks ?? {})
+    .flatMap(({ failedTaskId }) => draft.get('task', failedTaskId) ?? [])
+    .filter((task) => task.createdAtMs >= sinceMs && !isDirty(service, task))
 }
 
 /**
@@ -359,17 +376,6 @@ function hasProved(pass: ControlPass, { status }: Task, config: Required<UpdateC
   return runningSinceMs !== undefined && untilMs - runningSinceMs > monitorMsOf(config)
 }
 
-/** Reports whether the task exited through its own fault within the monitoring period. */
-function hasFailed(task: Task, monitorMs: number): boolean {
-  if (isExcused(task.status)) return false
-  const { state, atMs, runningSinceMs } = task.status
-  const isFailure =
-    state === 'failed' ||
-    state === 'rejected' ||
-    (state === 'complete' && (task.spec.restart?.condition ?? 'any') === 'any')
-  return isFailure && atMs - (runningSinceMs ?? atMs) <= monitorMs
-}
-
 /** Reports whether a new task has failed in a way that counts only in an unattended update. */
 function hasFailedTrial(service: Service, slot: TaskSlot, task: Task): boolean {
   if (!isOnTrial(service)) return false
@@ -384,6 +390,7 @@ function hasFailedTrial(service: Service, slot: TaskSlot, task: Task): boolean {
 
 /** Each node that has passed the monitoring period lets this many others try the new spec. */
 const waveFactor = 4
+const firstTurnMsMax = 120_000
 
 /**
  * Returns how many more nodes may begin the update of a stack that runs on each node. No other node
@@ -400,12 +407,34 @@ function roomInWave(pass: ControlPass, service: Service, progress: Progress): nu
   if (endsMs.length > 0) pass.wake(Math.min(...endsMs))
   const trialCount = moving.length + endsMs.length
   const provedCount = slotCount - trialCount - waiting.length - failed.length - placeless.length
-  return Math.max(1, waveFactor * provedCount) - trialCount
+  // The first node may have a slow link, and must not hold up all others.
+  const slowAtMs =
+    (service.updateStatus.startedAtMs ?? 0) + firstTurnMsMax + monitorMsOf(updateConfigOf(service))
+  if (slowAtMs > pass.draft.nowMs) pass.wake(slowAtMs)
+  return Math.max(slowAtMs > pass.draft.nowMs ? 1 : 2, waveFactor * provedCount) - trialCount
 }
 
-function isOverRatio(progress: Progress, config: Required<UpdateConfig>): boolean {
-  if (progress.failed.length === 0) return false
-  return progress.failed.length / Math.max(1, progress.slotCount) > config.maxFailureRatio
+/** A node on which earlier tasks have failed is a poor first test, unless it has nothing to lose. */
+function inTurn(service: Service, waiting: readonly TaskSlot[]): readonly TaskSlot[] {
+  if (!isOnEachNode(service.spec.labels)) return waiting
+  const isSuspect = ({ tasks, active }: TaskSlot): boolean =>
+    active.some(isUp) && tasks.some((task) => hasFailed(task, Infinity))
+  return [...waiting.filter((slot) => !isSuspect(slot)), ...waiting.filter(isSuspect)]
+}
+
+function isOverRatio({ draft }: ControlPass, service: Service, progress: Progress): boolean {
+  const failedCount = progress.failed.length
+  const isInWaves = isOnEachNode(service.spec.labels)
+  // Otherwise, a version that works nowhere would be tried on one node after the other.
+  if (
+    isInWaves &&
+    service.updateStatus?.state === 'updating' &&
+    failedCount > 1 &&
+    !hasWorkedAnywhere(draft, service)
+  )
+    return true
+  const slotCount = progress.slotCount - (isInWaves ? progress.placeless.length : 0)
+  return isVersionAtFault(draft, service, { failedCount, slotCount }, updateConfigOf(service))
 }
 
 function startUpdate(pass: ControlPass, service: Service): Service {
@@ -453,9 +482,9 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
   const recheckedMs = pass.leadingSinceMs + Math.min(monitorMs, recheckMsMax)
   const doneMs = Math.max(lastMs + monitorMs, recheckedMs)
   if (placeless.some((task) => isMonitoringInterrupted(pass, service, task))) return
-  // If no node has the labels, the update stays open, so that the first node to get them is monitored.
-  const unlabelled = placeless.filter((task) => isAwaitingLabel(pass.draft, task))
-  if (unlabelled.length > 0 && unlabelled.length === progress.slotCount) return
+  // If no node can start the version, the update stays open, so that the first one is monitored.
+  const sidelined = placeless.filter((task) => isSidelined(pass.draft, task))
+  if (sidelined.length > 0 && sidelined.length === progress.slotCount) return
   if (doneMs > pass.draft.nowMs) {
     pass.wake(doneMs)
     return
@@ -482,8 +511,7 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
  */
 function isMonitoringInterrupted(pass: ControlPass, service: Service, task: Task): boolean {
   const sinceMs = service.updateStatus?.startedAtMs ?? 0
-  const tries = pass.draft
-    .tasksOfService(service.id)
+  const tries = tasksIn(pass, service)
     .filter((other) => other.id !== task.id && slotKey(other) === slotKey(task))
     .filter((other) => other.createdAtMs >= sinceMs && !isDirty(service, other))
   const isProved = tries.some((other) => hasProved(pass, other, updateConfigOf(service)))
@@ -494,7 +522,8 @@ function causeOf(service: Service, { failed: [first] }: Progress): string {
   const outside = first && outsideDataFailure(service, first)
   if (outside !== undefined) return `because ${outside}`
   const { state, error = '', failedCheck } = first?.status ?? {}
-  if (first !== undefined && isUnhealthy(first)) {
+  // A fallback stops an unhealthy task.
+  if (first !== undefined && (isUnhealthy(first) || state === 'shutdown')) {
     return `because the health check of task ${first.id} ${failedCheck ? describeCheck(failedCheck) : 'failed'}`
   }
   const what =
@@ -581,7 +610,7 @@ export function pauseUpdate(
  * monitoring period, and might count as healthy.
  */
 function endTrials(pass: ControlPass, service: Service): void {
-  for (const { active } of slotsOf(pass.draft.tasksOfService(service.id))) {
+  for (const { active } of slotsOf(tasksIn(pass, service))) {
     const serving = servingOf(service, active, pass.draft.nowMs)
     if (serving === undefined || !isDirty(service, serving)) continue
     for (const task of active) if (!isDirty(service, task)) putShutdown(pass, task)

@@ -48,6 +48,8 @@ export const agentCapabilities = {
   'node-replacement': level(5, 'the replacement of nodes'),
   /** An older leader would connect the nodes' networks and ports (node-scope.ts). */
   'node-scope': level(5, 'networks and ports that stay on one node'),
+  /** An older leader would give a pilot's revision to all nodes. */
+  pilots: level(5, 'pilots'),
   /** An older leader would neither reissue certificates nor reject those of a replaced root. */
   'root-rotation': level(4, 'the rotation of the root certificate'),
   'slack-alerts': level(4, 'Slack alerts'),

@@ -4,7 +4,7 @@
 //
 // Fields that the user did not set are absent. core/object/defaults.ts defines their defaults.
 
-import type { ConfigId, NetworkId, NodeId, SecretId, ServiceId } from '../base/id.ts'
+import type { ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId } from '../base/id.ts'
 import type { ImageUpdates } from './image-policy.ts'
 import type { Annotations, Labels, Meta } from './meta.ts'
 import type { GenericResource, Platform } from './node.ts'
@@ -334,6 +334,31 @@ export interface BindOrigin {
   readonly nodeId: NodeId
 }
 
+/** What is needed to create a task of an earlier version. */
+export interface TaskVersion {
+  readonly spec: TaskSpec
+  readonly specVersion: number
+  readonly imageId?: string
+  readonly registryAuth?: string
+}
+
+/** Limits the newest spec of a global service or job to some nodes (core/control/pilot.ts). */
+export interface ServicePilot {
+  readonly constraints: readonly string[]
+  /** The nodes that have satisfied the constraints while they were connected. */
+  readonly nodeIds: readonly NodeId[]
+  /** The version of all other nodes. Without `jobIteration`, they take part in a job's current run. */
+  readonly fleet: TaskVersion & { readonly jobIteration?: number }
+}
+
+/** Keeps one node on the version of its task `goodTaskId` (core/control/fallback.ts). */
+export interface NodeFallback {
+  readonly failedTaskId: TaskId
+  readonly goodTaskId: TaskId
+  /** The Raft index of the fallback, which is the `specVersion` of its tasks. */
+  readonly sinceIndex: number
+}
+
 export interface Service extends Meta<ServiceId> {
   readonly kind: 'service'
   readonly spec: ServiceSpec
@@ -345,6 +370,9 @@ export interface Service extends Meta<ServiceId> {
   readonly previousSpec?: ServiceSpec
   /** The last spec that has proved itself. An automatic rollback returns to this spec. */
   readonly healthySpec?: ServiceSpec
+  readonly pilot?: ServicePilot
+  /** The fallbacks by the IDs of their nodes. A released leader ignores them, and tries `spec` again. */
+  readonly fallbacks?: Readonly<Record<string, NodeFallback>>
   readonly endpoint: ServiceEndpoint
   readonly updateStatus?: UpdateStatus
   /**
@@ -389,10 +417,11 @@ export interface Service extends Meta<ServiceId> {
  * specs that a rollback could restore.
  */
 export function specsInUse(service: Service): readonly ServiceSpec[] {
-  const { spec, previousSpec, healthySpec, updateStatus } = service
+  const { spec, previousSpec, healthySpec, updateStatus, pilot } = service
+  const held = pilot === undefined ? [] : [{ ...spec, task: pilot.fleet.spec }]
   const isMoving = updateStatus?.state === 'updating' || updateStatus?.state === 'rollback_started'
-  if (!isMoving) return [spec]
-  return [spec, previousSpec, healthySpec].filter((each) => each !== undefined)
+  if (!isMoving) return [spec, ...held]
+  return [spec, ...held, previousSpec, healthySpec].filter((each) => each !== undefined)
 }
 
 const portProtocols: readonly PortProtocol[] = ['tcp', 'udp', 'sctp']

@@ -109,6 +109,12 @@ export interface Rollout {
   readonly returnProblem?: string
 }
 
+export interface StackPilot {
+  readonly constraints: readonly string[]
+  /** The revision that the other nodes keep. */
+  readonly base: number
+}
+
 export interface StackHistory {
   /** The revisions in ascending order. */
   readonly revisions: readonly Revision[]
@@ -119,6 +125,8 @@ export interface StackHistory {
   readonly chosen?: number
   /** The last commit that was resolved, and the revision that has its content. */
   readonly fetched?: { readonly commit: string; readonly number: number }
+  /** Present while the current revision is meant for some nodes only. */
+  readonly pilot?: StackPilot
   readonly rollout: Rollout
 }
 
@@ -153,6 +161,18 @@ export type RevisionCommand =
       readonly isRepeating: boolean
       readonly isGuarded: boolean
       readonly timeoutMs?: number
+      /** The constraints of a pilot. Skep 0.3.0 would ignore them, so its managers must never get them. */
+      readonly only?: readonly string[]
+    }
+  /** Gives the pilot's revision to all nodes. */
+  | {
+      readonly type: 'stack.promote'
+      readonly stack: string
+      readonly revision: number
+      /** True if pilot nodes that have failed or are not ready do not prevent the promotion. */
+      readonly isForced: boolean
+      readonly isGuarded: boolean
+      readonly timeoutMs?: number
     }
   /** Gives the commit that is being deployed the verdict of the last commit, which it equals. */
   | {
@@ -175,9 +195,11 @@ export function isBackward(intent: Intent): boolean {
   return intent === 'rollback' || intent === 'return'
 }
 
-/** Returns the revision to which a stack can return: the last good one, or else the previous one. */
+/** Returns the revision to which a stack can return: the fleet's, the last good one, or else the previous one. */
 export function fallbackOf(history: StackHistory | undefined): number | undefined {
   return (
-    history?.good ?? revisionOf(history, revisionOf(history, history?.current)?.previous)?.number
+    history?.pilot?.base ??
+    history?.good ??
+    revisionOf(history, revisionOf(history, history?.current)?.previous)?.number
   )
 }

@@ -48,7 +48,7 @@ function withCount(mode: ServiceMode, count: number): ServiceMode {
   return mode.type === 'replicated-job' ? { ...mode, totalCompletions: count } : mode
 }
 
-function withConstraints(
+export function withConstraints(
   spec: ServiceSpec,
   change: (constraints: readonly string[]) => readonly string[],
 ): ServiceSpec {

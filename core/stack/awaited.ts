@@ -80,6 +80,9 @@ function needsProof(service: Service, before: Service | undefined): boolean {
   if (!(before.updateStatus?.state ?? 'completed').endsWith('completed')) return true
   // Most services of a large stack are untouched, and comparing their specs would slow down each batch.
   if (before.specVersion === service.specVersion) return false
+  // Further nodes get the version, or try it again.
+  if (!equal(before.pilot, service.pilot) || !equal(before.fallbacks, service.fallbacks))
+    return true
   // Other changes, such as those of labels, leave the tasks as they are.
   const isRunAgain = before.job?.iteration !== service.job?.iteration
   return (

@@ -1,11 +1,10 @@
 // Checks a plan for a stack that runs on each node (core/compose/each-node.ts), or is about to.
 
-import { hasNodes } from '../control/absence.ts'
+import { hasNodes, nodesOfAny } from '../control/absence.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { eachNodeKey, isOnEachNode } from '../object/node-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { RevisionService, StackContent } from '../object/stack-revision.ts'
-import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { eachNodeChangeText } from '../spec/validate-service.ts'
 import type { View } from '../store/view.ts'
 import type { StackState } from './state.ts'
@@ -60,8 +59,10 @@ export function checkLostNodes(
 }
 
 function nodesOf(view: View, specs: readonly ServiceSpec[]): ReadonlySet<Node> {
-  const all = specs
-    .filter(({ labels }) => isOnEachNode(labels))
-    .map(({ task }) => parseConstraints(task.placement?.constraints ?? []))
-  return new Set(view.all('node').filter((node) => all.some((each) => matchesNode(each, node))))
+  return new Set(
+    nodesOfAny(
+      view,
+      specs.filter(({ labels }) => isOnEachNode(labels)),
+    ),
+  )
 }

@@ -17,7 +17,7 @@ import { mountedFiles } from './files.ts'
 export interface RevisionJson {
   readonly Revision: number
   readonly CreatedAt: string
-  readonly State: Revision['verdict'] | 'deploying'
+  readonly State: Revision['verdict'] | 'deploying' | 'pilot'
   readonly Author: string
   readonly Origin: string
   readonly Changes: string
@@ -67,9 +67,11 @@ export function formatHistory(
       Revision: number,
       CreatedAt: formatTime(revision.atMs),
       State:
-        number === current && verdict === 'unproven' && isOpenRollout(rollout)
-          ? 'deploying'
-          : verdict,
+        number === current && history.pilot && verdict !== 'failed'
+          ? 'pilot'
+          : number === current && verdict === 'unproven' && isOpenRollout(rollout)
+            ? 'deploying'
+            : verdict,
       Author: hasAuthors ? revision.author : '',
       Origin:
         origin.type === 'files'

@@ -16,7 +16,8 @@ export function withCurrent(past: Past, current: number): Past & Pick<StackHisto
   return {
     ...past,
     current,
-    ...(revisionOf(past, current)?.verdict === 'good' && { good: current }),
+    ...(past.pilot === undefined &&
+      revisionOf(past, current)?.verdict === 'good' && { good: current }),
   }
 }
 
@@ -53,5 +54,10 @@ export function withProgress(history: StackHistory): StackHistory {
   // An earlier failure does not count. A service may recover, for example when its database has started.
   const { failure: _failure, returnProblem: _problem, ...rollout } = history.rollout
   if (phaseOf(rollout).type !== 'good') return history
+  // A pilot says too little about the other nodes to become the target of a rollback.
+  if (history.pilot !== undefined) {
+    const hasRecovered = revisionOf(history, current)?.verdict === 'failed'
+    return { ...amended(history, current, hasRecovered ? { verdict: 'unproven' } : {}), rollout }
+  }
   return { ...amended(history, current, { verdict: 'good' }), good: current, rollout }
 }

@@ -21,6 +21,7 @@ import type { PlanStep, ServiceStep, StackPlan } from './steps.ts'
 export interface DeployRequest extends StackRequest {
   readonly isGuarded: boolean
   readonly timeoutNs?: number
+  readonly only: readonly string[]
 }
 
 const { always, array, boolean, object, string, strings, unlessZero } = schema
@@ -64,6 +65,7 @@ const requestJson = object<DeployRequest>({
   warnings: always('Warnings', schema.contents, []),
   isGuarded: always('RollbackOnFailure', boolean, false),
   timeoutNs: unlessZero('Timeout', schema.uint64),
+  only: always('Only', array(string, 'serviceItemsMax'), []),
 })
 
 /** Parses the body of POST /skep/stacks/{name}/deploy. Throws `bad-request`. */
@@ -121,6 +123,8 @@ export interface PlanJson {
   /** The services that are not in the files, and that a deployment with `Prune` would remove. */
   readonly Orphans: readonly string[]
   readonly Warnings: readonly string[]
+  /** Confirms that the manager has understood the field `Only` of the request. */
+  readonly Pilot?: true
   readonly Refusals: readonly {
     readonly Service: string
     readonly Place: readonly string[]
@@ -144,6 +148,7 @@ export function formatPlan(
   return {
     Steps,
     Orphans: orphans,
+    ...(plan.isPilot && { Pilot: true }),
     Warnings: [...new Set(warnings)],
     Refusals: refusals.map((each) => ({
       Service: each.service,

@@ -177,6 +177,7 @@ function actionOf(
   const isRetried = updateState.endsWith('paused') && (isRepeating || intent === 'rollback')
   const isDue =
     isRun ||
+    before.hasFallbacks === true ||
     updateState === 'rollback_completed' ||
     // A label of a volume takes effect only now, for example because the stack has got its grant.
     !equal(effectiveLabels(spec), stored.labels)

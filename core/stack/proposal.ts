@@ -31,6 +31,7 @@ import {
 import { checkLostNodes, unmatchedWarnings } from './each-node.ts'
 import { familyOf } from './files.ts'
 import { createPacker } from './parts.ts'
+import { pilotRefusals } from './pilot.ts'
 import { hasOtherImage, isChangingStep } from './plan.ts'
 import { renameWarnings } from './renamed-volumes.ts'
 import { runningRevision } from './running-revision.ts'
@@ -38,7 +39,8 @@ import type { StackState } from './state.ts'
 import type { StackPlan } from './steps.ts'
 
 export interface StackProposal {
-  readonly plan: StackPlan & Partial<Pick<DeploymentPlan, 'orphans' | 'content'>>
+  readonly plan: StackPlan &
+    Partial<Pick<DeploymentPlan, 'orphans' | 'content'>> & { readonly isPilot?: boolean }
   /** The number of the revision that the commands apply. */
   readonly number: number
   readonly commands: readonly RevisionCommand[]
@@ -46,6 +48,8 @@ export interface StackProposal {
 
 export interface ProposalOptions extends Pick<Rollout, 'isGuarded' | 'timeoutMs'> {
   readonly isFromSource: boolean
+  /** The constraints of a pilot. */
+  readonly only?: readonly string[]
   /** A random word for the IDs of the new parts. */
   readonly token: string
   /** The present time, on the clock of the view. */
@@ -66,7 +70,7 @@ export function proposeDeployment(
   options: ProposalOptions,
 ): StackProposal {
   const { stack } = state
-  const { isFromSource, isGuarded, timeoutMs } = options
+  const { isFromSource, isGuarded, timeoutMs, only = [] } = options
   const history = historyOf(view, stack)
   const [current, newest] = [revisionOf(history, history?.current), history?.revisions.at(-1)]
   const source = isFromSource ? view.get('stack', stack)?.source : undefined
@@ -90,7 +94,8 @@ export function proposeDeployment(
   }
   const isChanging = full.steps.some(isChangingStep)
   const found =
-    isChanging && !isEqual(current)
+    // The services of a pilot run two revisions, which the history already has.
+    isChanging && !isEqual(current) && history?.pilot === undefined
       ? runningRevision(view, state, { earlier, nowMs: options.nowMs })
       : undefined
   const equalOne = found === undefined ? [current, newest].find(isEqual) : undefined
@@ -107,7 +112,8 @@ export function proposeDeployment(
   const lost = checkLostNodes(view, state, specs)
   const plan = {
     ...full,
-    refusals: [...full.refusals, ...lost.refusals],
+    refusals: [...full.refusals, ...lost.refusals, ...pilotRefusals(view, stack, full, only)],
+    ...(only.length > 0 && { isPilot: true }),
     warnings: [
       ...full.warnings,
       ...lost.warnings,
@@ -145,6 +151,7 @@ export function proposeDeployment(
     isRepeating: isExplicit || isChanging,
     isGuarded: isGuarded || source !== undefined,
     ...defined({ timeoutMs }),
+    ...(only.length > 0 && { only }),
   }
   // The revision does not store these warnings, which are outdated as soon as the jobs or nodes change.
   const ofJobs = oneOffWarnings(

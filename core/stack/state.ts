@@ -24,6 +24,8 @@ export interface RunningService extends RevisionService {
   /** The spec as the cluster stores it. `spec` is its written form, as if it were not stopped. */
   readonly stored: ServiceSpec
   readonly updateState?: string
+  /** True if a node has fallen back to an older version. */
+  readonly hasFallbacks?: true
   /** Present if all replicas have ended, and are not restarted or only after a long delay. */
   readonly ending?: 'complete' | 'failed'
 }
@@ -83,6 +85,7 @@ export function runningService(view: View, service: Service): RunningService {
     id,
     stored: spec,
     spec: writtenOnce(view, spec),
+    ...(service.fallbacks && { hasFallbacks: true }),
     ...defined({
       imageId: lookUp(imageIds, spec.task.container.image),
       registryAuth,

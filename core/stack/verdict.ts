@@ -3,17 +3,17 @@
 // monitoring period.
 
 import { attendanceOf, isAwaitingNodes, isSlotAbsent } from '../control/absence.ts'
-import { isAwaitingLabel } from '../control/label-waits.ts'
+import { isRefused, isSidelined, isVersionAtFault, slotFailure } from '../control/node-failures.ts'
+import { isHeldOn } from '../control/node-version.ts'
 import { hasCompleted, slotsOf, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
 import { isUnderWay } from '../control/update.ts'
-import { fullUpdate } from '../object/defaults.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
-import { isEnded, isExcused, isUp, type Task } from '../object/task.ts'
-import { withoutTaskPrefix } from '../object/task-failure.ts'
+import { isUp, type Task } from '../object/task.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
-import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import { isStopped } from '../spec/stopped.ts'
 import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
@@ -24,21 +24,24 @@ export type ServiceVerdict =
   | { readonly type: 'absent' }
   | { readonly type: 'failed'; readonly reason: string }
 
-/** A new service has no update that could fail, so it fails with this many restarts of one task. */
-const restartsMax = 3
-
 export function judgeService(
   view: View,
   service: Service,
   /** A task is good if it has been running since `provedMs`. */
   provedMs: number,
+  /** True if the time is up, so that a few slow nodes of a fleet are no longer awaited. */
+  isOverdue = false,
 ): ServiceVerdict {
   const { id, spec, job, updateStatus } = service
   if (updateStatus?.state.endsWith('paused')) return updateFailure(service)
   if (isStopped(spec)) return { type: 'unproven' }
   if (spec.labels[scheduleLabel]) return { type: 'good' }
   const slots = slotsOf(
-    view.tasksOfService(id).filter((task) => task.jobIteration === job?.iteration),
+    view
+      .tasksOfService(id)
+      .filter(
+        (task) => task.jobIteration === job?.iteration && !isHeldOn(view, service, task.nodeId),
+      ),
   )
   // No failure ratio excuses a task that would lose its data.
   const [outside] = slots.flatMap(({ active }) =>
@@ -61,20 +64,28 @@ export function judgeService(
   // A replicated job must finish all its work, wherever that was begun.
   const isAbsenceIgnored = isGlobal(spec.mode) || (hasProof && job === undefined)
   const present = slots.filter((slot) => !(isAbsenceIgnored && isSlotAbsent(view, slot)))
-  const open = present.filter((slot) => !isDone(slot) && !isAwaitingLabel(view, slot.active.at(-1)))
-  const failures = open.flatMap((slot) => {
-    const [failure, task] = [slotFailure(service, slot), slot.tasks[0]]
-    return failure === undefined || task === undefined ? [] : `${placeOf(view, task)}: ${failure}`
-  })
-  if (failures.length > present.length * fullUpdate(spec.update).maxFailureRatio)
-    return { type: 'failed', reason: `${spec.name}${failures[0]}` }
+  const isPerNode = isOnEachNode(spec.labels)
+  const isExempt = ({ active }: TaskSlot): boolean =>
+    isSidelined(view, active.at(-1)) || (isPerNode && hasProof && isRefused(active.at(-1)))
+  const judged = present.filter((slot) => isDone(slot) || !isExempt(slot))
+  const open = judged.filter((slot) => !isDone(slot))
+  const failures = open.flatMap((slot) => slotFailure(view, service, slot) ?? [])
+  const isAtFault = (failedCount: number): boolean =>
+    isVersionAtFault(view, service, {
+      failedCount,
+      slotCount: (isPerNode ? judged : present).length,
+    })
+  const [first] = failures
+  if (first !== undefined && isAtFault(failures.length))
+    return { type: 'failed', reason: `${spec.name}${placeOf(view, first.task)}: ${first.reason}` }
+  if (isOverdue && isPerNode && hasProof && !isAtFault(open.length)) return { type: 'good' }
   const { presentCount, excusedCount } = attendanceOf(view, service)
   const isMeantToRun = isGlobal(spec.mode) ? presentCount + excusedCount > 0 : slots.length > 0
   const isWaiting =
     (isMeantToRun && !hasProof) ||
     isUnderWay(updateStatus) ||
     (spec.mode.type === 'replicated' && slots.length < spec.mode.replicas) ||
-    open.some((slot) => slot.active.length > 0 && slotFailure(service, slot) === undefined)
+    open.some((slot) => slot.active.length > 0 && slotFailure(view, service, slot) === undefined)
   return { type: isWaiting ? 'unproven' : 'good' }
 }
 
@@ -88,17 +99,4 @@ export function updateFailure({ spec, updateStatus }: Service): ServiceVerdict {
 function hasRunOnce(service: Service, { tasks, active }: TaskSlot): boolean {
   const last = tasks.at(-1)
   return active.length === 0 && last?.status.state === 'complete' && !isDirty(service, last)
-}
-
-function slotFailure(service: Service, { tasks, active }: TaskSlot): string | undefined {
-  const isCurrent = (task: Task): boolean => !isDirty(service, task)
-  if (active.filter(isCurrent).some(isUnhealthy)) return 'its health check fails'
-  const next = active.at(-1)
-  if (next !== undefined && (next.restarts?.count ?? 0) < restartsMax) return undefined
-  const last = tasks.findLast((task) => isCurrent(task) && isEnded(task.status.state))?.status
-  if (last === undefined || isExcused(last)) return undefined
-  const { state, error = 'its program exited' } = last
-  const isFailed =
-    state === 'complete' ? next !== undefined : ['failed', 'rejected'].includes(state)
-  return isFailed ? withoutTaskPrefix(error) : undefined
 }

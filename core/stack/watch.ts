@@ -7,6 +7,7 @@ import { isRolledBack } from '../control/source-deployment.ts'
 import { isTaskChange } from '../control/task-change.ts'
 import { recheckMsMax } from '../control/update.ts'
 import { forwardConfigOf, monitorMsOf } from '../control/update-settings.ts'
+import type { Service } from '../object/service.ts'
 import { type Rollout, revisionOf, type StackHistory } from '../object/stack-revision.ts'
 import { isStopped } from '../spec/stopped.ts'
 import type { Draft } from '../store/draft.ts'
@@ -27,6 +28,11 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
     present(revisionOf(history, history.current), 'the revision'),
   )
   const wanted = new Map(services.map(({ spec }) => [spec.name, spec]))
+  const { timeoutMs = Infinity } = rollout
+  // The limit is for starting. It includes neither the monitoring nor the time without a leader.
+  const isOverdue = (service: Service, sinceMs: number): boolean =>
+    draft.nowMs - Math.max(sinceMs + timeoutMs, leadingSinceMs + recheckMsMax) >=
+    monitorMsOf(forwardConfigOf(service))
   /** Returns undefined for a service that was removed, stopped or given other tasks by hand. */
   const judge = (id: string, specVersion: number): ServiceVerdict | undefined => {
     const service = draft.get('service', id)
@@ -44,7 +50,12 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
     const monitorMs = monitorMsOf(
       forwardConfigOf(isUnattended ? { ...plain, unattended: 'stack' } : plain),
     )
-    const verdict = judgeService(draft, service, draft.nowMs - monitorMs)
+    const verdict = judgeService(
+      draft,
+      service,
+      draft.nowMs - monitorMs,
+      isOverdue(service, rollout.sinceMs),
+    )
     // The time during which the cluster was down must not pass for a successful monitoring period.
     const isEarly = draft.nowMs < leadingSinceMs + Math.min(monitorMs, recheckMsMax)
     return verdict.type === 'good' && isEarly ? { type: 'unproven' } : verdict
@@ -59,13 +70,10 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
   const failed = open.map(({ verdict }) => verdict).find((verdict) => verdict?.type === 'failed')
   const isAwaitingNodes = open.some(({ verdict }) => verdict?.type === 'absent')
   const sinceMs = wasAwaiting && !isAwaitingNodes ? draft.nowMs : rollout.sinceMs
-  const { timeoutMs = Infinity } = rollout
-  // The limit is for starting. It includes neither the monitoring nor the time without a leader.
-  const overdueMs = draft.nowMs - Math.max(sinceMs + timeoutMs, leadingSinceMs + recheckMsMax)
   const late = open
     .filter(({ verdict }) => verdict?.type !== 'absent')
     .flatMap(({ entry: [id] }) => draft.get('service', id) ?? [])
-    .find((service) => overdueMs >= monitorMsOf(forwardConfigOf(service)))
+    .find((service) => isOverdue(service, sinceMs))
   return {
     rollout: {
       ...rollout,

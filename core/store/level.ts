@@ -49,13 +49,20 @@ export function requireCapability(draft: Draft, name: CapabilityOf<'level'>): vo
 /** Works like `requireCapability`, for the level of a kind of object. */
 export function requireLevel(draft: Draft, level: number, subject = 'this feature'): void {
   if (level <= 1 || level <= levelInUse(draft)) return
-  const behind = managersOf(draft).filter((node) => (node.description?.stateLevel ?? 1) < level)
-  if (behind.length > 0) {
-    const names = behind.map(formatAgent).sort().join(', ')
-    const text = `not all managers support ${subject} (state level ${level}): upgrade the agent of ${names}, then try again`
-    throw new CodedError('failed-precondition', text)
-  }
+  const fault = managersFault(draft, { level, subject })
+  if (fault !== undefined) throw new CodedError('failed-precondition', fault)
   draft.put<Cluster>({ ...present(draft.cluster(), 'the cluster'), stateLevel: level })
+}
+
+/** Names the managers that must be upgraded before the cluster can use a state level. */
+export function managersFault(
+  view: Pick<View, 'all'>,
+  { level, subject }: { readonly level: number; readonly subject: string },
+): string | undefined {
+  const behind = managersOf(view).filter((node) => (node.description?.stateLevel ?? 1) < level)
+  if (behind.length === 0) return undefined
+  const names = behind.map(formatAgent).sort().join(', ')
+  return `not all managers support ${subject} (state level ${level}): upgrade the agent of ${names}, then try again`
 }
 
 /**

@@ -69,7 +69,15 @@ export function putHistory(draft: Draft, stack: string, next: StackHistory): voi
   const spare = next.revisions.findLast(
     ({ number, verdict }) => verdict === 'good' && number !== good,
   )?.number
-  const needed = [current, good, spare, previous, fetched?.number, rollout.replaced]
+  const needed = [
+    current,
+    good,
+    spare,
+    previous,
+    fetched?.number,
+    rollout.replaced,
+    next.pilot?.base,
+  ]
   const revisions = next.revisions.filter(
     ({ number }, at, { length }) => at >= length - revisionsKept || needed.includes(number),
   )

@@ -24,6 +24,7 @@ export const authorOfCommand: {
   'network.remove': 'deploy',
   'stack.upload': 'deploy',
   'stack.apply': 'deploy',
+  'stack.promote': 'deploy',
   'stack.inherit': 'deploy',
   'stack.redeploy': 'deploy',
   'cluster.init': 'admin',

@@ -11,9 +11,11 @@ import {
   watch,
 } from '../../control/source-deployment.ts'
 import { trackVolumes } from '../../control/volume/volumes.ts'
+import type { StackPilot } from '../../object/stack-revision.ts'
 import { type Revision, type RevisionCommand, revisionOf } from '../../object/stack-revision.ts'
 import type { Deployment } from '../../object/stack-source.ts'
 import { amended, type Past, withCurrent } from '../../stack/history.ts'
+import { openPilotText } from '../../stack/pilot.ts'
 import type { Draft } from '../../store/draft.ts'
 import { isInUse, requireCapability } from '../../store/level.ts'
 import {
@@ -68,7 +70,9 @@ export function applyRevision(
   if (ids.some((id) => draft.get('stack', id) === undefined)) throw outdated(stack)
   const deployment = intent === 'commit' ? resolvedDeployment(draft, stack) : undefined
   checkRevisions(draft, command, context)
-  let past = closeRollout(draft, stack)
+  const { pilot: open, ...closed } = closeRollout(draft, stack)
+  // A later pilot follows the fleet's revision, and not the pilot that it replaces.
+  let past: Past = { ...closed, ...(open && { current: open.base }) }
   for (const revision of command.revisions) {
     const who = revision.origin.type === 'running' ? '' : describeAuthor(draft, author).who
     past = withRevision(past, { ...revision, atMs: draft.nowMs, author: who })
@@ -76,6 +80,7 @@ export function applyRevision(
   }
   if (revisionOf(past, target) === undefined) throw outdated(stack)
   changeSource(draft, stack, (source) => (deployment ? watch(source) : giveWay(draft, source)))
+  const pilot = pilotAfter(draft, command, past)
   const fetched = deployment && { commit: deployment.revision, number: target }
   const rollout = {
     intent,
@@ -88,7 +93,11 @@ export function applyRevision(
   const chosen = deployment === undefined ? target : before === target ? undefined : before
   const warnings = startRollout(
     { draft, stack, context },
-    { ...rest, ...defined({ fetched, chosen }) },
+    {
+      ...rest,
+      ...(open && defined({ current: closed.current })),
+      ...defined({ fetched, chosen, pilot }),
+    },
     target,
     rollout,
   )
@@ -116,6 +125,22 @@ export function inheritVerdict(draft: Draft, command: Of<'stack.inherit'>): Comm
     return failure === undefined ? succeed(draft, source) : failAgain(draft, source, failure)
   })
   return { id: stack, warnings: [] }
+}
+
+/** Returns the pilot that the command starts or continues. Only a rollback may end a pilot. */
+function pilotAfter(
+  draft: Draft,
+  { stack, only, intent, target }: Of<'stack.apply'>,
+  { current: base }: Past,
+): StackPilot | undefined {
+  if (only !== undefined) {
+    requireCapability(draft, 'pilots')
+    if (base === undefined) throw outdated(stack)
+    return { constraints: only, base }
+  }
+  const refusal = intent === 'rollback' && target === base ? undefined : openPilotText(draft, stack)
+  if (refusal !== undefined) throw new CodedError('conflict', refusal)
+  return undefined
 }
 
 /** Adds a revision that follows the current one, or amends the revision with the same number. */

@@ -29,6 +29,10 @@ export function proposeRollback(
     const text = `stack ${stack} runs revision ${history.current}, and has no earlier revision that worked: ${kept}`
     throw new CodedError('conflict', text)
   }
+  if (history.pilot !== undefined && revision.number !== history.pilot.base) {
+    const text = `stack ${stack} has a pilot, which can return only to revision ${history.pilot.base} of the other nodes: omit the revision`
+    throw new CodedError('conflict', text)
+  }
   const options = { intent: 'rollback', isRepeating: false } as const
   const apply: RevisionCommand = {
     type: 'stack.apply',
@@ -66,6 +70,7 @@ function defaultTarget(
   { services }: StackState,
   history: StackHistory,
 ): number | undefined {
+  if (history.pilot !== undefined) return history.pilot.base
   const current = present(revisionOf(history, history.current), 'the current revision')
   const previous = revisionOf(history, current.previous)?.number
   if (current.verdict === 'failed') return previous ?? history.good

@@ -25,6 +25,7 @@ import { CodedError } from '../../base/error.ts'
 import { asId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import { sanitizeText } from '../../base/text.ts'
+import { abandonPilot } from '../../control/pilot.ts'
 import {
   afterSuccess,
   changeSource,
@@ -78,6 +79,7 @@ import type { CommandContext } from '../context.ts'
 import { scheduleNotes } from '../service.ts'
 import { stopAwaiting } from '../volume/second-writers.ts'
 import { followTargetVersion } from '../volume/state-backup.ts'
+import { holdServices } from './pilot.ts'
 import { restorableOf } from './restorable.ts'
 import { executeStep, nextBatch, removeOldFiles, sealReleases } from './steps.ts'
 
@@ -199,7 +201,11 @@ function applyBatch(scope: RolloutScope, history: StackHistory, done: number): r
   const { plan, content } = planRollout(draft, history, state)
   const before = servicesOfStack(draft, stack)
   const { steps, cursor } = nextBatch(draft, plan, done)
+  const { pilot } = history
+  if (pilot !== undefined) holdServices(draft, stack, pilot, steps)
   const warnings = steps.flatMap((step) => executeStep(draft, step, context))
+  if (pilot === undefined && cursor === undefined)
+    for (const service of servicesOfStack(draft, stack)) abandonPilot(draft, service)
   sealReleases(draft, steps)
   // A rollback keeps the target of the cluster's backups, as it keeps the targets of the volumes.
   if (cursor === undefined && rollout.intent === 'deploy' && actor.rights.role === 'admin')
@@ -367,7 +373,8 @@ function startReturn(scope: RolloutScope, history: StackHistory, target: number)
   // The author may lack the grants for what an administrator has deployed, and must still be able to
   // restore it. An older revision, or one that was changed by hand, may have a privilege that has been
   // removed since, which a deployment that fails on purpose would bring back (invariant 5).
-  const isExempt = target === rollout.replaced && !rollout.hadDrifted
+  const { pilot, ...past } = history
+  const isExempt = target === (pilot?.base ?? rollout.replaced) && !rollout.hadDrifted
   const settings: RolloutSettings = {
     intent: 'return',
     author: rollout.author,
@@ -375,7 +382,7 @@ function startReturn(scope: RolloutScope, history: StackHistory, target: number)
     isGuarded: false,
     ...(isExempt && { isExempt: true }),
   }
-  const returnProblem = refusalOf(draft, () => startRollout(scope, history, target, settings))
+  const returnProblem = refusalOf(draft, () => startRollout(scope, past, target, settings))
   if (returnProblem !== undefined)
     putHistory(draft, stack, { ...history, rollout: { ...rollout, returnProblem } })
 }
@@ -385,6 +392,8 @@ function hasDrifted(scope: RolloutScope, past: Past, { author }: RolloutSettings
   const { draft: view, stack } = scope
   const revision = revisionOf(past, past.current)
   if (revision === undefined) return false
+  // A later pilot returns to the same revision as the first one.
+  if (historyOf(view, stack)?.pilot !== undefined && past.rollout?.hadDrifted) return true
   const isConfined = originalRights(scope, author).role === 'deploy'
   const access = { view, stack, isConfined, lookups: lookupsOf({ view, stack }) }
   const { content } = restorableOf(revision, access)

@@ -7,6 +7,7 @@ import { defined } from '../../base/defined.ts'
 import { CodedError } from '../../base/error.ts'
 import { asId, type ConfigId, type NetworkId, type SecretId } from '../../base/id.ts'
 import { estimateSize } from '../../base/size.ts'
+import { evidenceOf } from '../../control/node-trial.ts'
 import { tasksInUse } from '../../control/reap.ts'
 import { putShutdown, slotsOf } from '../../control/slots.ts'
 import { putSpec } from '../../control/spec-change.ts'
@@ -46,7 +47,7 @@ import type { CommandContext } from '../context.ts'
 import { checkAuthSecret } from '../domains/host-middleware.ts'
 import { createNetwork } from '../network.ts'
 import { removeConfig, removeSecret, updateConfig, updateSecret } from '../objects.ts'
-import { createService, removeService, serviceOf, updateService } from '../service.ts'
+import { changeService, createService, removeService, serviceOf } from '../service.ts'
 
 /** One log entry has at most this many steps, so that a large stack never keeps the leader busy. */
 const batchStepsMax = 100
@@ -164,7 +165,7 @@ function putService(draft: Draft, step: ServiceStep, context: StepContext): read
   const { id, version } = before
   const command = { type: 'service.update', id, version, rollback: false, ...fields } as const
   const isRepeated = step.action === 'repeat'
-  const { warnings } = runAs(draft, command, isRepeated ? repeatService : updateService, around)
+  const { warnings } = runAs(draft, command, isRepeated ? repeatService : changeService, around)
   const after = serviceOf(draft, id)
   if (
     !isRepeated &&
@@ -181,9 +182,9 @@ function putService(draft: Draft, step: ServiceStep, context: StepContext): read
 }
 
 /** Sends an unchanged spec again, and keeps the target of `service rollback`. */
-const repeatService: typeof updateService = (draft, command) => {
+const repeatService: typeof changeService = (draft, command) => {
   const { previousSpec } = serviceOf(draft, command.id)
-  const answer = updateService(draft, command)
+  const answer = changeService(draft, command)
   draft.put<Service>({ ...serviceOf(draft, command.id), ...defined({ previousSpec }) })
   return answer
 }
@@ -315,9 +316,10 @@ export function removeOldFiles(
 }
 
 /** A node may have missed more revisions than the history holds, and must be able to restart its task. */
-function specsOfOlderTasks(view: View, { id, spec, specVersion }: Service): readonly ServiceSpec[] {
-  return slotsOf(view.tasksOfService(id))
-    .flatMap(tasksInUse)
+function specsOfOlderTasks(draft: Draft, service: Service): readonly ServiceSpec[] {
+  const { id, spec, specVersion } = service
+  return slotsOf(draft.tasksOfService(id))
+    .flatMap((slot) => [...tasksInUse(slot), ...evidenceOf(draft, service, slot, draft.nowMs)])
     .filter((task) => task.specVersion !== specVersion)
     .map((task) => ({ ...spec, task: task.spec }))
 }

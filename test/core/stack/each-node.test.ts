@@ -94,7 +94,7 @@ t.test('an update starts on one box, and continues in growing waves', async (t) 
   const counts = Array.from({ length: 30 }, () => fleet.run(1) && updatedCount())
   t.same([...new Set(counts)].filter(Boolean), [1, 5, 11])
   fleet.settle({ web: onEachNode('crash:3000', { rest }) })
-  t.equal(updatedCount(), 10, 'a broken version reaches one box')
+  t.equal(updatedCount(), 11, 'the boxes that have tried a broken version fall back')
 })
 
 t.test('initial files need the grant for their path, even without a mount', async (t) => {

@@ -143,6 +143,8 @@ interface Worker {
 
 export class SmallCluster {
   nowMs = 1_000_000
+  /** Returns the image whose name decides how a task behaves on a node. */
+  imageOn = (_hostname: string, task: Task): string => task.spec.container.image
   /** Called when a container starts, and when its program exits without a request to stop. */
   onProgram?: (hostname: string, container: Container) => void
   /** The UTC offsets of the only time zones that the manager knows. */
@@ -712,7 +714,7 @@ export class SmallCluster {
   }
 
   #perform(worker: Worker, operation: string, task: Task): void {
-    const [behaviour = 'good', number = '0'] = task.spec.container.image.split(/[:@_]/)
+    const [behaviour = 'good', number = '0'] = this.imageOn(worker.hostname, task).split(/[:@_]/)
     const end = (ms: number, result: () => OperationResult): void =>
       this.#at(this.nowMs + ms, () => {
         if (worker.isOver) return

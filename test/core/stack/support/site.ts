@@ -21,6 +21,7 @@ import {
 } from '../../../../core/stack/proposal.ts'
 import { stackStateOf } from '../../../../core/stack/state.ts'
 import { conditionsOf } from '../../../../core/status/conditions.ts'
+import { historyOf } from '../../../../core/store/stack-history.ts'
 import {
   by,
   keyAuthor,
@@ -55,6 +56,7 @@ export interface Options
   readonly author?: Author
   readonly isGuarded?: boolean
   readonly timeoutMs?: number
+  readonly only?: readonly string[]
   /** The version of the secret shop_users. */
   readonly secret?: number
   /** If this is given, all services join the network shop_net. */
@@ -104,6 +106,12 @@ export class Site {
     return this.apply(proposeRollback(view, state, number), author)
   }
 
+  promote({ author = socket, isGuarded = false, isForced = false } = {}): this {
+    const revision = historyOf(this.cluster.view, stack)?.current ?? 0
+    this.cluster.submit(by(author, { type: 'stack.promote', stack, revision, isGuarded, isForced }))
+    return this
+  }
+
   propose(services: Services, options: Options = {}): StackProposal {
     const { author = socket, isGuarded = false, timeoutMs, secret, isInternal } = options
     const files = secret === undefined ? [] : [this.upload(secret)]
@@ -130,7 +138,7 @@ export class Site {
     return proposeDeployment(view, stackStateOf(view, stack, author !== socket), request, {
       isFromSource: author.type === 'source',
       isGuarded,
-      ...defined({ timeoutMs }),
+      ...defined({ timeoutMs, only: options.only }),
       token: `t${++this.#proposalCount}`,
       nowMs,
       imageWarnings: [],

@@ -1,0 +1,115 @@
+// Keeps a stack's services in step with its pilot, and implements `stack promote`.
+//
+//   no pilot --deploy --only--> pilot --promote--> an ordinary rollout of the same revision
+//      ^                        |  ^ |
+//      '--rollback, or return---'  '-' deploy --only
+//
+// A service is held in the log entry that changes it, and released only after its rollback, so the other
+// nodes never see the pilot's spec.
+
+import { present } from '../../base/assert.ts'
+import { defined } from '../../base/defined.ts'
+import { equal } from '../../base/equal.ts'
+import { CodedError } from '../../base/error.ts'
+import { nodeStatesOf } from '../../control/node-states.ts'
+import { widenPilot, withPilot } from '../../control/pilot.ts'
+import { nodeName } from '../../object/node.ts'
+import { phaseOf } from '../../object/rollout-phase.ts'
+import type { Service } from '../../object/service.ts'
+import { isGlobal } from '../../object/service.ts'
+import type { RevisionCommand, Rollout, StackPilot } from '../../object/stack-revision.ts'
+import { withProgress } from '../../stack/history.ts'
+import { requireHistory } from '../../stack/proposal.ts'
+import type { PlanStep } from '../../stack/steps.ts'
+import type { Draft } from '../../store/draft.ts'
+import { putHistory, servicesOfStack } from '../../store/stack-history.ts'
+import { describeAuthor } from '../access/audit.ts'
+import { rightsOf, runAs } from '../access/authored.ts'
+import type { CommandAnswer } from '../command.ts'
+import type { CommandContext } from '../context.ts'
+
+/** Holds the other nodes on the present version of each service that the steps are about to change. */
+export function holdServices(
+  draft: Draft,
+  stack: string,
+  { constraints }: StackPilot,
+  steps: readonly PlanStep[],
+): void {
+  const services = servicesOfStack(draft, stack)
+  const changed = new Set(steps.map((step) => step.type === 'service' && step.before?.id))
+  const nodeIds = [...new Set(services.flatMap(({ pilot }) => pilot?.nodeIds ?? []))]
+  for (const service of services) {
+    const { id, spec, pilot } = service
+    if (pilot !== undefined) {
+      if (!equal(pilot.constraints, constraints)) widenPilot(draft, service, constraints)
+    } else if (changed.has(id) && isGlobal(spec.mode))
+      draft.put<Service>(withPilot(service, { constraints, nodeIds }))
+  }
+}
+
+export function promotePilot(
+  draft: Draft,
+  command: Extract<RevisionCommand, { readonly type: 'stack.promote' }>,
+  context: CommandContext,
+): CommandAnswer {
+  const { stack, isGuarded, timeoutMs } = command
+  const author = present(context.author, 'the author of a promotion')
+  const { pilot, ...history } = requireHistory(draft, stack)
+  const refusal = promotionRefusal(draft, command)
+  if (refusal !== undefined) throw new CodedError('conflict', refusal)
+  const actor = {
+    rights: rightsOf(draft, author, draft.nowMs),
+    origin: describeAuthor(draft, author),
+  }
+  const held = servicesOfStack(draft, stack).filter((service) => service.pilot !== undefined)
+  for (const service of held) {
+    const { id, version, spec } = service
+    const promote = (watched: Draft): CommandAnswer => {
+      widenPilot(watched, service)
+      return { id, warnings: [] }
+    }
+    runAs(draft, { type: 'service.update', id, version, spec, rollback: false }, promote, {
+      ...context,
+      actor,
+    })
+  }
+  const rollout: Rollout = {
+    intent: 'deploy',
+    author,
+    sinceMs: draft.nowMs,
+    sinceIndex: draft.index,
+    isRepeating: false,
+    isGuarded,
+    awaited: {
+      ...history.rollout.awaited,
+      ...Object.fromEntries(held.map(({ id }) => [id, draft.index])),
+    },
+    ...defined({ timeoutMs, replaced: pilot?.base, hadDrifted: history.rollout.hadDrifted }),
+  }
+  putHistory(draft, stack, withProgress({ ...history, rollout }))
+  return { id: stack, warnings: [] }
+}
+
+function promotionRefusal(
+  draft: Draft,
+  { stack, revision, isForced }: Extract<RevisionCommand, { readonly type: 'stack.promote' }>,
+): string | undefined {
+  const { pilot, current, rollout } = requireHistory(draft, stack)
+  if (pilot === undefined)
+    return `stack ${stack} has no pilot, and all its nodes get revision ${current}: start one with "agent stack deploy --only CONSTRAINT"`
+  if (revision !== current)
+    return `the pilot of stack ${stack} is revision ${current}, and not ${revision}: check it, and try again`
+  const subject = `revision ${current} of stack ${stack}`
+  const remedy = `deploy a correction with --only, or run "agent stack rollback ${stack}"`
+  const phase = phaseOf(rollout)
+  if (phase.type === 'applying') return `${subject} is still being applied: try again`
+  if ('failure' in phase) return `${subject} has failed as a pilot (${phase.failure}): ${remedy}`
+  if (isForced) return undefined
+  const nodes = nodeStatesOf(draft, stack, draft.nowMs).filter(({ isHeld }) => !isHeld)
+  const failed = nodes.find(({ state }) => state === 'failed')
+  if (failed !== undefined)
+    return `${subject} has failed on the pilot node ${nodeName(failed.node)} (${failed.reason}): ${remedy}; --force promotes it anyway`
+  if (phase.type === 'watching' && !nodes.some(({ state }) => state === 'current'))
+    return `no pilot node runs ${subject} yet: wait for one; --force promotes it anyway`
+  return undefined
+}

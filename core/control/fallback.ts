@@ -1,0 +1,145 @@
+// This controller returns a single node to its last good version of a global service, when a new
+// version fails there. The node tries again at the next deployment.
+//
+// An old program can damage data that a newer one has changed. A node therefore falls back only if
+//
+// 1. the new version has never been stable there, and has replaced the old one recently,
+// 2. the node has run no newer migration, and
+// 3. everything that the old version needs still exists, and has not passed to another service.
+//
+// The old version is started by an ordinary handover, so the failed task stops first.
+
+import type { NodeId } from '../base/id.ts'
+import { asId } from '../base/id.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
+import { scheduleLabel } from '../object/schedule.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
+import type { Task } from '../object/task.ts'
+import { isUnhealthy } from '../spec/lifecycle-labels.ts'
+import type { Draft } from '../store/draft.ts'
+import type { View } from '../store/view.ts'
+import type { ControlPass } from './controller.ts'
+import { allDependencies } from './dependencies.ts'
+import { mayStayOnNode } from './enforce.ts'
+import { takesNewTasks } from './global.ts'
+import { latestMigrationOf, mayFallBack, trialMsMax, trialOf } from './node-trial.ts'
+import { fallbackOn, offeredOn, serviceOn } from './node-version.ts'
+import { hasLostClaims } from './rollback-claims.ts'
+import type { TaskSlot } from './slots.ts'
+import { hasFailed, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
+import { isDirty } from './task-change.ts'
+import { isUnderWay } from './update.ts'
+
+export function fallBackNodes(pass: ControlPass, stored: Service): void {
+  const { draft } = pass
+  let service = dropEndedFallbacks(draft, stored)
+  if (!mayFallBack(service)) return
+  for (const slot of slotsOf(draft.tasksOfService(service.id))) {
+    const node = draft.get('node', slot.tasks[0]?.nodeId ?? '')
+    if (node === undefined || !takesNewTasks(node) || service.fallbacks?.[node.id]) continue
+    const offered = offeredOn(draft, service, node.id)
+    // As in Swarm, a failure during the update of an ordinary service rolls back that whole update.
+    if (isUnderWay(offered.updateStatus) && !isOnEachNode(service.spec.labels)) continue
+    const plan = planFallback(draft, offered, slot, draft.nowMs)
+    if (plan?.type !== 'possible' || !mayStayOnNode(pass, service, plan.failed)) continue
+    const fallback = {
+      failedTaskId: plan.failed.id,
+      goodTaskId: plan.good.id,
+      sinceIndex: draft.index,
+    }
+    service = draft.put<Service>({
+      ...service,
+      fallbacks: { ...service.fallbacks, [node.id]: fallback },
+    })
+    const restored = serviceOn(draft, service, node.id)
+    for (const task of slot.tasks) if (isDirty(restored, task)) putShutdown(pass, task)
+    if (slot.active.every((task) => isDirty(restored, task)))
+      putTask(pass, restored, { slot: plan.good, desiredState: 'ready' })
+  }
+}
+
+export type FallbackPlan =
+  | { readonly type: 'possible'; readonly failed: Task; readonly good: Task }
+  /** `reason` completes the sentence "The node does not fall back, because ...". */
+  | { readonly type: 'blocked'; readonly reason: string }
+
+/** Returns undefined unless the offered version is new on the slot's node, and has failed there. */
+export function planFallback(
+  view: View,
+  offered: Service,
+  slot: TaskSlot,
+  nowMs: number,
+): FallbackPlan | undefined {
+  const { specVersion, updateStatus } = offered
+  const isRecent = (task: Task): boolean =>
+    task.specVersion >= specVersion || task.createdAtMs >= (updateStatus?.startedAtMs ?? Infinity)
+  // A rejected task has not run, and its download is retried while the old version serves.
+  const isFailure = (task: Task): boolean =>
+    (isUnhealthy(task) || hasFailed(task, Infinity)) &&
+    (task.status.state !== 'rejected' || (task.restarts?.failures ?? 0) >= 2)
+  if (!slot.tasks.some(isFailure)) return undefined
+  const { good, tries, proof } = trialOf(offered, slot, nowMs)
+  const failed = tries.findLast((task) => isRecent(task) && isFailure(task))
+  if (failed === undefined || good === undefined || proof !== undefined) return undefined
+  const reason = obstacleOf(view, offered, good)
+  if (reason !== undefined) return { type: 'blocked', reason }
+  // The proof may be lost, because a task that is restarted offline forgets how long it had run.
+  const sinceMs = isActive(good) ? nowMs : Math.max(good.status.atMs, tries[0]?.createdAtMs ?? 0)
+  return nowMs - sinceMs > trialMsMax ? undefined : { type: 'possible', failed, good }
+}
+
+function obstacleOf(view: View, offered: Service, good: Task): string | undefined {
+  const migration = migrationsOf(view, offered).find(({ id }) => {
+    const [slot] = slotsOf(
+      view.tasksOfNode(asId(good.nodeId ?? '')).filter(({ serviceId }) => serviceId === id),
+    )
+    return ((slot && latestMigrationOf(slot))?.specVersion ?? 0) > good.specVersion
+  })
+  if (migration !== undefined) return `it has run the new migration ${migration.spec.name}`
+  const { secrets = [], configs = [] } = good.spec.container
+  const [lost] = [
+    ...secrets.flatMap((each) =>
+      view.get('secret', each.secretId) ? [] : `the secret ${each.secretName}`,
+    ),
+    ...configs.flatMap((each) =>
+      view.get('config', each.configId) ? [] : `the config ${each.configName}`,
+    ),
+    ...good.spec.networks.flatMap(({ target }) => (view.get('network', target) ? [] : 'a network')),
+  ]
+  if (lost !== undefined) return `${lost} of the old version has been removed`
+  return hasLostClaims(view, offered, { ...offered.spec, task: good.spec })
+    ? 'the data of the old version has passed to another service'
+    : undefined
+}
+
+/** Returns the jobs for which the service waits, and the jobs of its stack that run its image. */
+function migrationsOf(view: View, { spec }: Service): readonly Service[] {
+  const awaited = allDependencies(view, spec.labels).map(({ service }) => service)
+  const isSibling = ({ labels, task }: ServiceSpec): boolean =>
+    labels[namespaceLabel] === spec.labels[namespaceLabel] &&
+    task.container.image === spec.task.container.image
+  return view
+    .all('service')
+    .filter((job) => job.spec.mode.type === 'global-job' && !job.spec.labels[scheduleLabel])
+    .filter((job) => awaited.includes(job.spec.name) || isSibling(job.spec))
+}
+
+function dropEndedFallbacks(draft: Draft, service: Service): Service {
+  const kept = withFallbacks(service, (nodeId) => fallbackOn(draft, service, nodeId) !== undefined)
+  if (kept === service) return service
+  // Tasks are ordered by their versions, and the node's next task must follow that of its fallback.
+  const isBehind = Object.entries(service.fallbacks ?? {}).some(
+    ([id, { sinceIndex }]) =>
+      !kept.fallbacks?.[id] && draft.get('node', id) && sinceIndex >= service.specVersion,
+  )
+  return draft.put<Service>(isBehind ? { ...kept, specVersion: draft.index } : kept)
+}
+
+/** Returns the service with the fallbacks of only some nodes, or the same object if those are all. */
+export function withFallbacks(service: Service, isKept: (nodeId: NodeId) => boolean): Service {
+  const { fallbacks = {}, ...rest } = service
+  const kept = Object.entries(fallbacks).filter(([id]) => isKept(asId(id)))
+  if (kept.length === Object.keys(fallbacks).length) return service
+  return kept.length === 0 ? rest : { ...rest, fallbacks: Object.fromEntries(kept) }
+}

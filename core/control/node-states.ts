@@ -1,0 +1,120 @@
+// Says for each node of a stack whether it runs the current revision of the stack's global services and
+// jobs, and why not. Commands, the status and the web UI summarize a fleet from these states.
+
+import { defined } from '../base/defined.ts'
+import type { Node } from '../object/node.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
+import { scheduleLabel } from '../object/schedule.ts'
+import type { Service } from '../object/service.ts'
+import type { Task } from '../object/task.ts'
+import { isUp } from '../object/task.ts'
+import { stableMs } from '../schedule/restart-policy.ts'
+import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
+import { servicesOfStack } from '../store/stack-history.ts'
+import type { View } from '../store/view.ts'
+import { nodesOfAny } from './absence.ts'
+import type { FallbackPlan } from './fallback.ts'
+import { planFallback } from './fallback.ts'
+import { currentSlotOn, isRefused, slotFailure } from './node-failures.ts'
+import { mayFallBack } from './node-trial.ts'
+import { fallbackOn, isHeldOn, offeredOn } from './node-version.ts'
+import { hasCompleted } from './slots.ts'
+import { isDirty } from './task-change.ts'
+
+/** A node has the first of these states that applies to any of its services. */
+export const nodeStates = [
+  'offline',
+  'inactive',
+  'failed',
+  'waiting',
+  'updating',
+  'held',
+  'current',
+] as const
+
+export interface FleetNode {
+  readonly node: Node
+  /**
+   * - `inactive`: the node is drained, or it is paused and behind.
+   * - `waiting`: the node lacks something that a task needs, such as a label or a device.
+   * - `held`: a pilot keeps the node on the fleet's version.
+   */
+  readonly state: (typeof nodeStates)[number]
+  /** True if a pilot holds the node, whatever its state. */
+  readonly isHeld: boolean
+  /** Names the service that has failed or waits, and the cause. */
+  readonly reason?: string
+  readonly task?: Task
+  /** Present if a new version has failed on the node. */
+  readonly fallback?:
+    | { readonly type: 'done' }
+    | Extract<FallbackPlan, { readonly type: 'blocked' }>
+}
+
+type ServiceState = Omit<FleetNode, 'node' | 'isHeld'>
+
+/** Reports whether a stack with these services is summarized by its nodes. */
+export function isFleet(services: readonly Service[]): boolean {
+  return services.some(
+    ({ spec, pilot, fallbacks }) => isOnEachNode(spec.labels) || pilot || fallbacks,
+  )
+}
+
+export function nodeStatesOf(view: View, stack: string, nowMs: number): readonly FleetNode[] {
+  const services = servicesOfStack(view, stack)
+  const placed = services.flatMap((service) =>
+    nodesOfAny(view, [service.spec]).map((node) => ({ node, service })),
+  )
+  return [...Map.groupBy(placed, ({ node }) => node)].map(([node, own]): FleetNode => {
+    const isHeld = services.some((service) => isHeldOn(view, service, node.id))
+    if (node.status.state === 'down') return { node, isHeld, state: 'offline' }
+    if (node.spec.availability === 'drain') return { node, isHeld, state: 'inactive' }
+    const [worst = { state: isHeld ? 'held' : 'current' }] = own
+      .flatMap(({ service }) => deviationOf(view, service, node, nowMs) ?? [])
+      .sort((a, b) => nodeStates.indexOf(a.state) - nodeStates.indexOf(b.state))
+    const isPaused = worst.state === 'updating' && node.spec.availability === 'pause'
+    return { node, isHeld, ...(isPaused ? { state: 'inactive' } : worst) }
+  })
+}
+
+/** Returns undefined if the node runs the service in the version that it is offered. */
+function deviationOf(
+  view: View,
+  service: Service,
+  node: Node,
+  nowMs: number,
+): ServiceState | undefined {
+  const { name, labels } = service.spec
+  // The runs of a scheduled job are no part of a deployment.
+  if (labels[scheduleLabel]) return undefined
+  const slot = currentSlotOn(view, service, node.id)
+  if (slot === undefined) return { state: 'updating' }
+  const offered = offeredOn(view, service, node.id)
+  const next = slot.active.at(-1)
+  const newest = next ?? slot.tasks.at(-1)
+  const isCurrent = newest !== undefined && !isDirty(offered, newest)
+  const isServing =
+    isCurrent && !service.job && isUp(newest) && !isAwaitingHealth(newest.status.message)
+  if (slot.tasks.some(hasCompleted) || (isCurrent && newest.status.state === 'complete'))
+    return undefined
+  // A task that keeps crashing also runs now and then.
+  const hasRecovered = isServing && nowMs - (newest.status.runningSinceMs ?? nowMs) >= stableMs
+  const failure = hasRecovered ? undefined : slotFailure(view, service, slot)
+  if (failure !== undefined) {
+    const plan = mayFallBack(service) ? planFallback(view, offered, slot, nowMs) : undefined
+    const fallback = fallbackOn(view, service, node.id)
+      ? ({ type: 'done' } as const)
+      : plan?.type === 'blocked'
+        ? plan
+        : undefined
+    return {
+      state: 'failed',
+      reason: `${name}: ${failure.reason}`,
+      task: failure.task,
+      ...defined({ fallback }),
+    }
+  }
+  if (next !== undefined && isRefused(next))
+    return { state: 'waiting', reason: `${name}: ${next.status.error}`, task: next }
+  return isServing ? undefined : { state: 'updating' }
+}

@@ -1,0 +1,170 @@
+// Checks the plan of a pilot, which is a deployment to some nodes only. The other nodes can be held on
+// their version of a global service's or job's tasks. Every other change would reach all nodes.
+
+import { CodedError } from '../base/error.ts'
+import { quote } from '../base/schema.ts'
+import { nodesOfAny } from '../control/absence.ts'
+import { takesNewTasks } from '../control/global.ts'
+import type { TaskSlot } from '../control/slots.ts'
+import { slotsOf } from '../control/slots.ts'
+import { isDirty } from '../control/task-change.ts'
+import { agentCapabilities } from '../object/agent-capability.ts'
+import { alertLabel } from '../object/alert.ts'
+import { hostSecretsOf } from '../object/domains/host-labels.ts'
+import type { Node } from '../object/node.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
+import { isGlobal } from '../object/service.ts'
+import { revisionOf } from '../object/stack-revision.ts'
+import { hostPathsLabel } from '../object/volume/volume.ts'
+import { matchesNode, parseConstraints, whyUnsatisfiable } from '../spec/constraint.ts'
+import { isSameService } from '../spec/same-service.ts'
+import { isStopped, withConstraints, withoutStop } from '../spec/stopped.ts'
+import { gainedData } from '../spec/writers.ts'
+import { managersFault } from '../store/level.ts'
+import { historyOf, servicesOfStack } from '../store/stack-history.ts'
+import type { View } from '../store/view.ts'
+import { familyOf } from './files.ts'
+import { isChangingStep } from './plan.ts'
+import type { PlanRefusal, PlanStep, ServiceStep, StackPlan } from './steps.ts'
+
+/** These labels only describe the task's image and mounts. */
+const descriptiveLabels = ['com.docker.stack.image', 'io.skep.stack.image-id', hostPathsLabel]
+
+/** Returns the reasons why the plan cannot be applied to the nodes that satisfy `only`, or to all nodes. */
+export function pilotRefusals(
+  view: View,
+  stack: string,
+  { steps }: StackPlan,
+  only: readonly string[],
+): readonly PlanRefusal[] {
+  const message = only.length === 0 ? openPilotText(view, stack) : stackObstacle(view, stack, only)
+  if (message !== undefined) return [{ service: '', place: [], message }]
+  if (only.length === 0) return []
+  if (historyOf(view, stack)?.pilot === undefined && !steps.some(isChangingStep))
+    return [
+      {
+        service: '',
+        place: [],
+        message: `the files change nothing in stack ${stack}, so --only has nothing to try`,
+      },
+    ]
+  return steps.flatMap((step) => {
+    const change = unheldChange(view, step)
+    if (change === undefined) return []
+    const message = `--only cannot keep this from the other nodes: ${change}; deploy that change separately, without --only`
+    return { service: '', place: [], message }
+  })
+}
+
+/** Says that a change for all nodes must wait, if the stack has a pilot. */
+export function openPilotText(view: View, stack: string): string | undefined {
+  const history = historyOf(view, stack)
+  if (history?.pilot === undefined) return undefined
+  return `revision ${history.current} of stack ${stack} is a pilot on ${history.pilot.constraints.join(' and ')}: first run "agent stack promote ${stack}" or "agent stack rollback ${stack}", or deploy another pilot with --only`
+}
+
+/** Returns the nodes that run the stack and satisfy the constraints. */
+function pilotNodesOf(view: View, stack: string, only: readonly string[]): readonly Node[] {
+  const constraints = parseConstraints(only)
+  const specs = servicesOfStack(view, stack).map(({ spec }) => withoutStop(spec))
+  return nodesOfAny(view, specs).filter((node) => matchesNode(constraints, node))
+}
+
+function stackObstacle(view: View, stack: string, only: readonly string[]): string | undefined {
+  const [fault] = only.flatMap((text) => constraintFault(text) ?? [])
+  if (fault !== undefined) return fault
+  if (view.get('stack', stack)?.source !== undefined)
+    return `stack ${stack} follows a repository, whose next commit would end a pilot: try releases with a second branch and cluster`
+  const tooOld = managersFault(view, agentCapabilities.pilots)
+  if (tooOld !== undefined) return tooOld
+  const services = servicesOfStack(view, stack)
+  if (services.length === 0)
+    return `stack ${stack} does not exist, so the other nodes have no version to keep: deploy it without --only first`
+  if (!services.some(({ spec }) => isGlobal(spec.mode)))
+    return `--only needs global services, and stack ${stack} has none: omit the flag`
+  const nodes = pilotNodesOf(view, stack, only)
+  if (nodes.length === 0)
+    return `no node of stack ${stack} matches --only ${only.join(' and ')}: correct the constraint, or run "agent node update --label-add KEY=VALUE NODE"`
+  if (!nodes.some(takesNewTasks))
+    return `all nodes that match --only ${only.join(' and ')} are down, drained or paused: wait for one of them, or choose other nodes`
+  const history = historyOf(view, stack)
+  // The held nodes would get a version that has failed, or that has not been tried on them in order.
+  const unsettled = services.find(
+    (service) => service.pilot === undefined && isUnsettled(view, service),
+  )
+  if (unsettled !== undefined)
+    return `the last update of ${unsettled.spec.name} has not reached all nodes, so they have no common version to keep: let it finish, or run "agent stack rollback ${stack}"`
+  if (history?.pilot === undefined && revisionOf(history, history?.current)?.verdict === 'failed')
+    return `revision ${history?.current} has failed, and the other nodes would keep it: run "agent stack rollback ${stack}" first`
+  return undefined
+}
+
+function constraintFault(text: string): string | undefined {
+  const invalid = (reason: string): string =>
+    `invalid --only ${quote(text)}: ${reason}; write a constraint such as node.labels.ring==pilot or node.hostname==NAME`
+  try {
+    const [reason] = parseConstraints([text]).map(whyUnsatisfiable)
+    return reason && invalid(reason)
+  } catch (error) {
+    if (error instanceof CodedError) return invalid(error.message)
+    throw error
+  }
+}
+
+function isUnsettled(view: View, service: Service): boolean {
+  const { state = 'completed' } = service.updateStatus ?? {}
+  if (state.endsWith('completed') || service.spec.mode.type !== 'global') return false
+  const isUnreached = ({ tasks, active }: TaskSlot): boolean =>
+    active.length > 0 && tasks.every((task) => isDirty(service, task))
+  return state.endsWith('paused') || slotsOf(view.tasksOfService(service.id)).some(isUnreached)
+}
+
+function unheldChange(view: View, step: PlanStep): string | undefined {
+  switch (step.type) {
+    case 'remove':
+      return `service ${step.service.spec.name} is removed`
+    case 'release':
+      return `moving ${step.moves.join(', ')}`
+    case 'network':
+      return `network ${step.spec.name} is ${step.action}d`
+    case 'file': {
+      // A task names one version of a secret, whereas a domain or an alert uses the newest one.
+      const family = familyOf(step.file)
+      const isShared =
+        step.file.labels[alertLabel] !== undefined ||
+        view
+          .all('service')
+          .flatMap(({ spec }) => Object.values(hostSecretsOf(spec.labels)))
+          .some((name) => family === `secret ${name}`)
+      return isShared ? `${family}, which a domain or an alert uses, changes` : undefined
+    }
+    case 'service':
+      return step.action === 'keep' ? undefined : unheldServiceChange(step)
+  }
+}
+
+function unheldServiceChange({
+  action,
+  before,
+  wanted: { spec },
+}: ServiceStep): string | undefined {
+  const subject = `service ${spec.name}`
+  if (before === undefined) return `${subject} is new`
+  if (isStopped(before.stored)) return `${subject} is stopped, and would start`
+  if (!isGlobal(spec.mode))
+    return action === 'repeat' ? undefined : `${subject} changes, and is not global`
+  const old = before.spec
+  const label = Object.keys({ ...old.labels, ...spec.labels }).find(
+    (key) => old.labels[key] !== spec.labels[key] && !descriptiveLabels.includes(key),
+  )
+  if (label !== undefined) return `the label ${label} of ${subject} changes`
+  const parts: Readonly<Record<string, ServiceSpec>> = {
+    ports: { ...old, endpoint: spec.endpoint ?? { mode: 'vip', ports: [] } },
+    networks: { ...old, task: { ...old.task, networks: spec.task.networks } },
+    constraints: withConstraints(old, () => spec.task.placement?.constraints ?? []),
+  }
+  const [part] = Object.entries(parts).find(([, changed]) => !isSameService(old, changed)) ?? []
+  if (part !== undefined) return `the ${part} of ${subject} change`
+  const isSameData = gainedData(spec, old).length + gainedData(old, spec).length === 0
+  return isSameData ? undefined : `the volumes of ${subject} change`
+}

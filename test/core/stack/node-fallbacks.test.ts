@@ -1,0 +1,148 @@
+// Tests that a box returns to its last good version by itself, and that its failure stays its own.
+
+import t from 'tap'
+import { everywhere } from './support/fleet.ts'
+import { onEachNode, only, Shops, shop } from './support/shops.ts'
+
+t.setTimeout(300_000)
+
+const guarded = { isGuarded: true, timeoutMs: 600_000 }
+/** A release without a new migration. */
+const patch = (version: number, images = {}) => shop(version, { schema: 1, ...images })
+
+for (const fault of ['crash:1000', 'crash:15000', 'sick:2000']) {
+  for (const order of ['stop-first', 'start-first']) {
+    t.test(
+      `the first box falls back from ${fault} with ${order}, and the others go on`,
+      async (t) => {
+        const project = (version: number) => {
+          const { job, web } = patch(version)
+          const labels = { ...web.labels, 'skep.health': 'report' }
+          return {
+            job,
+            web: { ...web, labels, rest: { ...web.rest, update: { parallelism: 50, order } } },
+          }
+        }
+        const fleet = new Shops().settle(project(1)).fail('a web 2', fault)
+        t.equal(fleet.settle(project(2), guarded).run(20).versions(), '1 2 2')
+        t.equal(fleet.history.good, 2)
+        t.equal(fleet.fleet.Summary, 'revision 2 on 2 nodes, 1 failed')
+        fleet.faults.clear()
+        t.equal(fleet.settle(project(2)).versions(), '2 2 2', 'the next deployment tries again')
+      },
+    )
+  }
+}
+
+for (const [kind, project] of [
+  ['a stack on each node', patch],
+  ['a global service', (version: number) => ({ web: everywhere(`good:0_${version}`) })],
+]) {
+  t.test(`a late box of ${kind} returns to the version that it ran, and stays there`, async (t) => {
+    const fleet = new Shops().settle(project(1)).cut('c').run(60).fail('c web 3')
+    fleet.settle(project(2)).settle(project(3)).cluster.advance(4_000_000)
+    t.equal(fleet.repair('c').run(20).versions(), '3 3 1')
+    t.match(fleet.fleet.Nodes[2], { State: 'failed', Message: /shop_web: .*has fallen back/ })
+    fleet.takeStarts()
+    for (let round = 0; round < 3; round++) {
+      fleet.kill('c', 'web').run(40).reboot('c').run(10).cluster.changeLeader()
+      fleet.set('c', 'drain').run(10).set('c', 'active').run(20)
+    }
+    t.same([...new Set(fleet.takeStarts())], ['c web 1'])
+    t.equal(fleet.settle(project(4)).versions(), '4 4 4')
+  })
+}
+
+t.test('a box never falls back behind its migration, however often that is repeated', async (t) => {
+  const fleet = new Shops().settle(shop(1)).fail('b web 2')
+  fleet.takeStarts()
+  for (let round = 0; round < 7; round++) fleet.settle(shop(2), guarded)
+  t.notOk(fleet.takeStarts().includes('b web 1'))
+  t.equal(fleet.history.good, 2)
+  t.match(
+    fleet.fleet.Nodes[1].Message,
+    'does not fall back, because it has run the new migration shop_job',
+  )
+})
+
+t.test('a box does not fall back to a version whose secret is gone', async (t) => {
+  const project = (version: number) => ({
+    ...patch(version),
+    web: { ...patch(version).web, hasSecret: true },
+  })
+  const fleet = new Shops().settle(project(1), { secret: 1 }).cut('c').run(60).fail('c web 2')
+  fleet
+    .settle(project(2), { secret: 2 })
+    .cluster.submit({ type: 'secret.remove', id: fleet.upload(1).id })
+  t.match(
+    fleet.repair('c').run(60).fleet.Nodes[2].Message,
+    'the secret shop_users.1 of the old version',
+  )
+})
+
+t.test('a version that has been stable on a box is not undone by later crashes', async (t) => {
+  const fleet = new Shops()
+    .settle(patch(1))
+    .settle(patch(2))
+    .run(30)
+    .fail('b web 2')
+    .fail('c web 2')
+  fleet.takeStarts()
+  fleet.kill('b', 'web').cut('c').cluster.advance(4_000_000)
+  fleet.reboot('c').run(30).repair('c').run(400)
+  t.same([...new Set(fleet.takeStarts())], ['b web 2', 'c web 2'])
+})
+
+for (const [start, fault] of [
+  ['a job 2', 'crash:1000'],
+  ['a job 2', 'good:0'],
+  ['a web 2', 'broken'],
+  ['a web 2', 'slow:9000000'],
+]) {
+  t.test(`one box does not undo a release if ${start} behaves like ${fault}`, async (t) => {
+    const fleet = new Shops().settle(shop(1)).fail(start, fault).settle(shop(2), guarded)
+    fleet.cluster.advance(620_000)
+    t.equal(fleet.versions(), '1 2 2')
+    t.equal(fleet.history.good, 2)
+  })
+}
+
+t.test('a box whose migration has failed serves again after a drain', async (t) => {
+  const fleet = new Shops().settle(shop(1)).fail('a job 2').settle(shop(2))
+  t.equal(fleet.set('a', 'drain').run(10).set('a', 'active').run(20).versions(), '1 2 2')
+})
+
+t.test('a new version waits on a box whose dependency has fallen back', async (t) => {
+  const project = (version: number) => ({
+    db: onEachNode(everywhere(`well:1000_${version}`)),
+    web: onEachNode(everywhere(`good:0_${version}`, 'shop_db:healthy')),
+  })
+  const fleet = new Shops()
+    .settle(project(1))
+    .fail('a db 2', 'doomed:500')
+    .settle(project(2), guarded)
+  t.same([fleet.kill('a', 'web').run(20).versions('db'), fleet.versions()], ['1 2 2', '1 2 2'])
+  t.equal(fleet.history.good, 2)
+})
+
+t.test('a version that works nowhere reaches two boxes, and no new or drained box', async (t) => {
+  const fleet = new Shops('abcde').settle(patch(1)).settle(patch(2, { web: 'crash:1000' }))
+  fleet.set('e', 'drain').join('f').run(10).set('e', 'active').run(20)
+  t.equal(fleet.versions(), '1 1 1 1 1 1')
+  t.same(
+    fleet.takeStarts().filter((each) => each.endsWith('web 2')),
+    ['a web 2', 'b web 2'],
+  )
+  t.equal(fleet.history.revisions.at(-1).verdict, 'failed')
+  t.equal(fleet.settle(patch(3)).versions(), '3 3 3 3 3 3')
+})
+
+t.test('a fallback outlasts the pilots of other boxes', async (t) => {
+  const fleet = new Shops().settle(patch(1)).cut('c').run(60).fail('c web 2').settle(patch(2))
+  t.equal(fleet.settle(patch(3), { only }).repair('c').run(20).versions(), '3 2 1')
+  fleet.takeStarts()
+  fleet.rollBack()
+  t.same(fleet.run(30).takeStarts(), ['a web 2'])
+  fleet.settle(patch(4), { only }).label('c', { ring: 'pilot' })
+  t.equal(fleet.run(30).versions(), '4 2 4')
+})

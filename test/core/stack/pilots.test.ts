@@ -1,0 +1,193 @@
+// Tests `stack deploy --only`, `stack promote`, and the rollback of a pilot.
+
+import t from 'tap'
+import { withoutStop, withStop } from '../../../core/spec/stopped.ts'
+import { release } from './support/fleet.ts'
+import { onEachNode, only, Shops, shop } from './support/shops.ts'
+
+t.setTimeout(300_000)
+
+function piloted(project = shop): Shops {
+  const fleet = new Shops().settle(project(1)).settle(project(2), { only })
+  fleet.takeStarts()
+  return fleet
+}
+
+for (const [kind, project] of [
+  ['a stack on each node', shop],
+  ['global services', release],
+]) {
+  t.test(`the other boxes keep their version of ${kind} until the promotion`, async (t) => {
+    const fleet = piloted(project)
+    t.equal(fleet.fleet.Summary, 'pilot revision 2 on 1 node, 2 held')
+    fleet.kill('b', 'web').reboot('c').run(10).set('b', 'drain').cut('c').run(90)
+    fleet.cluster.changeLeader()
+    fleet.set('b', 'active').reboot('c').repair('c').join('d').run(30)
+    t.equal(fleet.versions(), '2 1 1 1')
+    t.same(
+      fleet.takeStarts().filter((each) => !each.endsWith('web 1')),
+      ['d job 1'],
+    )
+    t.equal(fleet.history.good, 1, 'a pilot is not good')
+    t.equal(fleet.cut('d').run(60).promote().run(40).versions(), '2 2 2 1')
+    t.same(fleet.takeStarts(), ['b job 2', 'b web 2', 'c job 2', 'c web 2'])
+    t.equal(fleet.history.good, 2)
+    t.equal(fleet.repair('d').run(20).versions(), '2 2 2 2')
+    t.same([...fleet.unmigrated], [])
+  })
+
+  t.test(`a failing second pilot of ${kind} returns to the fleet's version`, async (t) => {
+    const fleet = piloted(project)
+    fleet.settle(project(3, { web: 'crash:1000' }), { only, isGuarded: true }).run(30)
+    t.equal(fleet.versions(), '1 1 1')
+    t.same([fleet.history.current, fleet.history.pilot], [1, undefined])
+    t.same(
+      fleet.takeStarts().filter((each) => !each.startsWith('a')),
+      [],
+    )
+  })
+}
+
+t.test(
+  'a rollback touches only the pilot, even if the images were rebuilt under their names',
+  async (t) => {
+    const build = (imageId: string) => ({
+      job: { ...shop(1).job, imageId },
+      web: { ...shop(1).web, imageId },
+    })
+    const fleet = new Shops().settle(build('sha256:1')).settle(build('sha256:2'), { only })
+    const builds = () =>
+      fleet.boxes.flatMap((box) => fleet.tasksOn(box).map(({ imageId }) => imageId))
+    fleet.set('b', 'drain').run(5).set('b', 'active').cut('c').run(60).takeStarts()
+    t.same(builds(), ['sha256:2', 'sha256:1', 'sha256:1'])
+    fleet.rollBack()
+    t.same(fleet.run(30).repair('c').run(30).takeStarts(), ['a job 1', 'a web 1'])
+    t.same(builds(), ['sha256:1', 'sha256:1', 'sha256:1'])
+    t.equal(fleet.fleet.Summary, 'revision 1 on 3 nodes')
+  },
+)
+
+t.test("a box that has missed the fleet's version gets it during a pilot", async (t) => {
+  const fleet = new Shops()
+    .settle(shop(1))
+    .cut('c')
+    .run(60)
+    .settle(shop(2))
+    .settle(shop(3), { only })
+  t.equal(fleet.repair('c').run(30).versions(), '3 2 2')
+  t.same([...fleet.unmigrated], [])
+})
+
+t.test('a label or another constraint widens a pilot, and no box leaves it', async (t) => {
+  const fleet = piloted().join('d')
+  fleet.label('a', {})
+  fleet.label('b', { ring: 'pilot' })
+  t.equal(fleet.kill('a', 'web').run(30).versions(), '2 2 1 1')
+  t.equal(fleet.settle(shop(2), { only: ['node.id==c'] }).versions(), '2 2 2 1')
+  fleet.settle(shop(3), { only }).promote().run(30).rollBack()
+  t.equal(fleet.run(30).versions(), '1 1 1 1', 'a rollback skips the pilot that was never promoted')
+})
+
+t.test('a scheduled job runs everywhere, in the version of each box', async (t) => {
+  const nightly = (version: number) => ({
+    job: onEachNode({ ...release(version).job, labels: { 'skep.schedule': '* * * * *' } }),
+  })
+  t.same(piloted(nightly).run(60).takeStarts(), ['a job 2', 'b job 1', 'c job 1'])
+})
+
+t.test('stopping and starting the stack keeps both versions', async (t) => {
+  const fleet = piloted()
+  for (const [change, versions] of [
+    [withStop, '- - -'],
+    [withoutStop, '2 1 1'],
+  ]) {
+    for (const key of ['job', 'web']) {
+      const { id, version, spec } = fleet.service(key)
+      fleet.cluster.submit({
+        type: 'service.update',
+        id,
+        version,
+        spec: change(spec),
+        rollback: false,
+      })
+    }
+    t.equal(fleet.run(30).versions(), versions)
+  }
+})
+
+t.test("the fleet's revision and secret outlast any number of pilots", async (t) => {
+  const project = (version: number) => ({
+    ...shop(version),
+    web: { ...shop(version).web, hasSecret: true },
+  })
+  const fleet = new Shops().settle(project(1), { secret: 1 })
+  for (let version = 2; version < 9; version++)
+    fleet.settle(project(version), { only, secret: version })
+  t.throws(() => fleet.cluster.submit({ type: 'secret.remove', id: fleet.upload(1).id }), /in use/)
+  t.equal(fleet.join('d').run(20).versions(), '8 1 1 1')
+  fleet.rollBack()
+  t.equal(fleet.run(20).versions(), '1 1 1 1')
+})
+
+t.test('a change that cannot be held is refused', async (t) => {
+  const cloud = 'good:1'
+  const fleet = new Shops()
+  t.throws(() => fleet.deploy(shop(1), { only }), /does not exist/)
+  fleet.settle({ ...shop(1), cloud })
+  const { job, web } = shop(2)
+  const ports = [{ protocol: 'tcp', targetPort: 80, publishedPort: 80, publishMode: 'ingress' }]
+  for (const [services, options, reason] of [
+    [{ more: web }, {}, /shop_more is new/],
+    [{ cloud: 'good:2' }, {}, /shop_cloud changes, and is not global/],
+    [{ web: { ...web, labels: { ...web.labels, x: '1' } } }, {}, /the label x of/],
+    [{ web: { ...web, data: ['files'] } }, {}, /the volumes of/],
+    [{ web: { ...web, task: {} } }, {}, /the constraints of/],
+    [
+      { web: { ...web, rest: { ...web.rest, endpoint: { mode: 'vip', ports } } } },
+      {},
+      /the ports of/,
+    ],
+    [{}, { isInternal: true }, /network shop_net is created/],
+    [shop(1), {}, /nothing to try/],
+    [{}, { only: ['ring=pilot'] }, /invalid --only "ring=pilot"/],
+    [{}, { only: ['ring==pilot'] }, /not a node attribute/],
+    [{}, { only: ['node.role==manager'] }, /no node of stack shop matches/],
+  ])
+    t.throws(() => fleet.deploy({ job, web, cloud, ...services }, { only, ...options }), reason)
+  t.throws(() => fleet.deploy({ job, web }, { only }), /shop_cloud is removed/)
+  t.throws(() => fleet.cut('a').run(60).deploy({ job, web, cloud }, { only }), /are down/)
+  fleet.repair('a').settle({ ...shop(2, { web: 'crash:1000' }), cloud })
+  t.throws(() => fleet.deploy({ ...shop(3), cloud }, { only }), /no common version/)
+})
+
+t.test('only a promotion or a rollback ends a pilot', async (t) => {
+  const fleet = piloted()
+  t.throws(() => fleet.deploy(shop(3)), /agent stack promote shop/)
+  t.throws(() => fleet.apply({ ...fleet.propose(shop(3)), plan: { refusals: [] } }), /is a pilot/)
+  t.throws(() => fleet.change('web', { image: 'good:0_3' }), /is a pilot/)
+  t.throws(() => fleet.rollBackService('web'), /is a pilot/)
+  t.throws(() => fleet.rollBack(2), /only to revision 1/)
+  t.throws(() => fleet.promote().promote(), /has no pilot/)
+})
+
+t.test('a pilot that is untried or has failed is not promoted', async (t) => {
+  const fleet = new Shops().settle(shop(1)).fail('a job 2').fail('a job 3')
+  fleet.deploy(shop(2), { only })
+  t.throws(() => fleet.promote(), /no pilot node runs/)
+  t.throws(() => fleet.run(30).promote({ isForced: true }), /has failed as a pilot/)
+  fleet.settle(shop(3), { only: ['node.id!=c'] })
+  t.throws(() => fleet.promote(), /has failed on the pilot node a/)
+  t.equal(fleet.promote({ isForced: true }).run(30).versions(), '1 3 3')
+})
+
+t.test('a deploy key runs the pilots of its own stack only', async (t) => {
+  const fleet = new Shops()
+  const author = fleet.createKey()
+  fleet.settle(shop(1), { author }).settle(shop(2), { author, only })
+  t.throws(() => fleet.promote({ author: fleet.createKey('other') }), { code: 'forbidden' })
+  t.equal(fleet.promote({ author }).run(30).versions(), '2 2 2')
+  t.match(
+    fleet.cluster.view.all('audit').find(({ fields }) => fields.includes('pilot')),
+    { who: 'key shop' },
+  )
+})

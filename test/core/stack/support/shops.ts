@@ -1,0 +1,84 @@
+// A fleet whose stack runs on each node, and whose first box has the label of a pilot.
+
+import { present } from '../../../../core/base/assert.ts'
+import { eachNodeLabel } from '../../../../core/object/node-scope.ts'
+import type { Task } from '../../../../core/object/task.ts'
+import { formatFleet } from '../../../../core/status/fleet-json.ts'
+import { release } from './fleet.ts'
+import { LabelledFleet } from './labelled-fleet.ts'
+import { type Entry, stack } from './site.ts'
+
+export const only = ['node.labels.ring==pilot']
+
+/** Gives a global service or job the settings of x-skep-each-node. */
+export function onEachNode(entry: Entry): Entry {
+  const labels = { ...entry.labels, [eachNodeLabel]: 'true' }
+  if (entry.rest?.mode?.type === 'global-job') return { ...entry, labels }
+  return { ...entry, labels, rest: { ...entry.rest, update: { parallelism: 50 } } }
+}
+
+/** A release with the migration of version `schema`. */
+export function shop(
+  version: number,
+  { schema = version, web = 'good:0', job = 'done:3000' } = {},
+) {
+  const migration = release(schema, { job }).job as Entry
+  return {
+    job: onEachNode({
+      ...migration,
+      labels: { 'skep.restart': 'interrupted' },
+      task: { ...migration.task, restart: { condition: 'on-failure' } },
+    }),
+    web: onEachNode(release(version, { web }).web as Entry),
+  }
+}
+
+export class Shops extends LabelledFleet {
+  /** Each start of a program, such as "a web 2". */
+  readonly starts: string[] = []
+  /** Maps such a start to the image whose behaviour it gets. */
+  readonly faults = new Map<string, string>()
+
+  constructor(names = 'abc') {
+    super(Object.fromEntries([...names].map((box, at) => [box, at === 0 ? { ring: 'pilot' } : {}])))
+    const describe = (box: string, { serviceName, spec }: Task) =>
+      `${box} ${serviceName.slice(stack.length + 1)} ${spec.container.image.split('_')[1]}`
+    this.cluster.imageOn = (box, task) =>
+      this.faults.get(describe(box, task)) ?? task.spec.container.image
+    this.cluster.onProgram = (box, { task, state }) => {
+      if (state === 'running') this.starts.push(describe(box, task))
+    }
+  }
+
+  /** Returns the version that each box runs, such as "2 1 1", with "-" for none. */
+  versions(key = 'web'): string {
+    return this.actual(key)
+      .map((images) => images.replace(/[^,]*_/g, '') || '-')
+      .join(' ')
+  }
+
+  /** Returns the starts since the last call. */
+  takeStarts(): readonly string[] {
+    return this.starts.splice(0).sort()
+  }
+
+  get fleet() {
+    return formatFleet(this.cluster.view, stack, this.cluster.nowMs)
+  }
+
+  fail(start: string, image = 'crash:1000'): this {
+    this.faults.set(start, image)
+    return this
+  }
+
+  reboot(box: string): this {
+    this.cluster.restart(box, { isReboot: true, cause: 'machine' })
+    return this
+  }
+
+  set(box: string, availability: 'active' | 'drain'): this {
+    const { id, version, spec } = present(this.cluster.view.get('node', box), box)
+    this.cluster.submit({ type: 'node.update', id, version, spec: { ...spec, availability } })
+    return this
+  }
+}
