@@ -71,6 +71,7 @@ const keys = () => import('./skep/keys.ts')
 const tokens = () => import('./skep/tokens.ts')
 const sources = () => import('./skep/sources.ts')
 const stackDeployments = () => import('./skep/stack-deployments.ts')
+const stackNodes = () => import('./skep/stack-nodes.ts')
 const stackHistory = () => import('./skep/stack-history.ts')
 const addresses = () => import('./skep/addresses.ts')
 const volumeMoves = () => import('./skep/volume-moves.ts')
@@ -153,6 +154,8 @@ export const routes: readonly ClusterRoute[] = [
   route('any', 'POST /skep/stacks/{name}/plan', lazy(stackDeployments, 'previewStack')),
   route('deploy', 'POST /skep/stacks/{name}/deploy', lazy(stackDeployments, 'deployStack')),
   route('deploy', 'POST /skep/stacks/{name}/rollback', lazy(stackDeployments, 'rollBackStack')),
+  route('deploy', 'POST /skep/stacks/{name}/promote', lazy(stackDeployments, 'promoteStack')),
+  route('any', 'GET /skep/stacks/{name}/nodes', lazy(stackNodes, 'listStackNodes')),
   route('any', 'GET /skep/stacks/{name}/history', lazy(stackHistory, 'showHistory')),
   route('admin', 'GET /skep/tokens', lazy(tokens, 'listTokens')),
   route('admin', 'POST /skep/tokens/create', lazy(tokens, 'createToken')),

@@ -1,4 +1,4 @@
-// Previews, deploys and rolls back whole stacks: POST /skep/stacks/{name}/plan, /deploy and /rollback.
+// Previews and changes whole stacks: POST /skep/stacks/{name}/plan, /deploy, /promote and /rollback.
 
 import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
@@ -26,7 +26,7 @@ import {
   shownSteps,
 } from '../../../core/stack/plan-json.ts'
 import type { StackProposal } from '../../../core/stack/proposal.ts'
-import { proposeDeployment } from '../../../core/stack/proposal.ts'
+import { proposeDeployment, requireHistory } from '../../../core/stack/proposal.ts'
 import { type StackState, stackStateOf } from '../../../core/stack/state.ts'
 import type { PlanRefusal, StackPlan } from '../../../core/stack/steps.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -49,6 +49,18 @@ const rollbackJson = schema.object<{ readonly revision?: number; readonly isDryR
   isDryRun: schema.always('DryRun', schema.boolean, false),
 })
 
+const promotionJson = schema.object<{
+  readonly revision?: number
+  readonly isForced: boolean
+  readonly isGuarded: boolean
+  readonly timeoutNs?: number
+}>({
+  revision: schema.given('Revision', schema.uint32),
+  isForced: schema.always('Force', schema.boolean, false),
+  isGuarded: schema.always('RollbackOnFailure', schema.boolean, false),
+  timeoutNs: schema.unlessZero('Timeout', schema.uint64),
+})
+
 type Propose = (view: View, state: StackState) => StackProposal
 
 export async function previewStack(call: ClusterRequestContext): Promise<void> {
@@ -58,6 +70,23 @@ export async function previewStack(call: ClusterRequestContext): Promise<void> {
 
 export async function deployStack(call: ClusterRequestContext): Promise<void> {
   await carryOut(call, await readDeployment(call))
+}
+
+/** With `Revision`, the promotion is refused if another pilot has replaced that revision. */
+export async function promoteStack(call: ClusterRequestContext): Promise<void> {
+  const stack = stackParam(call)
+  const { timeoutNs, ...request } = schema.parseAs(promotionJson, await readJson(call))
+  const { backend } = call.api
+  const revision = request.revision ?? requireHistory(await backend.read(), stack).current
+  const timeoutMs = timeoutNs && timeoutNs / nsPerMs
+  await backend.submit({
+    type: 'stack.promote',
+    stack,
+    ...request,
+    revision,
+    ...defined({ timeoutMs }),
+  })
+  sendJson(call, 200, { Revision: revision })
 }
 
 export async function rollBackStack(call: ClusterRequestContext): Promise<void> {
@@ -175,6 +204,7 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
       {
         isFromSource,
         isGuarded: request.isGuarded,
+        only: request.only,
         ...defined({ timeoutMs }),
         token: Buffer.from(systemClock.randomBytes(8)).toString('hex'),
         nowMs: backend.leaderTime().nowMs,

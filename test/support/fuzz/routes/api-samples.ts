@@ -210,6 +210,11 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
 
   'POST /skep/stacks/{name}/plan': { ...stack, body: deployment },
   'POST /skep/stacks/{name}/deploy': { ...stack, body: deployment },
+  'POST /skep/stacks/{name}/promote': {
+    ...stack,
+    body: { Revision: '$revision', Force: false, RollbackOnFailure: false, Timeout: 1 },
+  },
+  'GET /skep/stacks/{name}/nodes': stack,
   'POST /skep/stacks/{name}/rollback': { ...stack, body: { Revision: '$revision', DryRun: false } },
   'GET /skep/stacks/{name}/history': {
     ...stack,
