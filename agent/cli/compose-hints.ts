@@ -2,7 +2,7 @@
 // is loaded only after a command line has failed to parse.
 
 const changes = ['stack rm', 'stack stop', 'stack start', 'stack restart']
-const lists = ['stack ps', 'stack services', 'stack history', 'stack rollback']
+const lists = ['stack ps', 'stack services', 'stack history', 'stack rollback', 'stack promote']
 const runs = ['stack run', 'service run']
 
 /** Each row has the commands without the leading "agent", Compose's flags, and the hint. */

@@ -10,7 +10,7 @@ import { writeContinuing } from '../output/progress-lines.ts'
 import { type PollEnding, pollWithinLimit } from '../wait-limit.ts'
 import { rollbackError, unconvergedError } from './deployment-errors.ts'
 import { hasFailedSince, isFailure, oldestFirst } from './obstacles.ts'
-import { readSnapshots, type ServiceSnapshot } from './service-snapshots.ts'
+import { readLastSnapshots, readSnapshots, type ServiceSnapshot } from './service-snapshots.ts'
 import {
   isRolledBack,
   isStalled,
@@ -52,8 +52,6 @@ interface Wait {
 const noticeMs = { blocked: 3000, waiting: 60_000 }
 /** A task of the command's change can fail this long before the wait begins. */
 const leadMs = 10_000
-/** The time limit for reading the failed tasks after the wait has ended. */
-const lastReadMsMax = 5000
 /** A published range can have many closed ports. */
 const portWarningsMax = 3
 
@@ -114,14 +112,23 @@ function warnOfPorts({ io }: CommandContext, watch: Watch): void {
 function warnOfAbsence({ io }: CommandContext, watches: readonly Watch[]): void {
   const byText = Map.groupBy(watches, ({ service }) => {
     const { Present = 0, Absent = 0 } = service?.Nodes ?? {}
-    if (Absent === 0) return undefined
-    return Present === 0
-      ? `all nodes are down (${Absent}), so the change has not been tried. It is applied when a node returns.`
-      : `${Absent} of ${Present + Absent} nodes ${Absent === 1 ? 'is' : 'are'} down. A node gets the change when it returns.`
+    return Absent === 0 ? undefined : absenceText({ Present, Absent })
   })
   for (const [text, group] of byText) {
     if (text !== undefined) writeWarning(io, `${group.map(nameOf).join(', ')}: ${text}`)
   }
+}
+
+export function absenceText({
+  Present,
+  Absent,
+}: {
+  readonly Present: number
+  readonly Absent: number
+}): string {
+  return Present === 0
+    ? `all nodes are down (${Absent}), so the change has not been tried. It is applied when a node returns.`
+    : `${Absent} of ${Present + Absent} nodes ${Absent === 1 ? 'is' : 'are'} down. A node gets the change when it returns.`
 }
 
 /** Reads the services that have no verdict yet, and reports whether the wait is over. */
@@ -196,15 +203,7 @@ async function explainEnding(
   { context, explain, startMs }: Wait,
   watches: readonly Watch[],
 ): Promise<ReadonlyMap<string, ServiceSnapshot>> {
-  let history: ReadonlyMap<string, ServiceSnapshot> = new Map()
-  if (watches.length === 0) return history
-  const signal = AbortSignal.timeout(lastReadMsMax)
-  try {
-    history = await readSnapshots(context.api, idsOf(watches), { tasks: 'all', signal })
-  } catch (error) {
-    // The explanation is optional, and must not hide the result of the wait.
-    if (!(error instanceof CodedError) && !signal.aborted) throw error
-  }
+  const history = await readLastSnapshots(context.api, idsOf(watches))
   const isSuspect = (task: TaskJson): boolean => hasFailedSince(task, startMs - leadMs)
   await Promise.all(
     watches.map(async (watch) => {

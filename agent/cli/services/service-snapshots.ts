@@ -1,6 +1,7 @@
 // Reads any number of services and their tasks with three requests. Every release and every role of
 // an access key supports these requests.
 
+import { CodedError } from '../../../core/base/error.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../api-json.ts'
 
@@ -45,4 +46,21 @@ export async function readSnapshots(
       { service, tasks: tasksById.get(service.ID) ?? [], nodes },
     ]),
   )
+}
+
+const lastReadMsMax = 5000
+
+/** Reads all tasks to explain the end of a wait. The explanation is optional, and must not hide the result. */
+export async function readLastSnapshots(
+  api: ApiClient,
+  ids: readonly string[],
+): Promise<ReadonlyMap<string, ServiceSnapshot>> {
+  if (ids.length === 0) return new Map()
+  const signal = AbortSignal.timeout(lastReadMsMax)
+  try {
+    return await readSnapshots(api, ids, { tasks: 'all', signal })
+  } catch (error) {
+    if (!(error instanceof CodedError) && !signal.aborted) throw error
+    return new Map()
+  }
 }

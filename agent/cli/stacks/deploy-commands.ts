@@ -40,6 +40,11 @@ const platformFlag = (usual: string): Flag => ({
 /** The flags that change the plan of a deployment. */
 const planFlags: readonly Flag[] = [
   {
+    name: 'only',
+    kind: 'list',
+    help: 'Deploy as a pilot, only to the nodes that match this constraint',
+  },
+  {
     name: 'prune',
     alias: 'remove-orphans',
     kind: 'bool',
@@ -58,6 +63,12 @@ const planFlags: readonly Flag[] = [
   },
   registryAuthFlag,
 ]
+
+export const guardFlag: Flag = {
+  name: 'rollback-on-failure',
+  kind: 'bool',
+  help: 'Wait, and return the whole stack to its last good revision if a service fails or is not ready within --timeout (default: 10m)',
+}
 
 export const deployCommands: readonly CliCommand[] = [
   {
@@ -139,11 +150,7 @@ export const deployCommands: readonly CliCommand[] = [
       { name: 'wait-timeout', kind: 'seconds', help: 'Like --timeout, but in seconds' },
       ...planFlags,
       quietProgressFlag,
-      {
-        name: 'rollback-on-failure',
-        kind: 'bool',
-        help: 'Wait, and return the whole stack to its last good revision if a service fails or is not ready within --timeout (default: 10m)',
-      },
+      guardFlag,
     ],
     run: async (context) => (await import('./stack-deploy.ts')).deployStack(context),
   },

@@ -15,7 +15,7 @@ import {
 import { runFlags } from '../services/run-flags.ts'
 import { detachFlag } from '../services/service-flags.ts'
 import { inspectCommand } from '../system/system-commands.ts'
-import { deployCommands } from './deploy-commands.ts'
+import { deployCommands, guardFlag } from './deploy-commands.ts'
 import { composeFileFlag, envFileFlag, profileFlag, projectNameFlag } from './project-flags.ts'
 import type { NameUse } from './project-names.ts'
 
@@ -27,6 +27,7 @@ const nameUses: Readonly<Record<string, NameUse>> = {
   ps: { isChange: false },
   restart: { isChange: true, rest: 'services' },
   rm: { isChange: true },
+  promote: { isChange: true },
   rollback: { isChange: true, rest: 'revision' },
   services: { isChange: false },
   start: { isChange: true, rest: 'services' },
@@ -127,6 +128,25 @@ const commands: readonly CliCommand[] = [
     arguments: none,
     flags: [listFormatFlag],
     run: async (context) => (await import('./stack-list.ts')).listStacks(context),
+  },
+  {
+    type: 'command',
+    name: 'promote',
+    usage: '[OPTIONS] [STACK]',
+    short: 'Give the revision of "deploy --only" to all nodes',
+    arguments: between(0, 1),
+    flags: [
+      detachFlag,
+      {
+        name: 'force',
+        kind: 'bool',
+        help: 'Promote although a pilot node has failed or none is ready',
+      },
+      quietProgressFlag,
+      guardFlag,
+      waitTimeoutFlag,
+    ],
+    run: async (context) => (await import('./stack-revisions.ts')).promoteStack(context),
   },
   {
     type: 'command',

@@ -2,7 +2,6 @@
 // leader then applies the whole revision, so the client may end at any point.
 
 import { type CodedError, hasCode } from '../../../core/base/error.ts'
-import { parseDuration } from '../../../core/base/time.ts'
 import { rulesTitles } from '../../../core/compose/rules.ts'
 import { restartNote } from '../../../core/compose/service/lifecycle.ts'
 import type { PlanJson } from '../../../core/stack/plan-json.ts'
@@ -24,11 +23,8 @@ import {
   writeChanges,
   writePlanWarnings,
 } from './stack-plan.ts'
-import { changesOf, followDeployment } from './stack-wait.ts'
+import { changesOf, followDeployment, guardFields } from './stack-wait.ts'
 import { withOwnFlags } from './up-flags.ts'
-
-/** With --rollback-on-failure, a service that neither starts nor fails counts as failed after this time. */
-const guardedTimeoutDefault = '10m'
 
 export async function deployStack(typed: CommandContext): Promise<undefined> {
   const context = withOwnFlags(typed)
@@ -43,7 +39,17 @@ export async function deployStack(typed: CommandContext): Promise<undefined> {
   writeSteps(io, applied, deployed)
   writePlanWarnings(io, applied)
   const changes = await changesOf(api, { stack, applied, deployed })
-  await followDeployment(context, { stack, revision: applied.Revision, changes })
+  await followDeployment(context, {
+    stack,
+    revision: applied.Revision,
+    changes,
+    isPilot: applied.Pilot === true,
+  })
+  if (applied.Pilot)
+    writeLine(
+      io.stdout,
+      `Revision ${applied.Revision} is a pilot. To end it, run "agent stack promote ${stack}" or "agent stack rollback ${stack}".`,
+    )
   return undefined
 }
 
@@ -67,10 +73,7 @@ export async function submitStack(
     context,
     { files: resolved.files, isStaged: !isOlder },
     async (files) => {
-      const timeoutNs = isGuarded
-        ? parseDuration(flags.text('timeout') || guardedTimeoutDefault)
-        : 0
-      const body = { ...resolved.request(files), RollbackOnFailure: isGuarded, Timeout: timeoutNs }
+      const body = { ...resolved.request(files), ...guardFields(context) }
       try {
         if (!isOlder) return await api.post<AppliedJson>(stackPath(stack, 'deploy'), { body })
       } catch (error) {

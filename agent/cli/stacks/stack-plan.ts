@@ -12,6 +12,7 @@ import { formatPlan, type PlanJson, type StepJson } from '../../../core/stack/pl
 import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
+import { exitError } from '../command.ts'
 import { writeLines } from '../messages.ts'
 import { type Colour, paint } from '../output/colour.ts'
 import { asLines } from '../output/terminal-text.ts'
@@ -27,11 +28,25 @@ export function stackPath(stack: string, action: string): string {
   return `/skep/stacks/${encodeURIComponent(stack)}/${action}`
 }
 
-/** Returns the plan, and whether the manager is too old to compute it. */
+interface FetchedPlan {
+  readonly plan: PlanJson
+  /** True if the manager is too old to compute the plan. */
+  readonly isOlder: boolean
+}
+
 export async function fetchPlan(
   context: CommandContext,
   resolved: ResolvedStack,
-): Promise<{ readonly plan: PlanJson; readonly isOlder: boolean }> {
+): Promise<FetchedPlan> {
+  const fetched = await requestPlan(context, resolved)
+  if (!context.flags.isSet('only') || fetched.plan.Pilot) return fetched
+  throw exitError(
+    'the manager is too old for --only, and would deploy to all nodes: upgrade all managers',
+    1,
+  )
+}
+
+async function requestPlan(context: CommandContext, resolved: ResolvedStack): Promise<FetchedPlan> {
   const {
     loaded: { stack },
     files,

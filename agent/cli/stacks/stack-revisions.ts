@@ -1,4 +1,4 @@
-// Implements `stack history` and `stack rollback`.
+// Implements `stack history`, `stack promote` and `stack rollback`.
 
 import { defined } from '../../../core/base/defined.ts'
 import { hasCode } from '../../../core/base/error.ts'
@@ -15,7 +15,7 @@ import {
   writeChanges,
   writePlanWarnings,
 } from './stack-plan.ts'
-import { changesOf, followDeployment } from './stack-wait.ts'
+import { changesOf, followDeployment, guardFields } from './stack-wait.ts'
 
 const historyForm: ListForm = {
   typeName: '*formatter.revisionContext',
@@ -62,6 +62,25 @@ export async function listRevisions({ api, args, flags, io }: CommandContext): P
   return undefined
 }
 
+export async function promoteStack(context: CommandContext): Promise<undefined> {
+  const { api, args, flags, io } = context
+  const [stack = ''] = args
+  checkStackName(stack)
+  const body = { Force: flags.isOn('force'), ...guardFields(context) }
+  const { Revision: revision } = await api
+    .post<{ readonly Revision: number }>(stackPath(stack, 'promote'), { body })
+    .catch((error: unknown) => explainOlder(error, 'pilots'))
+  writeLine(io.stdout, `Promoting revision ${revision} of stack ${stack} to all nodes`)
+  const changes = [...(await servicesByName(api, stack))].map(([name, before]) => ({
+    id: before.ID,
+    name,
+    before,
+    isChanged: true,
+  }))
+  await followDeployment(context, { stack, revision, changes, isPilot: true })
+  return undefined
+}
+
 export async function rollBackStack(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   const [stack = '', text] = args
@@ -96,11 +115,8 @@ export async function rollBackStack(context: CommandContext): Promise<undefined>
 }
 
 /** An older manager passes an unknown request to its engine. */
-function explainOlder(error: unknown): never {
+function explainOlder(error: unknown, feature = 'revisions of stacks'): never {
   const isUnknown = hasCode(error, 'not-supported') || messageOf(error).endsWith('page not found')
   if (!isUnknown) throw error
-  throw exitError(
-    'a manager runs a version of Skep without revisions of stacks: upgrade all managers',
-    1,
-  )
+  throw exitError(`a manager runs a version of Skep without ${feature}: upgrade all managers`, 1)
 }

@@ -3,6 +3,8 @@
 
 import { equal } from '../../../core/base/equal.ts'
 import { hasCode } from '../../../core/base/error.ts'
+import { parseDuration } from '../../../core/base/time.ts'
+import { isOnEachNode } from '../../../core/object/node-scope.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import type { PlanJson } from '../../../core/stack/plan-json.ts'
 import type { ApiClient } from '../api.ts'
@@ -11,16 +13,35 @@ import { type CommandContext, exitError } from '../command.ts'
 import { parseBool } from '../flags/number.ts'
 import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
 import { writeLine } from '../messages.ts'
+import type { WaitOptions, WaitResult } from '../services/progress.ts'
 import { checkWait, waitOnServices } from '../services/progress.ts'
 import type { ServiceChange } from '../services/service-watch.ts'
 import { pollWithinLimit, shouldWait } from '../wait-limit.ts'
+import { isSettled, waitOnFleet } from './fleet-wait.ts'
 import { servicesByName } from './stack-list.ts'
 import { stackPath, writePlanWarnings } from './stack-plan.ts'
+
+type StackChange = ServiceChange & { readonly isOnEachNode?: boolean }
 
 interface Deployed {
   readonly stack: string
   readonly revision: number | undefined
-  readonly changes: readonly ServiceChange[]
+  readonly changes: readonly StackChange[]
+  /** True for the deployment or the promotion of a pilot. */
+  readonly isPilot?: boolean
+}
+
+/** With --rollback-on-failure, a service that neither starts nor fails counts as failed after this time. */
+const guardedTimeoutDefault = '10m'
+
+/** Returns the fields of a request that stand for --rollback-on-failure. */
+export function guardFields({ flags }: CommandContext): {
+  readonly RollbackOnFailure: boolean
+  readonly Timeout: number
+} {
+  const isGuarded = flags.isOn('rollback-on-failure')
+  const timeout = flags.text('timeout') || guardedTimeoutDefault
+  return { RollbackOnFailure: isGuarded, Timeout: isGuarded ? parseDuration(timeout) : 0 }
 }
 
 /** The advice is optional, so it must not delay the result for long. */
@@ -38,7 +59,7 @@ export async function changesOf(
     readonly applied: PlanJson
     readonly deployed: ReadonlyMap<string, ServiceJson>
   },
-): Promise<readonly ServiceChange[]> {
+): Promise<readonly StackChange[]> {
   const services = await servicesByName(api, stack)
   return applied.Steps.flatMap(({ Action, Kind, Name: name }) => {
     const now =
@@ -51,6 +72,7 @@ export async function changesOf(
       id: now.ID,
       name,
       before,
+      isOnEachNode: isOnEachNode(now.Spec?.Labels ?? {}),
       isChanged: Action === 'update' || !equal(before?.Spec, now.Spec),
     }
   })
@@ -68,13 +90,25 @@ export async function followDeployment(context: CommandContext, deployed: Deploy
   const options = { isQuiet: flags.isOn('quiet') }
   if (isGuarded) await followGuarded(context, deployed)
   else {
-    const { ending, errors } = await waitOnServices(context, deployed.changes, options)
+    const { ending, errors } = await waitOnStack(context, deployed, options)
     checkWait({
       ending,
       errors: errors.length === 0 ? [] : [...errors, ...(await adviceAfter(context, deployed))],
     })
   }
   await showHosts(context, ids, options)
+}
+
+/** Only the leader knows which nodes of a fleet are held, and how many may fail. */
+function waitOnStack(
+  context: CommandContext,
+  deployed: Deployed,
+  options: WaitOptions,
+): Promise<WaitResult> {
+  const { stack, revision, changes, isPilot } = deployed
+  return revision !== undefined && (isPilot || changes.some(({ isOnEachNode }) => isOnEachNode))
+    ? waitOnFleet(context, { stack, revision, ids: changes.map(({ id }) => id) }, options)
+    : waitOnServices(context, changes, options)
 }
 
 /** Says how to undo a failed deployment, or that the errors belong to a later one. */
@@ -99,15 +133,8 @@ async function adviceAfter(
   return canUndo ? [`To undo the whole deployment, run "agent stack rollback ${stack}".`] : []
 }
 
-/** Reports whether the leader has its verdict, or cannot have one until a node returns. */
-function isSettled({ Rollout: { State, AwaitsNodes } }: HistoryJson): boolean {
-  return State === 'finished' || State === 'failed' || AwaitsNodes === true
-}
-
-async function followGuarded(
-  context: CommandContext,
-  { stack, revision, changes }: Deployed,
-): Promise<void> {
+async function followGuarded(context: CommandContext, deployed: Deployed): Promise<void> {
+  const { stack, revision } = deployed
   const { api, flags, io } = context
   let history: HistoryJson | undefined
   /** Reads the history, and reports whether it passes the test. An election only delays the answer. */
@@ -130,7 +157,7 @@ async function followGuarded(
   }
   const isLost = ({ Current, Rollout }: HistoryJson): boolean =>
     Current !== revision || Rollout.State === 'failed'
-  const result = await waitOnServices(context, changes, {
+  const result = await waitOnStack(context, deployed, {
     isQuiet: flags.isOn('quiet'),
     shouldStop: check(isLost),
   })

@@ -122,6 +122,7 @@ export async function resolveStack(
         Labels: body['Labels'],
       })),
       Prune: flags.isOn('prune'),
+      Only: flags.all('only'),
       Spared: leftOut.map((key) => scopedName(stack, key)),
       Machine: hostname(),
       Directory: directory,

@@ -1,0 +1,116 @@
+// Waits for the leader's verdict on the deployment of a fleet, and shows the fleet's summary meanwhile.
+
+import { hasCode } from '../../../core/base/error.ts'
+import { minuteMs } from '../../../core/base/time.ts'
+import type { HistoryJson } from '../../../core/stack/history-json.ts'
+import type { FleetJson } from '../../../core/status/fleet-json.ts'
+import type { CommandContext } from '../command.ts'
+import { writeLine, writeWarning } from '../messages.ts'
+import { progressWriter, writeContinuing } from '../output/progress-lines.ts'
+import { hasFailedSince, oldestFirst } from '../services/obstacles.ts'
+import type { WaitOptions, WaitResult } from '../services/progress.ts'
+import { absenceText } from '../services/progress.ts'
+import { readLastSnapshots } from '../services/service-snapshots.ts'
+import { taskExplainer } from '../services/task-explainer.ts'
+import { pollWithinLimit } from '../wait-limit.ts'
+import { stackPath } from './stack-plan.ts'
+
+interface FleetDeployment {
+  readonly stack: string
+  readonly revision: number
+  /** The IDs of the stack's services. */
+  readonly ids: readonly string[]
+}
+
+/** If all nodes lack something that a task needs, they get this long, because a node may be rebooting. */
+const blockedMsMax = minuteMs
+/** The summary is asked for this often, because it examines every node. */
+const summaryEveryMs = 1_000
+const namedNodesMax = 3
+
+/** Reports whether the leader has its verdict, or cannot have one until a node returns. */
+export function isSettled({ Rollout: { State, AwaitsNodes } }: HistoryJson): boolean {
+  return State === 'finished' || State === 'failed' || AwaitsNodes === true
+}
+
+/** A few failed nodes cause warnings, but no error. Pass the result to `checkWait`. */
+export async function waitOnFleet(
+  context: CommandContext,
+  deployment: FleetDeployment,
+  { isQuiet }: WaitOptions,
+): Promise<WaitResult> {
+  const { api, flags, io } = context
+  const { stack, revision } = deployment
+  const write = progressWriter(io.stdout, { isQuiet })
+  const startMs = io.now()
+  let [shownAtMs, movedAtMs] = [-Infinity, startMs]
+  let fleet: FleetJson | undefined
+  let error: string | undefined
+  const poll = async (signal: AbortSignal): Promise<boolean> => {
+    const request = { signal, headers: { 'skep-read': 'strict' } }
+    const history = await api.get<HistoryJson>(stackPath(stack, 'history'), request)
+    if (history.Current !== revision) {
+      fleet = undefined
+      error = `revision ${revision} of stack ${stack} did not finish`
+      return true
+    }
+    if (!isSettled(history) && io.now() < shownAtMs + summaryEveryMs) return false
+    fleet = await api.get<FleetJson>(stackPath(stack, 'nodes'), request)
+    shownAtMs = io.now()
+    write({ id: stack, action: fleet.Summary })
+    const { current, updating } = fleet.Counts
+    if (current || updating) movedAtMs = io.now()
+    if (history.Rollout.State === 'failed')
+      error = `revision ${revision} of stack ${stack} failed: ${history.Rollout.Failure}`
+    else if (io.now() >= movedAtMs + blockedMsMax)
+      error = `no node can start revision ${revision} of stack ${stack}; the cluster keeps trying`
+    return error !== undefined || isSettled(history)
+  }
+  const ending = await pollWithinLimit(context, (signal) =>
+    poll(signal).catch((cause: unknown) => {
+      if (hasCode(cause, 'unavailable')) return false
+      throw cause
+    }),
+  )
+  if (ending === 'interrupted') writeContinuing(write, `agent stack nodes ${stack}`)
+  else await explainTasks(context, deployment, startMs)
+  if (ending === 'timeout')
+    error = `stack ${stack} was not ready within ${flags.text('timeout')}, and continues in the background: run "agent stack nodes ${stack}"`
+  for (const warning of fleet ? warningsOf(fleet) : []) writeWarning(io, warning)
+  return { ending, errors: error === undefined ? [] : [error] }
+}
+
+/** Shows the last output of one failed task of each service, or else the problem with one of its ports. */
+async function explainTasks(
+  { api, io }: CommandContext,
+  { ids }: FleetDeployment,
+  startMs: number,
+): Promise<void> {
+  const explain = taskExplainer(api, (text) => writeLine(io.stderr, text))
+  for (const { service, tasks } of (await readLastSnapshots(api, ids)).values()) {
+    const name = service.Spec?.Name ?? service.ID
+    const failed = oldestFirst(tasks).findLast((task) => hasFailedSince(task, startMs))
+    const [port] = tasks.flatMap(({ Status }) => Status?.PortWarnings ?? [])
+    if (failed !== undefined) await explain(name, failed, true)
+    else if (port !== undefined) writeWarning(io, `${name}: ${port}`)
+  }
+}
+
+function warningsOf({
+  Stack,
+  Nodes,
+  Pilot,
+  Counts: { offline = 0 },
+}: FleetJson): readonly string[] {
+  const troubled = Nodes.filter(({ Message }) => Message !== '')
+  const warnings = troubled
+    .slice(0, namedNodesMax)
+    .map(({ Name, Message }) => `${Name}: ${Message}.`)
+  if (troubled.length > namedNodesMax)
+    warnings.push(
+      `"agent stack nodes ${Stack}" lists all ${troubled.length} nodes that have failed or wait.`,
+    )
+  if (offline > 0 && Pilot === undefined)
+    warnings.push(`${Stack}: ${absenceText({ Present: Nodes.length - offline, Absent: offline })}`)
+  return warnings
+}
