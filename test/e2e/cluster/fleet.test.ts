@@ -64,9 +64,13 @@ function runLong(...args: readonly string[]) {
   return lab.host(n1).run([...agentCommand(), '--host', manager.url, ...args], timeoutMs)
 }
 
-function deploy(version: number, { isBroken = false } = {}) {
-  writeFileSync(join(project, '.env'), `VERSION=${version}\nIS_BROKEN=${isBroken ? 'yes' : ''}\n`)
-  return runLong('stack', 'deploy', '-c', file, '--rollback-on-failure', 'shop')
+function deploy(version: number, { schema = version, brokenOn = '', only = '' } = {}) {
+  writeFileSync(
+    join(project, '.env'),
+    `VERSION=${version}\nMIGRATION=${schema}\nBROKEN_ON=${brokenOn}\n`,
+  )
+  const pilot = only === '' ? [] : ['--only', `node.hostname==${only}`]
+  return runLong('stack', 'deploy', '-c', file, '--rollback-on-failure', ...pilot, 'shop')
 }
 
 /** Sends a request from the shop's own network. Returns an empty string if it fails. */
@@ -117,11 +121,29 @@ await t.test('a box has no data plane, and talks only to the manager', async (t)
   }
 })
 
-await t.test('a failed release returns to the last good one while boxes are away', async (t) => {
+await t.test('a pilot and its migration reach the other boxes only when promoted', async (t) => {
   await disconnect(n6)
-  t.match(await deploy(2), { code: 0 })
+  t.match(await deploy(2, { only: 'n5' }), {
+    code: 0,
+    stdout: 'pilot revision 2 on 1 node, 2 offline, 2 held',
+  })
+  t.equal(await ask(n5), expected(n5, 2))
+  t.match(await deploy(2), { code: 1, stderr: 'agent stack promote shop' })
+  for (const box of [n2, n3]) {
+    await cluster.must(
+      box,
+      'container',
+      'stop',
+      await cluster.must(box, 'ps', '-q', '-f', 'name=shop_pos'),
+    )
+    t.equal(await firstResponse(box, 1), expected(box, 1))
+  }
+  t.match(await runLong('stack', 'promote', '--rollback-on-failure', 'shop'), { code: 0 })
   for (const box of [n2, n3, n5]) t.equal(await ask(box), expected(box, 2))
-  t.match(await deploy(3, { isBroken: true }), { code: 1, stderr: 'runs revision 2 again' })
+})
+
+await t.test('a failed release returns to the last good one while boxes are away', async (t) => {
+  t.match(await deploy(3, { brokenOn: 'all' }), { code: 1, stderr: 'runs revision 2 again' })
   for (const box of [n2, n3, n5]) t.match(await ask(box), `${nameOf(box)} version=2 `)
   t.equal(await ask(n6), expected(n6, 1))
 })
@@ -161,6 +183,20 @@ await t.test("a replacement starts with the dead box's labels and data", async (
   t.equal(await firstResponse(n8, 2), expected(n5, 2, 1))
 })
 
+await t.test('a box that takes a release late falls back alone', async (t) => {
+  t.match(await deploy(4, { schema: 2, brokenOn: 'n2' }), { code: 0 })
+  await disconnect(n6)
+  lab.host(n2).repair()
+  const describe = async () => (await manager.cli('status')).stdout
+  await waitFor({ what: 'the fallback', timeoutMs, describe }, async () =>
+    /n2.*fallen\s+back/s.test(await describe()),
+  )
+  t.equal(await firstResponse(n2, 2), expected(n2, 2))
+  t.match(await ask(n3), 'version=4 ')
+  t.match(await deploy(5, { schema: 2 }), { code: 0 })
+  t.match(await ask(n2), 'version=5 ')
+})
+
 await t.test('a request fails instead of leaving a shop whose task is missing', async (t) => {
   const evict = (service: string) =>
     manager.mustCli('service', 'update', '-d', '--constraint-add', 'node.hostname!=n3', service)
@@ -177,9 +213,9 @@ await t.test('a request fails instead of leaving a shop whose task is missing', 
 })
 
 await t.test('the status is quiet when the last box has returned', async (t) => {
-  lab.host(n2).repair()
+  lab.host(n6).repair()
   const describe = async () => (await manager.cli('status')).stdout
   const isQuiet = async () => (await manager.cli('status')).code === 0
   await waitFor({ what: 'a quiet status', timeoutMs, describe }, isQuiet)
-  t.equal(await ask(n2), expected(n2, 2))
+  t.match(await firstResponse(n6, 5), 'schema=2 db=n6')
 })
