@@ -13,9 +13,11 @@ import type { NodeId } from '../base/id.ts'
 import { asId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
+import { isOneOff } from '../object/one-off.ts'
 import { scheduleLabel } from '../object/schedule.ts'
-import type { Service, ServiceSpec } from '../object/service.ts'
+import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { mayRun } from '../object/task.ts'
 import { isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
@@ -23,7 +25,7 @@ import type { ControlPass } from './controller.ts'
 import { allDependencies } from './dependencies.ts'
 import { mayStayOnNode } from './enforce.ts'
 import { takesNewTasks } from './global.ts'
-import { latestMigrationOf, mayFallBack, trialMsMax, trialOf } from './node-trial.ts'
+import { latestMigrationsOf, mayFallBack, trialMsMax, trialOf } from './node-trial.ts'
 import { fallbackOn, offeredOn, serviceOn } from './node-version.ts'
 import { hasLostClaims } from './rollback-claims.ts'
 import type { TaskSlot } from './slots.ts'
@@ -82,21 +84,16 @@ export function planFallback(
   const { good, tries, proof } = trialOf(offered, slot, nowMs)
   const failed = tries.findLast((task) => isRecent(task) && isFailure(task))
   if (failed === undefined || good === undefined || proof !== undefined) return undefined
-  const reason = obstacleOf(view, offered, good)
+  const reason = obstacleOf(view, offered, good, tries[0] ?? failed)
   if (reason !== undefined) return { type: 'blocked', reason }
   // The proof may be lost, because a task that is restarted offline forgets how long it had run.
   const sinceMs = isActive(good) ? nowMs : Math.max(good.status.atMs, tries[0]?.createdAtMs ?? 0)
   return nowMs - sinceMs > trialMsMax ? undefined : { type: 'possible', failed, good }
 }
 
-function obstacleOf(view: View, offered: Service, good: Task): string | undefined {
-  const migration = migrationsOf(view, offered).find(({ id }) => {
-    const [slot] = slotsOf(
-      view.tasksOfNode(asId(good.nodeId ?? '')).filter(({ serviceId }) => serviceId === id),
-    )
-    return ((slot && latestMigrationOf(slot))?.specVersion ?? 0) > good.specVersion
-  })
-  if (migration !== undefined) return `it has run the new migration ${migration.spec.name}`
+function obstacleOf(view: View, offered: Service, good: Task, first: Task): string | undefined {
+  const migration = findMigration(view, offered, good, first)
+  if (migration !== undefined) return `it has run the new migration ${migration.serviceName}`
   const { secrets = [], configs = [] } = good.spec.container
   const [lost] = [
     ...secrets.flatMap((each) =>
@@ -113,20 +110,41 @@ function obstacleOf(view: View, offered: Service, good: Task): string | undefine
     : undefined
 }
 
-/** Returns the jobs for which the service waits, and the jobs of its stack that run its image. */
-function migrationsOf(view: View, { spec }: Service): readonly Service[] {
+/**
+ * Returns a changed job that the node has run since the version of `good`. A job for which the service
+ * waits, or which runs its image, always counts. Any other job of the stack counts only if it has come with
+ * the new version's `first` task or later, because a database outlasts many migrations.
+ */
+function findMigration(view: View, { spec }: Service, good: Task, first: Task): Task | undefined {
   const awaited = allDependencies(view, spec.labels).map(({ service }) => service)
-  const isSibling = ({ labels, task }: ServiceSpec): boolean =>
-    labels[namespaceLabel] === spec.labels[namespaceLabel] &&
-    task.container.image === spec.task.container.image
-  return view
-    .all('service')
-    .filter((job) => job.spec.mode.type === 'global-job' && !job.spec.labels[scheduleLabel])
-    .filter((job) => awaited.includes(job.spec.name) || isSibling(job.spec))
+  const stack = spec.labels[namespaceLabel]
+  const isRelated = (run: Task): boolean => {
+    if (awaited.includes(run.serviceName)) return true
+    if (run.serviceLabels[namespaceLabel] !== stack) return false
+    if (run.spec.container.image === spec.task.container.image) return true
+    const isLater = !isActive(good) && run.status.atMs > good.status.atMs
+    return stack !== undefined && (run.specVersion >= first.specVersion || isLater)
+  }
+  const runs = view
+    .tasksOfNode(asId(good.nodeId ?? ''))
+    .filter(({ slot, jobIteration }) => slot === 0 && jobIteration !== undefined)
+    .filter(({ serviceLabels }) => !serviceLabels[scheduleLabel] && !isOneOff(serviceLabels))
+  return [...Map.groupBy(runs, ({ serviceId }) => serviceId).values()]
+    .flatMap(slotsOf)
+    .flatMap(latestMigrationsOf)
+    .find((run) => run.specVersion > good.specVersion && isRelated(run))
 }
 
 function dropEndedFallbacks(draft: Draft, service: Service): Service {
-  const kept = withFallbacks(service, (nodeId) => fallbackOn(draft, service, nodeId) !== undefined)
+  // A released leader ignores fallbacks, so the failed version may have been serving for long.
+  const isRetry = (task: Task): boolean =>
+    task.serviceId === service.id &&
+    mayRun(task) &&
+    !isDirty(offeredOn(draft, service, task.nodeId), task)
+  const kept = withFallbacks(
+    service,
+    (id) => fallbackOn(draft, service, id) !== undefined && !draft.tasksOfNode(id).some(isRetry),
+  )
   if (kept === service) return service
   // Tasks are ordered by their versions, and the node's next task must follow that of its fallback.
   const isBehind = Object.entries(service.fallbacks ?? {}).some(

@@ -108,7 +108,7 @@ export function runSchedule(pass: ControlPass, service: Service): void {
   if (next === undefined) return
   const iteration = job.lastExecutionMs === undefined ? job.iteration : job.iteration + 1
   draft.put<Service>({
-    ...withCommonRun(service),
+    ...withCommonRun(service, iteration),
     job: { iteration, lastExecutionMs: draft.nowMs, ...next },
   })
   pass.wake(dueMsOf(next))

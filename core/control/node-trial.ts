@@ -24,7 +24,7 @@ export const trialMsMax = 60 * minuteMs
 export interface NodeTrial {
   /** The last task of another version that worked. */
   readonly good: Task | undefined
-  /** The tasks of the offered version that follow all tasks of other versions. */
+  /** The tasks of the offered version that follow `good`. */
   readonly tries: readonly Task[]
   /** The task with which the offered version has become stable. Later failures are not its fault. */
   readonly proof: Task | undefined
@@ -40,18 +40,17 @@ export function mayFallBack({ spec, unattended }: Service): boolean {
 
 export function trialOf(offered: Service, { tasks }: TaskSlot, nowMs: number): NodeTrial {
   const neededMs = Math.max(stableMs, monitorMsOf(forwardConfigOf(offered)))
-  const isStable = (task: Task): boolean => {
+  const hasLasted = (task: Task, periodMs: number): boolean => {
     const { state, atMs, runningSinceMs = Infinity } = task.status
     const ranMs = (isEnded(state) ? atMs : nowMs) - runningSinceMs
-    return ranMs >= (hasServed(task) ? neededMs : trialMsMax)
+    return ranMs >= (hasServed(task) ? periodMs : trialMsMax)
   }
-  const others = tasks.filter((task) => isDirty(offered, task))
-  const tries = tasks.slice(tasks.findLastIndex((task) => others.includes(task)) + 1)
-  return {
-    good: others.findLast((task) => isStable(task) || hasServedFlawlessly(task)),
-    tries,
-    proof: tries.find(isStable),
-  }
+  // The monitoring period of the offered version says nothing about earlier versions.
+  const goodAt = tasks.findLastIndex(
+    (task) => isDirty(offered, task) && (hasLasted(task, stableMs) || hasServedFlawlessly(task)),
+  )
+  const tries = tasks.slice(goodAt + 1).filter((task) => !isDirty(offered, task))
+  return { good: tasks[goodAt], tries, proof: tries.find((task) => hasLasted(task, neededMs)) }
 }
 
 /** Reports whether the task has been healthy, and neither it nor its predecessor has failed. */
@@ -67,9 +66,16 @@ function hasServed({ status }: Task): boolean {
   return hasBeenHealthy ?? (failedCheck === undefined && !isAwaitingHealth(message))
 }
 
-/** Returns the task with which a node first ran the version of a job that it has run most recently. */
-export function latestMigrationOf({ tasks }: TaskSlot): Task | undefined {
+/**
+ * Returns the tasks with which a node first ran the last version of a job that it has completed, and the
+ * version that it is running, which may still fail.
+ */
+export function latestMigrationsOf({ tasks }: TaskSlot): readonly Task[] {
   const runs = tasks.filter((task) => hasCompleted(task) || isStarted(task))
+  return [runs.filter(hasCompleted), runs].flatMap((each) => firstOfLastVersion(each) ?? [])
+}
+
+function firstOfLastVersion(runs: readonly Task[]): Task | undefined {
   const last = runs.at(-1)
   const isOther = ({ spec, imageId }: Task): boolean =>
     imageId !== last?.imageId || !equal(spec.container, last?.spec.container)
@@ -84,7 +90,7 @@ export function evidenceOf(
   nowMs: number,
 ): readonly Task[] {
   if (service.spec.mode.type === 'global-job')
-    return service.spec.labels[scheduleLabel] ? [] : [latestMigrationOf(slot) ?? []].flat()
+    return service.spec.labels[scheduleLabel] ? [] : latestMigrationsOf(slot)
   if (!mayFallBack(service)) return []
   const nodeId = slot.tasks[0]?.nodeId
   const { good, tries, proof } = trialOf(offeredOn(view, service, nodeId), slot, nowMs)

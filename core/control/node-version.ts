@@ -62,6 +62,8 @@ export function isHeldOn(
   if (pilot === undefined || nodeId === undefined) return false
   const node = view.get('node', nodeId)
   if (node === undefined || membersOf(pilot).has(nodeId)) return false
+  // A replacement has the data of the old node, which the pilot may have migrated.
+  if (node.replacement?.isFinished && membersOf(pilot).has(node.replacement.oldId)) return false
   return !matchesNode(parseConstraints(pilot.constraints), node)
 }
 

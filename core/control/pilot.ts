@@ -13,20 +13,21 @@ import { isHeldOn } from './node-version.ts'
 
 /**
  * Records the nodes that have begun to take the pilot's version. They keep it if their labels change,
- * because they may have run its migration.
+ * because they may have run its migration. A removed node stays listed for its replacement.
  */
 export function admitPilotNodes({ draft }: ControlPass, service: Service): void {
   const { pilot } = service
   if (pilot === undefined) return
   const known = new Set(pilot.nodeIds)
-  const nodeIds = draft
+  const added = draft
     .all('node')
     .filter(
-      (node) => known.has(node.id) || (takesNewTasks(node) && !isHeldOn(draft, service, node.id)),
+      (node) => !known.has(node.id) && takesNewTasks(node) && !isHeldOn(draft, service, node.id),
     )
-    .map(({ id }) => id)
-  if (nodeIds.some((id) => !known.has(id)))
-    draft.put<Service>({ ...service, pilot: { ...pilot, nodeIds: nodeIds.sort() } })
+  if (added.length === 0) return
+  const nodeIds = [...known, ...added.map(({ id }) => id)].sort()
+  // The migration of such a node must count as newer than the tasks of its earlier fallback.
+  draft.put<Service>({ ...service, specVersion: draft.index, pilot: { ...pilot, nodeIds } })
 }
 
 /** Makes the service's present spec the fleet's version, which is also the target of its own rollback. */
@@ -41,11 +42,11 @@ export function withPilot(service: Service, nodes: Omit<ServicePilot, 'fleet'>):
   return { ...service, healthySpec: spec, pilot: { ...nodes, fleet } }
 }
 
-/** Lets the held nodes take part in the job's next run, with the fleet's version. */
-export function withCommonRun(service: Service): Service {
-  if (service.pilot === undefined) return service
-  const { jobIteration: _over, ...fleet } = service.pilot.fleet
-  return { ...service, pilot: { ...service.pilot, fleet } }
+/** Lets the held nodes take part in a run of the job, with the fleet's version. */
+export function withCommonRun(service: Service, jobIteration: number): Service {
+  const { pilot } = service
+  if (pilot === undefined) return service
+  return { ...service, pilot: { ...pilot, fleet: { ...pilot.fleet, jobIteration } } }
 }
 
 /** Offers the newest spec to more nodes, or to all of them. They get a monitored update of their own. */

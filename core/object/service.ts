@@ -347,7 +347,7 @@ export interface ServicePilot {
   readonly constraints: readonly string[]
   /** The nodes that have satisfied the constraints while they were connected. */
   readonly nodeIds: readonly NodeId[]
-  /** The version of all other nodes. Without `jobIteration`, they take part in a job's current run. */
+  /** The version of all other nodes, and their run of a job. */
   readonly fleet: TaskVersion & { readonly jobIteration?: number }
 }
 
@@ -371,7 +371,7 @@ export interface Service extends Meta<ServiceId> {
   /** The last spec that has proved itself. An automatic rollback returns to this spec. */
   readonly healthySpec?: ServiceSpec
   readonly pilot?: ServicePilot
-  /** The fallbacks by the IDs of their nodes. A released leader ignores them, and tries `spec` again. */
+  /** The fallbacks by the IDs of their nodes. A released leader ignores them, and may try `spec` again. */
   readonly fallbacks?: Readonly<Record<string, NodeFallback>>
   readonly endpoint: ServiceEndpoint
   readonly updateStatus?: UpdateStatus

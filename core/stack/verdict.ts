@@ -65,8 +65,13 @@ export function judgeService(
   const isAbsenceIgnored = isGlobal(spec.mode) || (hasProof && job === undefined)
   const present = slots.filter((slot) => !(isAbsenceIgnored && isSlotAbsent(view, slot)))
   const isPerNode = isOnEachNode(spec.labels)
+  const isPaused = (task: Task): boolean =>
+    task.slot === 0 &&
+    isDirty(service, task) &&
+    view.get('node', task.nodeId ?? '')?.spec.availability === 'pause'
   const isExempt = ({ active }: TaskSlot): boolean =>
-    isSidelined(view, active.at(-1)) || (isPerNode && hasProof && isRefused(active.at(-1)))
+    isSidelined(view, active.at(-1)) ||
+    (hasProof && (active.some(isPaused) || (isPerNode && isRefused(active.at(-1)))))
   const judged = present.filter((slot) => isDone(slot) || !isExempt(slot))
   const open = judged.filter((slot) => !isDone(slot))
   const failures = open.flatMap((slot) => slotFailure(view, service, slot) ?? [])

@@ -22,9 +22,9 @@
 import { present } from '../../base/assert.ts'
 import { defined } from '../../base/defined.ts'
 import { CodedError } from '../../base/error.ts'
-import { asId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import { sanitizeText } from '../../base/text.ts'
+import { hasWorkedAnywhere } from '../../control/node-failures.ts'
 import { abandonPilot } from '../../control/pilot.ts'
 import {
   afterSuccess,
@@ -34,6 +34,7 @@ import {
   withChanged,
 } from '../../control/source-deployment.ts'
 import type { Author, Rights } from '../../object/access/author.ts'
+import { isOnEachNode } from '../../object/node-scope.ts'
 import { isOpenRollout, phaseOf } from '../../object/rollout-phase.ts'
 import type { ServiceSpec } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
@@ -177,7 +178,9 @@ export function closeRollout(draft: Draft, stack: string): Past {
  */
 function taskFailure(draft: Draft, { awaited, sinceIndex }: Rollout): string | undefined {
   const failed = Object.keys(awaited)
-    .flatMap((id) => draft.tasksOfService(asId(id)))
+    .flatMap((id) => draft.get('service', id) ?? [])
+    .filter((service) => !isOnEachNode(service.spec.labels) || !hasWorkedAnywhere(draft, service))
+    .flatMap(({ id }) => draft.tasksOfService(id))
     .find(
       ({ specVersion, status }) =>
         specVersion >= sinceIndex &&

@@ -2,7 +2,15 @@
 
 import t from 'tap'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, only, Shops, shop } from './support/shops.ts'
+import {
+  onEachNode,
+  only,
+  Shops,
+  shop,
+  shopWithDatabase,
+  withLabels,
+  withUpdate,
+} from './support/shops.ts'
 
 t.setTimeout(300_000)
 
@@ -145,4 +153,93 @@ t.test('a fallback outlasts the pilots of other boxes', async (t) => {
   t.same(fleet.run(30).takeStarts(), ['a web 2'])
   fleet.settle(patch(4), { only }).label('c', { ring: 'pilot' })
   t.equal(fleet.run(30).versions(), '4 2 4')
+})
+
+t.test('a rolled-back release does not make the stable version new again', async (t) => {
+  const fleet = new Shops().settle(patch(1)).settle(patch(2)).run(30)
+  fleet.settle(shop(3, { job: 'crash:500' }), { only, isGuarded: true }).takeStarts()
+  fleet.fail('a web 2').kill('a', 'web').run(30)
+  t.same([...new Set(fleet.takeStarts())], ['a web 2'])
+})
+
+t.test('a long monitoring period does not bring back a version of long ago', async (t) => {
+  const fleet = new Shops().keepTasks(0).settle(patch(1)).settle(patch(2))
+  fleet.cluster.advance(4_000_000)
+  fleet.kill('a', 'web').run(5).fail('a web 3').takeStarts()
+  fleet.settle({ ...patch(3), web: withUpdate(patch(3).web, { monitorNs: 1e14 }) }, { only })
+  t.notOk(fleet.takeStarts().includes('a web 1'))
+})
+
+t.test(
+  'a migration also keeps the services that do not wait for it from falling back',
+  async (t) => {
+    const project = (db: number, job: number) => ({
+      ...shopWithDatabase({ db, job, web: job }),
+      mail: onEachNode(everywhere(`good:1_${db}`)),
+    })
+    const fleet = new Shops().settle(project(1, 1)).settle(project(1, 2))
+    fleet.fail('b db 2', 'doomed:500').settle(project(2, 3)).run(30)
+    t.equal(fleet.versions('db'), '2 1 2', 'the migration of an earlier release is no obstacle')
+    fleet.fail('c db 3', 'crash:15000').fail('c mail 3', 'crash:15000').takeStarts()
+    fleet.settle(project(3, 4)).run(30)
+    t.same(
+      fleet.takeStarts().filter((each) => each.endsWith('2')),
+      [],
+    )
+  },
+)
+
+t.test('a failed migration does not hide the one before it', async (t) => {
+  const project = (version: number) => ({
+    ...shop(version),
+    web: withLabels(shop(version).web, { 'skep.depends-on': 'shop_job' }),
+  })
+  const fleet = new Shops().keepTasks(0).settle(project(1))
+  fleet.fail('b web 2').fail('b web 3').fail('b job 3').takeStarts()
+  t.notOk(fleet.settle(project(2)).settle(project(3)).run(90).takeStarts().includes('b web 1'))
+})
+
+t.test(
+  "a box that enters a pilot late does not fall back behind the pilot's migration",
+  async (t) => {
+    const fleet = new Shops().settle(patch(1)).cut('c').run(60).fail('c web 2').fail('c web 3')
+    fleet.settle(patch(2)).settle(shop(3), { only }).repair('c').run(60).takeStarts()
+    fleet.label('c', { ring: 'pilot' })
+    t.same([...new Set(fleet.run(60).takeStarts())], ['c job 3', 'c web 3'])
+  },
+)
+
+t.test('one box does not mark a revision as failed when the next one replaces it', async (t) => {
+  const fleet = new Shops().settle(patch(1)).fail('b web 2').fail('c web 2', 'slow:90000')
+  fleet.settle(patch(2)).settle(patch(3)).rollBack()
+  t.equal(fleet.history.current, 2)
+})
+
+t.test('a paused box does not delay the verdict', async (t) => {
+  t.equal(new Shops().settle(shop(1)).set('b', 'pause').settle(shop(2)).history.good, 2)
+})
+
+t.test('a guest follows the owner of its network through a pilot and a fallback', async (t) => {
+  const project = (version: number) => ({
+    vpn: onEachNode(everywhere(`good:1_${version}`)),
+    web: onEachNode({
+      ...everywhere(`good:0_${version}`),
+      labels: { 'skep.network-of': 'shop_vpn' },
+      task: { ...everywhere('').task, networks: [{ target: 'none' }] },
+    }),
+  })
+  const fleet = new Shops().settle(project(1)).settle(project(2), { only })
+  t.equal(fleet.kill('b', 'vpn').run(40).versions(), '2 1 1')
+  fleet.fail('b vpn 2').promote({ isGuarded: true }).run(60)
+  t.same([fleet.versions('vpn'), fleet.versions(), fleet.history.good], ['2 1 2', '2 2 2', 2])
+})
+
+t.test('a fallback that a released leader has ignored does not take effect later', async (t) => {
+  const project = (version: number) => ({ web: everywhere(`good:0_${version}`) })
+  const fleet = new Shops().settle(project(1)).cut('c').run(60).fail('c web 2')
+  const { fallbacks } = fleet.settle(project(2)).repair('c').run(20).service('web')
+  fleet.faults.clear()
+  // A released leader keeps the unknown field during a deployment.
+  Object.assign(fleet.settle(project(2)).service('web'), { fallbacks })
+  t.equal(fleet.kill('c', 'web').run(30).versions(), '2 2 2')
 })

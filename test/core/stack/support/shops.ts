@@ -2,9 +2,10 @@
 
 import { present } from '../../../../core/base/assert.ts'
 import { eachNodeLabel } from '../../../../core/object/node-scope.ts'
+import type { UpdateConfig } from '../../../../core/object/service.ts'
 import type { Task } from '../../../../core/object/task.ts'
 import { formatFleet } from '../../../../core/status/fleet-json.ts'
-import { release } from './fleet.ts'
+import { everywhere, release } from './fleet.ts'
 import { LabelledFleet } from './labelled-fleet.ts'
 import { type Entry, stack } from './site.ts'
 
@@ -31,6 +32,24 @@ export function shop(
     }),
     web: onEachNode(release(version, { web }).web as Entry),
   }
+}
+
+/** A release whose migration waits for a database. */
+export function shopWithDatabase(versions: Readonly<Record<'db' | 'job' | 'web', number>>) {
+  const { job, web } = shop(versions.web, { schema: versions.job })
+  return {
+    db: onEachNode(everywhere(`well:1000_${versions.db}`)),
+    job: withLabels(job, { 'skep.depends-on': 'shop_db:healthy' }),
+    web,
+  }
+}
+
+export function withLabels(entry: Entry, labels: Entry['labels']): Entry {
+  return { ...entry, labels: { ...entry.labels, ...labels } }
+}
+
+export function withUpdate(entry: Entry, update: Partial<UpdateConfig>): Entry {
+  return { ...entry, rest: { ...entry.rest, update: { parallelism: 50, ...update } } }
 }
 
 export class Shops extends LabelledFleet {
@@ -71,12 +90,19 @@ export class Shops extends LabelledFleet {
     return this
   }
 
+  keepTasks(taskHistoryLimit: number): this {
+    const { version, spec: old } = present(this.cluster.view.cluster(), 'the cluster')
+    const spec = { ...old, orchestration: { taskHistoryLimit } }
+    this.cluster.submit({ type: 'cluster.update', version, spec, rotate: {} })
+    return this
+  }
+
   reboot(box: string): this {
     this.cluster.restart(box, { isReboot: true, cause: 'machine' })
     return this
   }
 
-  set(box: string, availability: 'active' | 'drain'): this {
+  set(box: string, availability: 'active' | 'pause' | 'drain'): this {
     const { id, version, spec } = present(this.cluster.view.get('node', box), box)
     this.cluster.submit({ type: 'node.update', id, version, spec: { ...spec, availability } })
     return this
