@@ -26,7 +26,7 @@ import { imageScheduleLabel } from '../object/image-policy.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
-import type { Service, ServiceSpec } from '../object/service.ts'
+import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import {
   backupScheduleLabel,
@@ -157,10 +157,16 @@ export function updateService(
 ): CommandAnswer {
   const { id, spec, pilot } = serviceOf(draft, command.id)
   const answer = changeService(draft, command)
-  const refusal = pilot && openPilotText(draft, spec.labels[namespaceLabel] ?? '')
+  const refusal = isGlobal(spec.mode)
+    ? openPilotText(draft, spec.labels[namespaceLabel] ?? '')
+    : undefined
+  if (refusal === undefined) return answer
   const next = serviceOf(draft, id).spec
   const isLeaving = spec.labels[namespaceLabel] !== next.labels[namespaceLabel]
-  if (refusal !== undefined && (isLeaving || isTaskChange(withoutStop(spec), withoutStop(next))))
+  // A service that the pilot leaves unchanged may be restarted, which no rollback undoes.
+  const { forceUpdate } = pilot ? spec.task : next.task
+  const allowed = { ...spec, task: { ...spec.task, forceUpdate } }
+  if (isLeaving || isTaskChange(withoutStop(allowed), withoutStop(next)))
     throw new CodedError('conflict', `service ${spec.name} was not changed, because ${refusal}`)
   return answer
 }

@@ -22,6 +22,7 @@ import {
   type SourceSpec,
   type StackSource,
 } from '../object/stack-source.ts'
+import { openPilotText } from '../stack/pilot.ts'
 import type { Draft } from '../store/draft.ts'
 import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
@@ -64,6 +65,8 @@ export function followStack(draft: Draft, command: Of<'stack.follow'>): CommandA
 /** Throws if the stack cannot follow this source, as far as that is known without the server. */
 export function checkSource(view: View, name: string, spec: SourceSpec): void {
   const { intervalMs, authSecret } = spec
+  const refusal = openPilotText(view, name)
+  if (refusal !== undefined) throw new CodedError('conflict', refusal)
   if (!(intervalMs >= intervalMsMin && intervalMs <= intervalMsMax)) {
     const text = `invalid --every ${intervalMs / 1_000}s: specify a duration from 10s to 30d`
     throw new CodedError('invalid-argument', text)

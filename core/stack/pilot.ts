@@ -10,6 +10,7 @@ import { slotsOf } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
 import { agentCapabilities } from '../object/agent-capability.ts'
 import { alertLabel } from '../object/alert.ts'
+import { knownDependencies } from '../object/dependency.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import type { Node } from '../object/node.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
@@ -49,11 +50,50 @@ export function pilotRefusals(
       },
     ]
   return steps.flatMap((step) => {
-    const change = unheldChange(view, step)
+    const change = unheldChange(view, step) ?? unreachableJob(view, step, only)
     if (change === undefined) return []
     const message = `--only cannot keep this from the other nodes: ${change}; deploy that change separately, without --only`
     return { service: '', place: [], message }
   })
+}
+
+/** Returns the plan without the repetition of services and jobs that have no node in the pilot. */
+export function withinPilot<Plan extends StackPlan>(
+  view: View,
+  plan: Plan,
+  only: readonly string[],
+): Plan {
+  if (only.length === 0) return plan
+  const steps = plan.steps.map(
+    (step): PlanStep =>
+      step.type === 'service' && step.action === 'repeat' && !hasPilotNode(view, step, only)
+        ? { ...step, action: 'keep', isForced: false }
+        : step,
+  )
+  return { ...plan, steps }
+}
+
+function hasPilotNode(
+  view: View,
+  { wanted, before }: ServiceStep,
+  only: readonly string[],
+): boolean {
+  const constraints = parseConstraints(only)
+  const members = view.get('service', before?.id ?? '')?.pilot?.nodeIds ?? []
+  return nodesOfAny(view, [wanted.spec]).some(
+    (node) => members.includes(node.id) || matchesNode(constraints, node),
+  )
+}
+
+/** A service would wait forever for a job that is held on all its nodes. */
+function unreachableJob(view: View, step: PlanStep, only: readonly string[]): string | undefined {
+  if (step.type !== 'service' || step.action !== 'update') return undefined
+  const { name, mode } = step.wanted.spec
+  if (mode.type !== 'global-job' || hasPilotNode(view, step, only)) return undefined
+  const isAwaited = view
+    .all('service')
+    .some(({ spec }) => knownDependencies(spec.labels).some(({ service }) => service === name))
+  return isAwaited ? `job ${name} changes, and runs on no node of the pilot` : undefined
 }
 
 /** Says that a change for all nodes must wait, if the stack has a pilot. */
@@ -143,16 +183,11 @@ function unheldChange(view: View, step: PlanStep): string | undefined {
   }
 }
 
-function unheldServiceChange({
-  action,
-  before,
-  wanted: { spec },
-}: ServiceStep): string | undefined {
+function unheldServiceChange({ before, wanted: { spec } }: ServiceStep): string | undefined {
   const subject = `service ${spec.name}`
   if (before === undefined) return `${subject} is new`
   if (isStopped(before.stored)) return `${subject} is stopped, and would start`
-  if (!isGlobal(spec.mode))
-    return action === 'repeat' ? undefined : `${subject} changes, and is not global`
+  if (!isGlobal(spec.mode)) return `${subject} changes, and is not global`
   const old = before.spec
   const label = Object.keys({ ...old.labels, ...spec.labels }).find(
     (key) => old.labels[key] !== spec.labels[key] && !descriptiveLabels.includes(key),

@@ -31,7 +31,7 @@ import {
 import { checkLostNodes, unmatchedWarnings } from './each-node.ts'
 import { familyOf } from './files.ts'
 import { createPacker } from './parts.ts'
-import { pilotRefusals } from './pilot.ts'
+import { pilotRefusals, withinPilot } from './pilot.ts'
 import { hasOtherImage, isChangingStep } from './plan.ts'
 import { renameWarnings } from './renamed-volumes.ts'
 import { runningRevision } from './running-revision.ts'
@@ -76,7 +76,8 @@ export function proposeDeployment(
   const source = isFromSource ? view.get('stack', stack)?.source : undefined
   const intent = source === undefined ? 'deploy' : 'commit'
   const earlier = earlierFiles(view, history)
-  const full = planDeployment(state, request, { intent, isRepeating: true, earlier })
+  const whole = planDeployment(state, request, { intent, isRepeating: true, earlier })
+  const full = withinPilot(view, whole, only)
   const { content } = full
   const isEqual = (revision: Revision | undefined): boolean =>
     revision !== undefined && isSameContent(contentOf(view, revision), content)
@@ -95,7 +96,7 @@ export function proposeDeployment(
   const isChanging = full.steps.some(isChangingStep)
   const found =
     // The services of a pilot run two revisions, which the history already has.
-    isChanging && !isEqual(current) && history?.pilot === undefined
+    isChanging && (only.length > 0 || !isEqual(current)) && history?.pilot === undefined
       ? runningRevision(view, state, { earlier, nowMs: options.nowMs })
       : undefined
   const equalOne = found === undefined ? [current, newest].find(isEqual) : undefined

@@ -27,7 +27,9 @@ export function endExemptions(draft: Draft, edits: readonly Edit[]): void {
 function endExemption(draft: Draft, stack: string, needs: () => readonly string[]): void {
   const [history, grants] = [historyOf(draft, stack), draft.get('stack', stack)?.grants]
   if (history === undefined || grants === undefined) return
-  if (history.rollout.author.type === 'socket' || !isOpenRollout(history.rollout)) return
+  // Any later pilot, and the promotion, can return to what ran before the first pilot.
+  const isOpen = history.rollout.author.type !== 'socket' && isOpenRollout(history.rollout)
+  if (!isOpen && history.pilot === undefined) return
   if (missingGrants(needs(), grants).length === 0) return
   const { isExempt: _isExempt, ...rollout } = history.rollout
   putHistory(draft, stack, { ...history, rollout: { ...rollout, hadDrifted: true } })

@@ -127,7 +127,7 @@ export function inheritVerdict(draft: Draft, command: Of<'stack.inherit'>): Comm
   return { id: stack, warnings: [] }
 }
 
-/** Returns the pilot that the command starts or continues. Only a rollback may end a pilot. */
+/** Returns the pilot that the command starts or continues. A rollback ends it with its last batch. */
 function pilotAfter(
   draft: Draft,
   { stack, only, intent, target }: Of<'stack.apply'>,
@@ -140,7 +140,7 @@ function pilotAfter(
   }
   const refusal = intent === 'rollback' && target === base ? undefined : openPilotText(draft, stack)
   if (refusal !== undefined) throw new CodedError('conflict', refusal)
-  return undefined
+  return historyOf(draft, stack)?.pilot
 }
 
 /** Adds a revision that follows the current one, or amends the revision with the same number. */

@@ -61,6 +61,7 @@ import {
   withProgress,
   withVerdict,
 } from '../../stack/history.ts'
+import { withinPilot } from '../../stack/pilot.ts'
 import { hasOtherImage, planStack } from '../../stack/plan.ts'
 import { refusalText } from '../../stack/plan-json.ts'
 import { storedWarnings } from '../../stack/proposal.ts'
@@ -175,6 +176,7 @@ export function closeRollout(draft: Draft, stack: string): Past {
  * Describes a failed task of a service that is still awaited. A rollout that is being replaced has no time
  * left for restarts, so one task decides, and a later `stack rollback` skips the revision. A task that is
  * older than the rollout, or that has failed through no fault of its own, says nothing about the revision.
+ * Neither does one node of a fleet, if the version works on another.
  */
 function taskFailure(draft: Draft, { awaited, sinceIndex }: Rollout): string | undefined {
   const failed = Object.keys(awaited)
@@ -204,11 +206,13 @@ function applyBatch(scope: RolloutScope, history: StackHistory, done: number): r
   const { plan, content } = planRollout(draft, history, state)
   const before = servicesOfStack(draft, stack)
   const { steps, cursor } = nextBatch(draft, plan, done)
-  const { pilot } = history
-  if (pilot !== undefined) holdServices(draft, stack, pilot, steps)
+  const { pilot, ...unpiloted } = history
+  const isLeaving = history.current === pilot?.base && isBackward(rollout.intent)
+  if (pilot !== undefined && !isLeaving) holdServices(draft, stack, pilot, steps)
   const warnings = steps.flatMap((step) => executeStep(draft, step, context))
-  if (pilot === undefined && cursor === undefined)
-    for (const service of servicesOfStack(draft, stack)) abandonPilot(draft, service)
+  // The pilot lasts until the last batch of its rollback, because any batch can be refused.
+  const hasLeft = isLeaving && cursor === undefined
+  if (hasLeft) for (const service of servicesOfStack(draft, stack)) abandonPilot(draft, service)
   sealReleases(draft, steps)
   // A rollback keeps the target of the cluster's backups, as it keeps the targets of the volumes.
   if (cursor === undefined && rollout.intent === 'deploy' && actor.rights.role === 'admin')
@@ -220,7 +224,8 @@ function applyBatch(scope: RolloutScope, history: StackHistory, done: number): r
   const after = servicesOfStack(draft, stack)
   const awaited = awaitedAfterBatch(draft, history, { before, after, unlisted })
   changeSource(draft, stack, (source) => withChanged(source, rollout, Object.keys(awaited)))
-  const next = { ...history, rollout: { ...rollout, awaited, ...defined({ cursor }) } }
+  const past = hasLeft ? withCurrent(unpiloted, history.current) : history
+  const next = { ...past, rollout: { ...rollout, awaited, ...defined({ cursor }) } }
   storeProgress(scope, withWarnings(next, { plan, warnings, notes: after.flatMap(scheduleNotes) }))
   // One cleanup is enough. It follows the storing of the history, which may drop old revisions.
   if (cursor === undefined) removeOldFiles(draft, state, content, context)
@@ -239,7 +244,8 @@ function planRollout(
     : { content: contentOf(draft, revision), warnings: [] }
   // No user reviews a return, so it must not drop a protection that the failed revision has added.
   const undone = intent === 'return' ? specsIn(draft, history, replaced) : []
-  const plan = planStack(state, content, { intent, isRepeating, undone })
+  const whole = planStack(state, content, { intent, isRepeating, undone })
+  const plan = withinPilot(draft, whole, history.pilot?.constraints ?? [])
   // No manager has checked the plan of a return, and a secret may have been removed since any other check.
   if (plan.refusals.length > 0) throw new CodedError('conflict', refusalText(plan))
   return { plan: { ...plan, warnings: [...warnings, ...plan.warnings] }, content }
@@ -376,8 +382,7 @@ function startReturn(scope: RolloutScope, history: StackHistory, target: number)
   // The author may lack the grants for what an administrator has deployed, and must still be able to
   // restore it. An older revision, or one that was changed by hand, may have a privilege that has been
   // removed since, which a deployment that fails on purpose would bring back (invariant 5).
-  const { pilot, ...past } = history
-  const isExempt = target === (pilot?.base ?? rollout.replaced) && !rollout.hadDrifted
+  const isExempt = [history.pilot?.base, rollout.replaced].includes(target) && !rollout.hadDrifted
   const settings: RolloutSettings = {
     intent: 'return',
     author: rollout.author,
@@ -385,7 +390,7 @@ function startReturn(scope: RolloutScope, history: StackHistory, target: number)
     isGuarded: false,
     ...(isExempt && { isExempt: true }),
   }
-  const returnProblem = refusalOf(draft, () => startRollout(scope, past, target, settings))
+  const returnProblem = refusalOf(draft, () => startRollout(scope, history, target, settings))
   if (returnProblem !== undefined)
     putHistory(draft, stack, { ...history, rollout: { ...rollout, returnProblem } })
 }

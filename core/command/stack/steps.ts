@@ -24,6 +24,7 @@ import type { Task } from '../../object/task.ts'
 import { mayAffectHosts } from '../../proxy-labels/foreign-routes.ts'
 import { withoutProtections } from '../../spec/protections.ts'
 import { withNetworks } from '../../spec/same-service.ts'
+import { isSameTask } from '../../spec/same-task.ts'
 import { validateNetwork } from '../../spec/validate.ts'
 import { workloadShareOf } from '../../spec/workload.ts'
 import { obsoleteFiles } from '../../stack/files.ts'
@@ -155,7 +156,8 @@ function execute(draft: Draft, step: PlanStep, context: StepContext): readonly s
 }
 
 function putService(draft: Draft, step: ServiceStep, context: StepContext): readonly string[] {
-  const spec = withNetworks(sentSpec(step), (name) => draft.named('network', name)?.id)
+  const sent = withNetworks(sentSpec(step), (name) => draft.named('network', name)?.id)
+  const spec = withDistinctBuild(draft, step, sent)
   const { registryAuth, imageId } = step.wanted
   const fields = { spec, ...defined({ registryAuth, imageId }) }
   const around = { ...context, predecessors: step.predecessors }
@@ -179,6 +181,21 @@ function putService(draft: Draft, step: ServiceStep, context: StepContext): read
     draft.put<Service>({ ...after, updateStatus, healthySpec: after.spec })
   }
   return warnings
+}
+
+/** An absent node may still run an abandoned build with the same spec, which must not pass for this one. */
+function withDistinctBuild(
+  view: View,
+  { before, wanted }: ServiceStep,
+  spec: ServiceSpec,
+): ServiceSpec {
+  if (!before || wanted.imageId === undefined || !isTaskChange(before.stored, spec)) return spec
+  const others = view
+    .tasksOfService(before.id)
+    .filter(({ imageId }) => imageId !== undefined && imageId !== wanted.imageId)
+  if (!others.some((task) => isSameTask(task.spec, spec.task))) return spec
+  const forceUpdate = 1 + Math.max(...others.map((task) => task.spec.forceUpdate))
+  return { ...spec, task: { ...spec.task, forceUpdate } }
 }
 
 /** Sends an unchanged spec again, and keeps the target of `service rollback`. */

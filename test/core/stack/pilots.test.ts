@@ -2,8 +2,8 @@
 
 import t from 'tap'
 import { withoutStop, withStop } from '../../../core/spec/stopped.ts'
-import { release } from './support/fleet.ts'
-import { onEachNode, only, Shops, shop } from './support/shops.ts'
+import { everywhere, release } from './support/fleet.ts'
+import { onEachNode, only, Shops, shop, shopWithDatabase, withLabels } from './support/shops.ts'
 
 t.setTimeout(300_000)
 
@@ -191,3 +191,121 @@ t.test('a deploy key runs the pilots of its own stack only', async (t) => {
     { who: 'key shop' },
   )
 })
+
+t.test('a pilot of the current files keeps a change by hand on the other boxes', async (t) => {
+  const fleet = new Shops().settle(shop(1))
+  fleet.change('web', { image: 'good:0_7' })
+  t.equal(fleet.run(30).settle(shop(1), { only }).versions(), '1 7 7')
+  fleet.rollBack()
+  t.equal(fleet.run(30).versions(), '7 7 7')
+})
+
+t.test("a change that the pilot's rollback would undo on all boxes is refused", async (t) => {
+  const fleet = piloted((web) => shopWithDatabase({ db: 1, job: web, web }))
+  t.throws(() => fleet.change('db', { image: 'well:1000_2' }), /is a pilot/)
+  const spec = { url: 'https://git.example/shop', files: [], intervalMs: 60_000 }
+  const follow = { type: 'stack.follow', stack: 'shop', spec, head: { revision: 'a' }, grants: [] }
+  t.throws(() => fleet.cluster.submit(follow), /is a pilot/)
+})
+
+t.test("a rollback restores a removed service in the fleet's version", async (t) => {
+  const fleet = piloted()
+  fleet.cluster.submit({ type: 'service.remove', id: fleet.service('web').id })
+  fleet.run(10).rollBack()
+  t.equal(fleet.run(30).versions(), '1 1 1')
+})
+
+t.test('the boxes stay held until the last batch of a rollback', async (t) => {
+  const { job } = shop(1)
+  const project = (version: number) => ({
+    ...Object.fromEntries(
+      Array.from({ length: 101 }, (_, at) => [
+        `idle${at}`,
+        {
+          ...onEachNode(everywhere(`good:0_${version}`)),
+          task: { placement: { constraints: ['node.id==x'] } },
+        },
+      ]),
+    ),
+    job,
+    web: {
+      ...shop(version).web,
+      container: version === 1 ? { capabilityAdd: ['CAP_SYS_ADMIN'] } : {},
+    },
+  })
+  const fleet = new Shops()
+  const author = fleet.createKey()
+  fleet.settle(project(1)).settle(project(2), { only }).takeStarts()
+  // The key lacks a grant for the last service, so the stack returns to the pilot's revision.
+  fleet.rollBack(undefined, author)
+  t.same([fleet.run(30).versions(), fleet.history.current], ['2 1 1', 2])
+  fleet.rollBack()
+  t.same(fleet.run(30).takeStarts(), ['a web 1'])
+})
+
+for (const mode of [
+  { type: 'global-job' },
+  { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 },
+]) {
+  t.test(`a pilot neither repeats nor changes a ${mode.type} outside its boxes`, async (t) => {
+    const task = { placement: { constraints: ['node.role==manager'] } }
+    const project = (version: number, schema = 1) => ({
+      job: { image: `done:500_${schema}`, task, rest: { mode } },
+      web: shop(version).web,
+    })
+    const fleet = new Shops().settle(project(1))
+    fleet.takeStarts()
+    t.same(fleet.settle(project(2), { only }).join('d').run(20).takeStarts(), [
+      'a web 2',
+      'd web 1',
+    ])
+    t.throws(() => fleet.deploy(project(3, 3), { only }), /shop_job changes/)
+  })
+}
+
+t.test('an absent pilot box does not mistake a later build for the abandoned one', async (t) => {
+  const build = (imageId: string) => ({ ...shop(1), web: { ...shop(1).web, imageId } })
+  const fleet = new Shops().settle(build('sha256:1')).settle(build('sha256:2'), { only })
+  fleet.cut('a').run(60).rollBack()
+  fleet.run(30).settle(build('sha256:3')).repair('a').run(30)
+  t.same(
+    fleet.tasksOn('a').map(({ imageId }) => imageId),
+    ['sha256:3'],
+  )
+})
+
+t.test('the rollback of a rebuilt scheduled job does not run it on the other boxes', async (t) => {
+  const job = withLabels(shop(1).job, { 'skep.schedule': '*/10 * * * *' })
+  const fleet = piloted((version) => ({ job: { ...job, imageId: `sha256:${version}` } }))
+  fleet.run(600).takeStarts()
+  fleet.rollBack()
+  t.same(fleet.run(10).takeStarts(), ['a job 1'])
+})
+
+t.test("the replacement of a pilot box runs the pilot's version on that box's data", async (t) => {
+  const fleet = piloted()
+  const pair = { oldId: 'a', newId: 'd' }
+  fleet.label('a', { site: 'berlin' })
+  fleet.cut('a').run(60)
+  fleet
+    .join('d')
+    .run(20)
+    .cluster.submit({ type: 'node.replace', ...pair, isForced: true })
+  fleet.run(5).takeStarts()
+  fleet.cluster.submit({ type: 'node.replace-finish', ...pair })
+  t.same(fleet.run(30).takeStarts(), ['d job 2', 'd web 2'])
+})
+
+t.test(
+  'a failing pilot does not restore a privilege that was denied during the pilot',
+  async (t) => {
+    const fleet = new Shops()
+    const author = fleet.createKey()
+    const web = { ...shop(1).web, container: { capabilityAdd: ['CAP_SYS_ADMIN'] } }
+    fleet.allow('capability:SYS_ADMIN')
+    fleet.settle({ ...shop(1), web }, { author }).settle(shop(2), { author, only })
+    fleet.deny('capability:SYS_ADMIN')
+    fleet.settle(shop(3, { job: 'crash:500' }), { author, only, isGuarded: true })
+    t.equal(fleet.run(30).versions(), '2 1 1')
+  },
+)
