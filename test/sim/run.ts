@@ -7,6 +7,7 @@ import { endClients, timeOut, turn } from './clients.ts'
 import { restore } from './disk.ts'
 import { armFaults, cut, cutPair, freeDisk, leaderNode } from './faults.ts'
 import { runFleet } from './fleet-faults.ts'
+import { runPilots } from './fleet-pilots.ts'
 import { findAnomaly } from './history.ts'
 import { doWork, finishSync } from './host.ts'
 import { runManagers } from './managers.ts'
@@ -38,8 +39,9 @@ export interface Result {
 /** A run lasts at least this much virtual time, and continues until the cluster has converged. */
 const runMsMin = 60_000
 const convergeMsMax = 180_000
-/** A fleet takes almost as long as the rest of a seed, so only every fifth seed has one. */
+/** A fleet takes almost as long as the rest of a seed, so only every fifth seed has one of each kind. */
 const seedsPerFleet = 5
+const fleetRuns = [runFleet, runPilots]
 
 /** Simulates plain Raft members, then complete managers, their clocks and addresses, and a fleet. */
 export function runSeed(seed: number, trace?: (line: string) => void): Result {
@@ -47,7 +49,7 @@ export function runSeed(seed: number, trace?: (line: string) => void): Result {
   if (result.failure !== undefined) return result
   const managers = runManagers(seed, trace)
   const boards = runBoards(seed, trace)
-  const fleet = seed % seedsPerFleet === 0 ? runFleet(seed / seedsPerFleet, trace) : undefined
+  const fleet = fleetRuns[seed % seedsPerFleet]?.(Math.floor(seed / seedsPerFleet), trace)
   const failure = managers.failure ?? boards.failure ?? fleet?.failure
   return {
     ...result,

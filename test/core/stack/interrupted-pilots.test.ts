@@ -1,0 +1,33 @@
+// Boxes crash, reboot, are drained, drop out and join, and the leader changes, in the middle of each step
+// of a pilot with a database and a migration. test/sim/fleet-pilot-checkers.ts lists the properties.
+//
+//   SEEDS=200 node test/core/stack/interrupted-pilots.test.ts     tries more stories
+
+import t from 'tap'
+import { boxFaults, PilotStory } from '../../sim/fleet-pilots.ts'
+import { seeds } from '../../support/seeds.ts'
+
+t.setTimeout(600_000)
+
+t.test('every box runs only its own version, whatever interrupts a step', async (t) => {
+  for (const seed of seeds(Number(process.env['SEEDS'] ?? 3))) {
+    t.doesNotThrow(() => {
+      const story = new PilotStory(seed).take('deploy').calmDown()
+      for (const step of ['pilot', 'rollback', 'pilot', 'pilot', 'promote'] as const) {
+        story.take(step)
+        const first = story.dice.whole(0, boxFaults.length)
+        for (const fault of [...boxFaults.slice(first), ...boxFaults.slice(0, first)])
+          story.wait(story.dice.whole(0, 4_000)).inject(fault)
+        if (story.dice.chance(0.5)) story.recover()
+        story.calmDown()
+      }
+      story.recover().calmDown()
+    }, `SEED=${seed}`)
+  }
+})
+
+t.test('the checker notices a box that escapes its hold', async (t) => {
+  const story = new PilotStory(1).take('deploy').calmDown().take('pilot')
+  story.shops.label('d', { ring: 'pilot' })
+  t.throws(() => story.calmDown(), /hold.*d starts/)
+})
