@@ -11,10 +11,9 @@
 // WORKERS sets the number of workers, ROUNDS (default 3) the number of leader kills, and REST
 // (default 15) the seconds for which the idle leader is measured.
 
-import { type ChildProcess, spawn } from 'node:child_process'
+import type { ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { formatJoinToken, joinPort, parseJoinToken } from '../../../net/secure/join-token.ts'
 import { startAgent } from '../../support/agent.ts'
@@ -22,11 +21,12 @@ import { startEngine } from '../../support/engine.ts'
 import { type Host, type Lab, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { builtAgent } from '../support/contenders.ts'
+import { Crowd, startProgram } from '../support/crowd.ts'
 import type { FloorUsage } from '../support/join-floor.program.ts'
 import { type Measurement, median, printMeasurements } from '../support/measurements.ts'
 import { cpuMs, memoryOf, v8Threads } from '../support/process-usage.ts'
 import { SwarmClient } from '../support/swarm-client.ts'
-import type { CrowdOrder, CrowdState } from '../support/worker-crowd.program.ts'
+import type { CrowdState } from '../support/worker-crowd.program.ts'
 
 const parts =
   process.argv.length > 2 ? process.argv.slice(2) : ['rest', 'place', 'kill', 'floor', 'curve']
@@ -63,34 +63,6 @@ async function startManager(host: Host) {
 }
 type Manager = Awaited<ReturnType<typeof startManager>>
 
-/** Starts a program on the host, with an IPC channel to this process. */
-function startProgram(host: Host, name: string, args: readonly string[]): ChildProcess {
-  const program = join(import.meta.dirname, `../support/${name}.program.ts`)
-  const [enter = '', ...rest] = host.enter
-  const words = [process.execPath, '--disable-warning=ExperimentalWarning', program, ...args]
-  return spawn(enter, [...rest, ...words], { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
-}
-
-class Crowd {
-  readonly #child: ChildProcess
-
-  constructor(host: Host, plan: { count: number; first: number; token: string }) {
-    const args = [String(plan.count), String(plan.first), plan.token]
-    this.#child = startProgram(host, 'worker-crowd', args)
-  }
-
-  ask(order: CrowdOrder): Promise<CrowdState> {
-    return new Promise((resolve, reject) => {
-      this.#child.once('message', (state) => resolve(state as CrowdState))
-      this.#child.send(order, (error) => error && reject(error))
-    })
-  }
-
-  close(): void {
-    if (this.#child.connected) this.#child.disconnect()
-  }
-}
-
 /** Returns the combined state of all crowds. */
 async function stateOf(all: readonly Crowd[]): Promise<CrowdState> {
   const states = await Promise.all(all.map((crowd) => crowd.ask('count')))
@@ -100,6 +72,7 @@ async function stateOf(all: readonly Crowd[]): Promise<CrowdState> {
     joined: sum(({ joined }) => joined),
     open: sum(({ open }) => open),
     tasks: sum((state) => state.tasks),
+    messages: sum((state) => state.messages),
     cpuMs: sum((state) => state.cpuMs),
     v8Ms: sum((state) => state.v8Ms),
     welcomedAtMs: states.flatMap(({ welcomedAtMs }) => welcomedAtMs),

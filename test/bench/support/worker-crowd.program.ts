@@ -1,20 +1,24 @@
 // Runs many workers in one process, for benchmarks of their managers. The joins, handshakes,
 // sessions and worker state machines are real, but there are no engines, and a task counts as
-// running shortly after it is started. Run `node worker-crowd.program.ts COUNT FIRST TOKEN`, and
-// control it with these IPC messages:
+// running shortly after it is started. A job then completes. Run
+// `node worker-crowd.program.ts COUNT FIRST TOKEN`, and control it with these IPC messages:
 //
 //   'count'   returns the crowd's state
 //   'begin'   returns the state, and starts joining all workers
 //   'join'    returns the state after one more worker has joined
+//   'scatter' makes each later operation on a container take a random, longer time
+//   'hurry'   undoes 'scatter'
+//   'cut'     silences every twentieth worker
 //
 // The workers share one member table, because real workers would keep their copies on separate
 // machines.
 
+import { Readable } from 'node:stream'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseHostPort } from '../../../agent/base/addresses.ts'
 import { systemClock as clock } from '../../../agent/base/clock.ts'
 import { ownCpuMs } from '../../../agent/base/memory.ts'
-import { version } from '../../../agent/base/version.ts'
+import { stateLevel, version } from '../../../agent/base/version.ts'
 import type { Executor, ExecutorEvent } from '../../../agent/containers/executor.ts'
 import { createTrust, type Trust } from '../../../agent/keys/trust.ts'
 import { readGrant } from '../../../agent/manager/join-service.ts'
@@ -22,18 +26,20 @@ import { makeJoiningNode } from '../../../agent/node/join-cluster.ts'
 import { SessionClient } from '../../../agent/worker/session-client.ts'
 import { WorkerHost } from '../../../agent/worker/worker-host.ts'
 import { present } from '../../../core/base/assert.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { noMeshChange } from '../../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../../core/dispatch/overlay.ts'
-import { WorkerMachine } from '../../../core/machine/worker.ts'
+import { type ListedVolumes, WorkerMachine } from '../../../core/machine/worker.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { createPeers, type Peers } from '../../../net/cluster/peers.ts'
 import type { Identity } from '../../../net/secure/handshake.ts'
 import { parseJoinToken } from '../../../net/secure/join-token.ts'
 import { cpuMs, v8Threads } from './process-usage.ts'
 
-export type CrowdOrder = 'count' | 'begin' | 'join'
+export type CrowdOrder = 'count' | 'begin' | 'join' | 'scatter' | 'hurry' | 'cut'
 
 /** The state of the crowd, as reported to the parent. */
 export interface CrowdState {
@@ -41,6 +47,8 @@ export interface CrowdState {
   /** Workers whose session is open. */
   readonly open: number
   readonly tasks: number
+  /** The assignments and changes of the member table that the workers have received. */
+  readonly messages: number
   /** The CPU time of this process since its start. */
   readonly cpuMs: number
   /** The part of `cpuMs` that V8's background threads used. */
@@ -54,6 +62,7 @@ export interface CrowdState {
 /** The simulated times for preparing and starting a container. */
 const prepareMs = 10
 const startMs = 100
+const scatterMsMax = 2_000
 /**
  * The number of concurrent joins. More joins would only queue, and would time out on a busy
  * machine.
@@ -71,6 +80,8 @@ const [countText = '', firstText = '', token = ''] = process.argv.slice(2)
 const workers: Worker[] = []
 let trust: Trust | undefined
 let lastError = ''
+let messages = 0
+let scatterMs = 0
 
 const log = (): void => {}
 function fail(error: unknown): void {
@@ -80,16 +91,35 @@ function fail(error: unknown): void {
 
 /** Returns an executor that pretends to run containers. */
 function makeExecutor(): Executor {
-  const pause = async (ms: number, signal: AbortSignal): Promise<void> => clock.sleep(ms, signal)
+  const pause = async (ms: number, signal: AbortSignal): Promise<void> =>
+    clock.sleep(ms + Math.random() * scatterMs, signal)
+  const openQueue = (): Readable => new Readable({ objectMode: true, read: () => {} })
+  const [events, listings] = [openQueue(), openQueue()]
+  const volumes = new Map<string, number>()
+  const list = (): ListedVolumes => ({
+    names: [...volumes.keys()],
+    present: [...volumes].map(([name, createdAtMs]) => ({ name, createdAtMs })),
+    missing: [],
+  })
   return {
     kind: 'docker',
     describe: () => Promise.reject(new CodedError('internal', 'the crowd describes itself')),
     prepare: async (task, signal) => {
       await pause(prepareMs, signal)
+      for (const { name } of task.volumes ?? []) {
+        if (volumes.has(name)) continue
+        volumes.set(name, Date.now() + Math.random())
+        listings.push(list())
+      }
       return { containerId: task.id.padEnd(64, '0') }
     },
     start: async (task, signal) => {
       await pause(startMs, signal)
+      if (task.jobIteration !== undefined) {
+        const exit = { exitCode: 0, isOomKilled: false }
+        const event: ExecutorEvent = { type: 'exited', taskId: task.id, exit }
+        clock.after(startMs + Math.random() * scatterMs, () => events.push(event))
+      }
       const container = { id: task.id.padEnd(64, '0'), pid: 1, exitCode: 0 }
       const nothing = { ports: [], addresses: [], endpoints: [], resolvers: [] }
       return { container, ...nothing, hasHealthCheck: false }
@@ -115,8 +145,10 @@ function makeExecutor(): Executor {
       side: async () => undefined,
     },
     volumes: {
-      look: async () => ({ names: [], missing: [] }),
-      watch: async function* () {},
+      look: async () => list(),
+      watch: async function* () {
+        yield* listings
+      },
       forget: async () => {},
       reservations: () => [],
       usedNames: () => [],
@@ -137,9 +169,9 @@ function makeExecutor(): Executor {
       stop: async () => {},
       fetchImage: async () => {},
     }),
-    watch: async function* (signal): AsyncGenerator<ExecutorEvent> {
+    watch: async function* (): AsyncGenerator<ExecutorEvent> {
       yield { type: 'connected' }
-      await new Promise((resolve) => signal.addEventListener('abort', resolve))
+      yield* events
     },
     close: async () => {},
   }
@@ -150,9 +182,18 @@ function describe(name: string): NodeDescription {
     hostname: name,
     platform: { architecture: 'x86_64', os: 'linux' },
     resources: { nanoCpus: 4e9, memoryBytes: 8 * 2 ** 30, generic: [] },
-    engine: { version: '20.10.24', labels: {}, plugins: [] },
+    engine: { version: '20.10.24', labels: {}, plugins: reportedFeatures('docker') },
     runtime: 'docker',
     agentVersion: version,
+    stateLevel,
+    hasSlotAddresses: true,
+    network: {
+      addresses: ['192.168.1.10'],
+      routes: [{ destination: '192.168.1.0/24', interface: 'eth0' }],
+      port: 2377,
+      hasAes: true,
+      missing: [],
+    },
   }
 }
 
@@ -264,6 +305,7 @@ function openWorker(
         description: describe(name),
         address: '127.0.0.1',
         reports: host.reports(),
+        ...defined({ volumes: host.volumes() }),
         tableIndex: members.table()?.index ?? 0,
       }),
       onWelcome: (welcome) => {
@@ -271,8 +313,12 @@ function openWorker(
         if (welcome.table.length > 0) members.take(welcome.table)
         learn()
       },
-      onAssign: (assignments) => host.assign(assignments),
+      onAssign: (assignments) => {
+        messages++
+        host.assign(assignments)
+      },
       onTable: (change) => {
+        messages++
         if (!members.takeChange(change)) client?.renew()
       },
       onReached: (isReached, silentMs) => host.setReached(isReached, silentMs),
@@ -305,6 +351,7 @@ function state(): CrowdState {
     open: workers.filter(({ client }) => client.isOpen).length,
     tasks: workers.reduce((sum, { machine }) => sum + machine.reports().length, 0),
     welcomedAtMs: workers.map(({ welcomedAtMs }) => welcomedAtMs),
+    messages,
     lastError,
   }
 }
@@ -332,6 +379,10 @@ async function joinAll(count: number, first: number): Promise<void> {
 const tell = present(process.send, 'a channel to the parent').bind(process)
 process.on('message', (order: CrowdOrder) => {
   if (order === 'begin') joinAll(Number(countText), Number(firstText)).catch(fail)
+  if (order === 'scatter') scatterMs = scatterMsMax
+  if (order === 'hurry') scatterMs = 0
+  if (order === 'cut')
+    for (const [at, { client }] of workers.entries()) if (at % 20 === 0) client.close()
   // Late workers get negative numbers, so that their names differ from those of the initial
   // workers.
   const joining = joinAll(order === 'join' ? 1 : 0, -workers.length)

@@ -1,0 +1,172 @@
+// Measures what the rollouts of a stack with x-skep-each-node cost the leader of a large fleet. The
+// leader is the built agent in a cgroup of 512 MB, and has an alert target. The boxes run in another
+// process, and are real except for their containers, whose operations take up to two seconds. After the
+// first deployment, every twentieth box goes offline, and quick releases fill the task history.
+//
+//   node test/bench/scale/fleet-leader.bench.ts [BOXES...]    default: 250 500 1000
+//
+// For a shorter run, SKIP=history or SKIP=update omits that phase.
+
+import { readFileSync } from 'node:fs'
+import { daemonEnvironment } from '../../../agent/daemon/service-unit.ts'
+import { defaultClusterSpec } from '../../../core/object/defaults.ts'
+import { Agent, startAgent } from '../../support/agent.ts'
+import { type Lab, openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+import { builtAgent } from '../support/contenders.ts'
+import { Crowd } from '../support/crowd.ts'
+import { type Measurement, printMeasurements } from '../support/measurements.ts'
+import { type MemoryCap, openMemoryCap } from '../support/memory-cap.ts'
+
+const patience = { timeoutMs: 600_000, everyMs: 500 }
+/** The headers of Ethernet, IP and TCP. */
+const packetHeadBytes = 66
+const memoryBudgetMb = 250
+
+function composeFile(version: number, updateConfig: string): string {
+  return `
+x-skep-each-node: [node.role==worker]
+x-application: &application
+  image: pos:${version}
+  environment: [${Array.from({ length: 20 }, (_, at) => `SETTING_${at}=the-value-of-setting-${at}`)}]
+services:
+  db:
+    image: postgres:17
+    restart: always
+    environment: { POSTGRES_PASSWORD: honey }
+    volumes: [data:/var/lib/postgresql/data]
+    labels: { skep.backup.schedule: "0 3 * * *" }
+  migrate:
+    <<: *application
+    command: [pos, migrate]
+    depends_on: { db: { condition: service_healthy } }
+  pos:
+    <<: *application
+    restart: always
+    ports: ["8080:80"]
+    depends_on: { migrate: { condition: service_completed_successfully } }
+    deploy: { update_config: { ${updateConfig} } }
+volumes:
+  data:
+`
+}
+
+async function feed(manager: Agent, input: string, command: string): Promise<void> {
+  const { code, stderr } = await manager.cliWith(input, ...command.split(' '))
+  if (code !== 0) throw new Error(`agent ${command} failed: ${stderr}`)
+}
+
+async function deploy(manager: Agent, version: number, updateConfig = ''): Promise<void> {
+  const command = 'stack deploy --rules compose --resolve-image never -c - shop'
+  await feed(manager, composeFile(version, updateConfig), command)
+  await waitFor({ what: `a good revision ${version}`, ...patience }, async () => {
+    const { Revisions } = (await manager.json({ path: '/skep/stacks/shop/history' })) as {
+      Revisions: { Revision: number; State: string }[]
+    }
+    return Revisions.some((each) => each.Revision === version && each.State === 'good')
+  })
+}
+
+/** Runs one phase, and prints what it has cost the manager. */
+async function measure(
+  { manager, crowd, cap }: { manager: Agent; crowd: Crowd; cap: MemoryCap },
+  title: string,
+  act: () => Promise<unknown>,
+): Promise<void> {
+  const read = async () => ({
+    atMs: performance.now(),
+    cpuMs: cap.cpuMs(),
+    messages: (await crowd.ask('count')).messages,
+    diskBytes: diskBytesOf(manager),
+  })
+  const before = await read()
+  let peakBytes = 0
+  const timer = setInterval(() => {
+    peakBytes = Math.max(peakBytes, cap.anonymousBytes())
+  }, 20)
+  await act().finally(() => clearInterval(timer))
+  const after = await read()
+  const budget = { of: 'value', max: memoryBudgetMb } as const
+  const rows = [
+    { what: 'duration', value: (after.atMs - before.atMs) / 1e3, unit: 's' },
+    { what: 'CPU time', value: (after.cpuMs - before.cpuMs) / 1e3, unit: 's' },
+    {
+      what: 'written to the log and snapshots',
+      value: (after.diskBytes - before.diskBytes) / 1e6,
+      unit: 'MB',
+    },
+    { what: 'messages to boxes', value: after.messages - before.messages, unit: '' },
+    { what: 'peak of anonymous memory', value: peakBytes / 1e6, unit: 'MB', budget },
+  ] satisfies Measurement[]
+  printMeasurements(
+    title,
+    rows.filter(({ value }) => !Number.isNaN(value)),
+  )
+}
+
+/** Returns the bytes that the manager has written, without the payload that it has sent to the boxes. */
+function diskBytesOf({ pid }: Agent): number {
+  if (pid === undefined) return Number.NaN
+  const written = /^wchar: (\d+)/m.exec(readFileSync(`/proc/${pid}/io`, 'utf8'))?.[1]
+  const link = /eth0: *(.*)/.exec(readFileSync(`/proc/${pid}/net/dev`, 'utf8'))?.[1]?.split(/ +/)
+  return Number(written) - Number(link?.[8]) + packetHeadBytes * Number(link?.[9])
+}
+
+async function runFleet(lab: Lab, cap: MemoryCap, count: number): Promise<void> {
+  const command = cap.wrap([builtAgent()])
+  const manager = await startAgent(lab.host(0), { command, env: daemonEnvironment })
+  // This client runs outside the manager's cgroup.
+  const client = new Agent(lab.host(0), { command: [builtAgent()] })
+  await client.mustCli('swarm', 'init')
+  await feed(
+    client,
+    'RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=honey\n',
+    'secret create backup -',
+  )
+  await feed(client, 'http://127.0.0.1:9/', 'secret create --label skep.alert=webhook hook -')
+  const token = await client.mustCli('token', 'worker', '-q')
+  const crowd = new Crowd(lab.host(1), { count, first: 0, token })
+  const phase = (name: string, act: () => Promise<unknown>): Promise<void> =>
+    name === process.env['SKIP']
+      ? Promise.resolve()
+      : measure({ manager, crowd, cap }, `the leader of ${count} boxes: ${name}`, act)
+  const awaitSessions = (wanted: number, sinceMs: number): Promise<boolean> =>
+    waitFor({ what: `${wanted} sessions`, ...patience }, async () => {
+      const { welcomedAtMs } = await crowd.ask('count')
+      return welcomedAtMs.filter((atMs) => atMs > sinceMs).length === wanted
+    })
+  try {
+    await crowd.ask('scatter')
+    await phase('joins', () => crowd.ask('begin').then(() => awaitSessions(count, 0)))
+    let version = 1
+    await phase('first deployment', () => deploy(client, version))
+    await crowd.ask('cut')
+    await crowd.ask('hurry')
+    await phase('history', async () => {
+      while (version < defaultClusterSpec.orchestration.taskHistoryLimit)
+        await deploy(client, ++version, 'parallelism: 0, monitor: 100ms')
+    })
+    await crowd.ask('scatter')
+    await phase('update', () => deploy(client, ++version))
+    await manager.stop()
+    await phase('restart', async () => {
+      const sinceMs = Date.now()
+      await manager.start()
+      await awaitSessions(count - Math.ceil(count / 20), sinceMs)
+      await client.cli('status')
+    })
+  } finally {
+    crowd.close()
+  }
+}
+
+for (const count of process.argv.length > 2 ? process.argv.slice(2) : [250, 500, 1_000]) {
+  const cap = openMemoryCap(512 * 2 ** 20)
+  const lab = await openLab({ hosts: 2 })
+  try {
+    await runFleet(lab, cap, Number(count))
+  } finally {
+    await lab.close()
+    cap.close()
+  }
+}
