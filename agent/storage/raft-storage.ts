@@ -19,6 +19,7 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { Restored, Snapshot, SnapshotHead, StorageOperation } from '../../core/raft/types.ts'
 import { decode, encodeView } from '../../net/wire/codec.ts'
 import { createFrameParser, FrameWriter } from '../../net/wire/length-frames.ts'
+import { shareSpec } from '../../net/wire/shared-specs.ts'
 import type { DataKeys } from './data-key.ts'
 import { parentOf } from './files.ts'
 import {
@@ -232,7 +233,7 @@ class MemberStorage implements RaftStorage {
     for await (const chunk of this.#snapshots.read(snapshotId)) {
       for (const frame of parser.push(chunk)) {
         const value = decode(frame)
-        if (!isFirst) yield value
+        if (!isFirst) yield shareSpec(value)
         else this.#checkFormat(value, snapshotId)
         isFirst = false
       }

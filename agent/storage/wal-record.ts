@@ -12,6 +12,7 @@ import type { Entry, HardState, Snapshot, StorageOperation } from '../../core/ra
 import { decode, encode, encodeView } from '../../net/wire/codec.ts'
 import { recordEndingIn } from '../../net/wire/encoded.ts'
 import { encodeEntries } from '../../net/wire/entry-bytes.ts'
+import { shareSpecsOfEntry } from '../../net/wire/shared-specs.ts'
 import type { DecodeLimits } from '../../net/wire/validation.ts'
 
 /**
@@ -206,6 +207,7 @@ function checkHardState(value: unknown, place: WalLocation): HardState {
 function checkEntry(value: unknown, place: WalLocation): Entry {
   const fields = fieldsOf(value, place)
   for (const name of ['index', 'term', 'sizeBytes']) checkNumber(fields[name], place)
+  shareSpecsOfEntry(fields['data'])
   if (typeof fields['type'] === 'string') return fields as unknown as Entry
   throw damaged(place, 'an entry has no type')
 }

@@ -28,6 +28,7 @@ import {
 import { decode } from './codec.ts'
 import { rememberEntries } from './entry-bytes.ts'
 import type { SendOptions } from './send-queue.ts'
+import { shareSpecsOfEntry } from './shared-specs.ts'
 
 type Type = Message['type']
 type Header = 'type' | 'term' | 'epoch' | 'incarnation'
@@ -243,7 +244,7 @@ function readEntry(value: unknown): Entry {
 }
 
 const dataReaders = {
-  normal: (data: unknown) => data,
+  normal: shareSpecsOfEntry,
   config: readMembership,
   noop: readIncarnations,
 } as const
