@@ -13,6 +13,7 @@ import { isRebalanced, returnsDisplaced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
 import { isGlobal } from '../object/service.ts'
 import { isEnded } from '../object/task.ts'
+import { placesByNode } from '../object/volume/volume.ts'
 import { homeOf } from '../spec/project-home.ts'
 import { writtenData } from '../spec/writers.ts'
 import type { Change } from '../store/change.ts'
@@ -37,7 +38,7 @@ export function dirtyServices(view: View, changes: readonly Change[]): ReadonlyS
       else if (object !== undefined) mark(view, object, dirty)
     }
   }
-  if (dirty.delete(allPending)) for (const task of view.pendingTasks()) dirty.add(task.serviceId)
+  if (dirty.delete(allPending)) for (const id of view.waitingServices('pending')) dirty.add(id)
   markSharedNetworks(view, changes, dirty)
   return dirty
 }
@@ -76,7 +77,7 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
     case 'volume': {
       dirty.add(allPending)
       const { places = [] } = view.get('volume', object.id) ?? {}
-      if (places.every(({ nodeId }) => object.places.some((each) => each.nodeId === nodeId))) return
+      if (places.every(({ nodeId }) => placesByNode(object).has(nodeId))) return
       // The home of a Compose project follows data that has left its node.
       for (const { id, spec } of view.all('service')) if (homeOf(spec.labels)) dirty.add(id)
       return
@@ -117,10 +118,10 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
  * preparation of such a task finishes, the controllers process the task's service anyway.
  */
 function markDependents(view: View, changes: readonly Change[], dirty: Set<ServiceId>): void {
-  const held = view.readyTasks().filter(({ hold }) => hold !== undefined)
+  const held = view.waitingServices('held')
   if (held.length === 0) return
   const names = new Set(changes.flatMap((change) => changedService(view, change) ?? []))
-  for (const id of new Set(held.map(({ serviceId }) => serviceId))) {
+  for (const id of held) {
     const dependencies = allDependencies(view, view.get('service', id)?.spec.labels ?? {})
     if (dependencies.some(({ service }) => names.has(service))) dirty.add(id)
   }

@@ -56,7 +56,7 @@ function convertedView(view: View, convert: Convert): View {
     tasksOfContainer: (id) => view.tasksOfContainer(id).map(one),
     turnOfNode: (id) => view.turnOfNode(id).map((each) => each && token(each)),
     pendingTasks: () => view.pendingTasks().map(one),
-    readyTasks: () => view.readyTasks().map(one),
+    waitingServices: view.waitingServices,
     nodesNamed: (name) => view.nodesNamed(name).map(one),
     groupsOfNode: (id) => view.groupsOfNode(id).map(one),
     spreadGroups: () => view.spreadGroups().map(one),

@@ -2,7 +2,7 @@
 // is the bottom layer, the leader's proposals are above it, and a draft is on top. An object in a
 // higher layer hides the same object in lower layers (copy on write).
 
-import type { ServiceId } from '../base/id.ts'
+import { asId, type ServiceId } from '../base/id.ts'
 import type { ClusterObject, ObjectKind, ObjectOf } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -20,8 +20,8 @@ interface Mark {
 
 type IdSets = Map<string, Set<string>>
 
-/** The task indexes: by service, node, network, state and short container ID. */
-export type TaskIndex = 'service' | 'node' | 'network' | 'state' | 'container'
+/** The task indexes: by service, node, network and short container ID, and waiting tasks by service. */
+export type TaskIndex = 'service' | 'node' | 'network' | 'container' | 'pending' | 'held'
 
 /** No node has this ID. */
 const spreadKey = '*'
@@ -48,6 +48,13 @@ export class Layer {
    */
   #turnOfHosts: object | undefined
 
+  #taskWrites = 0
+
+  /** Increases whenever this layer changes a task. */
+  get taskWrites(): number {
+    return this.#taskWrites
+  }
+
   marks(kind: ObjectKind): ReadonlyMap<string, Mark> {
     return this.#marks.get(kind) ?? noMarks
   }
@@ -62,6 +69,10 @@ export class Layer {
 
   taskIds(of: TaskIndex, id: string): ReadonlySet<string> | undefined {
     return this.#tasks.get(of)?.get(id)
+  }
+
+  taskGroups(of: TaskIndex): Iterable<readonly [string, ReadonlySet<string>]> {
+    return this.#tasks.get(of) ?? []
   }
 
   keyedIds(kind: ObjectKind, key: string): Iterable<string> {
@@ -94,6 +105,7 @@ export class Layer {
    * object.
    */
   put(object: ClusterObject, index: number, hidden?: ClusterObject): void {
+    if (object.kind === 'task') this.#taskWrites++
     this.#turn(hidden)
     this.#unindex(this.mark(object.kind, object.id)?.object)
     tableIn(this.#marks, object.kind).set(object.id, { index, object })
@@ -108,7 +120,8 @@ export class Layer {
     if (object.kind !== 'task') return
     addTo(this.#index('service'), object.serviceId, object.id)
     addTo(this.#index('node'), object.nodeId ?? '', object.id)
-    addTo(this.#index('state'), object.status.state, object.id)
+    const wait = waitOf(object)
+    if (wait !== undefined) addTo(this.#index(wait), object.serviceId, object.id)
     const { container } = object.status
     if (container !== undefined) addTo(this.#index('container'), shortId(container), object.id)
     for (const { networkId } of object.networks) {
@@ -118,6 +131,7 @@ export class Layer {
 
   /** Marks the object as removed. In the bottom layer, call `forget` instead. */
   remove(kind: ObjectKind, id: string, index: number, hidden: ClusterObject | undefined): void {
+    if (kind === 'task') this.#taskWrites++
     this.#turn(hidden)
     this.#unindex(this.mark(kind, id)?.object)
     tableIn(this.#marks, kind).set(id, { index, object: undefined })
@@ -128,6 +142,7 @@ export class Layer {
    * again.
    */
   forget(kind: ObjectKind, id: string): void {
+    if (kind === 'task') this.#taskWrites++
     this.#unindex(this.mark(kind, id)?.object)
     this.#marks.get(kind)?.delete(id)
   }
@@ -152,7 +167,8 @@ export class Layer {
     if (object.kind !== 'task') return
     removeFrom(this.#index('service'), object.serviceId, object.id)
     removeFrom(this.#index('node'), object.nodeId ?? '', object.id)
-    removeFrom(this.#index('state'), object.status.state, object.id)
+    const wait = waitOf(object)
+    if (wait !== undefined) removeFrom(this.#index(wait), object.serviceId, object.id)
     const { container } = object.status
     if (container !== undefined) removeFrom(this.#index('container'), shortId(container), object.id)
     for (const { networkId } of object.networks) {
@@ -208,6 +224,16 @@ export function viewOf(layers: readonly Layer[]): View {
   }
   const tasks = (of: TaskIndex, id: string): readonly Task[] =>
     objectsOf('task', (layer) => layer.taskIds(of, id) ?? []) as Task[]
+  // Every controller of a pass asks for the same tasks, and few of them change any.
+  let last:
+    | { readonly id: ServiceId; readonly writes: number; readonly tasks: readonly Task[] }
+    | undefined
+  const tasksOfService = (id: ServiceId): readonly Task[] => {
+    const writes = layers.reduce((sum, layer) => sum + layer.taskWrites, 0)
+    if (last?.id !== id || last.writes !== writes)
+      last = { id, writes, tasks: tasks('service', id) }
+    return last.tasks
+  }
   const keyed = <Kind extends ObjectKind>(kind: Kind, key: string): readonly ObjectOf<Kind>[] =>
     objectsOf(kind, (layer) => layer.keyedIds(kind, key)) as ObjectOf<Kind>[]
   return {
@@ -224,13 +250,16 @@ export function viewOf(layers: readonly Layer[]): View {
       }
       return undefined
     },
-    tasksOfService: (id: ServiceId) => tasks('service', id),
+    tasksOfService,
     tasksOfNetwork: (id) => tasks('network', id),
     tasksOfNode: (id) => tasks('node', id),
     turnOfNode: (id) => layers.map((layer) => layer.turnOfNode(id)),
     tasksOfContainer: (id) => tasks('container', shortId({ id })),
-    pendingTasks: () => tasks('state', 'pending'),
-    readyTasks: () => tasks('state', 'ready'),
+    pendingTasks: () =>
+      objectsOf('task', (layer) =>
+        [...layer.taskGroups('pending')].flatMap(([, ids]) => [...ids]),
+      ) as Task[],
+    waitingServices: (wait) => servicesIn(layers, wait),
     nodesNamed: (name) => keyed('node', name),
     groupsOfNode: (id) => keyed('volume-group', id),
     spreadGroups: () => keyed('volume-group', spreadKey),
@@ -247,6 +276,23 @@ export function viewOf(layers: readonly Layer[]): View {
     },
     count,
   }
+}
+
+function waitOf({ status: { state }, hold }: Task): TaskIndex | undefined {
+  if (state === 'pending') return 'pending'
+  return state === 'ready' && hold !== undefined ? 'held' : undefined
+}
+
+/** Returns the services that have a visible task in an index of waiting tasks. */
+function servicesIn(layers: readonly Layer[], index: TaskIndex): readonly ServiceId[] {
+  const found = new Set<ServiceId>()
+  for (const layer of layers) {
+    const isVisible = (id: string): boolean =>
+      layers.find((each) => each.mark('task', id)) === layer
+    for (const [serviceId, ids] of layer.taskGroups(index))
+      if (ids.values().some(isVisible)) found.add(asId(serviceId))
+  }
+  return [...found]
 }
 
 function keysOf(object: ClusterObject): readonly string[] {

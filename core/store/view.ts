@@ -30,8 +30,11 @@ export interface View {
    * which it must run.
    */
   readonly pendingTasks: () => readonly Task[]
-  /** Returns the tasks in the state `ready`, which are prepared but have not started yet. */
-  readonly readyTasks: () => readonly Task[]
+  /**
+   * Returns the services that have a pending task, or a prepared task that is held for its dependencies.
+   * The cost does not grow with the number of such tasks.
+   */
+  readonly waitingServices: (wait: 'pending' | 'held') => readonly ServiceId[]
   /** Returns the nodes that have this host name or `backupName`. */
   readonly nodesNamed: (name: string) => readonly Node[]
   /** Returns the volume groups whose primary is the node, including retired groups. */

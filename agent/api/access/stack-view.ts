@@ -23,7 +23,8 @@ export function stackView(view: View, stack: string): View {
     tasksOfContainer: (id) => view.tasksOfContainer(id).filter(isShown),
     turnOfNode: (id) => view.turnOfNode(id).map(fresh),
     pendingTasks: () => view.pendingTasks().filter(isShown),
-    readyTasks: () => view.readyTasks().filter(isShown),
+    waitingServices: (wait) =>
+      view.waitingServices(wait).filter((id) => view.tasksOfService(id).some(isShown)),
     nodesNamed: (name) => view.nodesNamed(name).filter(isShown),
     groupsOfNode: (id) => view.groupsOfNode(id).filter(isShown),
     spreadGroups: () => view.spreadGroups().filter(isShown),

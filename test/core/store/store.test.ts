@@ -48,6 +48,7 @@ function task(id: string, serviceId: string, nodeId: string | undefined): Task {
       message: '',
     },
     desiredState: 'running',
+    hold: { next: 'running', isAgain: false },
   }
 }
 
@@ -151,7 +152,10 @@ t.test('the committed and newest views match the model', async (t) => {
           }
           const inState = (state: TaskState) => tasks.filter(({ status }) => status.state === state)
           t.same(sameIds(view.pendingTasks()), sameIds(inState('pending')))
-          t.same(sameIds(view.readyTasks()), sameIds(inState('ready')))
+          const servicesIn = (state: TaskState) =>
+            [...new Set(inState(state).map(({ serviceId }) => serviceId))].sort()
+          t.same(view.waitingServices('held').toSorted(), servicesIn('ready'))
+          t.same(view.waitingServices('pending').toSorted(), servicesIn('pending'))
           const onFirst = tasks.filter((object) => object.nodeId === 'n1')
           t.same(sameIds(view.tasksOfNode(asId<NodeId>('n1'))), sameIds(onFirst))
         }
