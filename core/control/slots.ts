@@ -2,9 +2,11 @@
 // replica of a replicated service, or one node of a global service. A slot usually has one active
 // task and a few finished tasks. During a restart or an update, it has two active tasks.
 
+import { present } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
 import { makeId, type NodeId, type TaskId } from '../base/id.ts'
 import { lookUp } from '../base/look-up.ts'
+import { memoized } from '../base/maps.ts'
 import { socketOfTask } from '../object/docker-socket.ts'
 import { nodeVariablesOf, withNodeVariables } from '../object/node-env.ts'
 import { findHealthyNode } from '../object/prior-health.ts'
@@ -48,22 +50,16 @@ export interface TaskSlot {
  * Groups tasks into slots, sorted by slot number. Tasks with the desired state `remove` are left
  * out.
  */
-export function slotsOf(tasks: readonly Task[]): readonly TaskSlot[] {
-  const byKey = new Map<string, Task[]>()
-  for (const task of tasks) {
-    if (task.desiredState === 'remove') continue
-    const key = slotKey(task)
-    const list = byKey.get(key)
-    if (list === undefined) byKey.set(key, [task])
-    else list.push(task)
-  }
-  return [...byKey]
-    .map(([key, list]) => {
-      const sorted = list.sort(compareInSlot)
-      return { key, number: sorted[0]?.slot ?? 0, tasks: sorted, active: sorted.filter(isActive) }
+export const slotsOf = memoized((tasks: readonly Task[]): readonly TaskSlot[] => {
+  const kept = tasks.filter(({ desiredState }) => desiredState !== 'remove')
+  // Building the key of a slot for each of its tasks would take most of the time.
+  return [...Map.groupBy(kept, ({ slot, nodeId = '' }) => slot || nodeId)]
+    .sort(([a], [b]) => ((typeof a === typeof b ? a < b : typeof a === 'string') ? -1 : 1))
+    .map(([, list]) => {
+      const first = present(list.sort(compareInSlot)[0], 'a task of the slot')
+      return { key: slotKey(first), number: first.slot, tasks: list, active: list.filter(isActive) }
     })
-    .sort((a, b) => a.number - b.number || (a.key < b.key ? -1 : 1))
-}
+})
 
 /**
  * Returns the keys of the slots that still have a task on a node. Tasks that are being removed

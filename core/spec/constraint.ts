@@ -7,6 +7,7 @@
 
 import { containsIp, parseCidr, parseIp, sameIp } from '../base/address.ts'
 import { CodedError } from '../base/error.ts'
+import { memoized } from '../base/maps.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Node, NodeDescription } from '../object/node.ts'
 
@@ -29,8 +30,11 @@ const operators = ['==', '!='] as const
  * message. As in Swarm, an unknown key is accepted here and matches no node (see `whyUnsatisfiable`).
  */
 export function parseConstraints(list: readonly string[]): readonly Constraint[] {
-  return list.map(parseConstraint)
+  return list.length === 0 ? [] : parseList(list)
 }
+
+/** The controllers ask for the constraints of a service once for each of its nodes. */
+const parseList = memoized((list: readonly string[]) => list.map(parseConstraint))
 
 function parseConstraint(text: string): Constraint {
   const operator = operators.find((candidate) => text.includes(candidate))
