@@ -350,7 +350,11 @@ function writePlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
   if (isAsBefore) return
   const others = places
     .filter((each) => each !== place)
-    .map((each) => ({ ...each, slots: each.slots.filter((one) => one !== slot) }))
+    .map((each) =>
+      slot !== undefined && each.slots.includes(slot)
+        ? { ...each, slots: each.slots.filter((one) => one !== slot) }
+        : each,
+    )
   const slots = (place?.slots ?? []).filter((one) => one !== slot)
   const { createdAtMs, ownLabel } = place ?? {}
   const here: VolumePlace = {

@@ -48,9 +48,14 @@ export function volumeUses(view: View, nodeIds?: readonly NodeId[]): readonly Vo
     .filter(({ spec }) => !isOneOff(spec.labels))
     .filter(({ spec }) => staysWithData({ spec: spec.task, serviceLabels: spec.labels }))
     .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
-  const recorded = Map.groupBy(view.all('volume').flatMap(replicaSlotsOf), serviceOfSlot)
-  const [anyNode] = view.all('node')
-  if (anyNode === undefined) return []
+  // The slots of a global service name their nodes, and a fleet may have thousands of volumes.
+  const hasReplicas = services.some(({ spec }) => !isGlobal(spec.mode))
+  const recorded = Map.groupBy(
+    hasReplicas ? view.all('volume').flatMap(replicaSlotsOf) : [],
+    serviceOfSlot,
+  )
+  let firstNode: Node | undefined
+  const anyNode = (): Node | undefined => (firstNode ??= view.all('node')[0])
   return services.flatMap((service) => {
     const selected =
       nodeIds !== undefined && isGlobal(service.spec.mode)
@@ -109,10 +114,12 @@ function trialsOf(
 function useOf(
   view: View,
   task: Task,
-  { tasks, anyNode }: { readonly tasks: readonly Task[]; readonly anyNode: Node },
+  { tasks, anyNode }: { readonly tasks: readonly Task[]; readonly anyNode: () => Node | undefined },
 ): VolumeUse | undefined {
   const lastId = tasks.findLast(({ nodeId }) => nodeId !== undefined)?.nodeId
-  const mounted = volumesOn(view.get('node', lastId ?? '') ?? anyNode, task)
+  const node = view.get('node', lastId ?? '') ?? anyNode()
+  if (node === undefined) return undefined
+  const mounted = volumesOn(node, task)
   const places = task.slot === 0 ? [] : mounted.flatMap(({ name }) => usedPlaces(view, name))
   const nodeIds = new Set(places.map(({ nodeId }) => nodeId))
   // Only the slots that write to a volume are recorded with its location.

@@ -23,6 +23,7 @@ export function storageScopeOf(
     return equal(sharedFactsOf(before), sharedFactsOf(after)) ? [after.id] : 'all'
   if (after?.kind === 'volume-group')
     return before?.kind === 'volume-group' ? [before.primaryId, after.primaryId] : [after.primaryId]
+  if (before === undefined && after?.kind === 'volume') return [...placesByNode(after).keys()]
   if (before?.kind === 'volume' && after?.kind === 'volume') {
     const [was, is] = [placesByNode(before), placesByNode(after)]
     return changedKeys(was, is).filter((id) => !equal(was.get(id), is.get(id)))
