@@ -42,6 +42,8 @@ export interface AlertRunnerOptions {
  * The minimum interval between the alert checks that are triggered by changes to the cluster state.
  */
 const lookMsMin = 1_000
+/** A check reads the tasks of all nodes, so that interval is longer in a large fleet. */
+const lookMsPerNode = 10
 /**
  * The intervals between periodic alert checks. An idle cluster uses the longer interval. Periodic
  * checks are needed because an alert can begin or end when time passes, without any change to the
@@ -126,9 +128,10 @@ export class AlertRunner {
     const term = this.#term
     if (term === undefined) return
     term.changedAtMs = nowMs
+    const pauseMs = Math.max(lookMsMin, lookMsPerNode * this.#view.count('node'))
     // Check the alerts immediately if the alert targets have changed, so that a removed target
     // receives no more notifications.
-    term.lookAtMs = isRetargeted ? nowMs : Math.min(term.lookAtMs, term.lookedAtMs + lookMsMin)
+    term.lookAtMs = isRetargeted ? nowMs : Math.min(term.lookAtMs, term.lookedAtMs + pauseMs)
   }
 
   /** Records the result of an attempt to deliver a notification (a `tell` effect). */
