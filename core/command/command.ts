@@ -290,7 +290,8 @@ export type Command =
    */
   | { readonly type: 'volumes.track' }
   /** Reports all named volumes of a node, including volumes whose data is currently missing. */
-  | ({ readonly type: 'volumes.report'; readonly nodeId: NodeId } & NodeVolumes)
+  | VolumesReport
+  | { readonly type: 'volumes.report-all'; readonly reports: readonly VolumesReport[] }
   | {
       readonly type: 'tasks.report'
       readonly nodeId: NodeId
@@ -415,4 +416,9 @@ export type CommandType = Command['type']
 export interface CommandAnswer {
   readonly id: string
   readonly warnings: readonly string[]
+}
+
+interface VolumesReport extends NodeVolumes {
+  readonly type: 'volumes.report'
+  readonly nodeId: NodeId
 }

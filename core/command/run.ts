@@ -86,7 +86,12 @@ import { changeUpgrade } from './upgrade.ts'
 import { adoptRestored, cancelMove, moveVolume } from './volume/move.ts'
 import { reportStorage } from './volume/report.ts'
 import { endStateBackup, setStateBackup } from './volume/state-backup.ts'
-import { removeVolume, reportVolumes, startVolumeTracking } from './volume/volume.ts'
+import {
+  removeVolume,
+  reportAllVolumes,
+  reportVolumes,
+  startVolumeTracking,
+} from './volume/volume.ts'
 
 type Runner<Type extends CommandType> = (
   draft: Draft,
@@ -163,6 +168,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'storage.report': reportStorage,
   'volumes.track': startVolumeTracking,
   'volumes.report': reportVolumes,
+  'volumes.report-all': reportAllVolumes,
   'tasks.report': reportTasks,
   'upgrade.change': changeUpgrade,
   'host-labels.set': setHostLabels,

@@ -51,8 +51,10 @@ export class ControllerRunner {
   readonly #context: ManagerContext
   readonly #options: ControllerRunnerOptions
   readonly #wakes = new Map<ServiceId, number>()
-  /** The number of tasks that each service had when it was last processed. */
+  /** The number of tasks that each replicated service had when it was last processed. */
   readonly #sizes = new Map<ServiceId, number>()
+  /** The number of unfinished tasks of each global service. These run in rounds (fleet-pace.ts). */
+  readonly #global = new Map<ServiceId, number>()
   readonly #groups = new GroupRunner()
   #leadingSinceMs = -Infinity
 
@@ -63,8 +65,9 @@ export class ControllerRunner {
 
   /** The next wake-up time, or Infinity if no timer is needed. */
   get wakeAtMs(): number {
-    const wakeAtMs = Math.min(this.#options.certificates.wakeAtMs, this.#groups.wakeAtMs)
-    return this.#wakes.size === 0 ? wakeAtMs : Math.min(wakeAtMs, ...this.#wakes.values())
+    let wakeAtMs = Math.min(this.#options.certificates.wakeAtMs, this.#groups.wakeAtMs)
+    for (const [id, atMs] of this.#wakes) wakeAtMs = Math.min(wakeAtMs, this.#delay(id, atMs))
+    return wakeAtMs
   }
 
   /**
@@ -125,6 +128,8 @@ export class ControllerRunner {
     this.#options.certificates.follow(changes)
     const { newest } = this.#context.store
     this.#groups.follow(newest, changes, nowMs)
+    if (changes.some((change) => changesSpec(newest, change))) this.#context.pace.skipPause()
+    if (isReport) this.#countEnded(changes)
     const mayWait = isReport
       ? !changes.some(isOfEnded)
       : changes.every((change) => isOfJoining(newest, change))
@@ -133,10 +138,23 @@ export class ControllerRunner {
     }
   }
 
+  /**
+   * Starts a round when the last task of a global service ends. A waiting client takes the failures of
+   * a job as final once all its tasks have ended, so the retries must exist by then.
+   */
+  #countEnded(changes: readonly Change[]): void {
+    for (const change of changes.filter(isOfEnded)) {
+      if (change.type !== 'put' || change.object.kind !== 'task') continue
+      const count = this.#global.get(change.object.serviceId)
+      if (count !== undefined) this.#global.set(change.object.serviceId, count - 1)
+      if (count === 1) this.#context.pace.skipPause()
+    }
+  }
+
   /** Returns the services whose wake-up time has come. */
   due(nowMs: number): readonly ServiceId[] {
     if (this.#wakes.size === 0) return []
-    return [...this.#wakes].filter(([, atMs]) => atMs <= nowMs).map(([id]) => id)
+    return [...this.#wakes].filter(([id, atMs]) => this.#delay(id, atMs) <= nowMs).map(([id]) => id)
   }
 
   /**
@@ -152,6 +170,7 @@ export class ControllerRunner {
       const due = this.due(nowMs)
       const areCertificatesDue = certificates.isDue()
       if (due.length === 0 && !areCertificatesDue && this.#groups.wakeAtMs > nowMs) return
+      if (due.some((id) => this.#global.has(id))) this.#context.pace.beginRound()
       for (const id of due) this.#wakes.delete(id)
       const draft = store.draft({ index: raft.lastIndex + 1, nowMs })
       const later = new Map<ServiceId, number>()
@@ -214,10 +233,17 @@ export class ControllerRunner {
     return Math.min(paceMsMax, Math.floor((this.#sizes.get(id) ?? 0) / paceTasksPerMs))
   }
 
+  #delay(id: ServiceId, atMs: number): number {
+    return this.#global.has(id) ? this.#context.pace.delay(atMs) : atMs
+  }
+
   #measure(id: ServiceId): void {
-    const count = this.#context.store.newest.tasksOfService(id).length
-    if (count === 0) this.#sizes.delete(id)
-    else this.#sizes.set(id, count)
+    const tasks = this.#context.store.newest.tasksOfService(id)
+    this.#sizes.delete(id)
+    this.#global.delete(id)
+    if (tasks[0]?.slot === 0)
+      this.#global.set(id, tasks.filter(({ status }) => !isEnded(status.state)).length)
+    else if (tasks.length > 0) this.#sizes.set(id, tasks.length)
   }
 }
 
@@ -246,6 +272,12 @@ function inParts(changes: readonly Change[]): readonly (readonly Change[])[] {
 function isOfJoining(view: View, change: Change): boolean {
   if (change.type !== 'put' || change.object.kind !== 'node') return false
   return view.get('node', change.object.id)?.description === undefined
+}
+
+function changesSpec(view: View, change: Change): boolean {
+  if (change.type === 'remove') return change.kind === 'service'
+  const { object } = change
+  return object.kind === 'service' && object.spec !== view.get('service', object.id)?.spec
 }
 
 function isOfEnded(change: Change): boolean {

@@ -6,11 +6,13 @@ import type { LogFields, LogRecord } from '../base/log-record.ts'
 import type { Command } from '../command/command.ts'
 import type { Raft, RaftEvent, RaftUpdate } from '../raft/types.ts'
 import type { Store } from '../store/store.ts'
+import type { FleetPace } from './fleet-pace.ts'
 import type { ManagerEffect } from './manager-events.ts'
 
 export interface ManagerContext {
   readonly raft: Raft
   readonly store: Store
+  readonly pace: FleetPace
   readonly bugs: Bugs
   /** Runs work on Raft or the store. If the work throws, no failure boundary stops the exception. */
   readonly uncontained: <T>(work: () => T) => T

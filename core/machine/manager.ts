@@ -15,6 +15,7 @@
 //   proposer.ts            commands, their log entries and their responses
 //   pending-reads.ts       reads, and commands that change nothing
 //   controller-runner.ts   when the controllers process which services
+//   fleet-pace.ts          how often the leader examines all nodes
 //   certificate-runner.ts  when the certificate controller runs
 //   clock-runner.ts        the time of day, and the clocks of the nodes
 //   upgrade-runner.ts      when the controller of an upgrade runs
@@ -44,6 +45,7 @@ import { CertificateRunner } from './certificate-runner.ts'
 import { ClockRunner } from './clock-runner.ts'
 import { ClusterClock } from './cluster-clock.ts'
 import { ControllerRunner } from './controller-runner.ts'
+import { FleetPace } from './fleet-pace.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { EntryData, ManagerEffect, ManagerEvent } from './manager-events.ts'
 import { Members } from './members.ts'
@@ -90,6 +92,7 @@ export interface ClusterTime {
 export class ManagerMachine {
   readonly #raft: Raft
   readonly #store: Store
+  readonly #pace: FleetPace
   readonly #clock: ClusterClock
   readonly #clocks: ClockRunner
   readonly #reads: PendingReads
@@ -126,6 +129,7 @@ export class ManagerMachine {
     this.#isSiteStart = options.hasBooted ?? false
     this.#clock = new ClusterClock(options.earliestMs)
     this.#store = new Store(zoneOffset, () => this.#clocks.wall)
+    this.#pace = new FleetPace(this.#store.committed)
     const context = this.#makeContext()
     this.#clocks = new ClockRunner(context, {
       clock: this.#clock,
@@ -183,6 +187,7 @@ export class ManagerMachine {
     return {
       raft: this.#raft,
       store: this.#store,
+      pace: this.#pace,
       bugs: this.#bugs,
       uncontained: (work) => this.#uncontained(work),
       emit: (effect) => void this.#effects.push(effect),
@@ -275,6 +280,7 @@ export class ManagerMachine {
   get wakeAtMs(): number | undefined {
     let atMs = Math.min(
       this.#controllers.wakeAtMs,
+      this.#pace.wakeAtMs,
       this.#sessions.wakeAtMs,
       this.#clocks.wakeAtMs,
       this.#alerts?.wakeAtMs ?? Infinity,
@@ -298,7 +304,9 @@ export class ManagerMachine {
     this.#effects = []
     this.#elapsedTicks += elapsedTicks
     const { lostCount } = this.#proposer
-    this.#take(event, this.#clock.advance(event.nowMs))
+    const eventMs = this.#clock.advance(event.nowMs)
+    this.#pace.beginStep(eventMs)
+    this.#take(event, eventMs)
     if (this.#proposer.lostCount > lostCount && 'nodeId' in event) {
       // Raft accepts no proposals while it transfers leadership, and the transfer may fail. The node
       // repeats its description and its reports when it opens a new session.
@@ -309,9 +317,11 @@ export class ManagerMachine {
     if (this.#isReady) {
       const { nowMs } = this.#clock
       this.#sessions.judge(nowMs)
+      this.#sessions.confirmVolumes(nowMs)
       this.#sessions.releaseVolumes(this.#controllers.due(nowMs), nowMs)
       this.#controllers.run(nowMs)
       for (const part of this.#parts) if (this.#isReady) part.run(nowMs)
+      this.#pace.endStep(nowMs)
     }
     this.#snapshots.takeIfPostponed(this.#clock.hostMs)
     this.#alerts?.run(this.#clock.nowMs)
@@ -434,6 +444,7 @@ export class ManagerMachine {
 
   #startLeading(): void {
     this.#isReady = true
+    this.#pace.skipPause()
     this.#clocks.begin()
     const { nowMs } = this.#clock
     for (const part of this.#parts) part.call(nowMs, (each) => each.begin(nowMs))

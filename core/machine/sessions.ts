@@ -9,7 +9,11 @@ import { defined } from '../base/defined.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import { nsPerMs } from '../base/time.ts'
 import type { Command } from '../command/command.ts'
-import { hasUntrackedVolumes, mayTrackVolumes } from '../control/volume/volumes.ts'
+import {
+  confirmsGlobalVolume,
+  hasUntrackedVolumes,
+  mayTrackVolumes,
+} from '../control/volume/volumes.ts'
 import { Liveness } from '../dispatch/liveness.ts'
 import { RetiredKeys } from '../dispatch/retired-keys.ts'
 import { isRestarting, notRestartedMessage, restartingMessage } from '../object/agent-restart.ts'
@@ -60,6 +64,11 @@ export class Sessions {
    * tracking starts, because nodes do not send them again.
    */
   readonly #heldVolumes = new Map<NodeId, NodeVolumes>()
+  /**
+   * The reports that confirm a new volume of a global service. A log entry repeats the places of that
+   * volume on all nodes, so the reports of each round (fleet-pace.ts) share one entry.
+   */
+  readonly #confirmations = new Map<NodeId, NodeVolumes>()
   /** The time of the next liveness check, or Infinity if no nodes are being watched. */
   #judgeAtMs = Infinity
   readonly #retries: Retries
@@ -80,7 +89,8 @@ export class Sessions {
   }
 
   get wakeAtMs(): number {
-    return Math.min(this.#judgeAtMs, this.#retries.wakeAtMs)
+    const confirmAtMs = this.#confirmations.size === 0 ? Infinity : this.#context.pace.delay(0)
+    return Math.min(this.#judgeAtMs, this.#retries.wakeAtMs, confirmAtMs)
   }
 
   /**
@@ -113,6 +123,7 @@ export class Sessions {
   end(): void {
     this.#assigner.end()
     this.#heldVolumes.clear()
+    this.#confirmations.clear()
     this.#retries.clear()
     this.#judgeAtMs = Infinity
   }
@@ -204,11 +215,48 @@ export class Sessions {
    * been recorded, because the tasks' states show whether a task might still create a missing
    * volume.
    */
-  #takeVolumes({ nodeId, volumes }: SessionOpened | Reported, nowMs: number): void {
+  #takeVolumes({ type, nodeId, volumes }: SessionOpened | Reported, nowMs: number): void {
     if (volumes === undefined) return
-    const { store } = this.#context
+    const { store, isReady } = this.#context
+    this.#confirmations.delete(nodeId)
     if (!isInUse(store.newest, 'volume-tracking')) this.#heldVolumes.set(nodeId, volumes)
+    else if (
+      type === 'reported' &&
+      isReady() &&
+      confirmsGlobalVolume(store.newest, nodeId, volumes)
+    )
+      this.#confirmations.set(nodeId, volumes)
     else this.#record({ type: 'volumes.report', nodeId, ...volumes }, nowMs)
+  }
+
+  /** Records the confirmations in one log entry. */
+  confirmVolumes(nowMs: number): void {
+    const { pace, runOwn, store, bugs, emit } = this.#context
+    if (this.#confirmations.size === 0 || pace.delay(nowMs) > nowMs) return
+    pace.beginRound()
+    const reports = [...this.#confirmations].map(([nodeId, volumes]) => ({
+      type: 'volumes.report' as const,
+      nodeId,
+      ...volumes,
+    }))
+    this.#confirmations.clear()
+    try {
+      if (reports.length > 1) runOwn({ type: 'volumes.report-all', reports }, nowMs)
+    } catch (error) {
+      bugs.report('the volumes of several nodes', error)
+    }
+    for (const report of reports) {
+      const { nodeId } = report
+      const isMissing = (): boolean => confirmsGlobalVolume(store.newest, nodeId, report)
+      const key = `volumes ${nodeId}`
+      // The common entry may have failed or been too large.
+      if (isMissing() || this.#retries.has(key)) this.#record(report, nowMs)
+      if (!isMissing() || this.#retries.has(key)) continue
+      // Raft has refused the report, for example during a transfer of leadership. The node repeats it
+      // in a new session.
+      this.close(nodeId)
+      emit({ type: 'endSession', nodeId })
+    }
   }
 
   /**

@@ -11,7 +11,9 @@ import type { ManagerContext } from './manager-context.ts'
 
 /** The pause between two batches of steps, in which the leader does its other work. */
 const batchPauseMs = 20
-const watchMs = 250
+const watchMsMin = 250
+/** A verdict reads the tasks of all nodes. */
+const watchMsPerNode = 3
 /** A rollout that has failed or stalled may stay open for weeks. */
 const stalledWatchMs = 10_000
 
@@ -26,7 +28,7 @@ export class StackRunner {
   }
 
   get wakeAtMs(): number {
-    return Math.min(...this.#wakes.values())
+    return this.#context.pace.delay(Math.min(...this.#wakes.values()))
   }
 
   begin(nowMs: number): void {
@@ -48,9 +50,11 @@ export class StackRunner {
   }
 
   run(nowMs: number): void {
-    const { bugs, runOwn, isReady } = this.#context
+    const { bugs, runOwn, isReady, pace } = this.#context
     for (const [stack, atMs] of this.#wakes) {
-      if (atMs > nowMs) continue
+      // Between two rounds, a crashed task would look as if it were not going to be restarted.
+      if (pace.delay(atMs) > nowMs) continue
+      pace.beginRound()
       this.#wakes.set(stack, nowMs + bugRetryMs)
       contain(bugs, `the rollout of stack ${stack}`, () => {
         runOwn({ type: 'stack.advance', stack, leadingSinceMs: this.#leadingSinceMs }, nowMs)
@@ -70,6 +74,7 @@ export class StackRunner {
     const { newest, committed } = this.#context.store
     const rollout = historyOf(newest, stack)?.rollout
     if (rollout === undefined) return undefined
+    const watchMs = Math.max(watchMsMin, watchMsPerNode * committed.count('node'))
     switch (phaseOf(rollout).type) {
       case 'applying':
         // The next batch follows the commit of this one, so that a slow disk sets the pace.

@@ -74,6 +74,7 @@ export const authorOfCommand: {
   'storage.report': 'admin',
   'volumes.track': 'admin',
   'volumes.report': 'admin',
+  'volumes.report-all': 'admin',
   'tasks.report': 'admin',
   'upgrade.change': 'admin',
   'address-pool.set': 'admin',

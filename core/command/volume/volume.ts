@@ -64,6 +64,14 @@ export function reportVolumes(
   return answer
 }
 
+export function reportAllVolumes(
+  draft: Draft,
+  { reports }: Extract<Command, { type: 'volumes.report-all' }>,
+): CommandAnswer {
+  for (const report of reports) reportVolumes(draft, report)
+  return { id: '', warnings: [] }
+}
+
 /** The names in a node's object may take as much room as those of its volumes, although paths are longer. */
 const dataCharactersMax = limits.volumesPerNodeMax * limits.volumeNameCharactersMax
 

@@ -8,7 +8,10 @@ import type { Service } from '../../object/service.ts'
 import { isEnded, slotKey, type Task } from '../../object/task.ts'
 import {
   hasVolumes,
+  isGlobalSlot,
   isSoleWriter,
+  type NodeVolumes,
+  placesByNode,
   staysWithData,
   type Volume,
   type VolumePlace,
@@ -130,6 +133,15 @@ function globalPlacesOn(view: View, node: Node): (name: string, place: VolumePla
  */
 export function mayMakeVolumes({ status: { state } }: Task): boolean {
   return !isEnded(state) || state === 'orphaned'
+}
+
+/** Reports whether a node's report is the first to list a volume that a global task was to create. */
+export function confirmsGlobalVolume(view: View, nodeId: NodeId, { names }: NodeVolumes): boolean {
+  return names.some((name) => {
+    const volume = view.get('volume', name)
+    const place = volume && placesByNode(volume).get(nodeId)
+    return place !== undefined && place.isMade !== true && place.slots.some(isGlobalSlot)
+  })
 }
 
 /** Stores a volume's locations, or deletes the volume object if no location is left. */

@@ -48,7 +48,7 @@ t.test(
       cluster.startWorker(`new${at}`)
       cluster.advance(1)
     }
-    cluster.advance(10)
+    cluster.advance(110)
     const made = cluster.view.all('task').filter(({ nodeId }) => nodeId?.startsWith('new'))
     t.equal(made.length, 5)
     t.equal(new Set(made.map(({ createdAtMs }) => createdAtMs)).size, 1)

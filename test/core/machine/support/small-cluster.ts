@@ -147,6 +147,8 @@ export class SmallCluster {
   imageOn = (_hostname: string, task: Task): string => task.spec.container.image
   /** Called when a container starts, and when its program exits without a request to stop. */
   onProgram?: (hostname: string, container: Container) => void
+  /** Returns how much longer each operation on a container takes on this node. */
+  lagMsOf: (hostname: string) => number = () => 0
   /** The UTC offsets of the only time zones that the manager knows. */
   readonly zones = new Map([['Asia/Kathmandu', 20_700_000]])
   readonly #queue: { atMs: number; readonly run: () => void }[] = []
@@ -716,7 +718,7 @@ export class SmallCluster {
   #perform(worker: Worker, operation: string, task: Task): void {
     const [behaviour = 'good', number = '0'] = this.imageOn(worker.hostname, task).split(/[:@_]/)
     const end = (ms: number, result: () => OperationResult): void =>
-      this.#at(this.nowMs + ms, () => {
+      this.#at(this.nowMs + ms + this.lagMsOf(worker.hostname), () => {
         if (worker.isOver) return
         this.#work(worker, {
           type: 'operationEnded',

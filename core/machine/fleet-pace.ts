@@ -1,0 +1,61 @@
+// Limits how often the leader does work that examines every node, such as a controller pass for a
+// global service. Without a limit, each report of each node would cause such work, and the cost of a
+// rollout would grow with the square of the number of nodes.
+//
+// All such work that is due runs together in one step of the manager, which is called a round. A
+// pause follows that is proportional to the number of nodes, so the rounds take the same share of the
+// leader's time at every size. An event in a quiet cluster starts a round immediately.
+
+import type { View } from '../store/view.ts'
+
+const pauseMsPerNode = 1
+/** A slow leader pauses for this multiple of a round's duration, so that it still answers heartbeats. */
+const restFactor = 4
+const restMsMax = 5_000
+/** The rounds of a smaller cluster are cheap, and have no pauses. */
+const pacedNodesMin = 20
+
+export class FleetPace {
+  readonly #view: Pick<View, 'count'>
+  #nextRoundAtMs = -Infinity
+  #isInRound = false
+  #roundAtMs = Infinity
+
+  constructor(view: Pick<View, 'count'>) {
+    this.#view = view
+  }
+
+  /** Requests a step directly after a round. The time of that step shows how long the round took. */
+  get wakeAtMs(): number {
+    return this.#roundAtMs
+  }
+
+  /** Returns the time at which work may run that is due at `atMs`. */
+  delay(atMs: number): number {
+    return Math.max(atMs, this.#nextRoundAtMs)
+  }
+
+  /** Makes the current step a round. Call this method before the work. */
+  beginRound(): void {
+    this.#isInRound = true
+  }
+
+  /** Lets the next round start immediately, so that a user's change does not wait. */
+  skipPause(): void {
+    this.#nextRoundAtMs = -Infinity
+    this.#isInRound = false
+  }
+
+  endStep(nowMs: number): void {
+    if (this.#isInRound && this.#view.count('node') >= pacedNodesMin) this.#roundAtMs = nowMs
+    this.#isInRound = false
+  }
+
+  /** Starts the pause if the previous step was a round. */
+  beginStep(nowMs: number): void {
+    if (this.#roundAtMs === Infinity) return
+    const restMs = Math.min(restMsMax, restFactor * (nowMs - this.#roundAtMs))
+    this.#nextRoundAtMs = nowMs + Math.max(restMs, pauseMsPerNode * this.#view.count('node'))
+    this.#roundAtMs = Infinity
+  }
+}

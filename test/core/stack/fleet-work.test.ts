@@ -1,0 +1,160 @@
+// Tests that the leader's work for a rollout grows linearly with the number of boxes, by counting what
+// the leader reads, writes and sends at two sizes.
+
+import t, { type Test } from 'tap'
+import { encodeText } from '../../../core/base/text.ts'
+import { FleetPace } from '../../../core/machine/fleet-pace.ts'
+import { ManagerMachine } from '../../../core/machine/manager.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { Layer } from '../../../core/store/layer.ts'
+import { networkSpec } from '../command/access/support.ts'
+import { open } from '../machine/support/one-service.ts'
+import { everywhere, release } from './support/fleet.ts'
+import { type Entry, type Services, Site } from './support/site.ts'
+
+const work = { objectsRead: 0, logBytes: 0, messages: 0 }
+type Work = Readonly<typeof work>
+
+const { marks } = Layer.prototype
+Layer.prototype.marks = function (kind) {
+  const all = marks.call(this, kind)
+  return Object.assign(all, {
+    get: (id: string) => {
+      work.objectsRead++
+      return Map.prototype.get.call(all, id)
+    },
+    forEach: (visit: () => void) => {
+      work.objectsRead += all.size
+      Map.prototype.forEach.call(all, visit)
+    },
+  })
+}
+const { step } = ManagerMachine.prototype
+ManagerMachine.prototype.step = function (...args) {
+  const effects = step.apply(this, args)
+  for (const effect of effects) {
+    if (effect.type === 'assign') work.messages++
+    if (effect.type !== 'save') continue
+    for (const { sizeBytes } of effect.operation.entries ?? []) work.logBytes += sizeBytes
+  }
+  return effects
+}
+
+function onEachNode(entry: Entry, labels = {}): Entry {
+  return {
+    ...entry,
+    labels: {
+      ...entry.labels,
+      ...labels,
+      'io.skep.stack.each-node': 'true',
+      'skep.ingress.scope': 'node',
+    },
+    task: { ...entry.task, networks: [{ target: 'shop_net' }] },
+  }
+}
+
+function shop(version: number): Services {
+  const { job, web } = release(version, { job: 'done:500' })
+  return {
+    db: onEachNode(
+      { ...everywhere('good:0'), data: ['shop_data'] },
+      { 'skep.backup.schedule': '0 3 * * *' },
+    ),
+    job: onEachNode(job, { 'skep.depends-on': 'shop_db:healthy' }),
+    web: onEachNode({ ...web, rest: { ...web.rest, update: { parallelism: 0, monitorNs: 1e9 } } }),
+  }
+}
+
+const networks = [{ ...networkSpec('shop_net'), driver: { name: 'bridge', options: {} } }]
+
+/** Opens a fleet in which no two boxes answer at the same time. */
+function openFleet(size: number): Site {
+  const cluster = open()
+  cluster.plugins = reportedFeatures('docker')
+  cluster.lagMsOf = (hostname) => Math.floor((Number(hostname.slice(1)) * 300) / size)
+  for (let at = 0; at < size; at++) cluster.startWorker(`b${at}`)
+  const data = encodeText('RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=honey\n')
+  cluster.submit({ type: 'secret.create', spec: { name: 'backup', labels: {}, data } })
+  return new Site(cluster).run(1)
+}
+
+function measure(t: Test, size: number): Readonly<Record<string, Work>> {
+  const site = openFleet(size)
+  const during = (act: () => void): Work => {
+    Object.assign(work, { objectsRead: 0, logBytes: 0, messages: 0 })
+    act()
+    site.run(15)
+    return { ...work }
+  }
+  const deployment = during(() => site.deploy(shop(1), { networks }))
+  const { places } = site.cluster.view.get('volume', 'shop_data')
+  t.equal(places.filter(({ isMade }) => isMade).length, size, 'all volumes are recorded')
+  for (let at = 0; at < size; at += 10) site.cluster.cut(`b${at}`)
+  site.run(30)
+  const update = during(() => site.deploy(shop(2), { networks }))
+  t.same(
+    site.history.revisions.map(({ verdict }) => verdict),
+    ['good', 'good'],
+  )
+  return { deployment, update }
+}
+
+t.test('four times as many boxes cost the leader about four times as much', async (t) => {
+  const [small, large] = [measure(t, 20), measure(t, 80)]
+  for (const [phase, counts] of Object.entries(small)) {
+    for (const [name, count] of Object.entries(counts))
+      t.ok(
+        large[phase][name] < 4.2 * count,
+        `${phase}, ${name}: ${count} and ${large[phase][name]}`,
+      )
+  }
+})
+
+t.test(
+  'a crash in a quiet fleet is handled at once, and the next one with the next round',
+  async (t) => {
+    const site = openFleet(30).settle({ web: everywhere('good:0') })
+    const countTasks = (): number => site.cluster.view.count('task')
+    site.cluster.kill('shop_web.0', 1, 'b1')
+    t.equal(countTasks(), 31)
+    site.cluster.kill('shop_web.0', 1, 'b2')
+    t.equal(countTasks(), 31)
+    site.cluster.advance(31)
+    t.equal(countTasks(), 32)
+  },
+)
+
+t.test('a crash that waits for the next round does not fail a first deployment', async (t) => {
+  const site = openFleet(27)
+  site.deploy({ web: everywhere('good:0') }, { isGuarded: true })
+  site.run(2)
+  for (let at = 0; at < 27; at++) {
+    site.cluster.kill('shop_web.0', 1, `b${at}`)
+    site.cluster.advance(19)
+  }
+  t.equal(site.history.revisions[0].verdict, 'unproven')
+  t.equal(site.run(30).history.revisions[0].verdict, 'good')
+})
+
+t.test('the pause follows the end of a round, and is longer after a slow round', async (t) => {
+  for (const [nodes, durationMs, pauseMs] of [
+    [19, 500, 0],
+    [1_000, 10, 1_000],
+    [100, 500, 2_000],
+    [100, 60_000, 5_000],
+  ] as const) {
+    const pace = new FleetPace({ count: () => nodes })
+    pace.beginRound()
+    pace.endStep(0)
+    pace.beginStep(durationMs)
+    t.equal(pace.delay(durationMs) - durationMs, pauseMs)
+  }
+})
+
+t.test('a job that will be retried never looks as if all its tasks had ended', async (t) => {
+  const site = openFleet(20)
+  site.deploy({ job: { ...everywhere('good:0'), rest: { mode: { type: 'global-job' } } } })
+  site.run(2)
+  for (let at = 0; at < 20; at++) site.cluster.kill('shop_job.0', Number(at === 10), `b${at}`)
+  t.equal(site.cluster.view.count('task'), 21)
+})
