@@ -9,16 +9,12 @@
 
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
 import { present } from '../../core/base/assert.ts'
 import { web1 } from '../e2e/support/one-node.ts'
-import { type Agent, startAgent } from '../support/agent.ts'
-import { importImage, webImage } from '../support/images/images.ts'
-import { type Host, type Lab, openLab } from '../support/lab.ts'
+import type { Agent } from '../support/agent.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent } from './support/contenders.ts'
+import { awaitRunning, containerOf, type Fleet, withFleet } from './support/fleet-lab.ts'
 import { type Measurement, printMeasurements } from './support/measurements.ts'
-import { type MemoryCap, openMemoryCap } from './support/memory-cap.ts'
 import { memoryOf } from './support/process-usage.ts'
 
 const settleMs = 15_000
@@ -27,39 +23,7 @@ const idleMs = 60_000
 const heartbeatMs = 5_000
 const timeoutMs = 180_000
 
-interface Fleet {
-  readonly manager: Agent
-  /** The measured box. */
-  readonly box: Agent
-  /** The box on which events happen. */
-  readonly other: Agent
-  readonly size: number
-  /** Joins one more box. */
-  readonly grow: () => Promise<unknown>
-}
-
-async function openFleet(lab: Lab, cap: MemoryCap): Promise<Fleet> {
-  const start = (host: Host, command: readonly string[] = [builtAgent()]): Promise<Agent> =>
-    startAgent(host, { command, env: daemonEnvironment, hasAddressFlags: false })
-  const manager = await start(lab.host(0))
-  await manager.mustCli('swarm', 'init')
-  await manager.mustCli('swarm', 'update', '--link', 'metered')
-  const token = await manager.mustCli('token', 'worker', '-q')
-  let count = 0
-  const grow = async (command?: readonly string[]): Promise<Agent> => {
-    const host = lab.host(++count)
-    host.putBehindNat('shop')
-    const agent = await start(host, command)
-    await importImage(agent, webImage('1.0'))
-    await agent.mustCli('join', token)
-    return agent
-  }
-  const [box, other] = [await grow(cap.wrap([builtAgent()])), await grow()]
-  while (count < lab.hosts.length - 2) await grow()
-  return { manager, box, other, size: count, grow }
-}
-
-async function deploy({ manager, box, size }: Fleet, isLocal: boolean): Promise<void> {
+async function deploy({ manager, box, boxes }: Fleet, isLocal: boolean): Promise<void> {
   const driver = isLocal ? 'bridge' : 'overlay'
   await manager.mustCli('network', 'create', '--driver', driver, '--scope', 'swarm', 'shop')
   const create = (name: string, ...flags: readonly string[]): Promise<string> =>
@@ -85,21 +49,10 @@ async function deploy({ manager, box, size }: Fleet, isLocal: boolean): Promise<
     '--label',
     `skep.ingress.scope=${isLocal ? 'node' : 'cluster'}`,
   )
-  await awaitRunning(manager, 2 * size)
+  await awaitRunning(manager, 2 * boxes.length)
   await box.mustCli('exec', await containerOf(box), 'wget', '-qO-', 'http://db:8080/')
   const curl = ['curl', '-fsS', '--noproxy', '*', 'http://127.0.0.1:8000/?[1-20]']
   await waitFor({ what: 'the port', timeoutMs }, async () => (await box.host.run(curl)).code === 0)
-}
-
-function containerOf(agent: Agent): Promise<string> {
-  return agent.mustCli('container', 'ls', '--quiet', '--filter', 'name=pos')
-}
-
-function awaitRunning(manager: Agent, count: number): Promise<boolean> {
-  return waitFor({ what: `${count} running tasks`, timeoutMs, everyMs: 500 }, async () => {
-    const tasks = (await manager.json({ path: '/tasks' })) as { Status: { State: string } }[]
-    return tasks.filter(({ Status }) => Status.State === 'running').length === count
-  })
 }
 
 interface Traffic {
@@ -124,7 +77,8 @@ async function trafficDuring(box: Agent, act: () => Promise<unknown>): Promise<T
 }
 
 async function measure(fleet: Fleet, isLocal: boolean): Promise<readonly Measurement[]> {
-  const { manager, box, other, size } = fleet
+  const { manager, box, boxes } = fleet
+  const [other, size] = [present(boxes[1], 'a second box'), boxes.length]
   const budget = (max: number): Pick<Measurement, 'budget'> =>
     isLocal ? { budget: { of: 'value', max } } : {}
   await sleep(settleMs)
@@ -170,17 +124,11 @@ async function measure(fleet: Fleet, isLocal: boolean): Promise<readonly Measure
 
 const cases = process.argv.length > 2 ? process.argv.slice(2) : ['local:5', 'local:50', 'overlay:5']
 for (const [kind, size] of cases.map((each) => each.split(':'))) {
-  const cap = openMemoryCap(512 * 2 ** 20)
-  const lab = await openLab({ hosts: Number(size) + 2 })
-  try {
-    const fleet = await openFleet(lab, cap)
+  await withFleet({ boxCount: Number(size), isMetered: true }, async (fleet) => {
     await deploy(fleet, kind === 'local')
     printMeasurements(
       `one of ${size} boxes, ${kind} network`,
       await measure(fleet, kind === 'local'),
     )
-  } finally {
-    await lab.close()
-    cap.close()
-  }
+  })
 }

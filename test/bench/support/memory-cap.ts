@@ -11,6 +11,8 @@ export interface MemoryCap {
   readonly sharedBytes: () => number
   /** Includes the processes that have ended. */
   readonly cpuMs: () => number
+  /** Limits the programs to this number of cores, but to no less than 0.01. Infinity ends the limit. */
+  readonly limitCpu: (cores: number) => void
   /** Removes the cgroup, whose processes must have ended. */
   readonly close: () => void
 }
@@ -23,7 +25,8 @@ export function openMemoryCap(limitBytes: number): MemoryCap {
     join(parentOf('memory'), name),
     join(parentOf('cpuacct'), name),
   ]
-  const directories = new Set([directory, cpuDirectory])
+  const quotaDirectory = join(parentOf('cpu'), name)
+  const directories = new Set([directory, cpuDirectory, quotaDirectory])
   for (const each of directories) mkdirSync(each)
   const settings = {
     'memory.limit_in_bytes': limitBytes,
@@ -37,9 +40,10 @@ export function openMemoryCap(limitBytes: number): MemoryCap {
     wrap: (command) => [
       'sh',
       '-c',
-      'echo 0 >"$0/cgroup.procs" && echo 0 >"$1/cgroup.procs" && shift && exec "$@"',
+      'for each in "$0" "$1" "$2"; do echo 0 >"$each/cgroup.procs" || exit; done; shift 2; exec "$@"',
       directory,
       cpuDirectory,
+      quotaDirectory,
       ...command,
     ],
     anonymousBytes: () => readNumber(`${directory}/memory.stat`, /^(?:total_rss|anon) (\d+)$/m),
@@ -48,6 +52,12 @@ export function openMemoryCap(limitBytes: number): MemoryCap {
       cpuDirectory === directory
         ? readNumber(`${directory}/cpu.stat`, /^usage_usec (\d+)$/m) / 1e3
         : readNumber(`${cpuDirectory}/cpuacct.usage`, /(\d+)/) / 1e6,
+    limitCpu: (cores) => {
+      const [file, unlimited] =
+        quotaDirectory === directory ? ['cpu.max', 'max'] : ['cpu.cfs_quota_us', '-1']
+      const quotaUs = Math.max(1_000, Math.round(cores * 100_000))
+      writeFileSync(join(quotaDirectory, file), cores === Infinity ? unlimited : String(quotaUs))
+    },
     close: () => {
       for (const each of directories) rmdirSync(each)
     },
@@ -55,7 +65,7 @@ export function openMemoryCap(limitBytes: number): MemoryCap {
 }
 
 function parentOf(controller: string): string {
-  const line = new RegExp(`^\\d+:[^:]*${controller}[^:]*:(.*)$`, 'm')
+  const line = new RegExp(`^\\d+:[^:]*\\b${controller}\\b[^:]*:(.*)$`, 'm')
   const ownV1 = line.exec(readFileSync('/proc/self/cgroup', 'utf8'))?.[1]
   return ownV1 === undefined ? '/sys/fs/cgroup' : join('/sys/fs/cgroup', controller, ownV1)
 }
