@@ -7,6 +7,7 @@ import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { decodeTextFile } from '../../core/base/text-file.ts'
 import { type DeferredJoin, parseDeferredJoin } from '../../core/spec/cluster-json.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import { parseJoinToken } from '../../net/secure/join-token.ts'
 import type { JoinCall } from '../api/backend.ts'
 import { splitHostPort } from '../base/addresses.ts'
@@ -16,12 +17,12 @@ import { isAbsent } from '../storage/disk.ts'
 import { deferredJoinPath } from './deferred-join-file.ts'
 
 /** The pause doubles after each attempt. With the time of an attempt, it stays below a minute. */
-const pauseMs = { first: 1_000, max: 30_000 } as const
+const backoffLimits = { firstMs: 1_000, maxMs: 30_000 }
 const fileBytesMax = 64 * 1024
 
 export interface DeferredJoinOptions {
   readonly stateDirectory: string
-  readonly clock: Pick<Clock, 'after'>
+  readonly clock: Pick<Clock, 'after' | 'randomBytes'>
   readonly log: Log
   /** Makes one attempt. After a success, the owner closes the retry loop. */
   readonly join: (request: JoinCall) => Promise<readonly string[]>
@@ -37,7 +38,8 @@ export interface JoinRetries {
 export function retryJoin({ stateDirectory, clock, log, join }: DeferredJoinOptions): JoinRetries {
   let reason = ''
   let isClosed = false
-  const attempt = async (nextPauseMs: number): Promise<void> => {
+  const backoff = new Backoff(backoffLimits, clock)
+  const attempt = async (): Promise<void> => {
     try {
       const request = await loadRequest(stateDirectory)
       if (isClosed) return
@@ -48,11 +50,11 @@ export function retryJoin({ stateDirectory, clock, log, join }: DeferredJoinOpti
       const latest = reasonOf(error).replace(/SWMTKN-1-\w\S*/g, 'SWMTKN-1-...')
       if (latest !== reason) log('warn', 'join.deferred-failed', { reason: latest })
       reason = latest
-      cancel = clock.after(nextPauseMs, () => attempt(Math.min(2 * nextPauseMs, pauseMs.max)))
+      cancel = clock.after(backoff.nextMs(), attempt)
     }
   }
   log('info', 'join.deferred', {})
-  let cancel = clock.after(0, () => attempt(pauseMs.first))
+  let cancel = clock.after(0, attempt)
   return {
     reason: () => reason,
     close: () => {

@@ -17,6 +17,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { MemberRow } from '../../core/dispatch/table.ts'
 import type { NodePublicKeys } from '../../core/object/node.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import { isEqual, type KeyPair, makeExchangeKeys } from '../../net/secure/crypto.ts'
 import type { Clock } from '../base/clock.ts'
 import type { NextKey } from '../storage/keystore.ts'
@@ -80,8 +81,7 @@ const latestPart = 0.8
  * cannot wait for months and the system clock may be changed.
  */
 const checkMsMax = 3_600_000
-const retryMsMin = 5_000
-const retryMsMax = 3_600_000
+const backoffLimits = { firstMs: 5_000, maxMs: 3_600_000 }
 /**
  * The delay before reconnecting. It gives all managers time to receive the member table that has
  * the new key.
@@ -96,7 +96,7 @@ export class KeyRotation {
   /** The fraction of the maximum age at which the current key is rotated. */
   #part: number
   #keyMsMax: number | undefined
-  #failures = 0
+  readonly #backoff: Backoff
   /**
    * The earliest time of the next attempt. It is monotonic, so changing the wall clock cannot cause
    * rapid retries.
@@ -114,6 +114,7 @@ export class KeyRotation {
   constructor(options: KeyRotationOptions) {
     const { nodeKeys, clock } = options
     this.#options = options
+    this.#backoff = new Backoff(backoffLimits, options.clock)
     this.#madeAtMs = nodeKeys.madeAtMs ?? Infinity
     this.#heldSinceMs = clock.steadyMs()
     this.#part = drawPart(clock)
@@ -202,8 +203,7 @@ export class KeyRotation {
     if (this.#isClosed || this.#isRotating) return
     const { clock } = this.#options
     if (this.#waitMs() <= 0) {
-      const pauseMs = Math.min(retryMsMax, retryMsMin * 2 ** Math.min(this.#failures, 10))
-      this.#retryAtMs = clock.steadyMs() + pauseMs
+      this.#retryAtMs = clock.steadyMs() + this.#backoff.nextMs()
       void this.#rotate()
       return
     }
@@ -217,9 +217,8 @@ export class KeyRotation {
     return this.#inTurn(() => this.#changeKeys())
       .catch((error: unknown) => {
         if (!(error instanceof CodedError)) return onFatal(error)
-        this.#failures++
         if (this.#isClosed) return
-        log('warn', 'key.not-rotated', { reason: error.message, failures: this.#failures })
+        log('warn', 'key.not-rotated', { reason: error.message, failures: this.#backoff.failures })
       })
       .finally(() => {
         this.#isRotating = false
@@ -247,7 +246,7 @@ export class KeyRotation {
     }
     await nodeKeys.saveNext({ keys: worker, certificate: certificates.worker })
     await service.record({ from: publicKeys(this.#certifiedKeys()), keys })
-    this.#failures = 0
+    this.#backoff.reset()
   }
 
   /** Returns the keys that match the node's current certificates. */

@@ -4,6 +4,7 @@
 
 import type { Log } from '../../core/base/log-record.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import { type CertificateRole, isSignedBy, keyInCertificate } from '../../net/secure/certificate.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
 import type { Clock } from '../base/clock.ts'
@@ -24,22 +25,24 @@ export interface NodeCertificatesOptions {
    * Reopens the session with a manager. The manager sends a new certificate when the session opens.
    */
   readonly renewSession: () => void
-  readonly clock: Pick<Clock, 'nowMs' | 'after'>
+  readonly clock: Pick<Clock, 'nowMs' | 'after' | 'randomBytes'>
   readonly log: Log
 }
 
 /**
  * The delay before this node asks again for a certificate that is signed with the new cluster key.
  */
-const retryMs = 1_000
+const backoffLimits = { firstMs: 1_000, maxMs: 10_000 }
 
 export class NodeCertificates {
   readonly #options: NodeCertificatesOptions
+  readonly #backoff: Backoff
   #identity: NodeIdentity
   #cancelRetry: (() => void) | undefined
 
   constructor(options: NodeCertificatesOptions) {
     this.#options = options
+    this.#backoff = new Backoff(backoffLimits, options.clock)
     this.#identity = options.identity
   }
 
@@ -121,11 +124,12 @@ export class NodeCertificates {
     const isOurs = certificate !== undefined && isEqual(keyInCertificate(certificate), key)
     if (isOurs && isSignedBy(certificate, [clusterKey])) {
       await this.setIdentity({ ...this.#identity, certificate })
+      this.#backoff.reset()
       renewSession()
       return
     }
     this.#cancelRetry?.()
-    this.#cancelRetry = clock.after(retryMs, renewSession)
+    this.#cancelRetry = clock.after(this.#backoff.nextMs(), renewSession)
   }
 
   close(): void {

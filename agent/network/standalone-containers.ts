@@ -22,6 +22,7 @@ import {
   type OverlayState,
 } from '../../core/dispatch/overlay.ts'
 import type { TaskEndpoint } from '../../core/object/task.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import type { Clock } from '../base/clock.ts'
 import type { StandaloneContainer, StandaloneRuntime } from '../containers/executor.ts'
 import {
@@ -70,6 +71,8 @@ const knownMsMax = 5_000
 const pollMs = 20
 const lookDelayMs = 50
 const retryMs = 2_000
+/** A comparison may send requests to a manager. */
+const backoffLimits = { firstMs: 2_000, maxMs: 10_000 }
 const missingMs = 500
 const engineMsMax = 15_000
 
@@ -87,6 +90,7 @@ interface LocalAttachment {
 }
 
 class Keeper {
+  readonly #backoff: Backoff
   readonly #options: StandaloneContainersOptions
   readonly #closing = new AbortController()
   /**
@@ -107,11 +111,13 @@ class Keeper {
   #state: OverlayState = emptyOverlay
   #own: readonly LocalAttachment[] = []
   #watching: Promise<void> | undefined
+  #cancelRetry: (() => void) | undefined
   #cancelLook: (() => void) | undefined
   #looking: Promise<void> = Promise.resolve()
 
   constructor(options: StandaloneContainersOptions) {
     this.#options = options
+    this.#backoff = new Backoff(backoffLimits, options.clock)
   }
 
   port(): StandaloneContainers {
@@ -123,6 +129,7 @@ class Keeper {
       close: async () => {
         this.#closing.abort(new CodedError('unavailable', 'the agent is stopping'))
         this.#cancelLook?.()
+        this.#cancelRetry?.()
         await Promise.allSettled([this.#looking, this.#watching])
       },
     }
@@ -283,10 +290,14 @@ class Keeper {
       const found = await runtime.list(this.#engineTimeoutSignal())
       this.#serve(found)
       for (const attachment of own) await this.#follow(attachment, found)
+      this.#backoff.reset()
     } catch (error) {
       if (this.#closing.signal.aborted) return
       log('warn', 'attachment.not-compared', { error: reasonOf(error) })
-      this.#scheduleCompare(retryMs)
+      this.#cancelRetry?.()
+      this.#cancelRetry = this.#options.clock.after(this.#backoff.nextMs(), () =>
+        this.#scheduleCompare(0),
+      )
     }
   }
 

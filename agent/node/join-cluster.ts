@@ -9,6 +9,7 @@ import { seededRandom } from '../../core/base/random.ts'
 import { isPrivateName } from '../../core/object/domains/host-name.ts'
 import { outsideAddressesMax } from '../../core/object/node.ts'
 import { joinState } from '../../core/raft/bootstrap.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import { answerJoinProbes } from '../../net/cluster/join-probe.ts'
 import type { CallOptions, CallReply } from '../../net/cluster/newcomer-call.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
@@ -74,7 +75,7 @@ export interface JoiningNode {
 
 /** Only a manager that is slow takes this long. An unreachable one fails the connection after 3 s. */
 const joinMsMax = 15_000
-const retryMs = 250
+const backoffLimits = { firstMs: 250, maxMs: 2_000 }
 
 /** Generates the ID and keys of a joining node. */
 export function makeJoiningNode(clock: Clock): JoiningNode {
@@ -260,6 +261,7 @@ export async function askUntilAnswered(
   clock: Clock,
 ): Promise<CallReply> {
   const deadlineMs = clock.steadyMs() + joinMsMax
+  const backoff = new Backoff(backoffLimits, clock)
   for (;;) {
     const timeoutMs = Math.ceil(deadlineMs - clock.steadyMs())
     try {
@@ -272,8 +274,9 @@ export async function askUntilAnswered(
       if (error instanceof CodedError && error.detail['isUnsent'] === true)
         throw withNatAdvice(error, call)
       const isLost = error instanceof CodedError && error.detail['isLost'] === true
-      if (!isLost || clock.steadyMs() + retryMs * 2 > deadlineMs) throw error
-      await clock.sleep(retryMs)
+      const pauseMs = backoff.nextMs()
+      if (!isLost || clock.steadyMs() + pauseMs * 2 > deadlineMs) throw error
+      await clock.sleep(pauseMs)
     }
   }
 }

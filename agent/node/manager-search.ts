@@ -14,6 +14,7 @@
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { asId, type NodeId } from '../../core/base/id.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import { Discovery, type DiscoveryLink } from '../../net/cluster/discovery.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { type Address, formatAddress } from '../../net/cluster/tcp.ts'
@@ -45,9 +46,8 @@ export interface ManagerSearchOptions extends Pick<NodeOptions, 'clock' | 'log' 
 }
 
 const checkMs = 1_000
-/** The first search waits this long, so that an ordinary start or election causes none. */
-const pauseMsMin = 1_000
-const pauseMsMax = 10_000
+/** The first search also follows a pause, so that an ordinary start or election causes none. */
+const backoffLimits = { firstMs: 1_000, maxMs: 10_000 }
 /**
  * The maximum number of hints that are verified after one query. A cluster has fewer managers, and
  * the limit bounds the handshakes that forged responses can cause.
@@ -63,12 +63,13 @@ export class ManagerSearch {
   #discovery: Discovery | undefined
   /** The time of the next search, or undefined while the node is connected. */
   #searchAtMs: number | undefined
-  #pauseMs = pauseMsMin
+  readonly #backoff: Backoff
   #cancelCheck: (() => void) | undefined
   #isClosed = false
 
   constructor(options: ManagerSearchOptions) {
     this.#options = options
+    this.#backoff = new Backoff(backoffLimits, options.clock)
   }
 
   /** Starts the search. Call this before the overlay opens the UDP port that both share. */
@@ -113,7 +114,7 @@ export class ManagerSearch {
   followAddresses(): void {
     const { identity, machine } = this.#options
     this.#discovery?.setLinks(discoveryLinks(identity(), machine()))
-    this.#pauseMs = pauseMsMin
+    this.#backoff.reset()
     this.#searchAtMs = 0
     this.#cancelCheck?.()
     if (!this.#isClosed) this.#check()
@@ -159,13 +160,12 @@ export class ManagerSearch {
     const nowMs = clock.steadyMs()
     if (isConnected() && !isMissingNode()) {
       this.#searchAtMs = undefined
-      this.#pauseMs = pauseMsMin
+      this.#backoff.reset()
       return
     }
     if (this.#searchAtMs !== undefined && nowMs < this.#searchAtMs) return
     if (this.#searchAtMs !== undefined) this.#search()
-    this.#searchAtMs = nowMs + this.#pauseMs
-    this.#pauseMs = Math.min(pauseMsMax, this.#pauseMs * 2)
+    this.#searchAtMs = nowMs + this.#backoff.nextMs()
   }
 
   #search(): void {

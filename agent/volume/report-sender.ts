@@ -3,6 +3,7 @@
 
 import type { GroupReport } from '../../core/object/volume/storage-order.ts'
 import { untilAborted } from '../../net/base/abort.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import type { Clock } from '../base/clock.ts'
 
 interface Pending {
@@ -13,8 +14,7 @@ interface Pending {
 }
 
 const routineMs = 60_000
-const retryMsMin = 250
-const retryMsMax = 10_000
+const backoffLimits = { firstMs: 250, maxMs: 10_000 }
 
 export class ReportSender {
   readonly #submit: (reports: readonly GroupReport[]) => Promise<void>
@@ -22,8 +22,8 @@ export class ReportSender {
   /** A newer report replaces an unsent report about the same subject, which bounds this queue. */
   readonly #pending = new Map<string, Pending>()
   #sentAtMs = -Infinity
-  /** The delay after a failed attempt, or 0 if the latest attempt succeeded. */
-  #retryMs = 0
+  readonly #backoff: Backoff
+  #retryAtMs = -Infinity
   #isSending = false
   #isClosed = false
   #cancelTimer: (() => void) | undefined
@@ -31,6 +31,7 @@ export class ReportSender {
   constructor(submit: (reports: readonly GroupReport[]) => Promise<void>, clock: Clock) {
     this.#submit = submit
     this.#clock = clock
+    this.#backoff = new Backoff(backoffLimits, clock)
   }
 
   readonly report = (report: GroupReport, { isUrgent }: { readonly isUrgent: boolean }): void => {
@@ -69,7 +70,7 @@ export class ReportSender {
     this.#cancelTimer?.()
     if (this.#isSending || this.#isClosed || this.#pending.size === 0) return
     const isUrgent = [...this.#pending.values()].some((pending) => pending.isUrgent)
-    const dueAtMs = this.#sentAtMs + (isUrgent ? this.#retryMs : routineMs)
+    const dueAtMs = Math.max(this.#retryAtMs, this.#sentAtMs + (isUrgent ? 0 : routineMs))
     this.#cancelTimer = this.#clock.after(dueAtMs - this.#clock.bootMs(), () => void this.#send())
   }
 
@@ -86,14 +87,14 @@ export class ReportSender {
     this.#sentAtMs = nowMs
     try {
       await this.#submit(reports)
-      this.#retryMs = 0
+      this.#backoff.reset()
       for (const pending of batch) {
         this.#remove(pending)
         pending.onAccepted?.()
       }
     } catch {
       // The node's session already logs and reports that the managers are unreachable.
-      this.#retryMs = Math.min(Math.max(retryMsMin, this.#retryMs * 2), retryMsMax)
+      this.#retryAtMs = this.#clock.bootMs() + this.#backoff.nextMs()
     }
     this.#isSending = false
     this.#schedule()

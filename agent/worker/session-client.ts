@@ -14,6 +14,7 @@ import { slowMsOf } from '../../core/dispatch/liveness.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume/volume.ts'
+import { Backoff, stableMsMin } from '../../net/base/backoff.ts'
 import type { MessageHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { readTableChange, type TableChange } from '../../net/secure/signed-table.ts'
@@ -94,6 +95,8 @@ interface Session {
    */
   heldReports: Map<TaskId, TaskReport> | undefined
   heldVolumes?: NodeVolumes
+  /** True if the session was abandoned because an assignment was lost. */
+  hasGap?: true
 }
 
 /**
@@ -113,8 +116,7 @@ const openTimeoutMs = 4_000
  * once.
  */
 const openDoublingsMax = 2
-const pauseMsMin = 50
-const pauseMsMax = 2_000
+const backoffLimits = { firstMs: 50, maxMs: 2_000 }
 /**
  * A manager must be silent for at least this long before the node switches to another manager. This
  * is half of the default time after which a silent node is marked as down, which leaves the other
@@ -154,7 +156,9 @@ export class SessionClient {
   #isOpen = false
   /** Interrupts the current wait. */
   #endWait = (): void => {}
+  /** The number of failures since a session was last opened. */
   #failures = 0
+  readonly #backoff: Backoff
   /** The time at which the last acknowledged heartbeat was sent (Clock.bootMs). */
   #answeredAtMs: number
   #roundTripMs = 0
@@ -166,6 +170,7 @@ export class SessionClient {
 
   constructor(options: SessionClientOptions) {
     this.#options = options
+    this.#backoff = new Backoff(backoffLimits, options.clock)
     this.#date = new ClockReporter(options.clock)
     this.#answeredAtMs = options.clock.bootMs()
   }
@@ -229,6 +234,7 @@ export class SessionClient {
     if (message.seq !== session.seq + 1) {
       const { log } = this.#options
       log('warn', 'session.gap', { expected: session.seq + 1, came: message.seq })
+      session.hasGap = true
       this.#session = undefined
       this.#endWait()
       return
@@ -252,6 +258,7 @@ export class SessionClient {
    */
   renew(): void {
     this.#choice.reset()
+    this.#backoff.reset()
     this.#failures = 0
     this.#session = undefined
     this.#endWait()
@@ -312,7 +319,7 @@ export class SessionClient {
   async #runSession(): Promise<void> {
     const gateway = this.#chooseGateway()
     if (gateway === undefined || this.#options.openRequest() === undefined) {
-      await this.#wait(pauseMsMax)
+      await this.#wait(backoffLimits.maxMs)
       return
     }
     let session: Session | undefined
@@ -329,6 +336,8 @@ export class SessionClient {
       // This session was already abandoned, so its failure must not affect the next one.
       if (this.#session !== session) return
       await this.#failed(gateway, error)
+    } finally {
+      if (session?.hasGap) await this.#wait(this.#backoff.nextMs())
     }
   }
 
@@ -435,7 +444,7 @@ export class SessionClient {
   }
 
   async #failed(gateway: NodeId, error: CodedError): Promise<void> {
-    const { onRefused, clock, log } = this.#options
+    const { onRefused, log } = this.#options
     const refusal = refusalIn(error)
     if (refusal !== undefined) onRefused(gateway, refusal, refusal.detail['isExpelled'] === true)
     if (this.#failures === 0 && !this.#isOpen) {
@@ -445,9 +454,7 @@ export class SessionClient {
     this.#options.onFailed?.(error)
     if (error.code === 'timeout') void this.#revive(gateway)
     this.#failures++
-    const mostMs = Math.min(pauseMsMax, pauseMsMin * 2 ** Math.min(this.#failures - 1, 10))
-    const jitter = 0.5 + ((clock.randomBytes(1)[0] ?? 0) / 255) * 0.5
-    await this.#wait(mostMs * jitter)
+    await this.#wait(this.#backoff.nextMs())
   }
 
   /** Returns to a silent manager as soon as it responds on a new connection. */
@@ -474,6 +481,7 @@ export class SessionClient {
   async #hold(session: Session, heartbeatMs: number): Promise<void> {
     const { peers, clock, log } = this.#options
     let failure: unknown
+    const stableAtMs = clock.steadyMs() + stableMsMin
     let complete = { seq: 0, atMs: clock.steadyMs() }
     // The ideal time at which the last heartbeat should have been sent. Later heartbeats are
     // aligned with this time, so that they arrive when the leader wakes up for other work.
@@ -482,6 +490,7 @@ export class SessionClient {
       const sent = this.#now()
       const pulse = await this.#heartbeat(session, heartbeatMs)
       this.#answered(sent, pulse, heartbeatMs)
+      if (clock.steadyMs() >= stableAtMs) this.#backoff.reset()
       slotAtMs = pulse.lateMs === undefined ? undefined : sent.steadyMs - pulse.lateMs
       if (session.seq >= pulse.seq || session.seq > complete.seq || peers.isReceiving()) {
         complete = { seq: session.seq, atMs: clock.steadyMs() }

@@ -11,6 +11,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { AdaptiveTimeout } from '../base/adaptive-timeout.ts'
+import { Backoff, stableMsMin } from '../base/backoff.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import type { ConnectionClass } from '../secure/handshake.ts'
 import { handshakeTimeoutMs } from '../secure/secure-stream.ts'
@@ -47,10 +48,7 @@ export interface DialedMember {
   readonly timeoutMs: number
 }
 
-const backoffMsMin = 100
-const backoffMsMax = 5_000
-/** A connection that fails within this time counts as a failed dial. */
-const shortLivedMs = 5_000
+const backoffLimits = { firstMs: 100, maxMs: 5_000 }
 /**
  * The number of retries, and the delay between them, when a newly dialed connection is already
  * closing.
@@ -84,7 +82,7 @@ export class PeerDialer {
   #found: readonly Address[] = []
   /** Aborts when the peer gets a new address, so that a dial does not wait for an outdated one. */
   #outdated = new AbortController()
-  #failures = 0
+  readonly #backoff: Backoff
   #lastError: CodedError | undefined
   #retryAtMs = 0
   #cancelRetry: (() => void) | undefined
@@ -97,6 +95,7 @@ export class PeerDialer {
 
   constructor(options: PeerDialerOptions) {
     this.#options = options
+    this.#backoff = new Backoff(backoffLimits, options.clock)
     this.handshakeTimeout = new AdaptiveTimeout(handshakeTimeoutMs, options.clock)
   }
 
@@ -219,9 +218,8 @@ export class PeerDialer {
    * delayed.
    */
   disconnected({ openedAtMs }: Connection, error: CodedError | undefined): void {
-    const isShortLived = this.#options.clock.steadyMs() - openedAtMs < shortLivedMs
-    if (error !== undefined && isShortLived) this.#failed(error)
-    else this.#failures = 0
+    if (this.#options.clock.steadyMs() - openedAtMs >= stableMsMin) this.#backoff.reset()
+    else if (error !== undefined) this.#failed(error)
   }
 
   /** Cancels the scheduled retry. */
@@ -290,11 +288,11 @@ export class PeerDialer {
       if (outdated.aborted && this.#addresses.length > 0) return this.#dialNow(connectionClass)
       const unreachable = this.#failed(error)
       // Only the first failure is logged at the info level, because later failures repeat it.
-      log(this.#failures === 1 ? 'info' : 'debug', 'peer.unreachable', {
+      log(this.#backoff.failures === 1 ? 'info' : 'debug', 'peer.unreachable', {
         node: nodeId,
         lane: connectionClass,
         reason: error.message,
-        failures: this.#failures,
+        failures: this.#backoff.failures,
       })
       throw unreachable
     }
@@ -303,10 +301,7 @@ export class PeerDialer {
   /** Increases the backoff, and returns the error that requests receive until the next dial. */
   #failed(error: CodedError): CodedError {
     const { clock, nodeId } = this.#options
-    this.#failures++
-    const growing = Math.min(backoffMsMax, backoffMsMin * 2 ** Math.min(this.#failures - 1, 10))
-    const jitter = 0.5 + ((clock.randomBytes(1)[0] ?? 0) / 256) * 0.5
-    this.#retryAtMs = clock.steadyMs() + growing * jitter
+    this.#retryAtMs = clock.steadyMs() + this.#backoff.nextMs()
     const text = `node ${nodeId}: ${error.message}`
     // The request was never sent, so it is safe to retry.
     const detail = { isUnsent: true }

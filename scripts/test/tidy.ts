@@ -156,6 +156,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'core/machine',
     'core/object',
     'core/raft',
+    'net/base',
     'net/secure',
     'net/wire',
     'agent/base',
@@ -582,6 +583,21 @@ const textRestrictions: readonly NameRestriction[] = [
       ...['core/object/task-wait.ts', 'core/object/task-failure.ts', 'core/schedule/unplaced.ts'],
       // These files only shorten or reword a text for display.
       ...['agent/cli/tasks/task-errors.ts', 'agent/cli/top/rows.ts'],
+    ],
+  },
+  {
+    pattern: /\b(retry|pause|backoff)Ms\w* \* 2\b[ )]*(\*\*|,|$)/i,
+    what: 'a backoff without the jitter of net/base/backoff.ts',
+    // These retries do not go to the managers.
+    doors: [
+      'core/',
+      'net/overlay/',
+      'net/balance/',
+      'agent/containers/',
+      'agent/volume/backups/',
+      'agent/volume/copies/',
+      'agent/daemon/repair-loop.ts',
+      'agent/worker/worker-host.ts',
     ],
   },
   {

@@ -48,6 +48,7 @@ t.test('a join is repeated with growing pauses, and logs each reason once', asyn
   const retries = retryJoin({
     stateDirectory,
     clock: {
+      randomBytes: () => Uint8Array.of(255),
       after: (ms, callback) => {
         pausesMs.push(ms)
         attempt = callback

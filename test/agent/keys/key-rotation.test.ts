@@ -417,7 +417,7 @@ t.test('failed rotations back off, and nothing is rotated without a maximum age'
     clock.advance(60_000)
     await drain()
   }
-  t.ok(events.length >= 10 && events.length <= 16, `${events.length} tries in 6 h`)
+  t.ok(events.length >= 10 && events.length <= 22, `${events.length} tries in 6 h`)
   t.same([...new Set(events)], ['key.not-rotated'])
   refuse.with = undefined
   clock.advance(hourMs)

@@ -67,7 +67,8 @@ t.test(
     const times = visits.filter(({ address }) => address === 'recorded').map(({ atMs }) => atMs)
     t.same(
       times.slice(1).map((atMs, index) => atMs - (times[index] ?? 0)),
-      [2_000, 4_000, 8_000, 10_000, 10_000],
+      [1_000, 2_000, 4_000, 5_000, 5_000, 5_000, 5_000, 5_000, 5_000],
+      'the jitter halves each pause',
     )
     t.same([...found].sort(), [`${nodeIdOf(2)} former`, `${nodeIdOf(3)} contact`])
     const before = visits.length

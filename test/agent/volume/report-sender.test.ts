@@ -69,3 +69,19 @@ t.test('the report of a replaced order is never sent later', async (t) => {
   await pass(120_000)
   t.same(leader.batches, [])
 })
+
+t.test('the pause before a retry begins when the attempt has timed out', async (t) => {
+  const { after, steadyMs, advance, randomBytes } = manualClock()
+  const sentAtMs: number[] = []
+  const timeOut = (): Promise<void> => {
+    sentAtMs.push(steadyMs())
+    return new Promise((_, reject) => after(10_000, reject))
+  }
+  const sender = new ReportSender(timeOut, { ...systemClock, after, randomBytes, bootMs: steadyMs })
+  sender.report(flushed, { isUrgent: true })
+  while (sentAtMs.length < 3) {
+    advance(125)
+    await setImmediate()
+  }
+  t.same(sentAtMs, [0, 10_125, 20_375])
+})

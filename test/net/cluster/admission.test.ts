@@ -3,7 +3,9 @@
 
 import { setImmediate as turn } from 'node:timers/promises'
 import t from 'tap'
+import { Backoff } from '../../../net/base/backoff.ts'
 import { admissionLimits, createAdmission } from '../../../net/cluster/admission.ts'
+import { manualClock } from '../../support/memory-net.ts'
 
 /**
  * Returns how many of 40 legitimate handshakes are served during a flood of 2,000 connections per
@@ -91,3 +93,30 @@ t.test(
     t.equal(timers.length, 0, 'no timer remains after all handshakes are served')
   },
 )
+
+t.test('a thousand distant nodes behind one address all complete their handshakes', async (t) => {
+  const clock = manualClock()
+  const admission = createAdmission(clock)
+  let connected = 0
+  const dial = (backoff: Backoff): void => {
+    let isEvicted = false
+    const pending = admission.enter('192.0.2.1', () => {
+      isEvicted = true
+      clock.after(backoff.nextMs(), () => dial(backoff))
+    })
+    const finish = (): void => {
+      pending.leave()
+      if (!isEvicted) connected++
+    }
+    pending.turn().then(
+      () => clock.after(600, finish),
+      () => undefined,
+    )
+  }
+  for (let node = 0; node < 1_000; node++) {
+    dial(new Backoff({ firstMs: 100, maxMs: 5_000 }, { randomBytes: () => Uint8Array.of(node) }))
+  }
+  for (; clock.steadyMs() < 15_000; await turn()) clock.advance(10)
+  t.ok(admission.evicted() > 0)
+  t.equal(connected, 1_000)
+})

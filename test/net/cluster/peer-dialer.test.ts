@@ -166,3 +166,18 @@ t.test('the timeout of a handshake grows until a slow machine meets it', async (
   await pass(15_000)
   t.ok(connections.usable('bulk'), 'the next dial succeeds immediately')
 })
+
+t.test('a connection that is closed right away does not reset the backoff', async (t) => {
+  const { clock, connections, dialer, peer } = makeDialer()
+  peer.isReachable = true
+  dialer.setAddresses([address])
+  const lost = new CodedError('unavailable', 'cut')
+  for (const error of [lost, lost, lost, undefined, lost]) {
+    clock.advance(5_000)
+    const connection = await dialer.connect('control')
+    connections.delete(connection)
+    dialer.disconnected(connection, error)
+  }
+  clock.advance(300)
+  await t.rejects(dialer.connect('control'), { code: 'unavailable' })
+})
