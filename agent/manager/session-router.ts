@@ -141,16 +141,20 @@ export class SessionRouter {
 
   /**
    * Opens a session for a node. `key` is the role of the key that the node authenticated with.
-   * Throws `no-leader` or `unavailable`.
+   * Throws `no-leader` or `unavailable`, or the signal's reason if the node has given up waiting.
    */
   async open(
     nodeId: NodeId,
     open: SessionOpen,
-    key: CertificateRole = 'manager',
+    {
+      key = 'manager',
+      signal,
+    }: { readonly key?: CertificateRole; readonly signal?: AbortSignal } = {},
   ): Promise<SessionWelcome> {
     const { ownId, awaitMember, isManager, checkEpoch, welcome } = this.#options
     await awaitMember(nodeId, open)
     await this.#waitToOpen()
+    signal?.throwIfAborted()
     // A manager that authenticated with its worker key counts as locked, regardless of what its
     // request says.
     const isLocked = key === 'worker' && isManager(nodeId)
@@ -288,9 +292,12 @@ export class SessionRouter {
     return {
       'session.open': {
         from: anybody,
-        handle: async (peer, body) => {
+        handle: async (peer, body, { signal }) => {
           checkOpens(peer.nodeId)
-          return this.open(peer.nodeId, readSessionOpen(body), peer.certificate.role)
+          return this.open(peer.nodeId, readSessionOpen(body), {
+            key: peer.certificate.role,
+            signal,
+          })
         },
       },
       'session.beat': {
@@ -316,8 +323,9 @@ export class SessionRouter {
     return {
       'relay.open': {
         from: managers,
-        handle: async (peer, body) => {
+        handle: async (peer, body, { signal }) => {
           await this.#waitToOpen()
+          signal.throwIfAborted()
           this.#checkLeads()
           const { nodeId, isLocked } = readRelayedOpen(body)
           const by = { gateway: peer.nodeId, isLocked }

@@ -47,7 +47,10 @@ interface LocalRouter {
 
 export interface SessionClientOptions {
   readonly ownId: NodeId
-  readonly peers: Pick<Peers, 'send' | 'request' | 'peer' | 'heard' | 'isReceiving' | 'revive'>
+  readonly peers: Pick<
+    Peers,
+    'send' | 'request' | 'peer' | 'heard' | 'deliveredBytes' | 'isReceiving' | 'revive'
+  >
   /** Returns the IDs of the managers, in any order. */
   readonly managers: () => readonly NodeId[]
   /** Returns this node's session router, or undefined if this node is not a manager. */
@@ -537,10 +540,16 @@ export class SessionClient {
   /**
    * Calls `onSilence` if no data at all arrives from the manager for `ms` milliseconds. Returns a
    * function that stops watching.
+   *
+   * If the cluster has only one manager, its TCP acknowledgements count as data. A new session could
+   * only go to the same busy manager, and would cost it much more than a late heartbeat.
    */
   #watchSilence(gateway: NodeId, ms: number, onSilence: (error: CodedError) => void): () => void {
     const { peers, clock } = this.#options
-    let heard = peers.heard(gateway)
+    const isOnlyManager = this.#options.managers().length === 1
+    const countHeard = (): number =>
+      peers.heard(gateway) + (isOnlyManager ? peers.deliveredBytes(gateway) : 0)
+    let heard = countHeard()
     let cancel: () => void
     const lookAfter = (waitMs: number): void => {
       const dueMs = clock.steadyMs() + waitMs
@@ -550,7 +559,7 @@ export class SessionClient {
     }
     const look = (wasStalled: boolean): void => {
       const before = heard
-      heard = peers.heard(gateway)
+      heard = countHeard()
       if (heard !== before) lookAfter(ms)
       else if (wasStalled) lookAfter(rereadMs)
       else {

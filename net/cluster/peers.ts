@@ -38,7 +38,7 @@ import { type IsStale, OpenConnections } from './open-connections.ts'
 import { PeerConnections } from './peer-connections.ts'
 import { type DialedMember, PeerDialer, type PeersClock } from './peer-dialer.ts'
 import type { OtherProtocol } from './protocol-detection.ts'
-import { type Address, isPathSilent, roundTripMs } from './tcp.ts'
+import { type Address, isPathSilent, progressOf, roundTripMs } from './tcp.ts'
 
 export interface PeersOptions {
   /** Called for every handshake, so that a new key or certificate takes effect immediately. */
@@ -204,6 +204,11 @@ export interface Peers {
    * is alive.
    */
   readonly heard: (nodeId: NodeId) => number
+  /**
+   * Returns the bytes that the node's kernel has acknowledged on the control connection. An increase
+   * shows that the machine is reachable, even if its agent is too busy to respond.
+   */
+  readonly deliveredBytes: (nodeId: NodeId) => number
   /** Reports whether a large one-way message is being received from any peer. */
   readonly isReceiving: () => boolean
   /**
@@ -476,6 +481,11 @@ class PeerTable implements Peers {
   heard(nodeId: NodeId): number {
     const connections = this.#peers.get(nodeId)?.connections.all() ?? []
     return connections.reduce((sum, { mux }) => sum + mux.recordsReceived(), 0)
+  }
+
+  deliveredBytes(nodeId: NodeId): number {
+    const control = this.#peers.get(nodeId)?.connections.get('control')
+    return (control && progressOf(control.socket)?.deliveredBytes) ?? 0
   }
 
   isReceiving(): boolean {

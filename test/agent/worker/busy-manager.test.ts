@@ -23,6 +23,7 @@ async function startClient(managerCount = 1) {
       peer: ignore,
       send: ignore,
       heard: () => 0,
+      deliveredBytes: () => manager.deliveredBytes,
       isReceiving: () => false,
       revive: async () => false,
       request: async (_manager, _kind, body, { timeoutMs }) => {
@@ -81,5 +82,16 @@ t.test('a node that keeps missing assignments opens its sessions ever later', as
   for (const pauseMs of [25, 50, 100]) {
     client.assign({ session: manager.sessions.at(-1) ?? '', seq: 2, assignments: {} as never })
     t.equal(await awaitSession(), pauseMs)
+  }
+})
+
+t.test('a node waits for a busy manager only if there is no other manager', async (t) => {
+  for (const [managerCount, waitMs] of [
+    [1, 11_025],
+    [3, 2_525],
+  ] as const) {
+    const { manager, awaitSession } = await startClient(managerCount)
+    manager.health = 'busy'
+    t.equal(await awaitSession(), waitMs)
   }
 })

@@ -62,6 +62,7 @@ function startClient(isManager: boolean) {
       peer: () => ({}) as never,
       send: ignore,
       heard: () => 0,
+      deliveredBytes: () => 0,
       isReceiving: () => false,
       revive: async () => false,
       request: (manager) => {

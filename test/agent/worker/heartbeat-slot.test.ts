@@ -46,6 +46,7 @@ async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
     sendToAll: () => {},
     peer: () => undefined,
     heard: () => 0,
+    deliveredBytes: () => 0,
     isReceiving: () => false,
     revive: async () => false,
     request: async (to: NodeId, kind: string, body: unknown) => {

@@ -444,6 +444,7 @@ t.test('the timeout for opening a session grows with each failed attempt', async
       peer: () => undefined,
       send: () => undefined,
       heard: () => 0,
+      deliveredBytes: () => 0,
       isReceiving: () => false,
       revive: async () => false,
       request: async (_manager, _kind, _body, options) => {
@@ -473,4 +474,16 @@ t.test('the timeout for opening a session grows with each failed attempt', async
   client.start()
   await waitFor({ what: 'four tries', timeoutMs }, () => timesMs.length === 4)
   t.same(timesMs, [4_000, 8_000, 16_000, 16_000])
+})
+
+t.test('a session that the node has given up in the queue is not opened', async (t) => {
+  const stage = await openStage(t)
+  stage.lead(0)
+  const [leader] = stage.managers
+  const request = new AbortController()
+  const open = { session: 'a', incarnation: 'i', description, address: '', reports: [] }
+  const opening = leader.router.open(nodeIdOf(7), { ...open, sentAtMs: 0, tableIndex: 0 }, request)
+  request.abort()
+  await t.rejects(opening)
+  t.same(opened(leader), [])
 })

@@ -20,6 +20,7 @@ async function startClient(startCpuMs: number) {
       peer: ignore,
       send: ignore,
       heard: () => state.heard,
+      deliveredBytes: () => 0,
       isReceiving: () => false,
       revive: async () => false,
       request: async (_manager, kind, _body, { timeoutMs }) => {
