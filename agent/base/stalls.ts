@@ -1,4 +1,4 @@
-// Remembers the longest stalls of the last hour, which `agent status` notes.
+// Records stalls of the main thread and of the disks. `agent status` notes the longest of the last hour.
 
 import { systemClock } from './clock.ts'
 
@@ -20,6 +20,30 @@ export class RecentStalls {
     return this.#stalls[0]?.lengthMs ?? 0
   }
 }
+
+/** A shorter delay of a timer is normal on a small machine. */
+export const lagMsMin = 100
+
+/** Adds up the delays of a periodic timer. While timers are overdue, sockets are not polled either. */
+export class LagMeter {
+  #endedMs = 0
+  #dueMs = Infinity
+
+  /** Records that the timer has run, and when it is due again. */
+  tick(nowMs: number, dueMs: number): void {
+    this.#endedMs = this.totalMs(nowMs)
+    this.#dueMs = dueMs
+  }
+
+  /** Returns the sum of all delays, including one that has not ended. */
+  totalMs(nowMs: number): number {
+    const lateMs = nowMs - this.#dueMs
+    return this.#endedMs + (lateMs >= lagMsMin ? lateMs : 0)
+  }
+}
+
+/** The timer in daemon/pauses.ts drives this meter. */
+export const mainThreadLag: LagMeter = new LagMeter()
 
 /** A shorter wait is normal for a sync on an SD card. */
 const diskStallMsMin = 5_000

@@ -3,7 +3,7 @@
 // or a machine that does not run the process.
 
 import type { Clock } from '../base/clock.ts'
-import { RecentStalls } from '../base/stalls.ts'
+import { mainThreadLag, RecentStalls } from '../base/stalls.ts'
 
 /**
  * The interval of the timer. The part of a pause before the timer is due goes unnoticed, so a result
@@ -26,6 +26,7 @@ export function watchPauses(clock: Pick<Clock, 'after' | 'steadyMs'>): () => num
     const endMs = clock.steadyMs()
     pauses.add(endMs, Math.max(0, Math.round(endMs - dueMs)))
     dueMs = endMs + pauseCheckMs
+    mainThreadLag.tick(endMs, dueMs)
     clock.after(pauseCheckMs, check)
   }
 }

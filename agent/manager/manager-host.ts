@@ -32,6 +32,7 @@ import type { View } from '../../core/store/view.ts'
 import { isClockSynchronized } from '../../net/linux/clock-sync.ts'
 import type { Clock } from '../base/clock.ts'
 import { hostTimeMs, watchSteps } from '../base/date-watch.ts'
+import { lagMsMin, mainThreadLag } from '../base/stalls.ts'
 import { type DelayFacts, describeDelay } from './delay-cause.ts'
 import { createRequestBatcher } from './request-batcher.ts'
 
@@ -122,6 +123,8 @@ export class ManagerHost {
   #persisted: number | undefined
   /** The ID of the snapshot that the state machine is waiting for. */
   #readingId: string | undefined
+  /** The part of the main thread's lag that the state machine knows about. */
+  #knownLagMs = 0
   #isStepping = false
   #isClosed = false
   #wasReady = false
@@ -218,7 +221,15 @@ export class ManagerHost {
   }
 
   #step(event: ManagerEvent, ticks: number): void {
-    for (const effect of this.#options.machine.step(event, ticks)) this.#carryOut(effect)
+    const { machine, clock } = this.#options
+    // Every step may mark nodes as down, so the state machine must learn of a lag first.
+    const lagMs = mainThreadLag.totalMs(clock.steadyMs()) - this.#knownLagMs
+    if (lagMs >= lagMsMin) {
+      this.#knownLagMs += lagMs
+      const lagged = { type: 'lagged', nowMs: event.nowMs, lagMs: Math.round(lagMs) } as const
+      if (machine.isReady) for (const effect of machine.step(lagged)) this.#carryOut(effect)
+    }
+    for (const effect of machine.step(event, ticks)) this.#carryOut(effect)
   }
 
   /** Tells the state machine about a step of the date, and regularly about its synchronization. */

@@ -17,7 +17,8 @@
 // tasks of those nodes are replaced later and in batches. Stalls of the leader itself, and jumps of
 // the leader's clock, do not count against any node. A leader that stalls repeatedly also loses its
 // connections, so it waits longer for every node. Otherwise it would take over their tasks, and
-// stall even more.
+// stall even more. An overloaded leader does not stall, but works through a backlog that contains
+// the heartbeats. Its host reports that lag, and the leader judges no node until it has caught up.
 //
 // A node whose agent is restarting is expected to be silent. It has its own, longer grace period,
 // and does not count as part of a failure of many nodes.
@@ -92,6 +93,11 @@ const slowReconnects = 2
  */
 const lateMsMin = 250
 
+/** A node whose retries have backed off completely opens a session within this time. */
+export const reconnectMs = 15_000
+/** A lag postpones all verdicts by this multiple of its length, up to `reconnectMs`. */
+const catchUpFactor = 2
+
 const noStalls = { totalMs: 0, lastAtMs: -Infinity, excusedUntilMs: -Infinity }
 
 /** Returns how much longer than usual a machine may be silent, given the CPU time of its start. */
@@ -148,6 +154,8 @@ export class Liveness {
   #nextBatchAtMs = -Infinity
   /** The current series of this leader's stalls, and the time until which it excuses any silence. */
   #stalls = noStalls
+  /** The time at which this leader is assumed to have caught up with its lag. */
+  #caughtUpAtMs = -Infinity
 
   constructor(options: LivenessOptions) {
     this.#options = options
@@ -166,6 +174,7 @@ export class Liveness {
     this.#nextBatchAtMs = -Infinity
     this.#cameAtMs = -Infinity
     this.#stalls = noStalls
+    this.#caughtUpAtMs = -Infinity
     for (const id of nodes) this.#nodes.set(id, { ...fresh('', nowMs), isAwaited: true })
   }
 
@@ -232,6 +241,12 @@ export class Liveness {
     }
     watched.state = 'heard'
     this.#dueAtMs = undefined
+  }
+
+  /** Records that this leader has fallen behind in reading its messages. */
+  noteLag(lagMs: number, nowMs: number): void {
+    const leftMs = Math.max(0, this.#caughtUpAtMs - nowMs) + catchUpFactor * lagMs
+    this.#caughtUpAtMs = nowMs + Math.min(reconnectMs, leftMs)
   }
 
   /** Stops watching a node that has left or was removed. */
@@ -306,7 +321,7 @@ export class Liveness {
       if (watched.state === 'down') continue
       const dueMs =
         watched.state === 'unknown'
-          ? Math.max(watched.unknownSinceMs + unknownMs, this.#nextBatchAtMs)
+          ? Math.max(this.#unknownEndMs(watched), this.#nextBatchAtMs)
           : this.#endMs(id, watched, nowMs)
       // A late check counts all the time since the previous check as a stall. Regular checks keep
       // one late check from doubling the long grace period of a restart.
@@ -316,10 +331,22 @@ export class Liveness {
     return atMs
   }
 
+  /** The excuse is limited, so that a leader that always lags still replaces the tasks of a dead node. */
+  #excusedUntilMs({ heardAtMs }: Watched): number {
+    const untilMs = Math.max(this.#stalls.excusedUntilMs, this.#caughtUpAtMs)
+    return Math.min(untilMs, heardAtMs + graceMsMax)
+  }
+
+  #unknownEndMs(watched: Watched): number {
+    return Math.max(watched.unknownSinceMs + unknownMs, this.#excusedUntilMs(watched))
+  }
+
   /** Returns the time at which the node becomes overdue. */
   #endMs(id: NodeId, watched: Watched, nowMs: number): number {
-    const excusedMs = Math.min(this.#stalls.excusedUntilMs, watched.heardAtMs + graceMsMax)
-    const endMs = Math.max(watched.heardAtMs + this.graceMs(id, nowMs), excusedMs)
+    const endMs = Math.max(
+      watched.heardAtMs + this.graceMs(id, nowMs),
+      this.#excusedUntilMs(watched),
+    )
     if (watched.state === 'restarting') return Math.max(endMs, watched.heardAtMs + restartGraceMs)
     if (!watched.isAwaited) return endMs
     const lullEndMs = this.#cameAtMs + this.#usualGraceMs() * lullGraces
@@ -334,8 +361,8 @@ export class Liveness {
    */
   #batch(nowMs: number): readonly (readonly [NodeId, Watched])[] {
     if (nowMs < this.#nextBatchAtMs) return []
-    const isOver = ({ state, unknownSinceMs }: Watched): boolean =>
-      state === 'unknown' && nowMs >= unknownSinceMs + unknownMs
+    const isOver = (watched: Watched): boolean =>
+      watched.state === 'unknown' && nowMs >= this.#unknownEndMs(watched)
     const over = [...this.#nodes].filter(([, watched]) => isOver(watched))
     const batch = over.slice(0, Math.max(1, Math.ceil(this.#nodes.size * batchShare)))
     if (over.length > batch.length) this.#nextBatchAtMs = nowMs + batchMs
@@ -369,6 +396,7 @@ export class Liveness {
       watched.stretchedAtMs = Math.min(nowMs, watched.stretchedAtMs + shiftMs)
     }
     this.#cameAtMs = Math.min(nowMs, this.#cameAtMs + shiftMs)
+    this.#caughtUpAtMs = Math.min(this.#caughtUpAtMs, nowMs + reconnectMs)
     this.#nextBatchAtMs = Math.min(this.#nextBatchAtMs, nowMs + batchMs)
   }
 

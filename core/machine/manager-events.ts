@@ -85,6 +85,8 @@ export type ManagerEvent =
       /** The CPU time that the node's agent needed to start. */
       readonly startCpuMs?: number
     }
+  /** The host has fallen behind by a further `lagMs`, so messages may be waiting unread. */
+  | { readonly type: 'lagged'; readonly nowMs: number; readonly lagMs: number }
   /** A heartbeat or any other message arrived on the node's session. */
   | { readonly type: 'heard'; readonly nowMs: number; readonly nodeId: NodeId }
   /**

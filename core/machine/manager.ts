@@ -363,6 +363,8 @@ export class ManagerMachine {
       case 'sessionOpened':
         this.#clocks.hear(event.nodeId, event.clock, nowMs)
         return this.#sessions.open(event, nowMs)
+      case 'lagged':
+        return this.#sessions.noteLag(event.lagMs, nowMs)
       case 'heard':
         return this.#sessions.hear(event.nodeId, nowMs)
       case 'reported':

@@ -14,7 +14,7 @@ import {
   hasUntrackedVolumes,
   mayTrackVolumes,
 } from '../control/volume/volumes.ts'
-import { Liveness } from '../dispatch/liveness.ts'
+import { Liveness, reconnectMs } from '../dispatch/liveness.ts'
 import { RetiredKeys } from '../dispatch/retired-keys.ts'
 import { isRestarting, notRestartedMessage, restartingMessage } from '../object/agent-restart.ts'
 import { defaultClusterSpec } from '../object/defaults.ts'
@@ -44,11 +44,8 @@ type Reported = Extract<ManagerEvent, { type: 'reported' }>
 
 /** Clock differences below this value are ignored. */
 const skewMsMin = 2_000
-/**
- * After a restore, or if a manager is restarting when a leader is elected, the cluster may have had
- * no leader for a while. The nodes then try to reconnect less often, so the leader waits this long.
- */
-const reconnectMs = 15_000
+/** A new leader waits at least this long for each node, because many nodes reconnect in waves. */
+const reconnectMsPerNode = 150
 /** The status message of a silent node that gets the grace period of a restart. */
 const untrackedMessage = `${silentMessage}; its tasks have volumes and are kept for a minute`
 
@@ -110,11 +107,12 @@ export class Sessions {
     const isRestored =
       store.newest.cluster()?.restored?.epoch === raft.epoch.counter &&
       watched.some(({ status }) => status.state === 'unknown')
+    // The longer a cluster has had no leader, the less often its nodes try to reconnect.
     const wasLeaderless = isRestored || restarting.some(({ memberId }) => memberId !== undefined)
     this.#liveness.begin(
       watched.map((node) => node.id),
       nowMs,
-      wasLeaderless ? reconnectMs : 0,
+      wasLeaderless ? reconnectMs : Math.min(reconnectMs, watched.length * reconnectMsPerNode),
     )
     for (const { id } of restarting) this.#liveness.awaitRestart(id, nowMs)
     this.#restartLeases(nowMs)
@@ -157,6 +155,10 @@ export class Sessions {
 
   hear(nodeId: NodeId, nowMs: number): void {
     this.#liveness.hear(nodeId, nowMs)
+  }
+
+  noteLag(lagMs: number, nowMs: number): void {
+    this.#liveness.noteLag(lagMs, nowMs)
   }
 
   report(event: Reported, nowMs: number): void {

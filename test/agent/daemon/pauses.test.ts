@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { stallKeptMs } from '../../../agent/base/stalls.ts'
+import { mainThreadLag, stallKeptMs } from '../../../agent/base/stalls.ts'
 import { pauseCheckMs, watchPauses } from '../../../agent/daemon/pauses.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
@@ -10,8 +10,10 @@ t.test('a blocking call is reported, both before and after the overdue timer run
   const longestMs = watchPauses(systemClock)
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, pauseCheckMs + 210)
   t.ok(longestMs() >= 200, 'before the timer')
+  t.ok(mainThreadLag.totalMs(systemClock.steadyMs()) >= 200)
   await systemClock.sleep(1)
   t.ok(longestMs() >= 200, 'after the timer')
+  t.ok(mainThreadLag.totalMs(systemClock.steadyMs()) >= 200)
 })
 
 t.test('the longest pause is reported for an hour, and then the next longest', async (t) => {

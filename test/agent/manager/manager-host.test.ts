@@ -3,6 +3,7 @@
 
 import t from 'tap'
 import type { Clock } from '../../../agent/base/clock.ts'
+import { mainThreadLag } from '../../../agent/base/stalls.ts'
 import { ManagerHost } from '../../../agent/manager/manager-host.ts'
 import { present } from '../../../core/base/assert.ts'
 import { numberedRandom } from '../../../core/base/random.ts'
@@ -14,6 +15,7 @@ import { createRaft } from '../../../core/raft/raft.ts'
 import type { StorageOperation } from '../../../core/raft/types.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
 import { initCommand } from '../../support/manager-member.ts'
+import { description } from '../worker/description.ts'
 
 interface Stage {
   readonly host: ManagerHost
@@ -234,4 +236,36 @@ t.test('a closed host refuses new requests instead of leaving them unanswered', 
   await t.rejects(Promise.race([host.submit(makeConfig('late')), settled()]), {
     code: 'unavailable',
   })
+})
+
+t.test('no node is marked down while the event loop is behind', async (t) => {
+  const { host, pass } = await openStage()
+  const [nodeId, address, keys] = [nodeIdOf(2), '10.0.0.2', { worker: new Uint8Array(32) }]
+  await host.submit({
+    type: 'node.join',
+    id: nodeId,
+    role: 'worker',
+    keys,
+    address,
+    availability: 'active',
+  })
+  host.dispatch({
+    type: 'sessionOpened',
+    nowMs: 0,
+    nodeId,
+    incarnation: 'i',
+    isLocal: false,
+    description,
+    address,
+    reports: [],
+  })
+  const stateAfter = async (ms: number) => {
+    pass(ms)
+    await settled()
+    return host.view.get('node', nodeId)?.status.state
+  }
+  mainThreadLag.tick(2_000, 2_250)
+  t.equal(await stateAfter(10_000), 'ready')
+  mainThreadLag.tick(12_000, Infinity)
+  t.equal(await stateAfter(30_000), 'down')
 })

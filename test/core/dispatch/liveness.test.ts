@@ -192,3 +192,31 @@ t.test('nodes that have long been down do not hide a mass failure of the others'
     'n2 unknown',
   ])
 })
+
+t.test('a lagging leader postpones its verdicts in proportion to the lag', async (t) => {
+  for (const [what, lagMs, lagsUntilMs, downAtMs] of [
+    ['short lags cost nothing', 150, 2_000, 3_000],
+    ['a backlog', 1_000, 5_000, 11_000],
+    ['a long backlog', 1_000, 30_000, 45_000],
+    ['an endless backlog', 1_000, Infinity, 60_000],
+  ] as const) {
+    const liveness = watching(a)
+    let nowMs = 0
+    while (beat(liveness, [], [nowMs, nowMs]).length === 0) {
+      nowMs += 1_000
+      if (nowMs <= lagsUntilMs) liveness.noteLag(lagMs, nowMs)
+    }
+    t.equal(nowMs, downAtMs, what)
+  }
+})
+
+t.test(
+  'a leader that lags behind returning nodes does not mark the remaining ones down',
+  async (t) => {
+    const liveness = watching(a, b)
+    t.same(beat(liveness, [], [1_000, 17_000]), ['na unknown', 'nb unknown'])
+    liveness.noteLag(2_000, 17_000)
+    t.same(beat(liveness, [a], [18_000, 20_000]), [])
+    t.same(beat(liveness, [a], [21_000, 21_000]), ['nb down'])
+  },
+)

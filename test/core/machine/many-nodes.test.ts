@@ -155,3 +155,21 @@ t.test(
     t.ok(told > 500, `${told} node updates were sent`)
   },
 )
+
+t.test('only the new leader of a large cluster waits longer for the last node', async (t) => {
+  for (const [count, state] of [
+    [5, 'down'],
+    [60, 'ready'],
+  ] as const) {
+    const cluster = new SmallCluster()
+    for (let at = 0; at < count; at++) cluster.startWorker(`w${at}`)
+    cluster.advance(2_000)
+    cluster.cut('w0')
+    cluster.advance(1_000)
+    cluster.changeLeader()
+    cluster.advance(4_000)
+    t.equal(cluster.view.get('node', 'w0')?.status.state, state)
+    cluster.advance(6_000)
+    t.equal(cluster.view.get('node', 'w0')?.status.state, 'down')
+  }
+})
