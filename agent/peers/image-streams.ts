@@ -77,7 +77,10 @@ export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
 })
 
 /** Compresses the content and writes it to the stream. */
-export async function send(content: AsyncIterable<Uint8Array>, stream: MuxStream): Promise<void> {
+export async function send(
+  content: AsyncIterable<Uint8Array>,
+  stream: Pick<MuxStream, 'write'>,
+): Promise<void> {
   const packer = createZstdCompress({ ...compression, chunkSize })
   for await (const bytes of through(noted(content), packer)) await stream.write(bytes)
 }

@@ -16,17 +16,14 @@ import type { PartialLayer } from '../containers/images/partial-layer.ts'
 import type { ExportedImage, LocalImages } from '../containers/neighbor-images.ts'
 import { answers, descriptionBytesMax, type ImageHeader, send } from './image-streams.ts'
 import { encodeManifests } from './node-manifests.ts'
+import type { Transfer } from './transfer-queue.ts'
 
 export interface LayerSenderOptions {
   readonly images: Pick<LocalImages, 'has' | 'export'>
   /** The layers that this node is receiving, by the image's name and the layer's digest. */
   readonly arriving: ReadonlyMap<string, PartialLayer>
   /** Runs a transfer as soon as the limits on concurrent transfers allow it. */
-  readonly enqueue: (
-    peer: MemberPeer,
-    work: () => Promise<void>,
-    signal: AbortSignal,
-  ) => Promise<void>
+  readonly enqueue: (peer: MemberPeer, stream: MuxStream, transfer: Transfer) => Promise<void>
 }
 
 interface LayerRequest {
@@ -87,10 +84,12 @@ export class LayerSender {
     const { arriving, enqueue } = this.#options
     const { signal } = stream
     const { offset = 0 } = header
-    const sendContent = async (content: AsyncIterable<Uint8Array>): Promise<void> => {
-      await stream.write(Uint8Array.of(answers.data))
-      await enqueue(peer, () => send(content, stream), signal)
-    }
+    // The response begins only in its turn, so that the requester does not report a stalled download.
+    const sendContent = (content: AsyncIterable<Uint8Array>): Promise<void> =>
+      enqueue(peer, stream, async (sink) => {
+        await sink.write(Uint8Array.of(answers.data))
+        await send(content, sink)
+      })
     const partial = arriving.get(key)
     if (partial !== undefined) return await sendContent(partial.follow(offset, signal))
     await this.#withExport(image, signal, async ({ layers }) => {

@@ -63,6 +63,7 @@ import {
 } from './image-streams.ts'
 import type { LayerSender } from './layer-sender.ts'
 import type { NodeStreams, RelayRow } from './node-streams.ts'
+import { type Transfer, TransferQueue } from './transfer-queue.ts'
 
 export interface ImagePermits {
   /**
@@ -109,11 +110,6 @@ const askedInAllMax = 64
 const answerMsMax = 4_000
 /** Leaves time for a direct connection to fail, and for the relay that follows. */
 const manifestsMsMax = 8_000
-/**
- * The maximum number of images that a node sends concurrently. Further requesters wait. They can
- * then try another node that has received the image in the meantime.
- */
-const sentMax = 3
 
 export function createNodeImages(options: NodeImagesOptions): NodeImages {
   const arriving = new Map<string, PartialLayer>()
@@ -394,7 +390,7 @@ function noteLoss(
 /** Sends images to other nodes. */
 class ImageSender {
   readonly #options: NodeImagesOptions
-  readonly #sending = createSemaphore(sentMax)
+  readonly #sending: TransferQueue
   /**
    * Limits each worker to one transfer at a time, regardless of how many of its tasks need images.
    */
@@ -403,6 +399,7 @@ class ImageSender {
   #layers: LayerSender | undefined
 
   constructor(options: NodeImagesOptions, arriving: ReadonlyMap<string, PartialLayer>) {
+    this.#sending = new TransferQueue(options.clock)
     this.#arriving = arriving
     this.#options = options
   }
@@ -439,7 +436,7 @@ class ImageSender {
       const archive = await images.open(image, { without: header.layers, signal })
       if (archive !== undefined) {
         await stream.write(Uint8Array.of(answers.data))
-        await this.#enqueue(peer, () => send(archive, stream), signal)
+        await this.#enqueue(peer, stream, (sink) => send(archive, sink))
       }
     } catch (error) {
       throw unreadable(error, ownId)
@@ -447,10 +444,10 @@ class ImageSender {
     stream.end()
   }
 
-  #enqueue(peer: MemberPeer, work: () => Promise<void>, signal: AbortSignal): Promise<void> {
-    const run = (): Promise<void> => this.#sending.run(work, signal)
+  #enqueue(peer: MemberPeer, stream: MuxStream, transfer: Transfer): Promise<void> {
+    const run = (): Promise<void> => this.#sending.run(stream, transfer)
     // Managers may download several images concurrently.
-    return peer.role === 'manager' ? run() : this.#semaphoreOf(peer.nodeId).run(run, signal)
+    return peer.role === 'manager' ? run() : this.#semaphoreOf(peer.nodeId).run(run, stream.signal)
   }
 
   #semaphoreOf(nodeId: NodeId): Semaphore {

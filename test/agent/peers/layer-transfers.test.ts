@@ -267,3 +267,26 @@ t.test('a node that fetches from managers asks no worker and follows no relay', 
   )
   await finish()
 })
+
+t.test('nodes that have stopped reading do not keep an image from another node', async (t) => {
+  const { add, handles } = makeCluster(t)
+  let readCount = 0
+  const origin = add(
+    holding(() => {
+      readCount++
+      return inPieces(layer)
+    }),
+  )
+  for (const number of [11, 12, 13]) {
+    const link = await connect(nodeIdOf(number), handles.get(origin.id) as Handle)
+    link.openStream(imageKind, { image: formatImage(image), layer: diffId })
+  }
+  await until('three transfers', () => readCount === 3)
+  const node = add()
+  const brought = node.bring()
+  await until('the layer', () => {
+    origin.clock.advance(100)
+    return node.received.length > 0
+  })
+  t.ok(await brought)
+})
