@@ -19,6 +19,7 @@ import { type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { explainPull } from '../../core/spec/pull-faults.ts'
 import { parseRegistryAuth, type RegistryLogin } from '../../core/spec/registry-login.ts'
 import { untilAborted } from '../../net/base/abort.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Neighbors } from './neighbor-images.ts'
 import type { FoundImage, PullResult, PullSource } from './pull-source.ts'
@@ -42,6 +43,10 @@ export interface ImagePulls {
 export interface Ensured extends PullResult {
   readonly name?: string
 }
+
+const backoffLimits = { firstMs: 1_000, maxMs: 15_000 }
+/** With the timeouts of the requests, these retries take several minutes. */
+const busyRetriesMax = 10
 
 export function createImagePulls(options: {
   readonly source: PullSource
@@ -151,14 +156,16 @@ export function createImagePulls(options: {
       ? await registries.pull(wanted, { obtainCopy, signal })
       : resultWithoutPull(task, found)
     if (isAsking && result.failure === undefined) return result
+    const wasBusy = obstacles.some(isBusy)
     // A node behind NAT or a slow link may have responded too late to the first search, which has
     // opened the connections to that node.
     const searchAgain = async (): Promise<FoundImage | undefined> =>
-      result.isUnreachable === true ? await fetch(untagged) : undefined
-    const meant =
+      result.isUnreachable === true || wasBusy ? await fetch(untagged) : undefined
+    const searchLast = (): Promise<FoundImage | undefined> =>
       image.digest === undefined
-        ? await withoutRegistry(image, { id: task.imageId, found, fetch })
-        : await searchAgain()
+        ? withoutRegistry(image, { id: task.imageId, found, fetch })
+        : searchAgain()
+    const meant = await retryWhileBusy(searchLast, { obstacles, clock: options.clock, signal })
     if (meant !== undefined) return { name: meant.name }
     const obstacle = result.obstacle ?? findObstacle(task, obstacles)
     if (obstacle === undefined) {
@@ -173,6 +180,30 @@ export function createImagePulls(options: {
   return {
     ensure: (task, signal) => ensure(task, signal).finally(() => waiting.delete(task.id)),
     downloadOf: (id) => waiting.get(id)?.(),
+  }
+}
+
+function isBusy({ detail }: CodedError): boolean {
+  return detail['isBusy'] === true
+}
+
+/** Repeats a search for as long as it adds a busy manager to `obstacles`, so that the task does not fail. */
+async function retryWhileBusy(
+  search: () => Promise<FoundImage | undefined>,
+  {
+    obstacles,
+    clock,
+    signal,
+  }: { readonly obstacles: CodedError[]; readonly clock: Clock; readonly signal: AbortSignal },
+): Promise<FoundImage | undefined> {
+  const backoff = new Backoff(backoffLimits, clock)
+  for (;;) {
+    const earlierCount = obstacles.length
+    const found = await search()
+    const mayRetry = obstacles.slice(earlierCount).some(isBusy) && backoff.failures < busyRetriesMax
+    if (found !== undefined || !mayRetry) return found
+    obstacles.length = 0
+    await clock.sleep(backoff.nextMs(), signal)
   }
 }
 

@@ -49,6 +49,8 @@ export function createImagePermits(
       const ask = { ...options, timeoutMs: askMsMax }
       return readIsGiven(await askManagers(ask, kind, { nodeId, image }))
     } catch (error) {
+      // A refusal would fail the task, although this manager may only be waiting for an election.
+      if (leaderClient !== undefined) throw error
       if (hasCode(error, 'unimplemented')) return true
       if (hasCode(error, 'unavailable', 'timeout', 'no-leader', 'locked')) return false
       throw error

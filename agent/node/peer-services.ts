@@ -87,6 +87,7 @@ export class PeerServices {
       ownId,
       streams: this.streams,
       permits: this.#permits,
+      isConnected: (nodeId) => peers.peer(nodeId) !== undefined,
       images: options.images,
       listenPort: options.listenPort,
       members: () => trust.table()?.rows ?? [],

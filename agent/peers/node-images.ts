@@ -67,8 +67,8 @@ import { type Transfer, TransferQueue } from './transfer-queue.ts'
 
 export interface ImagePermits {
   /**
-   * Reports whether the node may receive the image with this name or digest. Also returns false if
-   * no manager can be asked.
+   * Reports whether the node may receive the image with this name or digest. On a worker, it also
+   * returns false if no manager can be asked. On a manager, it throws if the leader cannot be asked.
    */
   readonly mayHave: (nodeId: NodeId, image: string) => Promise<boolean>
   /** The requests that a manager handles for other nodes. */
@@ -81,6 +81,7 @@ export interface NodeImagesOptions {
   readonly ownId: NodeId
   readonly streams: Pick<NodeStreams, 'open'>
   readonly members: () => readonly { readonly id: NodeId; readonly role: 'manager' | 'worker' }[]
+  readonly isConnected: (nodeId: NodeId) => boolean
   readonly images: LocalImages
   readonly listenPort: () => number | undefined
   readonly permits: Pick<ImagePermits, 'mayHave'>
@@ -134,8 +135,10 @@ interface ImageSearch extends BringOptions {
   readonly image: ImageReference
   readonly name: string
   readonly signal: AbortSignal
-  /** The managers that could not be asked, or that were lost during the transfer. */
+  /** The managers that were lost during the transfer. */
   readonly lostManagers: Set<NodeId>
+  /** The managers that did not say whether they have the image. */
+  readonly silentManagers: Set<NodeId>
   /** The error of a transfer that did not fit on the disk. */
   diskFull?: CodedError
 }
@@ -174,7 +177,13 @@ class ImageFetcher {
     const { images } = this.#options
     const { signal } = request
     const name = formatImage(image)
-    const search: ImageSearch = { ...request, image, name, lostManagers: new Set() }
+    const search: ImageSearch = {
+      ...request,
+      image,
+      name,
+      lostManagers: new Set(),
+      silentManagers: new Set(),
+    }
     let left = this.#candidates(image, request.isFromManagers)
     while (left.length > 0) {
       const layers = images.layers().slice(0, layersMax)
@@ -182,7 +191,7 @@ class ImageFetcher {
       const asked = left.slice(0, askedMax).map((member) =>
         this.#ask(member, { header: { image: name, layers, isByLayer: true }, signal }).catch(
           (error: unknown) => {
-            noteLoss(search, { member, error })
+            if (isLostManager(member, error)) search.silentManagers.add(member.id)
             throw error
           },
         ),
@@ -215,10 +224,18 @@ class ImageFetcher {
       const isWorthRepeating = layers.some((layer) => !remaining.has(layer))
       if (!isWorthRepeating) left = left.filter(({ id }) => id !== offer.nodeId)
     }
-    if (search.diskFull !== undefined) throw search.diskFull
-    const [lost] = search.lostManagers
-    if (lost === undefined) return false
-    throw new CodedError('unavailable', `manager ${lost} is unreachable`)
+    const obstacle = search.diskFull ?? this.#explainLoss(search)
+    if (obstacle !== undefined) throw obstacle
+    return false
+  }
+
+  /** The error has the detail `isBusy` if a manager has not answered although it is connected. */
+  #explainLoss({ silentManagers, lostManagers }: ImageSearch): CodedError | undefined {
+    const busy = [...silentManagers].find((id) => this.#options.isConnected(id))
+    const [lost] = [...silentManagers, ...lostManagers]
+    if (lost === undefined) return undefined
+    const detail = { isBusy: busy !== undefined }
+    return new CodedError('unavailable', `manager ${busy ?? lost} is unreachable`, { detail })
   }
 
   async bringManifests(
@@ -327,7 +344,7 @@ class ImageFetcher {
       // A worker could send endless data, so other nodes are still asked after its attempt.
       if (isDiskFull(error)) search.diskFull = nodeDiskFull(error)
       if (isDiskFull(error) && role === 'manager') throw search.diskFull
-      noteLoss(search, { member: { id: nodeId, role }, error })
+      if (isLostManager({ id: nodeId, role }, error)) search.lostManagers.add(nodeId)
       this.#failedSenders.add(nodeId)
       search.onFailure?.(`the copy from node ${nodeId} failed: ${reasonOf(error)}`)
       log('warn', 'image.not-from-node', { image: name, node: nodeId, reason: reasonOf(error) })
@@ -370,11 +387,8 @@ class ImageFetcher {
   }
 }
 
-/** Records a manager whose request failed because the manager could not be reached. */
-function noteLoss(
-  { lostManagers }: ImageSearch,
-  { member, error }: { readonly member: Member; readonly error: unknown },
-): void {
+/** Reports whether a request has failed because a manager could not be reached. */
+function isLostManager({ role }: Member, error: unknown): boolean {
   const isAnswered = hasCode(
     error,
     'not-found',
@@ -384,7 +398,7 @@ function noteLoss(
     'too-large',
     'engine',
   )
-  if (member.role === 'manager' && !isAnswered) lostManagers.add(member.id)
+  return role === 'manager' && !isAnswered
 }
 
 /** Sends images to other nodes. */

@@ -15,11 +15,13 @@ const log = (): void => {}
 async function errorWithout(
   role: 'manager' | 'worker',
   known: { readonly imageId?: string },
+  other = { isConnected: false, failures: Infinity },
 ): Promise<CodedError> {
   const neighbors = createNodeImages({
     ownId: asId<NodeId>('n2'),
     clock: systemClock,
     log,
+    isConnected: () => other.isConnected,
     permits: { mayHave: async () => true },
     members: () => [{ id: asId<NodeId>('n1'), role }],
     images: {
@@ -29,13 +31,17 @@ async function errorWithout(
       open: async () => undefined,
       take: async () => {},
     },
-    streams: { open: () => Promise.reject(new CodedError('unavailable', 'no connection')) },
+    streams: {
+      open: () =>
+        Promise.reject(new CodedError(other.failures-- > 0 ? 'unavailable' : 'not-found', 'no')),
+    },
   })
   const source = {
     find: async () => undefined,
     pull: async () => ({ failure: 'manifest unknown' }),
   }
-  const pulls = createImagePulls({ source, neighbors, clock: systemClock, log })
+  const clock = { ...systemClock, sleep: async () => {} }
+  const pulls = createImagePulls({ source, neighbors, clock, log })
   const task = { ...makeTask({ image: 'shop:1' }), ...known }
   return missingImage(task, await pulls.ensure(task, new AbortController().signal))
 }
@@ -46,4 +52,15 @@ t.test('only an unreachable manager excuses a missing image that is known to exi
   t.equal(excused.detail['isManagerAway'], true)
   t.match((await errorWithout('manager', {})).message, /^No such image/)
   t.match((await errorWithout('worker', { imageId })).message, /^No such image/)
+})
+
+t.test('a task waits for the answer of a busy manager, but not forever', async (t) => {
+  for (const [isConnected, failures, isAnswered] of [
+    [true, 8, true],
+    [true, Infinity, false],
+    [false, 8, false],
+  ] as const) {
+    const { detail } = await errorWithout('manager', { imageId }, { isConnected, failures })
+    t.equal(detail['isManagerAway'] !== true, isAnswered)
+  }
 })

@@ -43,12 +43,12 @@ function viewOf(image: string, state: TaskState = 'preparing', isWanted = true):
 }
 
 /** Creates the permits of a manager with this view of the cluster. */
-function deskOf(view: View, newest = view): ImagePermits {
+function deskOf(view: View, read = async () => view): ImagePermits {
   return createImagePermits({
     ownId: manager,
     managers: () => [manager],
     peers: { peer: () => undefined, request: () => Promise.reject(new Error('it asks itself')) },
-    leaderClient: () => ({ stale: () => ({ view, ageMs: 0 }), read: async () => newest }),
+    leaderClient: () => ({ stale: () => ({ view, ageMs: 0 }), read }),
   })
 }
 
@@ -76,7 +76,7 @@ t.test('a node may receive only the images that its tasks use', async (t) => {
     await deskOf(viewOf('web', 'shutdown', false)).mayHave(asker, 'web'),
     'the task has been shut down',
   )
-  const news = deskOf(new Store().committed, viewOf('web'))
+  const news = deskOf(new Store().committed, async () => viewOf('web'))
   t.ok(await news.mayHave(asker, 'web'), 'the task was assigned a moment ago')
 })
 
@@ -108,3 +108,8 @@ t.test(
     t.ok(await worker.mayHave(other, 'web'), 'an older manager')
   },
 )
+
+t.test('a manager without a leader does not claim that the node has no such task', async (t) => {
+  const read = () => Promise.reject(new CodedError('no-leader', 'an election is in progress'))
+  await t.rejects(deskOf(new Store().committed, read).mayHave(asker, 'web'), { code: 'no-leader' })
+})

@@ -56,6 +56,7 @@ function makeCluster(t: Test) {
       clock,
       log: () => {},
       listenPort: () => 2377,
+      isConnected: () => false,
       permits: { mayHave: async () => true },
       members: () =>
         [...handles.keys()].map((each) => ({

@@ -31,6 +31,7 @@ function makeNode(
     ownId,
     clock,
     log: () => {},
+    isConnected: () => false,
     permits: { mayHave: async () => true },
     members: () => [...others.keys()].map((id) => ({ id, role: parts.role ?? 'worker' })),
     images: { layers: () => [], open: async () => undefined, take: async () => {}, ...images },

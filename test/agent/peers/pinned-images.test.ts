@@ -39,6 +39,7 @@ async function bringFrom(t: Test, plans: readonly NodePlan[]) {
       clock: manualClock(),
       log: () => {},
       listenPort: () => undefined,
+      isConnected: () => false,
       permits: { mayHave: async () => true },
       members: () => members,
       images: { layers: () => [], ...images } as LocalImages,

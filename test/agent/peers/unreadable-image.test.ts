@@ -25,6 +25,7 @@ t.test(
         images: { layers: () => [], open, take: async () => undefined },
         clock: { after: () => () => undefined, steadyMs: () => 0 },
         log: () => undefined,
+        isConnected: () => false,
         permits: { mayHave: async () => true },
       })
       const stream = {
