@@ -13,6 +13,7 @@ import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { hourMs } from '../../core/base/time.ts'
 import { type AttemptReport, trialMsMax, type UpgradeOrder } from '../../core/object/upgrade.ts'
+import { Backoff } from '../../net/base/backoff.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Installation, Trial } from './contracts.ts'
 import type { AgentFiles } from './files/agent-files.ts'
@@ -32,14 +33,14 @@ export interface FollowerOptions {
   readonly clusterBugs: () => readonly string[]
   /** Called when the node's report has changed. */
   readonly onChange: () => void
-  readonly clock: Pick<Clock, 'steadyMs' | 'sleep' | 'after'>
+  readonly clock: Pick<Clock, 'steadyMs' | 'sleep' | 'after' | 'randomBytes'>
   readonly log: Log
   /** Receives the exception that has ended the follower's work. */
   readonly fail: (error: unknown) => void
 }
 
 const pollMs = 100
-const retryMs = 2_000
+const backoffLimits = { firstMs: 2_000, maxMs: 15_000 }
 /** Each report opens a new session, so the reports of a long transfer become less frequent. */
 const progressMs = { first: 3_000, most: 60_000 }
 /** The follower ends a trial this long before the alarm would, so that it can record the reason. */
@@ -147,6 +148,7 @@ export class UpgradeFollower {
     let intervalMs = progressMs.first
     let reportAtMs = clock.steadyMs() + intervalMs
     let receivedBytes = 0
+    const backoff = new Backoff(backoffLimits, clock)
     for (let tries = 0; ; tries++) {
       const earlierBytes = receivedBytes
       const onProgress = (bytes: number): void => {
@@ -162,7 +164,7 @@ export class UpgradeFollower {
       } catch (error) {
         if (signal.aborted || !hasCode(error, 'unavailable', 'timeout')) throw error
         if (tries === 0) log('info', 'upgrade.transfer-interrupted', { reason: error.message })
-        await clock.sleep(retryMs, signal)
+        await clock.sleep(backoff.nextMs(), signal)
       }
     }
   }

@@ -72,6 +72,7 @@ function open(t: Test, trial?: Trial) {
     isLocked: () => node.isLocked,
     onChange: () => {},
     clock: {
+      randomBytes: () => Uint8Array.of(255),
       steadyMs: () => node.nowMs,
       after: () => () => {},
       sleep: async (ms, signal) => {
