@@ -89,7 +89,8 @@ async function startFleet(
     host.putBehindNat('shop')
     const agent = await start(host, cap)
     await importImage(agent, webImage('1.0'))
-    await agent.mustCli('join', token)
+    const body = { JoinToken: token, ListenAddr: '0.0.0.0', RemoteAddrs: [manager.host.address] }
+    await agent.json({ method: 'POST', path: '/swarm/join', body })
     pinNeighbors(host.namespace)
     pinNeighbors(present(host.router, 'a router').namespace)
     return agent
