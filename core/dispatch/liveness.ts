@@ -31,6 +31,8 @@ export interface LivenessOptions {
   readonly heartbeatMs: () => number
   /** Returns the length of the grace period in heartbeats. The default is 3. */
   readonly graceHeartbeats?: () => number
+  /** Reports whether an overdue node may only be busy, and waiting for it delays no replacement. */
+  readonly mayBeBusy?: (id: NodeId) => boolean
 }
 
 export interface LivenessVerdict {
@@ -98,6 +100,13 @@ export const reconnectMs = 15_000
 /** A lag postpones all verdicts by this multiple of its length, up to `reconnectMs`. */
 const catchUpFactor = 2
 
+/**
+ * Starting a container can stall a small machine for seconds, and in a rollout to more nodes than this,
+ * some are likely to stall. A node that may be busy then gets the longer grace period.
+ */
+const fewNodesMax = 10
+const busyGraceMs = 15_000
+
 const noStalls = { totalMs: 0, lastAtMs: -Infinity, excusedUntilMs: -Infinity }
 
 /** Returns how much longer than usual a machine may be silent, given the CPU time of its start. */
@@ -120,6 +129,8 @@ interface Watched {
   unknownSinceMs: number
   /** True until this leader first hears from the node. */
   isAwaited: boolean
+  /** True if the node's current silence has the grace period of a busy node. */
+  isBusy: boolean
 }
 
 /** Describes one run of a node's agent. */
@@ -233,6 +244,7 @@ export class Liveness {
     watched.heardAtMs = nowMs
     if (watched.isAwaited) this.#cameAtMs = nowMs
     watched.isAwaited = false
+    watched.isBusy = false
     if (watched.state === 'heard') {
       // The grace period may have shrunk, so it may now expire before the cached deadline.
       const endsAtMs = nowMs + this.graceMs(id, nowMs)
@@ -270,9 +282,7 @@ export class Liveness {
     const dueAtMs = this.wakeAtMs(nowMs)
     if (dueAtMs === undefined || nowMs < dueAtMs) return []
     this.#dueAtMs = undefined
-    const silent = [...this.#nodes].filter(([id, watched]) => {
-      return watched.state === 'heard' && nowMs >= this.#endMs(id, watched, nowMs)
-    })
+    const silent = this.#findSilent(nowMs)
     const verdicts: LivenessVerdict[] = []
     const say = (id: NodeId, watched: Watched, state: 'down' | 'unknown'): void => {
       watched.state = state
@@ -310,6 +320,16 @@ export class Liveness {
     return this.#dueAtMs
   }
 
+  /** Returns the overdue nodes, after extending the grace period of those that may be busy. */
+  #findSilent(nowMs: number): readonly (readonly [NodeId, Watched])[] {
+    const isOverdue = ([id, watched]: readonly [NodeId, Watched]): boolean =>
+      watched.state === 'heard' && nowMs >= this.#endMs(id, watched, nowMs)
+    const overdue = [...this.#nodes].filter(isOverdue)
+    if (this.#nodes.size <= fewNodesMax) return overdue
+    for (const [id, watched] of overdue) watched.isBusy = this.#options.mayBeBusy?.(id) === true
+    return overdue.filter(isOverdue)
+  }
+
   #usualGraceMs(): number {
     const { heartbeatMs, graceHeartbeats } = this.#options
     return heartbeatMs() * (graceHeartbeats?.() ?? usualGraceHeartbeats)
@@ -343,10 +363,8 @@ export class Liveness {
 
   /** Returns the time at which the node becomes overdue. */
   #endMs(id: NodeId, watched: Watched, nowMs: number): number {
-    const endMs = Math.max(
-      watched.heardAtMs + this.graceMs(id, nowMs),
-      this.#excusedUntilMs(watched),
-    )
+    const graceMs = Math.max(this.graceMs(id, nowMs), watched.isBusy ? busyGraceMs : 0)
+    const endMs = Math.max(watched.heardAtMs + graceMs, this.#excusedUntilMs(watched))
     if (watched.state === 'restarting') return Math.max(endMs, watched.heardAtMs + restartGraceMs)
     if (!watched.isAwaited) return endMs
     const lullEndMs = this.#cameAtMs + this.#usualGraceMs() * lullGraces
@@ -437,6 +455,7 @@ function fresh(incarnation: string, nowMs: number): Watched {
     state: 'heard',
     unknownSinceMs: -Infinity,
     isAwaited: false,
+    isBusy: false,
   }
 }
 

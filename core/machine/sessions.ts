@@ -32,6 +32,7 @@ import { isOnTrial, upgradeId } from '../object/upgrade.ts'
 import { hasVolumes, type NodeVolumes } from '../object/volume/volume.ts'
 import type { Applied } from '../store/change.ts'
 import { isInUse } from '../store/level.ts'
+import type { View } from '../store/view.ts'
 import { Assigner } from './assigner.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { ManagerEvent } from './manager-events.ts'
@@ -82,6 +83,7 @@ export class Sessions {
         (committed.cluster() ?? { spec: defaultClusterSpec }).spec.dispatcher.heartbeatPeriodNs /
         nsPerMs,
       graceHeartbeats: () => timingOf(committed.cluster()).graceHeartbeats,
+      mayBeBusy: (id) => isChangingGlobalTasks(context.store.newest, id),
     })
   }
 
@@ -385,6 +387,16 @@ export class Sessions {
       this.#record({ type: 'node.state', id, state: 'down', message }, nowMs)
     }
   }
+}
+
+/** Reports whether the node is starting or stopping a task, and has no task that could run elsewhere. */
+function isChangingGlobalTasks(view: View, id: NodeId): boolean {
+  const tasks = view.tasksOfNode(id).filter(({ status }) => !isEnded(status.state))
+  const isGlobal = ({ serviceId }: Task): boolean =>
+    view.get('service', serviceId)?.spec.mode.type.startsWith('global') !== false
+  return (
+    tasks.every(isGlobal) && tasks.some(({ status, desiredState }) => status.state !== desiredState)
+  )
 }
 
 /**

@@ -173,3 +173,27 @@ t.test('only the new leader of a large cluster waits longer for the last node', 
     t.equal(cluster.view.get('node', 'w0')?.status.state, 'down')
   }
 })
+
+t.test(
+  'a node of a large cluster may be silent for longer while it starts a global task',
+  async (t) => {
+    const task = { container: { image: 'good' }, networks: [], forceUpdate: 0 }
+    for (const [what, count, mode, startMs, state] of [
+      ['a starting task', 12, { type: 'global' }, 0, 'ready'],
+      ['a running task', 12, { type: 'global' }, 5_000, 'down'],
+      ['a task that can move', 12, { type: 'replicated', replicas: 13 }, 0, 'down'],
+      ['a small cluster', 5, { type: 'global' }, 0, 'down'],
+    ] as const) {
+      const cluster = new SmallCluster()
+      for (let at = 0; at < count; at++) cluster.startWorker(`w${at}`)
+      cluster.advance(100)
+      cluster.submit({ type: 'service.create', spec: { name: 'web', labels: {}, mode, task } })
+      cluster.advance(startMs)
+      cluster.cut('w0')
+      cluster.advance(5_000)
+      t.equal(cluster.view.get('node', 'w0')?.status.state, state, what)
+      cluster.advance(12_000)
+      t.equal(cluster.view.get('node', 'w0')?.status.state, 'down', what)
+    }
+  },
+)
