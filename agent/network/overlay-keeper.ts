@@ -113,6 +113,8 @@ export const defaultMtu = 1380
  * immediately.
  */
 const lingerMs = 1_000
+/** An unused data plane is kept for this long, so that a crashing task does not restart it. */
+const planeLingerMs = 60_000
 const retryMsMin = 1_000
 const retryMsMax = 4_000
 
@@ -159,6 +161,9 @@ class Keeper {
   #state: OverlayState = emptyOverlay
   #plane: DataPlane | undefined
   #toldNodes: OverlayState['nodes'] | undefined
+  #cancelPlaneEnd: (() => void) | undefined
+  /** Resolves when the previous data plane has released its port. */
+  #planeEnded: Promise<void> | undefined
   #isDirty = false
   #following: Promise<void> | undefined
   #isSwept = false
@@ -258,6 +263,8 @@ class Keeper {
     this.#cancelSweep?.()
     await Promise.allSettled([this.#following, this.#sweeping, ...this.#queues.values()])
     await this.#options.services.close()
+    this.#cancelPlaneEnd?.()
+    await this.#planeEnded
     await this.#plane?.close()
     this.#plane = undefined
     this.#installed.clear()
@@ -297,6 +304,7 @@ class Keeper {
         const { networks, nodes } = this.#state
         const needsPlane = nodes.size > 0 || networks.values().some(isShared)
         if (needsPlane && this.#plane === undefined) await this.#openPlane()
+        this.#schedulePlaneEnd(needsPlane)
         this.#updateNodes(nodes)
         for (const [id, network] of networks) this.#keep(id, network)
         for (const id of this.#faults.keys()) if (!networks.has(id)) this.#clearFault(id)
@@ -311,13 +319,30 @@ class Keeper {
 
   #updateNodes(nodes: OverlayState['nodes']): void {
     if (this.#plane === undefined || nodes === this.#toldNodes) return
-    const { ownId, locate = (node) => node } = this.#options
-    this.#plane.setNodes([...nodes.values()].filter(({ id }) => id !== ownId).map(locate))
+    const { locate = (node) => node } = this.#options
+    this.#plane.setNodes([...nodes.values()].map(locate))
     this.#toldNodes = nodes
+  }
+
+  /** Stops the data plane once it has been unused for a while, which frees its thread's memory. */
+  #schedulePlaneEnd(isNeeded: boolean): void {
+    const hasTap = this.#installed.values().some(({ links }) => links.tap !== undefined)
+    if (isNeeded || hasTap || this.#plane === undefined) {
+      this.#cancelPlaneEnd?.()
+      this.#cancelPlaneEnd = undefined
+      return
+    }
+    this.#cancelPlaneEnd ??= this.#options.clock.after(planeLingerMs, () => {
+      this.#cancelPlaneEnd = undefined
+      this.#planeEnded = this.#plane?.close()
+      this.#plane = undefined
+      this.#toldNodes = undefined
+    })
   }
 
   async #openPlane(): Promise<void> {
     try {
+      await this.#planeEnded
       const { ownId, openPlane } = this.#options
       this.#plane = await openPlane(this.#state.nodes.get(ownId)?.port)
       this.#plane.watchSilence((nodeId, isSilent) => this.#followSilence(nodeId, isSilent))
@@ -520,6 +545,7 @@ class Keeper {
     )
     if (!isTaken) this.#plane?.removeNetwork(installed.vni)
     installed.links.remove()
+    this.#follow()
     this.#clearFault(id)
     log('info', 'overlay.network-down', { network: id, vni: installed.vni })
     return true

@@ -465,3 +465,26 @@ t.test('a local network needs no data plane, and works while the plane cannot st
     ['plane + 4097 of 1380'],
   )
 })
+
+t.test('the data plane stops after its last network, and starts for the next', async (t) => {
+  const world = openWorld()
+  const passTime = async (): Promise<boolean> => {
+    await settled()
+    world.fire()
+    await settled()
+    return world.done.includes('plane closed')
+  }
+  const useOnce = async (): Promise<void> => {
+    world.keeper.setState(stateOf(endpoint(5, own)))
+    await world.keeper.ready([id], signal)
+    t.notOk(await passTime(), 'a plane that is in use keeps running')
+    world.keeper.setState(emptyOverlay)
+    t.notOk(await passTime(), 'the plane outlasts the network')
+  }
+  await useOnce()
+  await useOnce()
+  t.ok(await passTime())
+  world.failure.plane = new Error('a new plane was requested')
+  world.keeper.setState(stateOf(endpoint(5, own)))
+  await t.rejects(world.keeper.ready([id], signal), /a new plane/)
+})
