@@ -189,7 +189,8 @@ class WorkerDataPlane implements DataPlane {
       .filter((node) => node.id !== this.#options.ownId)
       .map((node) => ({ ...node, tag: nodeTag(node.id) }))
     this.#handshakes.setNodes(tagged)
-    this.#send({ type: 'nodes', nodes: tagged })
+    const isRelay = nodes.some(({ id, isManager }) => isManager && id === this.#options.ownId)
+    this.#send({ type: 'nodes', nodes: tagged, isRelay })
   }
 
   watchSilence(listener: SilenceListener): void {

@@ -8,7 +8,7 @@ export const ip6HeaderBytes = 40
 export const neighborBytes = 32
 
 export const etherType = { ip4: 0x0800, arp: 0x0806, ip6: 0x86dd } as const
-export const ipProtocol = { tcp: 6, udp: 17, icmp6: 58 } as const
+export const ipProtocol = { hopByHop: 0, igmp: 2, tcp: 6, udp: 17, icmp6: 58 } as const
 export const arpOperation = { request: 1, reply: 2 } as const
 export const icmp6Type = {
   routerSolicitation: 133,
@@ -31,6 +31,27 @@ export function writeMac(view: DataView, at: number, mac: number): void {
 /** Reports whether the MAC address is a broadcast or multicast address. */
 export function isGroupMac(mac: number): boolean {
   return (Math.floor(mac / 2 ** 40) & 1) === 1
+}
+
+/** The ICMPv6 types with which a host joins or leaves a multicast group (RFC 2710, RFC 3810). */
+const listenerReports: ReadonlySet<number> = new Set([131, 132, 143])
+
+/**
+ * Reports whether the frame is an IGMP message or an MLD report, which the kernel of a starting
+ * container sends by itself. The frame's IP header must be complete.
+ */
+export function isMembershipReport(view: DataView, at: number, length: number): boolean {
+  const type = view.getUint16(at + 12)
+  if (type === etherType.ip4) return view.getUint8(at + 23) === ipProtocol.igmp
+  const optionsAt = at + ethernetBytes + ip6HeaderBytes
+  const icmpAt = optionsAt + 8
+  return (
+    type === etherType.ip6 &&
+    icmpAt < at + length &&
+    view.getUint8(at + 20) === ipProtocol.hopByHop &&
+    view.getUint16(optionsAt) === ipProtocol.icmp6 << 8 &&
+    listenerReports.has(view.getUint8(icmpAt))
+  )
 }
 
 /** Returns a map key for the IPv6 address at offset `at`. */

@@ -1,7 +1,6 @@
 // Carries handshake messages between the network and the main thread, which creates and processes
 // them. The messages travel as UDP datagrams, over TCP connections or through a relay.
 
-import { steadyMs } from '../linux/clock.ts'
 import { decodeDualStackAddress } from '../linux/sockets/socket-address.ts'
 import type { UdpSocket } from '../linux/sockets/udp.ts'
 import type { Memory } from '../native/memory.ts'
@@ -35,13 +34,14 @@ export class HandshakeTransport {
   readonly #options: HandshakeTransportOptions
   /** The session indices of the hellos that this node has sent. */
   readonly #sentHellos = new Set<number>()
-  readonly #budget = new HelloBudget(steadyMs)
+  readonly #budget: HelloBudget
   readonly #messageAt: number
   readonly #addressAt: number
   readonly #iovecAt: number
 
   constructor(options: HandshakeTransportOptions) {
     this.#options = options
+    this.#budget = new HelloBudget(() => options.outbound.nowMs)
     this.#messageAt = options.memory.take(relayHeadBytes + handshakeBytes)
     this.#addressAt = options.memory.take(32)
     this.#iovecAt = options.memory.take(16)

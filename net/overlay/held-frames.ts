@@ -50,7 +50,7 @@ export class HeldFrames {
   release(nowMs: number, send: (peer: OverlayPeer, frame: OutboundFrame) => void): void {
     for (const [flow, { peer, network, bytes, atMs }] of this.#frames) {
       const isOld = nowMs - atMs > holdMsMax
-      if (!isOld && (peer.path === undefined || peer.current === undefined)) continue
+      if (!isOld && !peer.hasPath) continue
       this.#frames.delete(flow)
       if (isOld) continue
       this.#memory.bytes.set(bytes, this.#headAt)

@@ -5,14 +5,14 @@
 //                                           frame  -> check -> TAP
 //                                           slice  -> check -> reassemble -> TAP
 //                                           relay  -> forward to another node, or decrypt
-//                                           ping, pong -> path-manager
+//                                           ping, pong, bye -> path-manager
 //
 // No content is trusted until its group is authenticated. Even then, a peer may send frames only
 // from its own endpoints.
 
 import type { Memory } from '../native/memory.ts'
 import { syscallBatch } from '../native/syscall-batch.ts'
-import { readMac } from './ethernet.ts'
+import { isGroupMac, readMac } from './ethernet.ts'
 import type { OwnedFrame } from './forwarding-table.ts'
 import type { AttachedNetwork } from './network.ts'
 import type { OverlayPeer, PeerLink } from './peer.ts'
@@ -88,6 +88,7 @@ export interface InboundOptions {
   }) => void
   readonly onPing: (peer: OverlayPeer, origin: Origin, ping: OpenedDatagram) => void
   readonly onPong: (peer: OverlayPeer, pong: OpenedDatagram) => void
+  readonly onBye: (peer: OverlayPeer) => void
   /**
    * Called for a message that this node must relay to the node that `tag` identifies. `opened.at`
    * is the offset of the relay header.
@@ -216,6 +217,7 @@ export class Inbound {
     if (kind === groupKind.frame) return this.#takeFrame(peer, opened)
     if (kind === groupKind.slice) return this.#takeSlice(peer, opened)
     if (kind === groupKind.relay) return this.#takeRelayed(peer, opened)
+    if (kind === groupKind.bye) return this.#options.onBye(peer)
     if (kind === groupKind.ping && opened.length >= pingBytes) {
       return this.#options.onPing(peer, origin, opened)
     }
@@ -289,7 +291,10 @@ export class Inbound {
 
   #isAllowed(peer: OverlayPeer, network: AttachedNetwork, frame: OwnedFrame): boolean {
     const verdict = network.table.checkInbound(frame)
-    if (verdict === 'deliver') return true
+    if (verdict === 'deliver') {
+      peer.hasDelivered ||= !isGroupMac(readMac(frame.view, frame.at))
+      return true
+    }
     count(peer.tally.dropped, verdict)
     count(network.tally.dropped, verdict)
     return false

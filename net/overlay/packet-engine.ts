@@ -22,9 +22,10 @@ import { UdpSocket } from '../linux/sockets/udp.ts'
 import { closeFd, errno } from '../native/ffi.ts'
 import { Memory } from '../native/memory.ts'
 import { syscallBatch } from '../native/syscall-batch.ts'
-import { writeMac } from './ethernet.ts'
+import { isMembershipReport, writeMac } from './ethernet.ts'
+import { FirstFrames } from './first-frames.ts'
 import { ownNode, solicitationBytes } from './forwarding-table.ts'
-import { IdleCollector } from './idle-collector.ts'
+import { type Heap, IdleCollector } from './idle-collector.ts'
 import { Inbound, type OpenedDatagram, type Origin } from './inbound.ts'
 import { writeNeighborAnswer } from './neighbor-responder.ts'
 import { AttachedNetwork, type OutboundFrame } from './network.ts'
@@ -60,6 +61,10 @@ export interface PacketEngineOptions {
   readonly settings: WorkerSettings
   readonly receive: () => PlaneCommand | undefined
   readonly report: (report: PlaneReport) => void
+  /** Replaces the system's monotonic clock. */
+  readonly steadyMs?: () => number
+  /** Replaces the thread's heap. */
+  readonly heap?: Heap
 }
 
 export class PacketEngine {
@@ -67,7 +72,9 @@ export class PacketEngine {
   readonly #syscalls = syscallBatch()
   readonly #memory = new Memory(memoryBytes)
   readonly #epoll = new Epoll()
-  readonly #collector = new IdleCollector(steadyMs())
+  readonly #steadyMs: () => number
+  readonly #collector: IdleCollector
+  readonly #firstFrames = new FirstFrames(this.#memory)
   readonly #socket: UdpSocket
   readonly #batch: SendBatch
   readonly #outbound: Outbound
@@ -85,11 +92,14 @@ export class PacketEngine {
   readonly #pausedTaps: AttachedNetwork[] = []
   #turn = 0
   #isClosed = false
-  #nowMs = steadyMs()
+  #nowMs: number
 
   /** Binds the UDP socket. Throws `unavailable` if the port is in use. */
   constructor(options: PacketEngineOptions) {
     this.#options = options
+    this.#steadyMs = options.steadyMs ?? steadyMs
+    this.#nowMs = this.#steadyMs()
+    this.#collector = new IdleCollector(this.#nowMs, options.heap)
     const { settings } = options
     const memory = this.#memory
     this.#socket = new UdpSocket({
@@ -142,6 +152,7 @@ export class PacketEngine {
       },
       onPing: (peer, origin, ping) => this.#paths.onPing(peer, origin, ping),
       onPong: (peer, pong) => this.#paths.onPong(peer, pong, this.#nowMs),
+      onBye: (peer) => this.#paths.onBye(peer),
       onRelay: (from, tag, opened) => this.#relay(from, tag, opened),
       onHandshake: (bytes, origin) => this.#paths.receiveHandshake(bytes, origin),
     })
@@ -152,7 +163,7 @@ export class PacketEngine {
 
   /** Runs the event loop until the `close` command arrives. */
   run(): void {
-    while (!this.#isClosed) this.#takeTurn()
+    while (!this.#isClosed) this.takeTurn()
     this.#close()
   }
 
@@ -161,22 +172,25 @@ export class PacketEngine {
    * optimize a function that contains an endless loop, both at startup and after every
    * deoptimization.
    */
-  #takeTurn(): void {
+  takeTurn(): void {
     const paths = this.#paths
     const outbound = this.#outbound
     const limitMs = outbound.isCongested ? congestedWakeMs : sleepMsMax
     const dueMs = paths.wakeAtMs - this.#nowMs
     const ready = this.#epoll.wait(dueMs > limitMs ? limitMs : Math.max(0, Math.ceil(dueMs)))
-    const nowMs = steadyMs()
+    const nowMs = this.#steadyMs()
     this.#turn++
     this.#nowMs = nowMs
     outbound.nowMs = nowMs
     for (let index = 0; index < ready; index++) this.#serve(index)
+    if (nowMs >= this.#firstFrames.expiresAtMs) this.#sendFirstFrames()
     this.#batch.flush()
     paths.links.flush()
     this.#watchQueues()
     if (nowMs >= paths.wakeAtMs) {
+      this.#peers.expireSessions(nowMs)
       paths.tick(nowMs)
+      this.#sendFirstFrames()
       this.#batch.flush()
       paths.links.flush()
     }
@@ -222,6 +236,8 @@ export class PacketEngine {
       this.#pausedTaps.push(network)
       return
     }
+    // A path may have opened in this turn, and new frames must not overtake its queue.
+    if (this.#paths.wakeAtMs <= this.#nowMs) this.#sendFirstFrames()
     const isBurst = network.lastTurn === this.#turn - 1
     network.lastTurn = this.#turn
     this.#readTap(network, isBurst)
@@ -263,19 +279,36 @@ export class PacketEngine {
     const verdict = network.table.checkOutbound(this.#memory.view, at, length)
     if (verdict === 'forward') {
       const peer = this.#peers.byIndex[network.table.target]
-      if (peer !== undefined) this.#outbound.sendFrame(peer, frame)
+      if (peer !== undefined) this.#forward(peer, frame)
     } else if (verdict === 'flood') this.#flood(frame)
     else if (verdict === 'answer') this.#answerNeighbor(frame)
     else count(network.tally.dropped, verdict)
   }
 
+  #forward(peer: OverlayPeer, frame: OutboundFrame): void {
+    this.#paths.need(peer, this.#nowMs)
+    if (isOpening(peer)) this.#firstFrames.add([peer], frame, this.#nowMs)
+    else this.#outbound.sendFrame(peer, frame)
+  }
+
   #flood(frame: OutboundFrame): void {
-    const { network } = frame
+    const { network, at, length } = frame
     if (!network.mayFlood(this.#nowMs)) return count(network.tally.dropped, 'flood-limited')
+    // The bridges flood all multicast traffic, so a membership report is not worth opening a path.
+    const isReport = isMembershipReport(this.#memory.view, at, length)
+    const waiting: OverlayPeer[] = []
     for (const owner of network.table.owners()) {
       const peer = owner === ownNode ? undefined : this.#peers.byIndex[owner]
-      if (peer !== undefined) this.#outbound.sendFrame(peer, frame)
+      if (peer === undefined || (isReport && !peer.isKept)) continue
+      this.#paths.needForBroadcast(peer, this.#nowMs)
+      if (isOpening(peer)) waiting.push(peer)
+      else this.#outbound.sendFrame(peer, frame)
     }
+    this.#firstFrames.add(waiting, frame, this.#nowMs)
+  }
+
+  #sendFirstFrames(): void {
+    this.#firstFrames.release(this.#nowMs, (peer, frame) => this.#outbound.sendFrame(peer, frame))
   }
 
   #answerNeighbor(frame: OutboundFrame): void {
@@ -349,6 +382,7 @@ export class PacketEngine {
       case 'endpoints':
         return this.#setEndpoints(command.vni, command.change)
       case 'nodes':
+        this.#paths.isRelay = command.isRelay
         return this.#peers.setNodes(command.nodes, this.#nowMs)
       case 'session':
         return this.#peers.addSession(command, this.#nowMs)
@@ -414,6 +448,9 @@ export class PacketEngine {
   }
 
   #close(): void {
+    this.#paths.sayBye()
+    this.#batch.flush()
+    this.#paths.links.flush()
     for (const vni of [...this.#networks.keys()]) this.#removeNetwork(vni)
     this.#peers.close()
     this.#paths.links.close()
@@ -421,4 +458,9 @@ export class PacketEngine {
     this.#epoll.close()
     this.#options.report({ type: 'closed' })
   }
+}
+
+/** Reports whether frames for the peer should wait for a path that is opened on demand. */
+function isOpening(peer: OverlayPeer): boolean {
+  return !peer.hasPath && !peer.isKept
 }

@@ -65,7 +65,7 @@ export const quietAfterMs = 15_000
 export const quietPingMs = 25_000
 /** This is longer than `quietPingMs`, so that a node which answers pings sends nothing else. */
 export const quietKeepaliveMs = 27_000
-const quietUpgradeMs = 120_000
+export const quietUpgradeMs = 120_000
 
 /**
  * Returns the time of the path's next ping. `isBusy` means that frames were sent since the last

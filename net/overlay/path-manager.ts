@@ -1,6 +1,7 @@
 // Decides whether each peer is reached over UDP, a TCP connection or a relay, by applying the rules
 // of path-choice.ts to the observed traffic.
 //
+//   path-demand          decides which paths are open
 //   path-probes          measures round-trip time, loss and path MTU with pings
 //   tcp-links            manages the TCP connections
 //   handshake-transport  sends handshake messages, which try all paths until one responds
@@ -25,13 +26,23 @@ import {
   quietAfterMs,
   quietKeepaliveMs,
   quietPingMs,
+  quietUpgradeMs,
 } from './path-choice.ts'
+import {
+  type Demand,
+  demandFor,
+  isPermanent,
+  OutageSearch,
+  openingMsMax,
+  unheardAfterMs,
+  unusedAfterMs,
+} from './path-demand.ts'
 import { PathProbes } from './path-probes.ts'
 import type { OverlayPeer, Path, PeerLink } from './peer.ts'
 import type { PathKind, PeerStats } from './plane.ts'
 import type { HandshakeRoute, PlaneReport } from './plane-messages.ts'
 import type { SendFault } from './send-batch.ts'
-import type { OverlaySession } from './session.ts'
+import { keyMsMax, type OverlaySession } from './session.ts'
 import { SocketAddresses } from './socket-addresses.ts'
 import { countersOf } from './tally.ts'
 import { TcpLinks } from './tcp-links.ts'
@@ -59,8 +70,6 @@ const extraPingPauseMs = 500
  */
 const rekeyGraceMs = 10_000
 const rekeyBytes = 2 ** 36
-/** Keys older than this are never used, even if rekeying fails. */
-const keyMsMax = 600_000
 /** The keys of a quiet peer encrypt only pings, so they are renewed as late as possible. */
 const quietRekeyMs = keyMsMax - 60_000
 const handshakeRetryMs = 1_000
@@ -69,6 +78,16 @@ const handshakeRetryMs = 1_000
  * one handshake, which is all that a new peer or a change to another kind of path needs.
  */
 const silenceMs = 1_000
+/** This replaces `silenceMs` for a path that was closed, because no lost pings have preceded it. */
+const openingSilenceMs = 3_000
+/** The interval between handshakes with a peer that does not respond and gets no unicast traffic. */
+const searchRetryMs = 15_000
+/**
+ * Paths that are opened on demand have at most this many TCP connections that have not responded yet.
+ * Each takes 800 KB, and a dial to a node behind NAT only times out.
+ */
+const unprovenLinksMax = 4
+const dialPauseMsMax = 60_000
 
 /** The state of all paths to one peer. */
 interface PeerState {
@@ -80,6 +99,12 @@ interface PeerState {
   /** The time of the last attempt to open a TCP connection for bulk transfers. */
   bulkTriedMs: number
   dials: number
+  /** The earliest time for the next dial, unless the path is kept. */
+  dialAtMs: number
+  /** The earliest time at which UDP is tried again for a path that carries only broadcasts. */
+  upgradeAtMs: number
+  /** The session that was current when the idle path was closed. */
+  resumable: OverlaySession | undefined
   /** The number of hellos sent since the last completed handshake. */
   handshakesSent: number
   handshakeWantedMs: number
@@ -90,7 +115,6 @@ interface PeerState {
   receivedAtTick: number
   /** The time at which the peer counts as silent. It is Infinity while the peer has a path. */
   silentAtMs: number
-  isSilent: boolean
 }
 
 export interface PathManagerOptions {
@@ -109,12 +133,17 @@ export interface PathManagerOptions {
 export class PathManager {
   /** The time at which `tick` must next be called. */
   wakeAtMs = 0
+  /** Whether this node is a manager. */
+  isRelay = false
   readonly links: TcpLinks
   readonly #options: PathManagerOptions
   readonly #addresses: SocketAddresses
   readonly #probes: PathProbes
   readonly #handshakes: HandshakeTransport
   readonly #states = new Map<OverlayPeer, PeerState>()
+  /** The TCP connections on which the peer has responded. */
+  readonly #provenLinks = new WeakSet<PeerLink>()
+  readonly #search = new OutageSearch()
   /** The manager that is pinged even while it is quiet (see `#keepOpen`). */
   #anchor: OverlayPeer | undefined
 
@@ -148,6 +177,76 @@ export class PathManager {
     this.wakeAtMs = nowMs
   }
 
+  // Opening and closing on demand
+
+  /** Opens the path for a unicast frame, or keeps it open. */
+  need(peer: OverlayPeer, nowMs: number): void {
+    if (!peer.isKept && nowMs - peer.neededMs >= unusedAfterMs) this.#wake(nowMs)
+    peer.neededMs = nowMs
+  }
+
+  needForBroadcast(peer: OverlayPeer, nowMs: number): void {
+    if (!peer.isKept && nowMs - peer.floodedMs >= openingMsMax) this.#wake(nowMs)
+    peer.floodedMs = nowMs
+  }
+
+  /**
+   * Announces the end of this data plane to the workers that the next one will not contact by itself.
+   * They would otherwise encrypt their next frames with keys that no longer exist.
+   */
+  sayBye(): void {
+    for (const peer of this.#options.peers()) {
+      if (peer.isKept || peer.node?.isManager === true || peer.path === undefined) continue
+      this.#probes.bye(peer, peer.path)
+    }
+  }
+
+  onBye(peer: OverlayPeer): void {
+    this.#closePath(peer, this.#stateOf(peer))
+    peer.neededMs = Number.NEGATIVE_INFINITY
+    peer.hasDelivered = false
+    this.wakeAtMs = 0
+  }
+
+  /** The keys and the TCP connection expire later, because the peer may still use them. */
+  #closePath(peer: OverlayPeer, state: PeerState): void {
+    for (const { kind } of Object.values(state.paths)) state.paths[kind] = newPathState(kind)
+    state.handshakesSent = 0
+    state.handshakeWantedMs = Number.NEGATIVE_INFINITY
+    state.resumable = undefined
+    peer.current = undefined
+    peer.path = undefined
+    peer.bulk = undefined
+  }
+
+  /** Closes a path without unicast traffic, unless the peer's messages show that it still works. */
+  #closeIfUnheard(peer: OverlayPeer, state: PeerState, nowMs: number): void {
+    const session = peer.current
+    if (session === undefined && peer.path === undefined) return
+    const isHeard = nowMs - Math.max(peer.receivedMs, session?.createdMs ?? 0) < unheardAfterMs
+    if (peer.hasPath && isHeard) return this.#wake(nowMs + 1_000)
+    this.#closePath(peer, state)
+    state.resumable = session
+  }
+
+  /**
+   * Pings a closed path with its last keys, so that a periodic broadcast does not cost a handshake with
+   * every neighbor. The pong opens the path. Without a pong, a handshake follows.
+   */
+  #resume(peer: OverlayPeer, state: PeerState, nowMs: number): void {
+    const session = state.resumable
+    state.resumable = undefined
+    if (session === undefined || !peer.sessions.includes(session)) return
+    peer.current = session
+    for (const { kind } of Object.values(state.paths)) {
+      if (kind === 'udp' && peer.receivedPieces === 0) continue
+      const path = this.#pathOf(peer, state, kind)
+      if (path !== undefined) this.#probes.ping(peer, path, { nowMs })
+    }
+    peer.current = undefined
+    state.handshakeWantedMs = nowMs
+  }
+
   // Handshakes
 
   /** Handles a handshake message. Returns false if it is unexpected and was dropped. */
@@ -172,13 +271,17 @@ export class PathManager {
     const { path } = peer
     const count = ++state.handshakesSent
     for (const address of state.candidates) this.#handshakes.sendTo(address, bytes)
-    const inUse = path?.type === 'udp' ? this.#addresses.copy(peer.addressAt) : undefined
+    // Frames wait for a path that is opened on demand, so its first hello tries more routes.
+    const isAwaited = path === undefined && !peer.isKept && !peer.node.isManager
+    const hasAddress = path?.type === 'udp' || (isAwaited && peer.receivedPieces > 0)
+    const inUse = hasAddress ? this.#addresses.copy(peer.addressAt) : undefined
     if (inUse !== undefined && !state.candidates.some((address) => equal(address, inUse))) {
       this.#handshakes.sendTo(inUse, bytes)
     }
     if (state.link !== undefined && !state.link.isBroken) state.link.writeHandshake(bytes)
     else if (count >= 2) this.#dial(peer, state, nowMs)?.writeHandshake(bytes)
-    if (count >= 3 || path?.type === 'relay') this.#sendThroughRelays(peer, bytes)
+    if (count >= 3 || isAwaited || path?.type === 'relay')
+      this.#sendThroughRelays(peer, bytes, nowMs)
     if (count >= 3 && !isUp(state.paths[path?.type ?? 'udp'])) peer.path = undefined
   }
 
@@ -187,12 +290,11 @@ export class PathManager {
    * the peer. If this node has no session with such a manager yet, it requests a handshake with
    * that manager. All managers are tried, because the two nodes may have only one in common.
    */
-  #sendThroughRelays(peer: OverlayPeer, bytes: Uint8Array): void {
+  #sendThroughRelays(peer: OverlayPeer, bytes: Uint8Array, nowMs: number): void {
     for (const via of this.#options.peers()) {
       if (via === peer || via.node?.isManager !== true) continue
-      if (via.current === undefined) {
-        this.#options.report({ type: 'handshake-wanted', peer: via.id })
-      } else this.#handshakes.sendThrough(via, peer.tag, bytes)
+      if (via.current === undefined) this.need(via, nowMs)
+      else this.#handshakes.sendThrough(via, peer.tag, bytes)
     }
   }
 
@@ -250,7 +352,7 @@ export class PathManager {
     if (origin.type === 'udp') {
       this.#receivedByUdp(peer, origin.addressAt, nowMs)
     } else if (origin.type === 'tcp') {
-      if (origin.link.peer !== peer) this.#bind(peer, origin.link, nowMs)
+      if (origin.link.peer !== peer || peer.path === undefined) this.#bind(peer, origin.link, nowMs)
       origin.link.receivedMs = nowMs
     } else {
       const state = this.#stateOf(peer)
@@ -347,11 +449,24 @@ export class PathManager {
   /** Dials the next of the peer's addresses. */
   #dial(peer: OverlayPeer, state: PeerState, nowMs: number): PeerLink | undefined {
     const { node } = peer
+    if (!this.#takeDial(peer, state, nowMs)) return undefined
     const host = node?.addresses[state.dials++ % node.addresses.length]
     if (node === undefined || host === undefined) return undefined
     const link = this.links.dial(peer, { host, port: node.tcpPort ?? node.port }, nowMs)
     if (link !== undefined) state.link = link
     return link
+  }
+
+  /** Limits the dials for paths that are opened on demand. Returns false if this dial must wait. */
+  #takeDial(peer: OverlayPeer, state: PeerState, nowMs: number): boolean {
+    if (peer.isKept || peer.node?.isManager === true || peer.path?.type === 'udp') return true
+    if (nowMs < state.dialAtMs) return false
+    const unproven = this.#states
+      .values()
+      .filter(({ link }) => link !== undefined && !this.#provenLinks.has(link))
+    if (unproven.toArray().length >= unprovenLinksMax) return false
+    state.dialAtMs = nowMs + Math.min(dialPauseMsMax, handshakeRetryMs * 2 ** state.dials)
+    return true
   }
 
   #loseLink(link: PeerLink): void {
@@ -399,9 +514,15 @@ export class PathManager {
     this.wakeAtMs = nowMs + 60_000
     this.#anchor = chooseAnchor(this.#options.peers())
     for (const peer of this.#options.peers()) {
-      this.#tickPeer(peer, nowMs)
-      this.#followSilence(peer, nowMs)
+      if (peer.hasDelivered) peer.neededMs = nowMs
+      peer.hasDelivered = false
+      const demand = demandFor(peer, this.isRelay, nowMs)
+      const delayMs = peer.isKept || peer.hasPath ? silenceMs : openingSilenceMs
+      if (demand === 'full') this.#tickPeer(peer, nowMs)
+      else this.#tickUnused(peer, demand, nowMs)
+      this.#followSilence(peer, { demand, delayMs }, nowMs)
     }
+    if (!this.isRelay && this.#search.follow([...this.#options.peers()])) this.#wake(nowMs)
     this.#options.outbound.sendHeld()
     this.links.expire(nowMs)
     this.#probes.expire(nowMs)
@@ -410,7 +531,7 @@ export class PathManager {
   #tickPeer(peer: OverlayPeer, nowMs: number): void {
     if (peer.node === undefined) return
     const state = this.#stateOf(peer)
-    this.#requestHandshake(peer, state, nowMs)
+    this.#requestHandshake(peer, 'full', nowMs)
     if (peer.current === undefined) return
     this.#choosePath(peer, state)
     this.#chooseBulk(peer, state, nowMs)
@@ -426,21 +547,43 @@ export class PathManager {
     if (nextMs !== undefined) this.#wake(nextMs)
   }
 
-  /**
-   * Reports a peer that has lost all paths, and reports it again when it has one. The handshakes
-   * that `#requestHandshake` repeats are the probes that find the peer again.
-   */
-  #followSilence(peer: OverlayPeer, nowMs: number): void {
+  /** Looks after a peer that has no unicast traffic. */
+  #tickUnused(peer: OverlayPeer, demand: Demand, nowMs: number): void {
+    if (peer.node === undefined) return
     const state = this.#stateOf(peer)
-    const isMissed = peer.isNeighbor && (peer.current === undefined || peer.path === undefined)
-    state.silentAtMs = isMissed ? Math.min(state.silentAtMs, nowMs + silenceMs) : Infinity
-    if (state.silentAtMs > nowMs) this.#wake(state.silentAtMs)
-    this.#setSilent(peer, state, state.silentAtMs <= nowMs)
+    this.#closeIfUnheard(peer, state, nowMs)
+    if (demand === 'none') {
+      state.handshakesSent = 0
+      return
+    }
+    if (!peer.hasPath) this.#resume(peer, state, nowMs)
+    else if (peer.path?.type !== 'udp' && nowMs >= state.upgradeAtMs) {
+      state.upgradeAtMs = nowMs + quietUpgradeMs
+      this.#pingPath(peer, state, { kind: 'udp', nowMs })
+    }
+    this.#requestHandshake(peer, demand, nowMs)
   }
 
-  #setSilent(peer: OverlayPeer, state: PeerState, isSilent: boolean): void {
-    if (state.isSilent === isSilent) return
-    state.isSilent = isSilent
+  /**
+   * Reports a needed peer that has lost all paths, and reports it again when it has one. The handshakes
+   * that `#requestHandshake` repeats are the probes that find the peer again.
+   */
+  #followSilence(
+    peer: OverlayPeer,
+    { demand, delayMs }: { readonly demand: Demand; readonly delayMs: number },
+    nowMs: number,
+  ): void {
+    const state = this.#stateOf(peer)
+    const isMissed = peer.isNeighbor && !peer.hasPath && (demand === 'full' || demand === 'search')
+    peer.isSought = isMissed && !peer.isKept && peer.node?.isDown === false
+    state.silentAtMs = isMissed ? Math.min(state.silentAtMs, nowMs + delayMs) : Infinity
+    if (state.silentAtMs > nowMs) this.#wake(state.silentAtMs)
+    this.#setSilent(peer, state.silentAtMs <= nowMs)
+  }
+
+  #setSilent(peer: OverlayPeer, isSilent: boolean): void {
+    if (peer.isSilent === isSilent) return
+    peer.isSilent = isSilent
     this.#options.report({ type: 'silence', peer: peer.id, isSilent })
   }
 
@@ -488,25 +631,24 @@ export class PathManager {
   }
 
   /**
-   * Requests a handshake if a session is needed and missing, or if the keys are due for renewal.
+   * Requests a handshake if the session is missing, or if the keys are due for renewal.
    */
-  #requestHandshake(peer: OverlayPeer, state: PeerState, nowMs: number): void {
+  #requestHandshake(peer: OverlayPeer, demand: Demand, nowMs: number): void {
+    const state = this.#stateOf(peer)
     const session = peer.current
-    const isNeeded = peer.isNeighbor || state.handshakesSent > 0
+    const isUnused = demand !== 'full'
     const graceMs = session?.isInitiator === false ? rekeyGraceMs : 0
-    const oldMs = (isQuietAt(peer, nowMs) ? quietRekeyMs : this.#options.rekeyMs) + graceMs
+    const oldMs =
+      (isUnused || isQuietAt(peer, nowMs) ? quietRekeyMs : this.#options.rekeyMs) + graceMs
     const isOld =
       session !== undefined && (nowMs - session.createdMs > oldMs || session.sentBytes > rekeyBytes)
-    if (session !== undefined && nowMs - session.createdMs > keyMsMax) peer.current = undefined
-    if (!isOld && !(session === undefined && isNeeded)) {
-      if (session !== undefined) this.#wake(session.createdMs + oldMs)
-      return
-    }
-    if (nowMs - state.handshakeWantedMs >= handshakeRetryMs) {
+    if (session !== undefined && !isOld) return this.#wake(session.createdMs + oldMs)
+    const retryMs = isUnused && state.handshakesSent >= 3 ? searchRetryMs : handshakeRetryMs
+    if (nowMs - state.handshakeWantedMs >= retryMs) {
       state.handshakeWantedMs = nowMs
       this.#options.report({ type: 'handshake-wanted', peer: peer.id })
     }
-    this.#wake(state.handshakeWantedMs + handshakeRetryMs)
+    this.#wake(state.handshakeWantedMs + retryMs)
   }
 
   #pingPath(
@@ -543,7 +685,10 @@ export class PathManager {
     if (isAny && (peer.current !== undefined || peer.path === undefined)) {
       this.#choosePath(peer, state)
     }
-    if (kind === 'tcp') this.#chooseBulk(peer, state, nowMs)
+    if (kind !== 'tcp') return
+    if (state.link !== undefined) this.#provenLinks.add(state.link)
+    state.dialAtMs = 0
+    this.#chooseBulk(peer, state, nowMs)
   }
 
   #choosePath(peer: OverlayPeer, state: PeerState): void {
@@ -552,7 +697,8 @@ export class PathManager {
     const before = peer.path?.type
     peer.path = this.#pathOf(peer, state, kind)
     if (before !== peer.path?.type) {
-      this.#options.log('info', 'overlay.path', {
+      const isRoutine = before === undefined && !isPermanent(peer, this.isRelay)
+      this.#options.log(isRoutine ? 'debug' : 'info', 'overlay.path', {
         peer: peer.id,
         from: before ?? 'none',
         to: peer.path?.type ?? 'none',
@@ -587,6 +733,9 @@ export class PathManager {
       relay: undefined,
       bulkTriedMs: 0,
       dials: 0,
+      dialAtMs: 0,
+      upgradeAtMs: 0,
+      resumable: undefined,
       handshakesSent: 0,
       handshakeWantedMs: 0,
       extraPingMs: 0,
@@ -594,7 +743,6 @@ export class PathManager {
       sentAtPing: 0,
       receivedAtTick: 0,
       silentAtMs: Infinity,
-      isSilent: false,
     }
     this.#states.set(peer, state)
     return state
@@ -603,7 +751,7 @@ export class PathManager {
   /** Discards the path state of a peer that has left the cluster. */
   forget(peer: OverlayPeer): void {
     const own = this.#stateOf(peer)
-    this.#setSilent(peer, own, false)
+    this.#setSilent(peer, false)
     if (own.link !== undefined) this.links.end(own.link)
     this.#states.delete(peer)
     for (const state of this.#states.values()) {

@@ -123,6 +123,11 @@ export class PathProbes {
     this.#send(peer, this.#pathBack(peer, origin), pongBytes)
   }
 
+  bye(peer: OverlayPeer, path: Path): void {
+    writeKind(this.#memory.view, this.#plainAt, { kind: groupKind.bye, vni: 0 })
+    this.#send(peer, path, 4)
+  }
+
   #send(peer: OverlayPeer, path: Path, length: number): void {
     const { usedMs } = peer
     this.#outbound.send(peer, path, { headAt: this.#plainAt, headLength: length, at: 0, length: 0 })

@@ -6,10 +6,11 @@ import { CodedError } from '../../core/base/error.ts'
 import type { Memory } from '../native/memory.ts'
 import type { Inbound } from './inbound.ts'
 import type { AttachedNetwork } from './network.ts'
+import { keptNeighborsMax } from './path-demand.ts'
 import type { PathManager } from './path-manager.ts'
 import { OverlayPeer } from './peer.ts'
 import type { HandshakeRoute, TaggedNode } from './plane-messages.ts'
-import { OverlaySession, type SessionKeys } from './session.ts'
+import { keyMsMax, OverlaySession, type SessionKeys } from './session.ts'
 import { keepsCurrentSession } from './session-choice.ts'
 
 const peersMax = 4_096
@@ -103,10 +104,7 @@ export class PeerTable {
     this.chooseNeighbors(nowMs)
   }
 
-  /**
-   * Marks the peers that share a network with this node. Sessions with them are established before
-   * there is any traffic.
-   */
+  /** Marks the peers that share a network with this node, and those whose paths are kept open. */
   chooseNeighbors(nowMs: number): void {
     for (const peer of [...this.#byId.values()]) {
       peer.isNeighbor = false
@@ -115,6 +113,9 @@ export class PeerTable {
       }
       this.#forgetUnused(peer)
     }
+    const peers = [...this.#byId.values()]
+    const hasFew = peers.filter(({ isNeighbor }) => isNeighbor).length <= keptNeighborsMax
+    for (const peer of peers) peer.isKept = hasFew ? peer.isNeighbor : peer.node?.isManager === true
     this.#options.paths().wakeAtMs = nowMs
   }
 
@@ -158,6 +159,13 @@ export class PeerTable {
     if (!session.isConfirmed) return
     this.confirm(peer, session, nowMs)
     paths().onSession(peer, made.route, nowMs)
+  }
+
+  /** Frees expired keys, which no handshake replaces while a path is unused. */
+  expireSessions(nowMs: number): void {
+    for (const { peer, session } of this.sessions.values()) {
+      if (nowMs - session.createdMs > keyMsMax) this.#endSession(peer, session)
+    }
   }
 
   #trimSessions(peer: OverlayPeer, newest: OverlaySession): void {

@@ -27,6 +27,18 @@ export class OverlayPeer {
   tag = 0
   /** Whether the peer shares a network with this node. */
   isNeighbor = false
+  /** Whether this node opens the path before there is any traffic (path-demand.ts). */
+  isKept = false
+  /** Whether the peer was needed and has not responded since. */
+  isSought = false
+  /** Whether the peer has been reported as silent. */
+  isSilent = false
+  /** The time of the last unicast frame to or from this peer. */
+  neededMs = Number.NEGATIVE_INFINITY
+  /** Whether a unicast frame has arrived that `neededMs` does not include yet. */
+  hasDelivered = false
+  /** The time of the last broadcast or multicast frame for this peer. */
+  floodedMs = Number.NEGATIVE_INFINITY
   node: OverlayNode | undefined
   /** The session used for encryption. All sessions in `sessions` can decrypt. */
   current: OverlaySession | undefined
@@ -73,6 +85,11 @@ export class OverlayPeer {
     this.index = options.index
     this.id = options.id
     this.addressAt = options.addressAt
+  }
+
+  /** Whether frames can be sent to the peer now. */
+  get hasPath(): boolean {
+    return this.path !== undefined && this.current !== undefined
   }
 }
 

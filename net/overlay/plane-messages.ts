@@ -32,7 +32,7 @@ export type PlaneCommand =
   | { readonly type: 'network'; readonly network: PlaneNetwork }
   | { readonly type: 'network-removed'; readonly vni: number }
   | { readonly type: 'endpoints'; readonly vni: number; readonly change: PlaneEndpoints }
-  | { readonly type: 'nodes'; readonly nodes: readonly TaggedNode[] }
+  | { readonly type: 'nodes'; readonly nodes: readonly TaggedNode[]; readonly isRelay: boolean }
   | {
       readonly type: 'session'
       readonly peer: string

@@ -93,7 +93,10 @@ export interface DataPlane {
   /** Removes a network and closes its TAP device. An unknown VNI is ignored. */
   readonly removeNetwork: (vni: number) => void
   readonly setEndpoints: (vni: number, change: PlaneEndpoints) => void
-  /** Replaces the list of nodes. A node that is no longer listed is disconnected immediately. */
+  /**
+   * Replaces the list of nodes, which includes this node. A node that is no longer listed is
+   * disconnected immediately.
+   */
   readonly setNodes: (nodes: readonly OverlayNode[]) => void
   /**
    * Takes ownership of a TCP connection that was accepted on the cluster port and starts with
@@ -103,7 +106,8 @@ export interface DataPlane {
   readonly adoptTcp: (fd: number, head: Uint8Array) => void
   /**
    * Sets the function that is called when a node on one of this node's networks stops responding on
-   * all paths, and again when that node responds or leaves those networks.
+   * all paths, and again when that node responds or leaves those networks. A node whose path is
+   * closed for lack of traffic is not silent.
    */
   readonly watchSilence: (listener: SilenceListener) => void
   readonly stats: () => Promise<PlaneStats>

@@ -32,6 +32,9 @@ const linkCounter = 2 ** 48
 /** GCM is safe for 2^32 messages per key. Keys are renewed long before this limit. */
 const groupsMax = 2 ** 32
 
+/** Keys older than this are never used, even if rekeying fails. */
+export const keyMsMax = 600_000
+
 export class OverlaySession {
   readonly localIndex: number
   readonly cipher: CipherName

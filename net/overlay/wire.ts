@@ -28,6 +28,7 @@
 //   relay   3 | zeros 3 | destination or source node 6 | direction 2 (0 to, 1 from relay) | datagram
 //   ping    4 | zeros 3 | token 4 | pieces sent 4 | long pieces sent 4 | padding
 //   pong    5 | zeros 3 | token 4 | both counts of the ping 8 | the same counts of received pieces 8
+//   bye     6 | zeros 3      The sender is about to lose its keys. Versions before 0.4.0 ignore this.
 //
 // The vnet header (linux/virtio_net.h) allows 64 KB frames to be sent unsegmented and without
 // checksums. A slice is a part of such a frame. Each slice carries a copy of the frame's headers,
@@ -39,7 +40,7 @@ export const wireVersion = 1
 /** The values of the first byte of a datagram. */
 export const datagramType = { hello: 1, welcome: 2, data: 4 } as const
 /** The message types. The type is the first plaintext byte of an encrypted message (group). */
-export const groupKind = { frame: 1, slice: 2, relay: 3, ping: 4, pong: 5 } as const
+export const groupKind = { frame: 1, slice: 2, relay: 3, ping: 4, pong: 5, bye: 6 } as const
 
 export const headerBytes = 16
 export const groupTagBytes = 16

@@ -24,6 +24,8 @@ export interface PlaneOptions {
   readonly hasAes?: boolean
   readonly isManager?: boolean
   readonly listensTcp?: boolean
+  /** The path of another version's plane.program.ts. */
+  readonly program?: string
   readonly mtu?: number
   readonly rekeyMs?: number
   /**
@@ -86,7 +88,12 @@ export class TestPlane {
     const [command = '', ...args] = this.host.enter
     const child = spawn(
       command,
-      [...args, process.execPath, '--disable-warning=ExperimentalWarning', program],
+      [
+        ...args,
+        process.execPath,
+        '--disable-warning=ExperimentalWarning',
+        this.options.program ?? program,
+      ],
       { stdio: ['ignore', 'inherit', 'pipe', 'ipc'], serialization: 'advanced' },
     )
     this.#child = child

@@ -129,7 +129,8 @@ export async function releasedExecutable(commit: ReleasedCommit): Promise<string
   return path
 }
 
-async function takeReleased(
+/** Extracts these paths of the released sources into a new directory. */
+export async function takeReleased(
   directory: string,
   commit: ReleasedCommit,
   paths: readonly string[],

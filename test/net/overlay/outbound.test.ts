@@ -84,6 +84,7 @@ function openNodes(t: Test): Nodes {
     onAuthenticated: nothing,
     onPing: nothing,
     onPong: nothing,
+    onBye: () => undefined,
     onRelay: nothing,
     onHandshake: () => false,
   })

@@ -52,6 +52,7 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
   const reports: PlaneReport[] = []
   const peer = new OverlayPeer({ index: 1, id: isFirst ? 'b' : 'a', addressAt: memory.take(32) })
   peer.isNeighbor = true
+  peer.isKept = true
   const others: OverlayPeer[] = []
   const batch = new SendBatch({
     memory,
@@ -95,6 +96,7 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
     onAuthenticated: (group) => paths.onAuthenticated(group, nowMs),
     onPing: (from, origin, ping) => paths.onPing(from, origin, ping),
     onPong: (from, pong) => paths.onPong(from, pong, nowMs),
+    onBye: () => undefined,
     onRelay: () => undefined,
     onHandshake: (bytes, origin) => paths.receiveHandshake(bytes, origin),
   })
@@ -267,6 +269,7 @@ t.test('while a manager is pinged, other idle peers get only NAT keepalives', as
   for (const { others, peer } of sides) {
     const manager = new OverlayPeer({ index: 2, id: 'manager', addressAt: peer.addressAt })
     manager.node = peer.node && { ...peer.node, isManager: true }
+    manager.isKept = true
     manager.path = peer.path
     others.push(manager)
   }

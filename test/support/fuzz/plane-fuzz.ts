@@ -122,6 +122,7 @@ function openBench(seed: number): Bench {
     onAuthenticated: () => {},
     onPing: () => void counts.pings++,
     onPong: () => void counts.pings++,
+    onBye: () => undefined,
     onRelay: (_from: OverlayPeer, _tag: number, _opened: OpenedDatagram) => void counts.relayed++,
     onHandshake: () => {
       counts.handshakes++
