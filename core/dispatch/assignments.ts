@@ -62,7 +62,9 @@ export function assignmentChanges(
   {
     overlay,
     sites,
+    mesh = meshChanges(view, applied),
   }: {
+    readonly mesh?: ReadonlyMap<NodeId, MeshChange>
     readonly overlay: ReadonlyMap<NodeId, OverlayChange>
     readonly sites: ReadonlyMap<NodeId, SiteChange>
   },
@@ -82,7 +84,6 @@ export function assignmentChanges(
   for (const task of tasksOfLogins(view, applied))
     if (isAssigned(task)) add(task.nodeId, task.id, task)
   const files = fileChanges(view, applied)
-  const mesh = meshChanges(view, applied)
   const concerned = [tasks, files, overlay, sites, mesh].flatMap((part) => [...part.keys()])
   const floating = floatingChanges(view, applied)
   const nodes = new Set([...concerned, ...floating.keys()].filter(isListening))

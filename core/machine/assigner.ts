@@ -10,7 +10,8 @@ import { assignmentChanges, completeAssignments } from '../dispatch/assignments.
 import { assignmentsWhenLocked, changesOffline } from '../dispatch/files.ts'
 import { HostFeed } from '../dispatch/hosts.ts'
 import type { MeshChange } from '../dispatch/mesh.ts'
-import { completeMesh } from '../dispatch/mesh-changes.ts'
+import { completeMesh, meshChanges } from '../dispatch/mesh-changes.ts'
+import { StartBatch } from '../dispatch/overlay-batch.ts'
 import { OverlayTable } from '../dispatch/overlay-table.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
 import { orderChanges, orderOf } from '../dispatch/upgrade-orders.ts'
@@ -26,6 +27,7 @@ import { OrderFeed } from './volume/order-feed.ts'
 /** Each feed remembers one part of what the nodes were sent. */
 interface Feeds {
   readonly overlay: OverlayTable
+  readonly starts: StartBatch
   readonly hosts: HostFeed
   readonly paths: PathFeed
   readonly storage: OrderFeed
@@ -66,6 +68,11 @@ export class Assigner {
   constructor(context: ManagerContext, retries: Retries) {
     this.#context = context
     this.#retries = retries
+  }
+
+  /** The time at which `follow` has delayed changes to send. */
+  get wakeAtMs(): number {
+    return this.#isStale ? Infinity : (this.#feeds?.starts.wakeAtMs ?? Infinity)
   }
 
   /** Called when this manager becomes the leader. */
@@ -117,6 +124,7 @@ export class Assigner {
     this.#isStale = true
     this.#feeds = {
       overlay: new OverlayTable(committed),
+      starts: new StartBatch(committed),
       hosts: new HostFeed(committed, bugs),
       paths: new PathFeed(() => committed),
       storage: new OrderFeed(committed, { bugs, previous: this.#feeds?.storage }),
@@ -127,8 +135,10 @@ export class Assigner {
   }
 
   #assignChanges(feeds: Feeds, applied: readonly Applied[], nowMs: number): void {
+    const due = feeds.starts.take(applied, this.#open.size, nowMs)
     const parts = {
-      overlay: feeds.overlay.take(applied),
+      overlay: feeds.overlay.take(due),
+      mesh: meshChanges(this.#context.store.committed, due),
       sites: feeds.hosts.take(applied, this.#open),
     }
     for (const [nodeId, question] of feeds.paths.take(applied, this.#open)) {

@@ -89,7 +89,7 @@ export class Sessions {
 
   get wakeAtMs(): number {
     const confirmAtMs = this.#confirmations.size === 0 ? Infinity : this.#context.pace.delay(0)
-    return Math.min(this.#judgeAtMs, this.#retries.wakeAtMs, confirmAtMs)
+    return Math.min(this.#judgeAtMs, this.#retries.wakeAtMs, this.#assigner.wakeAtMs, confirmAtMs)
   }
 
   /**
@@ -336,6 +336,7 @@ export class Sessions {
   judge(nowMs: number): void {
     const { log, emit } = this.#context
     this.#retries.run(nowMs)
+    if (nowMs >= this.#assigner.wakeAtMs) this.#assigner.follow([], nowMs)
     for (const { nodeId: id, state, silentMs } of this.#liveness.judge(nowMs)) {
       log('warn', 'node.silent', { node: id, state, silentMs })
       this.close(id)
