@@ -17,7 +17,8 @@ import { awaitRunning, containerOf, type Fleet, withFleet } from './support/flee
 import { type Measurement, printMeasurements } from './support/measurements.ts'
 import { memoryOf } from './support/process-usage.ts'
 
-const settleMs = 15_000
+/** The paths and connections of the first requests close within this time. */
+const settleMs = 70_000
 /** This is a multiple of the heartbeat period, and long enough for the agent to release memory. */
 const idleMs = 60_000
 const heartbeatMs = 5_000
@@ -76,6 +77,19 @@ async function trafficDuring(box: Agent, act: () => Promise<unknown>): Promise<T
   return { receivedBytes: after[0] - before[0], sentBytes: after[1] - before[1], heartbeats }
 }
 
+/** A ping is a single datagram that nothing repeats, so the benchmark fails if the first one is lost. */
+async function measureFirstPacket(from: Agent, to: Agent): Promise<readonly Measurement[]> {
+  const run = async (box: Agent, ...words: readonly string[]): Promise<string> =>
+    box.mustCli('exec', await containerOf(box), 'busybox', ...words)
+  const address = present(/10\.[\d.]+/.exec(await run(to, 'ip', '-4', 'addr'))?.[0], 'an address')
+  const rows: Measurement[] = []
+  for (const which of ['first', 'second']) {
+    const value = Number(/time=([\d.]+)/.exec(await run(from, 'ping', '-c', '1', address))?.[1])
+    rows.push({ what: `round trip of the ${which} packet to another box`, value, unit: 'ms' })
+  }
+  return rows
+}
+
 async function measure(fleet: Fleet, isLocal: boolean): Promise<readonly Measurement[]> {
   const { manager, box, boxes } = fleet
   const [other, size] = [present(boxes[1], 'a second box'), boxes.length]
@@ -92,6 +106,7 @@ async function measure(fleet: Fleet, isLocal: boolean): Promise<readonly Measure
     { what: 'anonymous memory', value: anonymousBytes / 1e6, unit: 'MB', ...budget(50) },
     { what: 'TCP connections', value: stdout.split('\n').length - 1, unit: '', ...budget(1) },
   ]
+  if (!isLocal) rows.push(...(await measureFirstPacket(box, other)))
   const events: Readonly<Record<string, () => Promise<unknown>>> = {
     'another box restarts a task': async () => {
       await other.mustCli('container', 'kill', await containerOf(other))
