@@ -90,6 +90,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/hosts/routes.test.ts',
   'test/e2e/monitoring/failing-traffic.test.ts',
   'test/e2e/network/ipv6-only.test.ts',
+  'test/e2e/network/paths-on-demand.test.ts',
   'test/e2e/network/port-forward.test.ts',
   'test/e2e/restart/kept-sockets.test.ts',
   'test/e2e/services/building.test.ts',

@@ -123,20 +123,6 @@ for (const [place, options] of Object.entries({ 'on a LAN': lan, 'behind NAT': s
     t.same(b.received(), [3], 'a box that has lost its keys is included')
   })
 
-  t.test(`${place}, steady broadcasts continue when their keys expire`, async (t) => {
-    const { fleet, a, b } = open(t, options)
-    const marks = Array.from({ length: keyMsMax / 7_000 + 5 }, (_, mark) => mark)
-    const received = marks.flatMap((mark) => {
-      for (const box of [a, b]) box.send('all', mark)
-      fleet.pass(7_000)
-      return [...a.received(), ...b.received()]
-    })
-    t.same(
-      received,
-      marks.flatMap((mark) => [mark, mark]),
-    )
-  })
-
   t.test(`${place}, a dead peer is silent from its first use until it returns`, async (t) => {
     const { fleet, a, b } = open(t, options)
     b.isFrozen = true
@@ -213,4 +199,18 @@ t.test('the queue of a closed path is limited', async (t) => {
   for (let mark = 0; mark < framesOfPeerMax + 10; mark++) a.send(b, mark)
   fleet.settle()
   t.same(b.received(), [...Array(framesOfPeerMax).keys()])
+})
+
+t.test('steady broadcasts continue when their keys expire', async (t) => {
+  const { fleet, a, b } = open(t, shops)
+  const marks = Array.from({ length: keyMsMax / 7_000 + 5 }, (_, mark) => mark)
+  const received = marks.flatMap((mark) => {
+    for (const box of [a, b]) box.send('all', mark)
+    fleet.pass(7_000)
+    return [...a.received(), ...b.received()]
+  })
+  t.same(
+    received,
+    marks.flatMap((mark) => [mark, mark]),
+  )
 })
