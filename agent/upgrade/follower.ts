@@ -12,7 +12,12 @@ import { hasCode, reasonOf } from '../../core/base/error.ts'
 import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { hourMs } from '../../core/base/time.ts'
-import { type AttemptReport, trialMsMax, type UpgradeOrder } from '../../core/object/upgrade.ts'
+import {
+  type AttemptReport,
+  trialMsMax,
+  type UpgradeOrder,
+  withdrawnReason,
+} from '../../core/object/upgrade.ts'
 import { Backoff } from '../../net/base/backoff.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Installation, Trial } from './contracts.ts'
@@ -189,7 +194,7 @@ export class UpgradeFollower {
     for (let healthyMs = 0; clock.steadyMs() < endMs; ) {
       await clock.sleep(pollMs, this.#closing.signal)
       const order = this.#order
-      if (this.#hasHeardLeader && order?.id !== id) return 'the managers had ended the trial'
+      if (this.#hasHeardLeader && order?.id !== id) return withdrawnReason
       // A rollback must succeed, because the operator may be escaping from a worse bug.
       const bug = [...ownBugs()].find(([subject]) => !knownBugs.includes(subject))
       if (bug !== undefined && order?.isRollback === false) {

@@ -1,13 +1,13 @@
 // Implements the commands that start, resume, cancel and roll back an upgrade of the agents.
 //
-// No command interrupts a trial that is still on time. The node finishes its turn first, so that
-// two nodes never restart at once and a rollback knows every node that has the new file.
+// No command interrupts a trial that is still on time. The nodes finish their turns first, so that
+// the limits of a batch hold and a rollback knows every node that has the new file.
 
 import { unreachable } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { formatDuration, nsPerMs } from '../base/time.ts'
-import { dropTurn } from '../control/upgrade.ts'
+import { passedWorkers } from '../control/upgrade-batch.ts'
 import { fileLevelFault, manualProcedure, planOf } from '../control/upgrade-plan.ts'
 import { supports } from '../object/agent-capability.ts'
 import type { AgentFile } from '../object/agent-file.ts'
@@ -21,6 +21,7 @@ import {
   type UpgradeStart,
   upgradeId,
 } from '../object/upgrade.ts'
+import { dropTurn, packUpgrade, type UpgradeState, unpackUpgrade } from '../object/upgrade-state.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
@@ -29,15 +30,16 @@ export function changeUpgrade(
   draft: Draft,
   { change }: Extract<Command, { type: 'upgrade.change' }>,
 ): CommandAnswer {
-  draft.put<Upgrade>(changedUpgrade(draft, change))
+  draft.put<Upgrade>(packUpgrade(changedUpgrade(draft, change)))
   return { id: upgradeId, warnings: [] }
 }
 
 /** Returns the upgrade after the change. Throws if the change is not possible. */
-export function changedUpgrade(view: View, change: UpgradeChange): Upgrade {
+export function changedUpgrade(view: View, change: UpgradeChange): UpgradeState {
   if (change.type !== 'cancel') checkMonitor(change.monitorMs)
-  if (change.type === 'start') return started(view, change)
-  const upgrade = view.get('upgrade', upgradeId)
+  const stored = view.get('upgrade', upgradeId)
+  const upgrade = stored && unpackUpgrade(stored)
+  if (change.type === 'start') return started(view, upgrade, change)
   if (upgrade === undefined) {
     throw refusal(
       'the cluster has never been upgraded with this command; start an upgrade with "agent upgrade FILE"',
@@ -45,7 +47,7 @@ export function changedUpgrade(view: View, change: UpgradeChange): Upgrade {
   }
   switch (change.type) {
     case 'resume':
-      return resumed(upgrade, change)
+      return resumed(view, upgrade, change)
     case 'rollback':
       return rolledBack(view, upgrade, change.monitorMs)
     case 'cancel':
@@ -55,12 +57,12 @@ export function changedUpgrade(view: View, change: UpgradeChange): Upgrade {
   }
 }
 
-function started(view: View, start: UpgradeStart): Upgrade {
+function started(view: View, last: UpgradeState | undefined, start: UpgradeStart): UpgradeState {
   const { files, nodeIds, monitorMs = monitorMsDefault } = start
   checkManagers(view)
   const nodes = view.all('node').filter(({ id }) => nodeIds?.includes(id) ?? true)
   checkFiles(view, files, nodes)
-  const next = successor(view, view.get('upgrade', upgradeId))
+  const next = successor(view, last)
   // The nodes that got one of these files earlier, for example with --node, are part of this upgrade.
   const replacements = Object.entries(next.replacements).map(([id, record]) => {
     const isSame = files.some(({ sha256 }) => sha256 === record.sha256)
@@ -124,7 +126,11 @@ function checkFiles(view: View, files: readonly AgentFile[], nodes: readonly Nod
   }
 }
 
-function resumed(upgrade: Upgrade, change: Extract<UpgradeChange, { type: 'resume' }>): Upgrade {
+function resumed(
+  view: View,
+  upgrade: UpgradeState,
+  change: Extract<UpgradeChange, { type: 'resume' }>,
+): UpgradeState {
   const { skipIds, monitorMs = upgrade.monitorMs } = change
   if (upgrade.isCancelled) {
     throw refusal('the upgrade was cancelled; start a new one with "agent upgrade FILE"')
@@ -138,13 +144,17 @@ function resumed(upgrade: Upgrade, change: Extract<UpgradeChange, { type: 'resum
     ([, { type }]) => type === 'done' || type === 'skipped',
   )
   const results = { ...Object.fromEntries(kept), ...skipped }
-  const { turn, pause } = upgrade
   // A transfer that is under way continues, unless the controller finds that its node is skipped.
-  const isUndisturbed = turn !== undefined && pause === undefined
-  return { ...(isUndisturbed ? upgrade : released(upgrade)), results, monitorMs }
+  if (upgrade.failures.length === 0) return { ...upgrade, results, monitorMs }
+  const passedBeforePause = passedWorkers(view, upgrade).length
+  return { ...released(upgrade), results, monitorMs, passedBeforePause }
 }
 
-function rolledBack(view: View, upgrade: Upgrade, monitorMs = upgrade.monitorMs): Upgrade {
+function rolledBack(
+  view: View,
+  upgrade: UpgradeState,
+  monitorMs = upgrade.monitorMs,
+): UpgradeState {
   const next = successor(view, upgrade)
   const records = Object.entries(next.replacements)
   const isCurrent = upgrade.rollbackOf === undefined && !upgrade.isCancelled
@@ -154,7 +164,7 @@ function rolledBack(view: View, upgrade: Upgrade, monitorMs = upgrade.monitorMs)
       serial < (upgrade.rollbackOf ?? Infinity) || view.get('node', id)?.status.state !== 'down',
   )
   const serials = (open.length > 0 ? open : records).map(([, { serial }]) => serial)
-  if (next.turn?.order.isRollback === false) serials.push(next.turn.serial)
+  for (const { order, serial } of next.turns) if (!order.isRollback) serials.push(serial)
   if (!isCurrent && serials.length === 0) {
     throw refusal(
       'no upgrade is left to roll back; to install an older version, use "agent upgrade --allow-downgrade FILE"',
@@ -171,9 +181,9 @@ function rolledBack(view: View, upgrade: Upgrade, monitorMs = upgrade.monitorMs)
   return { ...next, rollbackOf, monitorMs }
 }
 
-/** Returns an upgrade without a goal, which inherits a running trial and the replacements. */
-function successor(view: View, upgrade: Upgrade | undefined): Upgrade {
-  const { turn, replacements = {} } = upgrade === undefined ? {} : released(upgrade)
+/** Returns an upgrade without a goal, which inherits the running trials and the replacements. */
+function successor(view: View, upgrade: UpgradeState | undefined): UpgradeState {
+  const { turns = [], replacements = {} } = upgrade === undefined ? {} : released(upgrade)
   const kept = Object.entries(replacements).filter(([id]) => view.get('node', id) !== undefined)
   return {
     kind: 'upgrade',
@@ -186,14 +196,16 @@ function successor(view: View, upgrade: Upgrade | undefined): Upgrade {
     monitorMs: monitorMsDefault,
     results: {},
     replacements: Object.fromEntries(kept),
-    ...defined({ turn }),
+    turns,
+    failures: [],
   }
 }
 
-/** Ends the pause, and ends the turn unless its node is on a trial that is still on time. */
-function released({ pause: _pause, blocked: _blocked, ...upgrade }: Upgrade): Upgrade {
-  const { turn } = upgrade
-  return turn !== undefined && isOnTrial(turn) && !turn.isOverdue ? upgrade : dropTurn(upgrade)
+/** Ends the pause, and ends all turns except the trials that are still on time. */
+function released({ blocked: _blocked, ...upgrade }: UpgradeState): UpgradeState {
+  return upgrade.turns
+    .filter((turn) => !isOnTrial(turn) || turn.isOverdue)
+    .reduce(dropTurn, { ...upgrade, failures: [] })
 }
 
 function checkMonitor(monitorMs = 0): void {

@@ -2,7 +2,7 @@
 
 import { errorEvents } from '../base/error-events.ts'
 import { type Node, troubleKeyOf } from '../object/node.ts'
-import type { Upgrade } from '../object/upgrade.ts'
+import type { UpgradeState } from '../object/upgrade-state.ts'
 import type { View } from '../store/view.ts'
 
 export interface Crash {
@@ -18,7 +18,7 @@ const crashTexts = [errorEvents['agent.crashed'].text, errorEvents['agent.hung']
  * Returns the crashes that upgraded nodes currently report. The restart into the new file ends the
  * report of any earlier crash. A rollback has no crashes, because nothing may hold it up.
  */
-export function crashesAfter(view: View, upgrade: Upgrade): readonly Crash[] {
+export function crashesAfter(view: View, upgrade: UpgradeState): readonly Crash[] {
   const { serial, results, replacements, rollbackOf } = upgrade
   if (rollbackOf !== undefined) return []
   return view

@@ -4,13 +4,14 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
 import type { Upgrade, UpgradeOrder } from '../object/upgrade.ts'
+import { turnsOf } from '../object/upgrade-state.ts'
 import type { Applied } from '../store/change.ts'
 import { noMeshChange } from './mesh.ts'
 import { noOverlayChange } from './overlay.ts'
 import type { Assignments } from './protocol.ts'
 
 export function orderOf(upgrade: Upgrade | undefined, nodeId: NodeId): UpgradeOrder | undefined {
-  return upgrade?.turn?.nodeId === nodeId ? upgrade.turn.order : undefined
+  return turnsOf(upgrade).find((turn) => turn.nodeId === nodeId)?.order
 }
 
 /** Returns an incremental message for each node whose order has changed. */
@@ -19,8 +20,7 @@ export function orderChanges(applied: readonly Applied[]): ReadonlyMap<NodeId, A
   for (const { before, after } of applied) {
     if (after?.kind !== 'upgrade') continue
     const was = before?.kind === 'upgrade' ? before : undefined
-    for (const nodeId of [was?.turn?.nodeId, after.turn?.nodeId]) {
-      if (nodeId === undefined) continue
+    for (const { nodeId } of [...turnsOf(was), ...turnsOf(after)]) {
       const order = orderOf(after, nodeId)
       if (equal(order, orderOf(was, nodeId))) continue
       changes.set(nodeId, {

@@ -5,8 +5,10 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { Random } from '../base/random.ts'
 import { advanceUpgrade } from '../control/upgrade.ts'
+import { orderOf } from '../dispatch/upgrade-orders.ts'
 import { nodeOfMember } from '../object/node.ts'
 import { type Upgrade, upgradeId } from '../object/upgrade.ts'
+import { turnsOf, unpackUpgrade } from '../object/upgrade-state.ts'
 import type { Applied, Change } from '../store/change.ts'
 import type { ManagerContext } from './manager-context.ts'
 
@@ -21,12 +23,15 @@ export interface UpgradeRunnerOptions {
 const pollMs = 500
 /** The delay between attempts to hand over, during each of which the leader accepts no writes. */
 const handOverRetryMs = 5_000
+/** A run reads every node and stores a result for each, so a large cluster collects reports for longer. */
+const restMs = { perNode: 5, most: 2_000 }
 
 export class UpgradeRunner {
   readonly #context: ManagerContext
   readonly #options: UpgradeRunnerOptions
   #wakeAtMs = Infinity
   #isDue = false
+  #restUntilMs = -Infinity
   #handOverAtMs = -Infinity
 
   constructor(context: ManagerContext, options: UpgradeRunnerOptions) {
@@ -44,6 +49,7 @@ export class UpgradeRunner {
 
   /** Called when this manager becomes the leader. */
   begin(): void {
+    this.#restUntilMs = -Infinity
     this.#isDue = true
   }
 
@@ -61,6 +67,11 @@ export class UpgradeRunner {
     const view = store.newest
     const upgrade = view.get('upgrade', upgradeId)
     if (upgrade === undefined) return
+    if (nowMs < this.#restUntilMs) {
+      this.#wakeAtMs = this.#restUntilMs
+      return
+    }
+    this.#restUntilMs = nowMs + Math.min(restMs.most, restMs.perNode * view.count('node'))
     const { random, isReachable } = this.#options
     const leaderId = nodeOfMember(raft.id)
     const next = advanceUpgrade(upgrade, { view, nowMs, random, leaderId, isReachable })
@@ -81,17 +92,22 @@ export class UpgradeRunner {
       if (error instanceof CodedError) return
       throw error
     }
-    const { pause, turn } = next
-    if (pause !== undefined && !equal(pause, before.pause)) {
-      log('warn', 'upgrade.paused', { node: pause.nodeId, reason: pause.reason })
-    } else if (turn !== undefined && !equal(turn.order, before.turn?.order)) {
-      log('info', 'upgrade.step', { node: turn.nodeId, step: turn.order.step })
+    const known = unpackUpgrade(before).failures
+    const { failures, turns } = unpackUpgrade(next)
+    for (const failure of failures) {
+      if (known.some((each) => equal(each, failure))) continue
+      log('warn', 'upgrade.paused', { node: failure.nodeId, reason: failure.reason })
+    }
+    for (const { nodeId, order } of turns) {
+      if (equal(order, orderOf(before, nodeId))) continue
+      log('info', 'upgrade.step', { node: nodeId, step: order.step })
     }
   }
 
-  #handOver({ turn }: Upgrade, nowMs: number): void {
+  #handOver(upgrade: Upgrade, nowMs: number): void {
     const { store, stepRaft, follow } = this.#context
-    if (turn?.order.step !== 'lead' || nowMs < this.#handOverAtMs) return
+    const turn = turnsOf(upgrade).find(({ order }) => order.step === 'lead')
+    if (turn === undefined || nowMs < this.#handOverAtMs) return
     const node = store.newest.get('node', turn.nodeId)
     const to = node?.memberId
     if (to === undefined || node?.status.state !== 'ready' || !this.#options.isReachable(to)) return
@@ -100,8 +116,10 @@ export class UpgradeRunner {
   }
 }
 
-function wakeTime({ turn, blocked, results }: Upgrade, nowMs: number): number {
-  if (blocked !== undefined || (turn !== undefined && !turn.isOverdue)) return nowMs + pollMs
+function wakeTime(upgrade: Upgrade, nowMs: number): number {
+  const { blocked, results } = upgrade
+  if (blocked !== undefined || turnsOf(upgrade).some((turn) => !turn.isOverdue))
+    return nowMs + pollMs
   const times = Object.values(results).map((result) =>
     result.type === 'postponed' ? result.retryAtMs : Infinity,
   )

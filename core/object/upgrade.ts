@@ -1,6 +1,6 @@
 // Defines the stored state of an upgrade of the agents, and the two messages that drive it.
 //
-// The leader sends an `UpgradeOrder` with the assignments of the node that has the turn. The node
+// The leader sends an `UpgradeOrder` with the assignments of each node that has a turn. The node
 // responds with an `ExecutableReport` in its description. Both messages describe a state and are
 // repeated in every new session, so a restart, an election or a lost message loses nothing.
 //
@@ -23,6 +23,14 @@ export const monitorMsDefault = 30_000
 export const trialMsMax = 120_000
 /** The longest monitoring period. It leaves half of `trialMsMax` for elections and reconnections. */
 export const monitorMsMax = trialMsMax / 2
+
+/** The number of workers on trial at once, which is the most that a late failure can affect. */
+export const batchSizeMax = 20
+/** The workers' turns suffice for one batch on trial, the next batch, and as many slow downloads. */
+export const turnsMax = 3 * batchSizeMax
+
+/** A report has no code, so agents of all releases give this reason if their order has disappeared. */
+export const withdrawnReason = 'the managers had ended the trial'
 
 export interface UpgradeOrder {
   /** Identifies the attempt. A node that is tried again gets a new ID. */
@@ -70,7 +78,7 @@ export interface ExecutableReport {
   readonly attempt?: AttemptReport
 }
 
-/** The attempt of the one node that is being upgraded. */
+/** The attempt of a node that is being upgraded. */
 export interface Turn {
   readonly nodeId: NodeId
   /** The serial number of the upgrade that began the turn. A trial outlasts a replaced upgrade. */
@@ -79,10 +87,19 @@ export interface Turn {
   readonly fromVersion: string
   readonly receivedBytes: number
   readonly previous?: AgentFile
+  /** Absent if a leader of version 0.3.0 or earlier began the turn. */
+  readonly startedAtMs?: number
+  /** The addresses that the node could hold before its trial. A starting agent does not report them. */
+  readonly floatingAddresses?: readonly string[]
   /** The time at which the upgrade pauses unless the node has made progress. */
   readonly deadlineMs: number
   /** Set once the deadline of a trial has passed. The turn remains, because the node may return. */
   readonly isOverdue?: true
+}
+
+export interface NestedTurn extends Turn {
+  /** The node's real entry of `replacements`, while that of this turn is stored in advance. */
+  readonly lastReplacement?: Replacement
 }
 
 export type NodeResult =
@@ -92,7 +109,7 @@ export type NodeResult =
   | { readonly type: 'unable'; readonly reason: string }
   | { readonly type: 'postponed'; readonly retryAtMs: number }
 
-export interface Pause {
+export interface Failure {
   readonly nodeId: NodeId
   readonly reason: string
   readonly sinceMs: number
@@ -109,6 +126,7 @@ export interface Replacement {
   readonly previous: AgentFile
 }
 
+/** Read `turn`, `pause` and `replacements` through upgrade-state.ts, which explains their form. */
 export interface Upgrade extends Meta<string> {
   readonly kind: 'upgrade'
   /** A number that grows with each upgrade and each rollback. */
@@ -123,12 +141,17 @@ export interface Upgrade extends Meta<string> {
   /** The nodes that the user allows to get an older file. */
   readonly downgradeIds?: readonly NodeId[]
   readonly isCancelled?: true
-  readonly pause?: Pause
+  readonly pause?: Failure & {
+    readonly others?: readonly Failure[]
+    readonly turns?: readonly NestedTurn[]
+  }
+  /** The number of workers that had passed when a pause was last ended. The batches then grow anew. */
+  readonly passedBeforePause?: number
   /** The nodes whose crashes have paused this upgrade. They do not pause it again. */
   readonly crashedIds?: readonly NodeId[]
   /** The unreachable managers that keep the next manager from restarting. */
   readonly blocked?: { readonly nodeIds: readonly NodeId[]; readonly sinceMs: number }
-  readonly turn?: Turn
+  readonly turn?: Turn & { readonly others?: readonly NestedTurn[] }
   readonly results: Readonly<Record<string, NodeResult>>
   /** The last replacement on each node. These records outlast the upgrade that made them. */
   readonly replacements: Readonly<Record<string, Replacement>>

@@ -3,24 +3,34 @@
 
 import { shellWord } from '../base/shell-word.ts'
 import { minuteMs } from '../base/time.ts'
-import { upgradeId } from '../object/upgrade.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
-import { crashNotes, nameOfNode, nounOf, pauseAdvice, upgradeProgress } from './upgrade-progress.ts'
+import {
+  crashNotes,
+  currentUpgrade,
+  failedNames,
+  nameOfNode,
+  nounOf,
+  pauseAdvice,
+  upgradeProgress,
+} from './upgrade-progress.ts'
 import { formatNames } from './wording.ts'
 
 /** A manager is briefly unreachable after every restart and election. */
 const blockedMsMax = 5 * minuteMs
 
 export function findUpgradeConditions(view: View): readonly FoundCondition[] {
-  const upgrade = view.get('upgrade', upgradeId)
+  const upgrade = currentUpgrade(view)
   if (upgrade === undefined) return []
-  const { pause, blocked, turn } = upgrade
+  const { failures, blocked, turns } = upgrade
+  const [first] = failures
   const noun = nounOf(upgrade)
   const common = { kind: 'upgrade', subject: 'the upgrade', isUrgent: false, follows: [] } as const
-  if (pause !== undefined) {
-    const { nodeId, reason, sinceMs } = pause
+  if (first !== undefined) {
+    const { nodeId, reason, sinceMs, isRolledBack } = first
     const name = nameOfNode(view, nodeId)
+    const names = failedNames(view, upgrade)
+    const place = names.length === 1 ? name : `${formatNames(names)}. It first failed on ${name}`
     const title = `The ${noun} of the agents is paused`
     return [
       {
@@ -28,14 +38,14 @@ export function findUpgradeConditions(view: View): readonly FoundCondition[] {
         id: 'upgrade:paused',
         nodeId,
         title,
-        message: `${title}, because it failed on ${name}${pause.isRolledBack ? ', which was rolled back' : ''}: ${reason}`,
+        message: `${title}, because it failed on ${place}${isRolledBack ? ', which was rolled back' : ''}: ${reason}`,
         sinceMs,
-        help: `${pauseAdvice(upgrade, name)} The node's log has the details:`,
+        help: `${pauseAdvice(upgrade, names)} The node's log has the details:`,
         command: `agent node logs ${shellWord(name)}`,
       },
     ]
   }
-  if (blocked === undefined && turn === undefined) return []
+  if (blocked === undefined && turns.length === 0) return []
   return [
     {
       ...common,
@@ -52,7 +62,7 @@ export function findUpgradeConditions(view: View): readonly FoundCondition[] {
 
 /** Names the nodes that have crashed since the last upgrade, and those that it has left out. */
 export function upgradeNotes(view: View): readonly string[] {
-  const upgrade = view.get('upgrade', upgradeId)
+  const upgrade = currentUpgrade(view)
   if (upgrade === undefined) return []
   const hasBuild = (id: string): boolean => {
     const { agentVersion, agentCommit } = view.get('node', id)?.description ?? {}

@@ -6,8 +6,10 @@ import { shellWord } from '../base/shell-word.ts'
 import { hourMs } from '../base/time.ts'
 import { crashesAfter } from '../control/upgrade-crashes.ts'
 import { type NodePlan, planOf } from '../control/upgrade-plan.ts'
+import { isPrepared } from '../control/upgrade-turn.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { type Turn, type Upgrade, upgradeId } from '../object/upgrade.ts'
+import { isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
+import { type UpgradeState, unpackUpgrade } from '../object/upgrade-state.ts'
 import type { View } from '../store/view.ts'
 import { asSentence, formatAbsent, formatBytes, formatCount, formatNames } from './wording.ts'
 
@@ -49,7 +51,7 @@ export interface UpgradeProgress {
 }
 
 export function upgradeProgress(view: View): UpgradeProgress {
-  const upgrade = view.get('upgrade', upgradeId)
+  const upgrade = currentUpgrade(view)
   if (upgrade === undefined) {
     const Message = 'No upgrade has been started. Start one with "agent upgrade FILE".'
     return { State: 'none', Serial: 0, Rollback: false, Message, Nodes: [] }
@@ -71,15 +73,20 @@ export function upgradeProgress(view: View): UpgradeProgress {
   }
 }
 
-function stateOf(upgrade: Upgrade, nodes: readonly NodeProgress[]): UpgradeProgress['State'] {
-  if (upgrade.pause !== undefined) return 'paused'
+export function currentUpgrade(view: View): UpgradeState | undefined {
+  const stored = view.get('upgrade', upgradeId)
+  return stored && unpackUpgrade(stored)
+}
+
+function stateOf(upgrade: UpgradeState, nodes: readonly NodeProgress[]): UpgradeProgress['State'] {
+  if (upgrade.failures.length > 0) return 'paused'
   if (upgrade.blocked !== undefined) return 'blocked'
-  if (upgrade.turn !== undefined || nodes.some(({ State }) => State === 'waiting')) return 'running'
+  if (upgrade.turns.length > 0 || nodes.some(({ State }) => State === 'waiting')) return 'running'
   return upgrade.isCancelled ? 'cancelled' : 'completed'
 }
 
 /** Returns "upgrade" or "rollback". */
-export function nounOf({ rollbackOf }: Upgrade): string {
+export function nounOf({ rollbackOf }: UpgradeState): string {
   return rollbackOf === undefined ? 'upgrade' : 'rollback'
 }
 
@@ -87,27 +94,38 @@ export function nameOfNode(view: View, id: Node['id']): string {
   return nodeName(view.get('node', id) ?? { id })
 }
 
+export function failedNames(view: View, { failures }: UpgradeState): readonly string[] {
+  return failures.map(({ nodeId }) => nameOfNode(view, nodeId))
+}
+
+/** The number of nodes that a suggested command names. */
+const skippedMax = 4
+
 /** Returns the ways to end a pause. */
-export function pauseAdvice(upgrade: Upgrade, name: string): string {
+export function pauseAdvice(upgrade: UpgradeState, names: readonly string[]): string {
   const end =
     upgrade.rollbackOf === undefined
       ? '"agent upgrade --rollback" to undo the upgrade'
       : '"agent upgrade --cancel" to end the rollback'
-  if (upgrade.pause?.isCrash) {
+  if (upgrade.failures[0]?.isCrash) {
     return `Run ${end}, or "agent upgrade --resume" to continue despite the nodes that have crashed.`
   }
-  return `Run "agent upgrade --resume" to try again, "agent upgrade --skip ${shellWord(name)}" to continue without this node, or ${end}.`
+  const skip =
+    names.length > skippedMax
+      ? '"agent upgrade" with --skip NODE for each failed node'
+      : `"agent upgrade ${names.map((name) => `--skip ${shellWord(name)}`).join(' ')}"`
+  return `Run "agent upgrade --resume" to try again, ${skip} to continue without ${names.length === 1 ? 'this node' : 'these nodes'}, or ${end}.`
 }
 
 /** A crash that begins later than this after an upgrade is not attributed to the upgrade. */
 const suspectMsMax = 24 * hourMs
 
 /** Connects recent crashes with the upgrade, unless its pause already does. */
-export function crashNotes(view: View, upgrade: Upgrade): readonly string[] {
+export function crashNotes(view: View, upgrade: UpgradeState): readonly string[] {
   const names = crashesAfter(view, upgrade)
     .filter(({ sinceMs }) => sinceMs < upgrade.updatedAtMs + suspectMsMax)
     .map(({ node }) => nodeName(node))
-  if (names.length === 0 || upgrade.pause?.isCrash) return []
+  if (names.length === 0 || upgrade.failures[0]?.isCrash) return []
   return [
     `The agent has crashed on ${formatNames(names.sort())} since the upgrade. If the new version is the cause, run "agent upgrade --rollback".`,
   ]
@@ -121,14 +139,15 @@ export function isFutile(nodes: readonly NodeProgress[]): boolean {
 
 function summaryOf(
   view: View,
-  upgrade: Upgrade,
+  upgrade: UpgradeState,
   { State, Nodes }: Pick<UpgradeProgress, 'State' | 'Nodes'>,
 ): string {
-  const { pause, blocked } = upgrade
+  const { turns, blocked } = upgrade
   const noun = nounOf(upgrade)
-  if (pause !== undefined) {
-    const name = nameOfNode(view, pause.nodeId)
-    return `The ${noun} is paused, because it failed on ${name}. See "agent node logs ${shellWord(name)}". ${pauseAdvice(upgrade, name)}`
+  const failed = failedNames(view, upgrade)
+  const [name] = failed
+  if (name !== undefined) {
+    return `The ${noun} is paused, because it failed on ${formatNames(failed)}. See "agent node logs ${shellWord(name)}". ${pauseAdvice(upgrade, failed)}`
   }
   if (blocked !== undefined) {
     const names = formatNames(blocked.nodeIds.map((id) => nameOfNode(view, id)))
@@ -136,7 +155,9 @@ function summaryOf(
   }
   const doneCount = Nodes.filter((node) => node.State === 'done').length
   const count = `${doneCount} of ${formatCount(Nodes.length, 'node')} ${doneCount === 1 || Nodes.length === 1 ? 'is' : 'are'} done`
-  if (State === 'running') return `The ${noun} is in progress: ${count}.`
+  const trialCount = turns.filter(isOnTrial).length
+  const batch = trialCount > 1 ? `, and ${trialCount} are on trial` : ''
+  if (State === 'running') return `The ${noun} is in progress: ${count}${batch}.`
   if (State === 'cancelled')
     return `The ${noun} was cancelled. Each node keeps the version that it has now.`
   if (Nodes.length === 0 && upgrade.rollbackOf !== undefined) {
@@ -152,24 +173,25 @@ function summaryOf(
   return `The ${noun} is complete: ${count}.${absent}${rest}`
 }
 
-function nodeProgress(view: View, upgrade: Upgrade, node: Node): NodeProgress | undefined {
-  const { turn, pause } = upgrade
+function nodeProgress(view: View, upgrade: UpgradeState, node: Node): NodeProgress | undefined {
+  const turn = upgrade.turns.find(({ nodeId }) => nodeId === node.id)
+  const failure = upgrade.failures.find(({ nodeId }) => nodeId === node.id)
   const plan = planOf(view, upgrade, node)
   const From = node.description?.agentVersion ?? ''
   const To = plan.type === 'pending' ? plan.file.version : ''
   const row = { ID: node.id, Hostname: nodeName(node), From, To, ReceivedBytes: 0 }
-  if (pause?.nodeId === node.id) {
-    const outcome = pause.isRolledBack ? 'Rolled back' : 'Failed'
-    return { ...row, State: 'failed', Message: asSentence(`${outcome}: ${pause.reason}`) }
+  if (failure !== undefined) {
+    const outcome = failure.isRolledBack ? 'Rolled back' : 'Failed'
+    return { ...row, State: 'failed', Message: asSentence(`${outcome}: ${failure.reason}`) }
   }
-  if (turn?.nodeId === node.id) {
+  if (turn !== undefined) {
     const { fromVersion, order, receivedBytes } = turn
     return {
       ...row,
       From: fromVersion,
       To: order.file.version,
       ReceivedBytes: receivedBytes,
-      ...turnWords(turn),
+      ...(isPrepared({ turn, node }) ? preparedWords : turnWords(turn)),
     }
   }
   if (plan.type === 'unselected') return undefined
@@ -187,6 +209,11 @@ function nodeProgress(view: View, upgrade: Upgrade, node: Node): NodeProgress | 
 }
 
 type Words = Pick<NodeProgress, 'State' | 'Message'>
+
+const preparedWords: Words = {
+  State: 'fetching',
+  Message: 'The file is ready. Waiting to restart.',
+}
 
 function turnWords({ order, receivedBytes }: Turn): Words {
   switch (order.step) {
@@ -219,7 +246,7 @@ function planWords(plan: Exclude<NodePlan, { type: 'done' | 'unselected' }>, nod
       return {
         State: 'postponed',
         Message:
-          'The trial was interrupted by a lost connection or a stop of the agent, and the node was rolled back. It will be tried again within an hour.',
+          'The download or the trial was interrupted by a bad connection or a stop of the agent, so the node keeps its version. It will be tried again within an hour.',
       }
     case 'skipped':
       return { State: 'skipped', Message: 'Skipped.' }

@@ -7,13 +7,15 @@ import { defined } from '../../../core/base/defined.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import type { AgentFile } from '../../../core/object/agent-file.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
-import type {
-  AttemptReport,
-  UpgradeChange,
-  UpgradeOrder,
-  UpgradeStart,
+import {
+  type AttemptReport,
+  type UpgradeChange,
+  type UpgradeOrder,
+  type UpgradeStart,
+  withdrawnReason,
 } from '../../../core/object/upgrade.ts'
 import type { Restored } from '../../../core/raft/types.ts'
+import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { type UpgradeProgress, upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import type { View } from '../../../core/store/view.ts'
 import { SeveralManagers } from '../machine/support/several-managers.ts'
@@ -26,6 +28,10 @@ const alarmMs = { first: 25_000, session: 120_000 }
 export function fileOf(version: string, more: Partial<AgentFile> = {}): AgentFile {
   const file = { version, commit: 'works', commitSeconds: 1, platform: 'amd64', ...more }
   return { sha256: Object.values(file).join(' '), sizeBytes: 1e8, stateLevel: 4, ...file }
+}
+
+export function workerNames(count: number): readonly string[] {
+  return Array.from({ length: count }, (_, at) => `w${String(at).padStart(2, '0')}`)
 }
 
 export class Agent {
@@ -42,6 +48,11 @@ export class Agent {
   lie: ((order: UpgradeOrder | undefined) => AttemptReport | undefined) | undefined
   /** The text of an error that the agent reports until its next trial. */
   error: string | undefined
+  runtime: NodeDescription['runtime'] = 'embedded'
+  /** The floating address that the node can hold. Like a starting agent, one on trial omits it. */
+  address: string | undefined
+  /** The time that the node's downloads still need. */
+  downloadMs = 0
   isReleased = false
   isCut = false
   /** The time at which the process starts. It is undefined while the process runs. */
@@ -73,7 +84,9 @@ export class Agent {
       platform: { architecture: 'x86_64', os: 'linux' },
       resources: { nanoCpus: 1e9, memoryBytes: 1 << 30, generic: [] },
       engine: { version: '1', labels: {}, plugins: [] },
-      runtime: 'embedded',
+      runtime: this.runtime,
+      ...(this.address &&
+        !this.trial && { floating: [{ address: this.address, state: 'standby' }] }),
       agentVersion: version,
       agentCommit: commit,
       ...(this.error && { findings: [{ level: 'fault', text: this.error, remedy: '' }] }),
@@ -91,6 +104,8 @@ export class Fleet {
   readonly lost = new Set<string>()
   /** The nodes that have led while they were on trial. */
   readonly tested = new Set<string>()
+  /** Checks further properties of the reachable nodes that are on trial after each step. */
+  check: (onTrial: readonly Agent[]) => void = () => {}
   #view: View
 
   /** A name that starts with "m" is a manager's. */
@@ -140,6 +155,26 @@ export class Fleet {
     const node = { id: agent.id, keys: { worker: new Uint8Array(32) }, address: '10.0.0.2' }
     const command = { type: 'node.join', role: 'worker', availability: 'active', ...node } as const
     this.managers.submit(this.managers.leader().id, command)
+  }
+
+  /** Creates a global service whose tasks run on these nodes. */
+  serve(name: string, hosts: readonly string[]): void {
+    const others = this.agents.filter((agent) => !hosts.includes(agent.name))
+    const Placement = { Constraints: others.map((agent) => `node.hostname!=${agent.name}`) }
+    const TaskTemplate = { ContainerSpec: { Image: 'web' }, Placement }
+    const spec = parseServiceSpec({ Name: name, Mode: { Global: {} }, TaskTemplate })
+    const leader = this.managers.leader().id
+    this.managers.post(leader, { type: 'service.create', spec })
+    this.run(1_000)
+    const tasks = this.view.all('task').filter(({ serviceName }) => serviceName === name)
+    assert.equal(tasks.length, hosts.length)
+    for (const { id, nodeId = assert.fail('the task has no node') } of tasks) {
+      this.managers.tell(leader, (nowMs) => {
+        const status = { state: 'running', atMs: nowMs, message: 'started' } as const
+        return { type: 'reported', nowMs, nodeId, reports: [{ id, status }] }
+      })
+    }
+    this.run(1_000)
   }
 
   leader(): string | undefined {
@@ -192,7 +227,9 @@ export class Fleet {
         if (status.state === 'down') this.lost.add(id)
       }
       const onTrial = this.agents.filter((agent) => agent.trial && agent.session && !agent.isCut)
-      assert.ok(onTrial.length <= 1, `several reachable nodes are on trial: ${this.trials}`)
+      const isAllowed = onTrial.length <= 1 || !onTrial.some(({ isManager }) => isManager)
+      assert.ok(isAllowed, 'a manager is on trial together with another node')
+      this.check(onTrial)
       assert.ok(this.agents.every(({ installed }) => installed.commit === 'works'))
     }
   }
@@ -204,10 +241,10 @@ export class Fleet {
   }
 
   /** Ends the process without notice. The installed file starts after `ms`. */
-  crash(name: string, ms = startMs): void {
+  crash(name: string, ms = startMs, reason = 'the new agent ended'): void {
     const agent = this.agent(name)
     if (agent.trial !== undefined && agent.attempt !== undefined) {
-      agent.attempt = { ...agent.attempt, state: 'failed', reason: 'the new agent ended' }
+      agent.attempt = { ...agent.attempt, state: 'failed', reason }
     } else if (agent.attempt?.state === 'ready') agent.attempt = undefined
     agent.trial = undefined
     this.#stop(agent, ms)
@@ -267,6 +304,8 @@ export class Fleet {
   #follow(agent: Agent, leader: string): void {
     const { order, attempt, installed, obstacle, transferFault } = agent
     if (order === undefined || agent.lie !== undefined) return
+    agent.downloadMs -= stepMs
+    if (agent.downloadMs > 0) return
     const report = { id: order.id, receivedBytes: order.isRollback ? 0 : 1_500_000 }
     if (attempt?.id !== order.id) {
       const reason = obstacle ?? transferFault
@@ -293,7 +332,7 @@ export class Fleet {
     if (trial.heldMs < 0)
       Object.assign(trial, { heldMs: 0, alarmAtMs: this.managers.nowMs + alarmMs.session })
     if (leader === agent.name) this.tested.add(agent.name)
-    if (order?.id !== attempt.id) return this.crash(agent.name)
+    if (order?.id !== attempt.id) return this.crash(agent.name, startMs, withdrawnReason)
     if (order.step !== 'hold') return
     if (trial.file.commit === 'hangs') return this.#stop(agent, alarmMs.session)
     trial.heldMs += stepMs

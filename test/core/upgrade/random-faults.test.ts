@@ -1,10 +1,12 @@
 // Runs upgrades under seeded crashes, partitions, elections and commands. After every step, the fleet
-// checks that at most one reachable node is on trial and that every installed file works.
+// checks that a manager is on trial alone and that every installed file works. Every second seed has
+// enough workers for batches.
 
+import assert from 'node:assert/strict'
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'
 import { seeds } from '../../support/seeds.ts'
-import { Fleet, fileOf } from './fleet.ts'
+import { Fleet, fileOf, workerNames } from './fleet.ts'
 
 const seedCount = Number(process.env['UPGRADE_SEEDS'] ?? 12)
 const files = [
@@ -17,8 +19,12 @@ const files = [
 function runSeed(seed: number): Fleet {
   const random = numberedRandom(seed)
   const pick = <T>(list: readonly T[]): T => list[below(random, list.length)] as T
-  const names = [...['m1', 'm2', 'm3'].slice(0, 1 + (seed % 3)), 'w1', 'w2']
+  const names = [
+    ...['m1', 'm2', 'm3'].slice(0, 1 + (seed % 3)),
+    ...workerNames(seed % 2 === 0 ? 2 : 9),
+  ]
   const fleet = new Fleet(names)
+  if (seed % 2 === 0) fleet.check = ({ length }) => assert.ok(length <= 1)
   const start = (): void => fleet.start([pick(files)], { isDowngradeAllowed: true })
   const resume = (): void => fleet.change({ type: 'resume', skipIds: [] })
   const rollBack = (): void => {
@@ -38,7 +44,7 @@ function runSeed(seed: number): Fleet {
   }
   start()
   for (let count = 0; count < 15; count++) {
-    fleet.run(100 * below(random, 60))
+    fleet.run(100 * below(random, seed % 2 === 0 ? 60 : 150))
     pick([start, resume, resume, rollBack, partition, crash, crash, elect])()
   }
   fleet.run(21_000)

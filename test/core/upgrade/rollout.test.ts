@@ -293,7 +293,7 @@ t.test('a rollback includes a node whose confirmation never arrived', async (t) 
   t.equal(fleet.versions(), 'm1=1.0.0 w1=1.0.0')
 })
 
-t.test('a compromised worker can only pause the upgrade, and only in its turn', async (t) => {
+t.test('a compromised worker can only hold up the upgrade, and only in its turn', async (t) => {
   for (const state of ['fetching', 'ready', 'trial', 'failed'] as const) {
     const fleet = new Fleet(['m1', 'w1', 'w2'])
     const thief = fleet.agent('w2')
@@ -303,8 +303,9 @@ t.test('a compromised worker can only pause the upgrade, and only in its turn', 
       receivedBytes: 1e12,
     })
     fleet.start([good])
-    t.equal(fleet.finish(), 'paused', state)
-    t.same(fleet.states(), { m1: 'waiting', w1: 'done', w2: 'failed' })
+    const isStalled = state === 'fetching' || state === 'trial'
+    t.equal(fleet.finish(), isStalled ? 'completed' : 'paused', state)
+    t.has(fleet.states(), { w1: 'done', w2: isStalled ? 'postponed' : 'failed' })
     fleet.change({ type: 'resume', skipIds: [thief.id] })
     t.equal(fleet.finish(), 'completed')
     t.equal(fleet.versions(), 'm1=2.0.0 w1=2.0.0 w2=1.0.0')
