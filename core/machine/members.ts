@@ -7,7 +7,8 @@ import type { NodeId } from '../base/id.ts'
 import { nextMemberStep } from '../dispatch/members.ts'
 import { nextPendingJoins, pendingJoinMsMax } from '../dispatch/pending-joins.ts'
 import { type Node, nodeOfMember } from '../object/node.ts'
-import { isOnTrial, upgradeId } from '../object/upgrade.ts'
+import { upgradeId } from '../object/upgrade.ts'
+import { trialOf } from '../object/upgrade-state.ts'
 import { isVoter } from '../raft/membership.ts'
 import type { Membership } from '../raft/types.ts'
 import type { Applied } from '../store/change.ts'
@@ -148,8 +149,7 @@ export class Members {
     const nodeOf = (id: string): Node | undefined => store.committed.get('node', nodeOfMember(id))
     if (nowMs < this.#handOverAtMs || nodeOf(raft.id)?.spec.availability !== 'drain') return
     // A manager on trial must lead, so that a fault in the new executable's leader code shows.
-    const turn = store.newest.get('upgrade', upgradeId)?.turn
-    if (turn !== undefined && turn.nodeId === nodeOfMember(raft.id) && isOnTrial(turn)) return
+    if (trialOf(store.newest.get('upgrade', upgradeId), nodeOfMember(raft.id))) return
     const candidates = raft.followers.filter(({ id, state, match, heardTicksAgo }) => {
       const node = nodeOf(id)
       const isActive = node?.spec.availability === 'active' && node.status.state === 'ready'

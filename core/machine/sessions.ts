@@ -28,7 +28,8 @@ import {
 } from '../object/node.ts'
 import { isEnded, type Task, type TaskReport } from '../object/task.ts'
 import { timingOf } from '../object/traffic-profile.ts'
-import { isOnTrial, upgradeId } from '../object/upgrade.ts'
+import { upgradeId } from '../object/upgrade.ts'
+import { trialOf } from '../object/upgrade-state.ts'
 import { hasVolumes, type NodeVolumes } from '../object/volume/volume.ts'
 import type { Applied } from '../store/change.ts'
 import { isInUse } from '../store/level.ts'
@@ -350,8 +351,8 @@ export class Sessions {
     const { newest } = this.#context.store
     const node = newest.get('node', id)
     // An agent on trial may crash or hang at any time, and the old agent then takes over again.
-    const turn = newest.get('upgrade', upgradeId)?.turn
-    if (turn?.nodeId === id && isOnTrial(turn) && nowMs < turn.deadlineMs) {
+    const turn = trialOf(newest.get('upgrade', upgradeId), id)
+    if (turn !== undefined && nowMs < turn.deadlineMs) {
       return this.#awaitRestart(id, restartingMessage, nowMs)
     }
     const isAnnounced = node !== undefined && isRestarting(node)

@@ -4,7 +4,8 @@ import { parseIp } from '../base/address.ts'
 import { supports } from '../object/agent-capability.ts'
 import type { FloatingAddress, FloatingReport } from '../object/floating-address.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { isOnTrial, upgradeId } from '../object/upgrade.ts'
+import { upgradeId } from '../object/upgrade.ts'
+import { trialOf } from '../object/upgrade-state.ts'
 import { hasRouteTo, mayHold, satisfies } from '../spec/floating-address.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -86,9 +87,9 @@ export function explainExclusions({ address, excluded }: FloatingStatus): readon
  */
 function currentStatuses(view: View, context: StatusContext): readonly FloatingStatus[] {
   const { silentManagers, leaderReport } = context
-  const turn = view.get('upgrade', upgradeId)?.turn
+  const upgrade = view.get('upgrade', upgradeId)
   const mayBeGone = ({ id }: Node): boolean =>
-    (turn?.nodeId === id && isOnTrial(turn)) ||
+    trialOf(upgrade, id) !== undefined ||
     silentManagers?.has(id) === true ||
     (leaderReport?.type === 'report' && leaderReport.awaitedIds.includes(id))
   return floatingStatuses(view).map((status) => {

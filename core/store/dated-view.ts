@@ -14,6 +14,7 @@ import type { Stack } from '../object/stack.ts'
 import type { Task } from '../object/task.ts'
 import { isPlain, type Timeline, timeOfDay } from '../object/timeline.ts'
 import type { NodeResult, Upgrade } from '../object/upgrade.ts'
+import { packUpgrade, unpackUpgrade } from '../object/upgrade-state.ts'
 import type { BackupStatus, VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
 
@@ -115,18 +116,19 @@ function jobWithTimes(job: JobStatus, convert: Convert): JobStatus {
 }
 
 function upgradeWithTimes(upgrade: Upgrade, convert: Convert): Upgrade {
-  const { pause, blocked, turn } = upgrade
+  const state = unpackUpgrade(upgrade)
+  const { failures, blocked, turns } = state
   const results = Object.entries(upgrade.results).map(([id, result]): [string, NodeResult] => [
     id,
     result.type === 'postponed' ? { ...result, retryAtMs: convert(result.retryAtMs) } : result,
   ])
-  return {
-    ...upgrade,
+  return packUpgrade({
+    ...state,
     results: Object.fromEntries(results),
-    ...(pause && { pause: { ...pause, sinceMs: convert(pause.sinceMs) } }),
+    failures: failures.map((failure) => converted(failure, ['sinceMs'], convert)),
     ...(blocked && { blocked: { ...blocked, sinceMs: convert(blocked.sinceMs) } }),
-    ...(turn && { turn: { ...turn, deadlineMs: convert(turn.deadlineMs) } }),
-  }
+    turns: turns.map((turn) => converted(turn, ['startedAtMs', 'deadlineMs'], convert)),
+  })
 }
 
 function nodeWithTimes(node: Node, convert: Convert): Node {
