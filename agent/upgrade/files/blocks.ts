@@ -19,6 +19,14 @@ const blocksPerRead = 16
 
 /** A higher level would save another 10% of the bytes, but need several times the memory. */
 const compression = { params: { [constants.ZSTD_c_compressionLevel]: 6 } }
+/** A small window needs 0.7 MB instead of 5 MB, and adds 15% to the transfer of a whole executable. */
+const leanCompression = {
+  params: {
+    ...compression.params,
+    [constants.ZSTD_c_windowLog]: 16,
+    [constants.ZSTD_c_hashLog]: 14,
+  },
+}
 const decompression = { chunkSize: blockBytes, params: { [constants.ZSTD_d_windowLogMax]: 23 } }
 
 export interface FileIndex {
@@ -87,8 +95,11 @@ export async function readBlock(
 }
 
 /** Compresses blocks into one zstd stream. */
-export function packBlocks(blocks: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
-  return through(blocks, createZstdCompress(compression))
+export function packBlocks(
+  blocks: AsyncIterable<Uint8Array>,
+  { isLean = false }: { readonly isLean?: boolean } = {},
+): AsyncGenerator<Buffer> {
+  return through(blocks, createZstdCompress(isLean ? leanCompression : compression))
 }
 
 /**

@@ -12,6 +12,7 @@ import { stat } from 'node:fs/promises'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { agentFileBytesMax } from '../../../core/object/agent-file.ts'
+import { turnsMax } from '../../../core/object/upgrade.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
@@ -36,8 +37,8 @@ import { identify } from './identify.ts'
 import { type AgentFilesOptions, fileKinds } from './options.ts'
 import { ownPath } from './own-file.ts'
 
-/** Each transfer needs a compressor of a few megabytes. Further nodes wait. */
-const sentMax = 3
+/** Beyond this many transfers to workers, a manager saves memory instead of bytes. */
+const thoroughMax = 3
 /** How long a manager waits for a node or a client that has stopped reading or sending. */
 const waitMsMax = 120_000
 /** The number of files for which an upload may have begun without having finished. */
@@ -55,7 +56,8 @@ export class FileService {
   readonly #store: FileStore
   /** The uploads that have begun. There is no assembly if this manager already has the file. */
   readonly #uploads = new Map<string, { readonly file: FileName; readonly assembly?: Assembly }>()
-  readonly #sending = createSemaphore(sentMax)
+  /** Every node with a turn has a place, so that slow links hold up no other node. */
+  readonly #sending = createSemaphore(turnsMax)
   readonly #sendingTo = new Map<NodeId, MuxStream>()
 
   constructor(options: AgentFilesOptions) {
@@ -237,9 +239,10 @@ export class FileService {
       this.#sendingTo.get(nodeId)?.reset()
       this.#sendingTo.set(nodeId, stream)
     }
+    const isLean = this.#sendingTo.size > thoroughMax
     const send = (): Promise<void> =>
       withFile(this.#store.pathOf(sha256), 'r', async (file) => {
-        for await (const bytes of packBlocks(readBlocks(file, { hashes, indexes }))) {
+        for await (const bytes of packBlocks(readBlocks(file, { hashes, indexes }), { isLean })) {
           await this.#unlessStalled(stream.write(bytes))
         }
       })

@@ -212,6 +212,21 @@ t.test('a stalled download continues with another manager, or can be aborted', a
   t.ok((await done).receivedBytes < newBytes + 6 * blockBytes)
 })
 
+t.test('stalled downloads do not hold up that of another worker', async (t) => {
+  const slow = ['w1', 'w2', 'w3', 'w4', 'w5']
+  const { m1, w, want, openStream } = makeCluster(t, ['m1', 'w'])
+  await m1.upload()
+  want([file])
+  const header = { sha256: file.sha256, indexes: [...Array(50).keys()] }
+  for (const name of slow) {
+    const stream = await openStream(name, 'm1', fileKinds.blocks, header)
+    t.teardown(() => stream.reset())
+    await stream.read()
+  }
+  await w.fetch()
+  t.ok(readFileSync(w.path).equals(bytes))
+})
+
 t.test('an upload sends only what the manager lacks, also after an interruption', async (t) => {
   const { m1 } = makeCluster(t, ['m1'])
   await m1.upload(base)
