@@ -134,7 +134,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     "Leaves the cluster, and deletes the system service, the agent's containers and its state directory. On the last manager, this DELETES ALL SERVICES, SECRETS AND CONFIGS. Named volumes are kept unless you pass --remove-volumes.",
   unlock,
   upgrade:
-    'Installs a new executable on all nodes, one node at a time and workers first. Run this command on a manager, with one executable or .deb package for each platform. Containers keep running. A node whose new agent fails returns to its old executable, and the upgrade pauses. Nodes that are down or join later are upgraded when they connect. Without a file, the command shows the progress.',
+    'Installs a new executable on the workers in growing batches, and then on one manager at a time. Run this command on a manager, with one executable or .deb package for each platform. Containers keep running. A node whose new agent fails returns to its old executable, and the upgrade pauses. Nodes that are down or join later are upgraded when they connect. Without a file, the command shows the progress.',
   'volume accept':
     'Starts the tasks with the files that are now in the place of a volume, for example after you have moved them with rsync. If there are none, the tasks start WITHOUT THE EXISTING DATA. Earlier copies are set aside, and the last earlier backup is kept. "agent status" lists the other choices.',
   'volume backup':

@@ -5,8 +5,10 @@ import { record, text } from '../../../core/base/loose-json.ts'
 import {
   isFutile,
   type NodeProgress,
+  nodeUpgradeStates,
   type UpgradeProgress,
 } from '../../../core/status/upgrade-progress.ts'
+import { formatNames } from '../../../core/status/wording.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { interruptible, pollPatiently } from '../interruptible.ts'
 import { writeLine } from '../messages.ts'
@@ -29,6 +31,8 @@ const form: ListForm = {
 
 /** A manager is briefly unreachable after each restart. After this time, the command stops waiting. */
 const blockedMsMax = 30_000
+/** An upgrade of more nodes has one line of progress, and at most this many lines for problems. */
+const nodeLinesMax = 10
 
 export function writeProgress({ io, flags }: CommandContext, progress: UpgradeProgress): void {
   const format = listFormat(form, { format: flags.text('format'), isQuiet: flags.isOn('quiet') })
@@ -45,8 +49,7 @@ export async function followUpgrade(
   isCancellation: boolean,
 ): Promise<number> {
   const { io, flags } = context
-  const isQuiet = flags.isOn('quiet') || flags.isSet('format')
-  const write = progressWriter(io.stdout, { isQuiet })
+  const write = progressWriter(io.stdout, { isQuiet: isQuiet(context) })
   const last = await interruptible(io, (signal) => watch(context, first, { write, signal }))
   if (last === undefined) {
     writeContinuing(write, 'agent upgrade')
@@ -61,13 +64,48 @@ export async function followUpgrade(
     write({ id: '', message: last.Message })
     return 0
   }
-  const failed = last.Nodes.filter(
-    ({ State }) => isQuiet && (State === 'failed' || State === 'unable'),
+  throw exitError(failureText(context, last), 1)
+}
+
+/** Waits for the nodes that go first (first-nodes.ts). Throws if their upgrade is paused or cancelled. */
+export async function followFirstNodes(
+  context: CommandContext,
+  first: UpgradeProgress,
+  heading: string,
+): Promise<'ended' | 'interrupted'> {
+  const { io, flags } = context
+  const write = progressWriter(io.stdout, { isQuiet: isQuiet(context) })
+  write({ id: '', message: heading })
+  const last = await interruptible(io, (signal) => watch(context, first, { write, signal }))
+  if (last === undefined) {
+    writeContinuing(write, 'agent upgrade')
+    return 'interrupted'
+  }
+  if (last.State === 'completed' || last.State === 'blocked') return 'ended'
+  if (flags.isSet('format')) writeProgress(context, last)
+  const rest = 'The other nodes are upgraded only when you run "agent upgrade FILE" again.'
+  throw exitError(`${failureText(context, last)}\n${rest}`, 1)
+}
+
+function isQuiet({ flags }: CommandContext): boolean {
+  return flags.isOn('quiet') || flags.isSet('format')
+}
+
+function failureText(context: CommandContext, { Nodes, Message }: UpgradeProgress): string {
+  const failed = Nodes.filter(({ State }) => State === 'failed' || State === 'unable')
+  return [...(isQuiet(context) ? problemLines(failed) : []), Message].join('\n')
+}
+
+/** Returns one line for the nodes that have the same problem, with the failures first. */
+function problemLines(nodes: readonly NodeProgress[]): readonly string[] {
+  const troubled = ['failed', 'unable', 'postponed', 'newer'].flatMap((state) =>
+    nodes.filter(({ State }) => State === state),
   )
-  throw exitError(
-    [...failed.map((node) => `${node.Hostname}: ${node.Message}`), last.Message].join('\n'),
-    1,
+  const lines = [...Map.groupBy(troubled, ({ Message }) => Message)].map(
+    ([message, alike]) => `${formatNames(alike.map(({ Hostname }) => Hostname))}: ${message}`,
   )
+  if (lines.length <= nodeLinesMax) return lines
+  return [...lines.slice(0, nodeLinesMax - 1), 'Run "agent upgrade" to see the other nodes.']
 }
 
 interface Watch {
@@ -82,7 +120,10 @@ async function watch(
   how: Watch,
 ): Promise<UpgradeProgress | undefined> {
   const { io } = context
-  const lines = new Map<string, string>()
+  const show =
+    first.Nodes.length > nodeLinesMax
+      ? summaryPrinter(how.write, io.stdout.isTty)
+      : nodePrinter(how.write)
   let unblockedAtMs = io.now()
   for (let progress: UpgradeProgress | undefined = first; progress !== undefined; ) {
     if (progress.Serial !== first.Serial) {
@@ -91,14 +132,13 @@ async function watch(
         1,
       )
     }
-    for (const node of progress.Nodes) {
-      const action = formatNode(node)
-      if (lines.get(node.ID) !== action) how.write({ id: node.Hostname, action })
-      lines.set(node.ID, action)
-    }
     if (progress.State !== 'blocked') unblockedAtMs = io.now()
-    const isWaiting = progress.State === 'running' || progress.State === 'blocked'
-    if (!isWaiting || io.now() - unblockedAtMs > blockedMsMax) return progress
+    // The other trials of a batch outlast its first failure, and may fail too.
+    const isWaiting =
+      ['running', 'blocked'].includes(progress.State) || progress.Nodes.some(isOnTrial)
+    const isLast = !isWaiting || io.now() - unblockedAtMs > blockedMsMax
+    show(progress, isLast)
+    if (isLast) return progress
     const last: UpgradeProgress = progress
     progress = await pollPatiently<UpgradeProgress>(context, {
       ...how,
@@ -109,6 +149,40 @@ async function watch(
     })
   }
   return undefined
+}
+
+type Printer = (progress: UpgradeProgress, isLast: boolean) => void
+
+function nodePrinter(write: ProgressWriter): Printer {
+  const lines = new Map<string, string>()
+  return ({ Nodes }) => {
+    for (const node of Nodes) {
+      const action = formatNode(node)
+      if (lines.get(node.ID) !== action) write({ id: node.Hostname, action })
+      lines.set(node.ID, action)
+    }
+  }
+}
+
+/** A terminal shows every change. Other outputs get a line for each tenth of the nodes. */
+function summaryPrinter(write: ProgressWriter, isTty: boolean): Printer {
+  let shown = ''
+  return ({ State, Nodes }, isLast) => {
+    const count = (state: string): number => Nodes.filter((node) => node.State === state).length
+    const others = nodeUpgradeStates
+      .filter((state) => state !== 'done' && count(state) > 0)
+      .map((state) => `, ${count(state)} ${state}`)
+    const action = `${count('done')} of ${Nodes.length} done${others.join('')}`
+    const tenth = Math.floor((10 * count('done')) / Nodes.length)
+    const key = isTty || isLast ? action : `${State} ${tenth}`
+    if (key !== shown) write({ id: 'nodes', action })
+    shown = key
+    if (isLast) for (const message of problemLines(Nodes)) write({ id: '', message })
+  }
+}
+
+function isOnTrial({ State }: NodeProgress): boolean {
+  return State === 'restarting' || State === 'monitoring'
 }
 
 /** Throws if the manager is locked. It keeps its unlock key unless its agent ends unexpectedly. */

@@ -1,19 +1,21 @@
 // Implements `agent upgrade`, which starts, steers or shows an upgrade of the cluster's agents.
 
-import { hasCode } from '../../../core/base/error.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { parseDuration } from '../../../core/base/time.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import { toWindows } from '../../../core/compose/windows-paths.ts'
 import { manualProcedure } from '../../../core/control/upgrade-plan.ts'
 import type { AgentFile } from '../../../core/object/agent-file.ts'
 import type { UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
-import { formatBytes } from '../../../core/status/wording.ts'
+import { formatBytes, formatNames } from '../../../core/status/wording.ts'
 import type { OpenAgentFile } from '../../upgrade/files/identify.ts'
+import type { NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
-import { followUpgrade, writeProgress } from './upgrade-output.ts'
+import { firstNodes, hostnameOf } from './first-nodes.ts'
+import { followFirstNodes, followUpgrade, writeProgress } from './upgrade-output.ts'
 
 type Action = 'show' | 'start' | 'resume' | 'rollback' | 'cancel'
 
@@ -43,8 +45,13 @@ export async function upgrade(context: CommandContext): Promise<number> {
     AllowDowngrade: flags.isOn('allow-downgrade'),
     ...(flags.isSet('monitor') && { Monitor: parseDuration(flags.text('monitor')) }),
   }
-  const body = action === 'start' ? await upload(context, request) : request
+  const files = action === 'start' ? await upload(context, request) : []
+  const body = { ...request, Files: files.map(fileJson) }
+  const isForAll = action === 'start' && request.Nodes.length === 0
+  const isInterrupted =
+    isForAll && (await upgradeFirstNodes(context, files, body)) === 'interrupted'
   const progress = await supported(api.post<UpgradeProgress>(`/skep/upgrade/${action}`, { body }))
+  if (isInterrupted) return 130
   if (!flags.isOn('detach')) return await followUpgrade(context, progress, action === 'cancel')
   if (!flags.isOn('quiet')) writeProgress(context, progress)
   return 0
@@ -63,8 +70,38 @@ function actionOf(args: readonly string[], flags: FlagValues): Action {
   throw exitError(`--${stray.name} cannot be used ${words}; see "agent upgrade --help"`, 1)
 }
 
-/** Checks all files before it uploads any of them. Returns the request that starts the upgrade. */
-async function upload(context: CommandContext, request: object): Promise<object> {
+/**
+ * Replaces a leader that has no batches. Throws if a node fails. In every other case, including Ctrl-C,
+ * the caller starts the upgrade of all nodes, which takes over a running trial.
+ */
+async function upgradeFirstNodes(
+  context: CommandContext,
+  files: readonly AgentFile[],
+  request: object,
+): Promise<'ended' | 'interrupted'> {
+  const { api, flags, io } = context
+  const nodes = firstNodes(await api.get<NodeJson[]>('/nodes'), files)
+  if (nodes.length === 0) return 'ended'
+  const problem = "The leader's version upgrades only one node at a time"
+  if (flags.isOn('detach')) {
+    writeWarning(io, `${problem}. To upgrade in batches, run the command again without --detach.`)
+    return 'ended'
+  }
+  const body = { ...request, Nodes: nodes.map(({ ID }) => ID) }
+  const progress = await api
+    .post<UpgradeProgress>('/skep/upgrade/start', { body })
+    .catch((error: unknown) => {
+      // The leader refuses a file that matches none of these nodes.
+      if (!(error instanceof CodedError)) throw error
+      writeWarning(io, `${problem}. To upgrade in batches, first upgrade the managers with --node.`)
+    })
+  if (progress === undefined) return 'ended'
+  const heading = `${problem}, so ${formatNames(nodes.map(hostnameOf))} go first. The other nodes follow in batches.`
+  return await followFirstNodes(context, progress, heading)
+}
+
+/** Checks all files before it uploads any of them. */
+async function upload(context: CommandContext, request: object): Promise<readonly AgentFile[]> {
   const { api, args, flags, io } = context
   const { openAgentFile } = await import('../../upgrade/files/identify.ts')
   const { uploadAgentFile } = await import('../client/agent-upload.ts')
@@ -85,7 +122,7 @@ async function upload(context: CommandContext, request: object): Promise<object>
         `Uploaded version ${version} (commit ${commit}) for ${platform}, ${formatBytes(sentBytes)} sent.`,
       )
     }
-    return body
+    return opened.map(({ file }) => file)
   } finally {
     await Promise.all(opened.map(({ handle }) => handle.close()))
   }

@@ -97,6 +97,9 @@ async function readRequest(incoming: IncomingMessage): Promise<SeenRequest> {
     path: url.pathname.replace(/^\/v\d+\.\d+/, ''),
     query: url.searchParams,
     headers: incoming.headers,
-    body: text === '' ? undefined : JSON.parse(text),
+    body:
+      text === '' || incoming.headers['content-type'] === 'application/zstd'
+        ? undefined
+        : JSON.parse(text),
   }
 }
