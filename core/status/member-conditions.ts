@@ -4,6 +4,8 @@
 import { formerNodeOf } from '../control/replace/former-node.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { hasLeft, type Node, nodeName } from '../object/node.ts'
+import { upgradeId } from '../object/upgrade.ts'
+import { trialOf } from '../object/upgrade-state.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { commandOn, displayName } from './node-conditions.ts'
@@ -19,8 +21,12 @@ export function findMemberConditions(
   // trust-conditions.ts reports the nodes that are silent because trust is missing.
   const untrusted = new Set(context.untrustedNodes?.map(({ id }) => id))
   const inService = nodes.filter(({ spec }) => spec.availability !== 'drain')
+  const unknown = inService.filter((node) => isUnknown(node) && !untrusted.has(node.id))
+  // upgrade-conditions.ts has one entry for a whole batch.
+  const upgrade = view.get('upgrade', upgradeId)
+  const batch = unknown.filter((node) => isRestarting(node) && trialOf(upgrade, node.id))
   return [
-    ...inService.filter((node) => isUnknown(node) && !untrusted.has(node.id)).map(nodeUnknown),
+    ...unknown.filter((node) => batch.length < 2 || !batch.includes(node)).map(nodeUnknown),
     ...inService.filter(hasLeft).map(nodeLeft),
     ...nodes.flatMap((node) => replacing(view, node)),
     ...nodesUnconfirmed(inService.filter(isReady), context),

@@ -7,6 +7,7 @@ import { minuteMs } from '../../../core/base/time.ts'
 import { keepsRedundancy } from '../../../core/control/upgrade-batch.ts'
 import { eachNodeLabel } from '../../../core/object/node-scope.ts'
 import { batchSizeMax, type Turn, upgradeId } from '../../../core/object/upgrade.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import { findUpgradeConditions } from '../../../core/status/upgrade-conditions.ts'
 import type { View } from '../../../core/store/view.ts'
 import { seeds } from '../../support/seeds.ts'
@@ -134,6 +135,24 @@ t.test('a crash of an upgraded node lets no further trial begin', async (t) => {
   fleet.agent('w00').error = 'the agent crashed and was restarted: boom'
   t.equal(fleet.finish(), 'paused')
   t.equal(fleet.trials.length, 8)
+})
+
+t.test('the status has one entry for a batch that restarts', async (t) => {
+  const fleet = inBatch()
+  fleet.until(() => fleet.trials.length === 16)
+  fleet.run(300)
+  const { conditions, transitions } = conditionsOf(fleet.view, { nowMs: fleet.managers.nowMs })
+  t.same(
+    [...conditions, ...transitions].map(({ id }) => id),
+    ['upgrade:unfinished'],
+  )
+})
+
+t.test('the tasks of every node in a batch are kept while its new agent hangs', async (t) => {
+  const fleet = inBatch()
+  for (const { name } of holding(fleet)) fleet.crash(name, 100_000)
+  t.equal(fleet.finish(), 'paused')
+  t.same([...fleet.lost], [])
 })
 
 t.test('a cancellation lets the batch finish', async (t) => {
