@@ -27,6 +27,8 @@ import {
 const slowMs = minuteMs
 /** This many workers download at once, and as many restart, because they may share a host or a link. */
 const stepWorkersMax = 8
+/** A download begins with seconds of hashing, which starves the restarting agents of the same host. */
+const hashing = { workersMax: 2, durationMs: 8_000 }
 
 interface DueNode {
   readonly node: Node
@@ -139,7 +141,9 @@ function beginWorkerTurns(
     (each) => isWorker(each.node) && !isSlow(each, nowMs),
   )
   const members = active.map(({ node }) => node)
-  const freeCount = stepWorkersMax - active.filter(isDownloading).length
+  const downloads = active.filter(isDownloading)
+  const young = downloads.filter((each) => ageMsOf(each, nowMs) < hashing.durationMs)
+  const freeCount = Math.min(stepWorkersMax - downloads.length, hashing.workersMax - young.length)
   const countMax = Math.min(turnsMax, state.turns.length + freeCount)
   const turns = [...state.turns]
   for (const { node, file } of due) {
@@ -188,7 +192,11 @@ function isDownloading(each: NodeTurn): boolean {
 }
 
 function isSlow(each: NodeTurn, nowMs: number): boolean {
-  return isDownloading(each) && nowMs >= (each.turn.startedAtMs ?? -Infinity) + slowMs
+  return isDownloading(each) && ageMsOf(each, nowMs) >= slowMs
+}
+
+function ageMsOf({ turn }: NodeTurn, nowMs: number): number {
+  return nowMs - (turn.startedAtMs ?? -Infinity)
 }
 
 function nodeTurns(view: View, { turns }: UpgradeState): readonly NodeTurn[] {

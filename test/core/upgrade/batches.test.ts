@@ -155,6 +155,19 @@ t.test('the tasks of every node in a batch are kept while its new agent hangs', 
   t.same([...fleet.lost], [])
 })
 
+t.test('downloads begin in pairs, and at most eight run at once', async (t) => {
+  const fleet = new Fleet(['m1', ...workerNames(6)])
+  fleet.start([good])
+  fleet.finish()
+  for (const name of workerNames(16).slice(6))
+    fleet.join(name, (agent) => Object.assign(agent, { downloadMs: minuteMs }))
+  const counts = [2_000, 8_000, 40_000].map((ms) => {
+    fleet.run(ms)
+    return fleet.agents.filter(({ order }) => order !== undefined).length
+  })
+  t.same(counts, [2, 4, 8])
+})
+
 t.test('a cancellation lets the batch finish', async (t) => {
   const fleet = inBatch()
   fleet.change({ type: 'cancel' })
