@@ -80,6 +80,8 @@ export interface Rollout {
   readonly sinceIndex: number
   /** The revision that ran immediately before. */
   readonly replaced?: number
+  /** The revisions that the nodes of a fleet ran at the start. The history keeps them. */
+  readonly inUse?: readonly number[]
   /** True if the stack had deviated from that revision, or has since lost a privilege or a grant. */
   readonly hadDrifted?: true
   /** The number of the revision's services that have been applied. It is absent when all have. */

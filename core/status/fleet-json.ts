@@ -1,5 +1,6 @@
 // Summarizes a fleet in one line, and lists the nodes behind each of its numbers.
 
+import { nodeRevisionsOf } from '../control/node-revisions.ts'
 import type { FleetNode } from '../control/node-states.ts'
 import { nodeStates, nodeStatesOf } from '../control/node-states.ts'
 import { nodeName } from '../object/node.ts'
@@ -11,6 +12,8 @@ export interface FleetNodeJson {
   readonly ID: string
   readonly Name: string
   readonly State: FleetNode['state']
+  /** The revision that the node runs, or ran when it was last seen. It is 0 if there is none, or if it is unknown. */
+  readonly Revision: number
   /** Says why the node has failed or waits, and whether it has fallen back. */
   readonly Message: string
   /** The task that has failed or waits, if any. */
@@ -35,6 +38,7 @@ const mentionedStates = ['updating', 'offline', 'inactive', 'held', 'waiting', '
 export function formatFleet(view: View, stack: string, nowMs: number): FleetJson {
   const { current = 0, pilot } = historyOf(view, stack) ?? {}
   const nodes = nodeStatesOf(view, stack, nowMs)
+  const revisions = nodeRevisionsOf(view, stack)
   const groups = Map.groupBy(nodes, ({ state }) => state)
   const countOf = (state: FleetNode['state']): number => groups.get(state)?.length ?? 0
   return {
@@ -48,11 +52,16 @@ export function formatFleet(view: View, stack: string, nowMs: number): FleetJson
       ),
     ].join(', '),
     Counts: Object.fromEntries(nodeStates.map((state) => [state, countOf(state)])),
-    Nodes: nodes.map(formatNode).sort((a, b) => (a.Name < b.Name ? -1 : 1)),
+    Nodes: nodes
+      .map((each) => formatNode(each, revisions.get(each.node)))
+      .sort((a, b) => (a.Name < b.Name ? -1 : 1)),
   }
 }
 
-function formatNode({ node, state, reason = '', task, fallback }: FleetNode): FleetNodeJson {
+function formatNode(
+  { node, state, reason = '', task, fallback }: FleetNode,
+  revision = 0,
+): FleetNodeJson {
   const outcome =
     fallback?.type === 'blocked'
       ? `; the node does not fall back, because ${fallback.reason}`
@@ -61,6 +70,7 @@ function formatNode({ node, state, reason = '', task, fallback }: FleetNode): Fl
     ID: node.id,
     Name: nodeName(node),
     State: state,
+    Revision: revision,
     Message: `${reason}${outcome ?? ''}`,
     TaskID: task?.id ?? '',
   }

@@ -77,6 +77,7 @@ export function putHistory(draft: Draft, stack: string, next: StackHistory): voi
     fetched?.number,
     rollout.replaced,
     next.pilot?.base,
+    ...(rollout.inUse ?? []),
   ]
   const revisions = next.revisions.filter(
     ({ number }, at, { length }) => at >= length - revisionsKept || needed.includes(number),

@@ -11,6 +11,7 @@ import { present } from '../../base/assert.ts'
 import { defined } from '../../base/defined.ts'
 import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
+import { revisionsInUse } from '../../control/node-revisions.ts'
 import { nodeStatesOf } from '../../control/node-states.ts'
 import { widenPilot, withPilot } from '../../control/pilot.ts'
 import { nodeName } from '../../object/node.ts'
@@ -84,7 +85,12 @@ export function promotePilot(
       ...history.rollout.awaited,
       ...Object.fromEntries(held.map(({ id }) => [id, draft.index])),
     },
-    ...defined({ timeoutMs, replaced: pilot?.base, hadDrifted: history.rollout.hadDrifted }),
+    ...defined({
+      timeoutMs,
+      replaced: pilot?.base,
+      inUse: revisionsInUse(draft, stack),
+      hadDrifted: history.rollout.hadDrifted,
+    }),
   }
   putHistory(draft, stack, withProgress({ ...history, rollout }))
   return { id: stack, warnings: [] }

@@ -25,6 +25,7 @@ import { CodedError } from '../../base/error.ts'
 import { limits } from '../../base/limits.ts'
 import { sanitizeText } from '../../base/text.ts'
 import { hasWorkedAnywhere } from '../../control/node-failures.ts'
+import { revisionsInUse } from '../../control/node-revisions.ts'
 import { abandonPilot } from '../../control/pilot.ts'
 import {
   afterSuccess,
@@ -106,7 +107,7 @@ export function startRollout(
     sinceMs: draft.nowMs,
     sinceIndex: draft.index,
     awaited: inheritedAwaited(draft, past, { stack, target, intent: settings.intent }),
-    ...defined({ replaced: past.current }),
+    ...defined({ replaced: past.current, inUse: revisionsInUse(draft, stack) }),
     ...(hasDrifted(scope, past, settings) && { hadDrifted: true }),
   }
   return applyBatch(scope, { ...withCurrent(past, target), rollout }, 0)
