@@ -5,6 +5,7 @@ import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
+import { fallbackOn, isHeldOn } from '../control/node-version.ts'
 import type { TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
 import { updateConfigOf } from '../control/update-settings.ts'
@@ -99,7 +100,10 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
   const { running, desired, completed } = countTasks(view, service)
   const limitBytes = spec.task.resources?.limits?.memoryBytes ?? 0
   const hosts = routesOfService(view, service).map((route) => routeName(route))
-  const update = updateRow(service, slots)
+  const update = updateRow(
+    service,
+    slots.filter(({ tasks }) => !isHeldOn(view, service, tasks[0]?.nodeId)),
+  )
   const hasVolume = staysWithData({ spec: spec.task, serviceLabels: spec.labels })
   return {
     ID: shortId(id),
@@ -118,6 +122,7 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
     ...(endpoint.ports.length === 0 ? {} : { Ports: endpoint.ports.map(portRow) }),
     ...(hosts.length === 0 ? {} : { Hosts: hosts }),
     ...defined({ Update: update }),
+    ...(service.pilot && { IsPilot: true }),
   }
 }
 
@@ -177,9 +182,16 @@ function taskRow(view: View, service: Service, task: Task): TaskRow {
     SinceMs: Math.floor((state === 'running' ? runningSinceMs : atMs) / 1000) * 1000,
     State: shownState(task.status),
     ...(error === '' ? {} : { Error: error }),
-    ...(isDirty(service, task) ? { OldImage: imageOf(task.spec) } : {}),
+    ...(isDirty(service, task)
+      ? { OldImage: imageOf(task.spec), ...defined({ Kept: whyKept(view, service, task) }) }
+      : {}),
     ...defined({ Download: shownDownload(view, task)?.message }),
   }
+}
+
+function whyKept(view: View, service: Service, { nodeId }: Task): TaskRow['Kept'] {
+  if (fallbackOn(view, service, nodeId)) return 'fallback'
+  return isHeldOn(view, service, nodeId) ? 'held' : undefined
 }
 
 export function conditionRow(condition: Condition): ConditionRow {

@@ -27,6 +27,7 @@ import {
   shortId,
   type TaskRow,
 } from './overview.ts'
+import { type FleetRows, fleetRows } from './overview-fleets.ts'
 import { conditionRow, nodeRow, type ServiceRows, serviceRows } from './overview-rows.ts'
 import { formatAge } from './wording.ts'
 
@@ -64,6 +65,7 @@ export class OverviewTracker {
   #view: View | undefined
   #nowMs = 0
   #cluster: ClusterRow | undefined
+  #memberships: FleetRows['memberships'] | undefined
   #nodes: readonly NodeRow[] = []
   readonly #services = new Map<ServiceId, ServiceRows>()
   #reported: ReportedConditions = { Conditions: [], MoreConditions: 0 }
@@ -145,7 +147,11 @@ export class OverviewTracker {
       MoreConditions: moreCount,
       ...(transitions.length === 0 ? {} : { Transitions: transitions.map(conditionRow) }),
     }
-    const cluster = clusterRow(input, notes)
+    const findFleets = () => (alone === undefined ? fleetRows(view, input.nowMs) : undefined)
+    const { fleets = [], memberships } =
+      contain(input.bugs ?? fatalBugs, 'the summary of the fleets', findFleets) ?? {}
+    this.#memberships = memberships
+    const cluster = { ...clusterRow(input, notes), ...(fleets.length > 0 && { Fleets: fleets }) }
     const change = {
       ...(equal(cluster, this.#cluster) ? {} : { Cluster: cluster }),
       ...(equal(told, this.#reported) ? {} : told),
@@ -159,7 +165,10 @@ export class OverviewTracker {
   }
 
   #lookAtNodes(input: OverviewInput): Partial<OverviewChange> {
-    const rows = input.view.all('node').map((node) => nodeRow(node, input))
+    const rows = input.view.all('node').map((node) => ({
+      ...nodeRow(node, input),
+      ...defined({ Fleets: this.#memberships?.get(node.id) }),
+    }))
     const { put, gone } = difference(this.#nodes, rows)
     this.#nodes = rows
     return {

@@ -72,6 +72,38 @@ export interface ClusterRow {
   readonly StackNotes?: readonly { readonly Stack: string; readonly Text: string }[]
   /** The time of the last backup, if one is known. */
   readonly LastBackupMs?: number
+  /** The stacks that are summarized by their nodes, sorted by name. Absent if there are none. */
+  readonly Fleets?: readonly FleetRow[]
+}
+
+export interface FleetRow {
+  readonly Stack: string
+  /** The current revision, or 0 if the stack has no history. */
+  readonly Revision: number
+  /** `Base` is the revision that the held nodes keep. */
+  readonly Pilot?: { readonly Constraints: readonly string[]; readonly Base: number }
+  /** A line such as "revision 8 on 91 nodes, 6 offline, 2 held, 1 failed". */
+  readonly Summary: string
+  readonly Counts: Readonly<Partial<Record<FleetState, number>>>
+}
+
+/** core/control/node-states.ts explains these states. */
+export type FleetState =
+  | 'offline'
+  | 'inactive'
+  | 'failed'
+  | 'waiting'
+  | 'updating'
+  | 'held'
+  | 'current'
+
+/** The state of one node in one fleet. */
+export interface MembershipRow {
+  readonly Stack: string
+  readonly State: FleetState
+  /** The revision that the node runs, if it is known. */
+  readonly Revision?: number
+  readonly Message?: string
 }
 
 export interface NodeRow {
@@ -105,6 +137,8 @@ export interface NodeRow {
   readonly Limits?: readonly { readonly Text: string; readonly Remedy: string }[]
   /** The same value as `Limits`, under the preferred field name. Older agents omit this field. */
   readonly Warnings?: NodeRow['Limits']
+  /** Absent if the node belongs to no fleet. */
+  readonly Fleets?: readonly MembershipRow[]
 }
 
 export interface ServiceRow {
@@ -137,6 +171,8 @@ export interface ServiceRow {
   readonly Hosts?: readonly string[]
   /** The update that is in progress or paused, or else the most recent update. */
   readonly Update?: UpdateRow
+  /** Set if only the nodes of a pilot get `Image`. `Update` then counts only these nodes. */
+  readonly IsPilot?: true
 }
 
 export interface ServiceWithTasks extends ServiceRow {
@@ -195,6 +231,8 @@ export interface TaskRow {
    * value can equal the service's current image if another part of the spec has changed.
    */
   readonly OldImage?: string
+  /** Says why the node is meant to keep `OldImage`: a pilot holds the node, or it has fallen back. */
+  readonly Kept?: 'held' | 'fallback'
   /** The progress of the image download for which the task is waiting. */
   readonly Download?: string
 }
@@ -280,6 +318,7 @@ export type PackedTask = readonly [
     readonly State: TaskState
     readonly Error?: number
     readonly OldImage?: number
+    readonly Kept?: TaskRow['Kept']
     readonly Download?: number
   },
 ]
@@ -344,7 +383,7 @@ function merge<Row extends { readonly ID: string }>(
 
 /** Converts a row to its wire form. `indexOf` returns the index of a text in `Texts`. */
 export function packTask(row: TaskRow, indexOf: (text: string) => number): PackedTask {
-  const { ID, Slot, NodeID, SinceMs, State, Error: error, OldImage, Download } = row
+  const { ID, Slot, NodeID, SinceMs, State, Error: error, OldImage, Kept, Download } = row
   const first = [ID, Slot, NodeID, SinceMs / 1000] as const
   if (State === 'running' && error === undefined && OldImage === undefined) return first
   const texts = {
@@ -352,7 +391,7 @@ export function packTask(row: TaskRow, indexOf: (text: string) => number): Packe
     ...(OldImage === undefined ? {} : { OldImage: indexOf(OldImage) }),
     ...(Download === undefined ? {} : { Download: indexOf(Download) }),
   }
-  return [...first, { State, ...texts }]
+  return [...first, { State, ...texts, ...(Kept && { Kept }) }]
 }
 
 function unpackTask(task: PackedTask, texts: readonly string[]): TaskRow {
@@ -365,6 +404,7 @@ function unpackTask(task: PackedTask, texts: readonly string[]): TaskRow {
     State: rest?.State ?? 'running',
     ...(rest?.Error === undefined ? {} : { Error: texts[rest.Error] ?? '' }),
     ...(rest?.OldImage === undefined ? {} : { OldImage: texts[rest.OldImage] ?? '' }),
+    ...(rest?.Kept && { Kept: rest.Kept }),
     ...(rest?.Download === undefined ? {} : { Download: texts[rest.Download] ?? '' }),
   }
 }
