@@ -9,6 +9,7 @@ import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import * as schema from '../../../core/base/schema.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { serviceWarnings } from '../../../core/command/service.ts'
+import { promotionRefusal } from '../../../core/command/stack/pilot.ts'
 import { proposeRollback } from '../../../core/command/stack/rollback.ts'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import type { Config, Secret } from '../../../core/object/secret.ts'
@@ -51,11 +52,13 @@ const rollbackJson = schema.object<{ readonly revision?: number; readonly isDryR
 
 const promotionJson = schema.object<{
   readonly revision?: number
+  readonly isDryRun: boolean
   readonly isForced: boolean
   readonly isGuarded: boolean
   readonly timeoutNs?: number
 }>({
   revision: schema.given('Revision', schema.uint32),
+  isDryRun: schema.always('DryRun', schema.boolean, false),
   isForced: schema.always('Force', schema.boolean, false),
   isGuarded: schema.always('RollbackOnFailure', schema.boolean, false),
   timeoutNs: schema.unlessZero('Timeout', schema.uint64),
@@ -75,17 +78,15 @@ export async function deployStack(call: ClusterRequestContext): Promise<void> {
 /** With `Revision`, the promotion is refused if another pilot has replaced that revision. */
 export async function promoteStack(call: ClusterRequestContext): Promise<void> {
   const stack = stackParam(call)
-  const { timeoutNs, ...request } = schema.parseAs(promotionJson, await readJson(call))
+  const { timeoutNs, isDryRun, ...request } = schema.parseAs(promotionJson, await readJson(call))
   const { backend } = call.api
   const revision = request.revision ?? requireHistory(await backend.read(), stack).current
   const timeoutMs = timeoutNs && timeoutNs / nsPerMs
-  await backend.submit({
-    type: 'stack.promote',
-    stack,
-    ...request,
-    revision,
-    ...defined({ timeoutMs }),
-  })
+  const command = { type: 'stack.promote', stack, ...request, revision } as const
+  if (isDryRun) {
+    const refusal = promotionRefusal(await backend.read(), command, backend.leaderTime().nowMs)
+    if (refusal !== undefined) throw new CodedError('conflict', refusal)
+  } else await backend.submit({ ...command, ...defined({ timeoutMs }) })
   sendJson(call, 200, { Revision: revision })
 }
 

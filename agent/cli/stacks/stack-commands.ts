@@ -24,7 +24,7 @@ const nameUses: Readonly<Record<string, NameUse>> = {
   history: { isChange: false },
   inspect: { isChange: false },
   logs: { isChange: false, rest: 'services' },
-  promote: { isChange: true },
+  promote: { isChange: true, rest: 'revision' },
   ps: { isChange: false },
   restart: { isChange: true, rest: 'services' },
   rm: { isChange: true },
@@ -132,9 +132,9 @@ const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'promote',
-    usage: '[OPTIONS] [STACK]',
+    usage: '[OPTIONS] [STACK] [REVISION]',
     short: 'Give the revision of "deploy --only" to all nodes',
-    arguments: between(0, 1),
+    arguments: between(0, 2),
     flags: [
       detachFlag,
       {

@@ -1,6 +1,5 @@
 // Implements `stack history`, `stack promote` and `stack rollback`.
 
-import { defined } from '../../../core/base/defined.ts'
 import { hasCode } from '../../../core/base/error.ts'
 import { formatHumanDuration } from '../../../core/base/time.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
@@ -64,9 +63,13 @@ export async function listRevisions({ api, args, flags, io }: CommandContext): P
 
 export async function promoteStack(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
-  const [stack = ''] = args
+  const [stack = '', text] = args
   checkStackName(stack)
-  const body = { Force: flags.isOn('force'), ...guardFields(context) }
+  const body = {
+    ...revisionField(stack, text),
+    Force: flags.isOn('force'),
+    ...guardFields(context),
+  }
   const { Revision: revision } = await api
     .post<{ readonly Revision: number }>(stackPath(stack, 'promote'), { body })
     .catch((error: unknown) => explainOlder(error, 'pilots'))
@@ -85,14 +88,9 @@ export async function rollBackStack(context: CommandContext): Promise<undefined>
   const { api, args, flags, io } = context
   const [stack = '', text] = args
   checkStackName(stack)
-  if (text !== undefined && !/^\d{1,9}$/.test(text)) {
-    throw exitError(
-      `invalid revision ${JSON.stringify(text)}: specify a number from "agent stack history ${stack}"`,
-      1,
-    )
-  }
+  const asked = revisionField(stack, text)
   const deployed = await servicesByName(api, stack)
-  const body = { ...defined({ Revision: text && Number(text) }), DryRun: flags.isOn('dry-run') }
+  const body = { ...asked, DryRun: flags.isOn('dry-run') }
   const applied = await api
     .post<AppliedJson>(stackPath(stack, 'rollback'), { body })
     .catch(explainOlder)
@@ -119,4 +117,13 @@ function explainOlder(error: unknown, feature = 'revisions of stacks'): never {
   const isUnknown = hasCode(error, 'not-supported') || messageOf(error).endsWith('page not found')
   if (!isUnknown) throw error
   throw exitError(`a manager runs a version of Skep without ${feature}: upgrade all managers`, 1)
+}
+
+function revisionField(stack: string, text: string | undefined): { readonly Revision?: number } {
+  if (text === undefined) return {}
+  if (/^\d{1,9}$/.test(text)) return { Revision: Number(text) }
+  throw exitError(
+    `invalid revision ${JSON.stringify(text)}: specify a number from "agent stack history ${stack}"`,
+    1,
+  )
 }

@@ -24,6 +24,7 @@ import { requireHistory } from '../../stack/proposal.ts'
 import type { PlanStep } from '../../stack/steps.ts'
 import type { Draft } from '../../store/draft.ts'
 import { putHistory, servicesOfStack } from '../../store/stack-history.ts'
+import type { View } from '../../store/view.ts'
 import { describeAuthor } from '../access/audit.ts'
 import { rightsOf, runAs } from '../access/authored.ts'
 import type { CommandAnswer } from '../command.ts'
@@ -56,7 +57,7 @@ export function promotePilot(
   const { stack, isGuarded, timeoutMs } = command
   const author = present(context.author, 'the author of a promotion')
   const { pilot, ...history } = requireHistory(draft, stack)
-  const refusal = promotionRefusal(draft, command)
+  const refusal = promotionRefusal(draft, command, draft.nowMs)
   if (refusal !== undefined) throw new CodedError('conflict', refusal)
   const actor = {
     rights: rightsOf(draft, author, draft.nowMs),
@@ -96,11 +97,12 @@ export function promotePilot(
   return { id: stack, warnings: [] }
 }
 
-function promotionRefusal(
-  draft: Draft,
+export function promotionRefusal(
+  view: View,
   { stack, revision, isForced }: Extract<RevisionCommand, { readonly type: 'stack.promote' }>,
+  nowMs: number,
 ): string | undefined {
-  const { pilot, current, rollout } = requireHistory(draft, stack)
+  const { pilot, current, rollout } = requireHistory(view, stack)
   if (pilot === undefined)
     return `stack ${stack} has no pilot, and all its nodes get revision ${current}: start one with "agent stack deploy --only CONSTRAINT"`
   if (revision !== current)
@@ -111,7 +113,7 @@ function promotionRefusal(
   if (phase.type === 'applying') return `${subject} is still being applied: try again`
   if ('failure' in phase) return `${subject} has failed as a pilot (${phase.failure}): ${remedy}`
   if (isForced) return undefined
-  const nodes = nodeStatesOf(draft, stack, draft.nowMs).filter(({ isHeld }) => !isHeld)
+  const nodes = nodeStatesOf(view, stack, nowMs).filter(({ isHeld }) => !isHeld)
   const failed = nodes.find(({ state }) => state === 'failed')
   if (failed !== undefined)
     return `${subject} has failed on the pilot node ${nodeName(failed.node)} (${failed.reason}): ${remedy}; --force promotes it anyway`

@@ -212,7 +212,13 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   'POST /skep/stacks/{name}/deploy': { ...stack, body: deployment },
   'POST /skep/stacks/{name}/promote': {
     ...stack,
-    body: { Revision: '$revision', Force: false, RollbackOnFailure: false, Timeout: 1 },
+    body: {
+      Revision: '$revision',
+      Force: false,
+      DryRun: false,
+      RollbackOnFailure: false,
+      Timeout: 1,
+    },
   },
   'GET /skep/stacks/{name}/nodes': stack,
   'POST /skep/stacks/{name}/rollback': { ...stack, body: { Revision: '$revision', DryRun: false } },
