@@ -18,7 +18,10 @@ import { count, flag, id, list, optional, shown, struct } from '../../net/wire/c
 import { createAllowance } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
 
-type Machine = Pick<ManagerMachine, 'isReady' | 'view' | 'raft' | 'incarnationOf' | 'isLocked'>
+type Machine = Pick<
+  ManagerMachine,
+  'isReady' | 'view' | 'raft' | 'incarnationOf' | 'sessionAgeMs' | 'isLocked'
+>
 
 export interface StatusServiceOptions {
   readonly ownId: NodeId
@@ -158,7 +161,8 @@ function createSettler(clock: StatusServiceOptions['clock']): (machine: Machine)
       if (incarnation === undefined) return []
       const key = `${node.id} ${incarnation}`
       const hasTasks = (): boolean => machine.view.tasksOfNode(node.id).some(isUp)
-      return [[key, settledAtMs.get(key) ?? nowMs + (hasTasks() ? settleMs : 0)] as const]
+      const leftMs = settleMs - machine.sessionAgeMs(node.id)
+      return [[key, settledAtMs.get(key) ?? nowMs + (hasTasks() ? leftMs : 0)] as const]
     })
     settledAtMs = new Map(runs)
     const waitMs = runs.reduce((most, [, atMs]) => Math.max(most, atMs - nowMs), 0)

@@ -235,6 +235,11 @@ export class ManagerMachine {
     return this.#sessions.incarnationOf(nodeId)
   }
 
+  /** Returns how long the node's session had been open at the last step. */
+  sessionAgeMs(nodeId: Parameters<Sessions['isOpen']>[0]): number {
+    return this.#sessions.ageMs(nodeId, this.#clock.nowMs)
+  }
+
   /** Reports whether the node has a session with this leader as a locked manager. */
   isLocked(nodeId: Parameters<Sessions['isOpen']>[0]): boolean {
     return this.#sessions.isLocked(nodeId)

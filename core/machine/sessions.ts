@@ -53,7 +53,7 @@ const untrackedMessage = `${silentMessage}; its tasks have volumes and are kept 
 
 export class Sessions {
   readonly #context: ManagerContext
-  readonly #incarnations = new Map<NodeId, string>()
+  readonly #incarnations = new Map<NodeId, { readonly id: string; readonly openedAtMs: number }>()
   readonly #assigner: Assigner
   readonly #liveness: Liveness
   readonly #retiredKeys = new RetiredKeys()
@@ -134,7 +134,7 @@ export class Sessions {
     const { manager, trustedKey } = event
     const { store, isReady } = this.#context
     if (!isReady() || store.newest.get('node', nodeId) === undefined) return
-    this.#incarnations.set(nodeId, incarnation)
+    this.#incarnations.set(nodeId, { id: incarnation, openedAtMs: nowMs })
     const dropoutMs = this.#liveness.dropoutMs(nodeId, incarnation, nowMs)
     if (isLocal) this.#liveness.forget(nodeId)
     else this.#liveness.open(nodeId, { incarnation, startCpuMs: event.startCpuMs ?? 0 }, nowMs)
@@ -301,7 +301,11 @@ export class Sessions {
 
   /** Identifies the run of the node's agent, if the node has an open session. */
   incarnationOf(nodeId: NodeId): string | undefined {
-    return this.isOpen(nodeId) ? this.#incarnations.get(nodeId) : undefined
+    return this.isOpen(nodeId) ? this.#incarnations.get(nodeId)?.id : undefined
+  }
+
+  ageMs(nodeId: NodeId, nowMs: number): number {
+    return nowMs - (this.#incarnations.get(nodeId)?.openedAtMs ?? nowMs)
   }
 
   close(nodeId: NodeId): void {

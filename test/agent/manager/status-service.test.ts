@@ -11,7 +11,11 @@ import { manager, service, task, viewOf, worker } from '../../core/status/object
 const [n1, n2, n3] = [manager('n1'), manager('n2'), worker('n3')]
 const verdict = { kinds: [], problemCount: 0, isUrgent: false, transitionCount: 0 }
 
-function open({ leaderId = 'n1', reply = new CodedError('unimplemented', 'too old') } = {}) {
+function open({
+  ageMs = 0,
+  leaderId = 'n1',
+  reply = new CodedError('unimplemented', 'too old'),
+} = {}) {
   const sessions = new Map([[n1.id, 'first']])
   const clock = {
     nowMs: 0,
@@ -26,6 +30,7 @@ function open({ leaderId = 'n1', reply = new CodedError('unimplemented', 'too ol
     view: viewOf([n1, n2, n3, web, task(web, {}, { nodeId: n3.id })]),
     raft: { leaderId, membership: { members: [{ id: 'n1', isVoter: true }] } },
     incarnationOf: (id: typeof n1.id) => sessions.get(id),
+    sessionAgeMs: () => ageMs,
     isLocked: (id: typeof n1.id) => id === n2.id,
   } as unknown as ReturnType<StatusServiceOptions['machine']>
   const status = createStatusService({
@@ -80,4 +85,11 @@ t.test('a worker that polls too fast is slowed down, and still gets its verdicts
   for (let count = 0; count < 200; count++) answer = await handle?.(peer, {}, {} as never)
   t.same(answer, verdict)
   t.ok(clock.nowMs >= 10_000)
+})
+
+t.test('the first report does not wait for a session that has long been open', async (t) => {
+  const { status, sessions, clock } = open({ ageMs: 5_000 })
+  sessions.set(n3.id, 'first')
+  await status.leaderReport()
+  t.equal(clock.nowMs, 0)
 })
