@@ -14,7 +14,7 @@ import { formatTime } from '../../core/base/time.ts'
 import { nodeName } from '../../core/object/node.ts'
 import { isEnded, stateRank, type Task } from '../../core/object/task.ts'
 import { formatNames, missedNodesMax } from '../../core/status/wording.ts'
-import { findService, findTask } from '../../core/store/query.ts'
+import { findNode, findService, findTask } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import { isOlder } from '../base/api-version.ts'
 import { drained } from '../base/drained.ts'
@@ -29,16 +29,21 @@ import { readView } from './read-view.ts'
 
 /**
  * GET /services/{id}/logs returns the logs of a service's current and past tasks. With `follow`,
- * the stream also includes new tasks and continues until the service is removed.
+ * the stream also includes new tasks and continues until the service is removed. The Skep
+ * parameter `node` selects the tasks of one node, and no other node is asked.
  */
 export async function serviceLogs(call: ClusterRequestContext): Promise<void> {
   const options = readOptions(call)
   const view = await readView(call)
   const { id, spec } = findService(view, param(call))
+  const reference = call.query.get('node')
+  const node = reference ? findNode(view, reference) : undefined
+  const isWanted = (task: Task): boolean =>
+    task.serviceId === id && (node === undefined || task.nodeId === node.id)
   await streamLogs(call, {
     options,
-    tasks: view.tasksOfService(id),
-    isWanted: (task) => task.serviceId === id,
+    tasks: view.tasksOfService(id).filter(isWanted),
+    isWanted,
     isOver: (now) => now.get('service', id) === undefined,
     isTerminal: spec.task.container.tty === true,
   })

@@ -6,13 +6,16 @@ import { asId, type NetworkId } from '../../core/base/id.ts'
 import { lookUp } from '../../core/base/look-up.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import { attendanceOf } from '../../core/control/absence.ts'
+import { serviceOn } from '../../core/control/node-version.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
 import { hasHostLabel } from '../../core/object/domains/host-labels.ts'
 import { namespaceLabel } from '../../core/object/name-scope.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
+import { oneOffLabel } from '../../core/object/one-off.ts'
 import type { Service, ServiceSpec } from '../../core/object/service.ts'
 import { isBackward } from '../../core/object/stack-revision.ts'
 import { mayNameHosts } from '../../core/proxy-labels/foreign-routes.ts'
+import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import { parseImage } from '../../core/spec/image.ts'
 import {
   formatService,
@@ -20,9 +23,10 @@ import {
   parseRollback,
   parseServiceSpec,
 } from '../../core/spec/service-json.ts'
+import { countTasks } from '../../core/status/task-counts.ts'
 import {
-  countTasks,
   findNetworkId,
+  findNode,
   findService,
   parseFilters,
   type ServiceCounts,
@@ -74,12 +78,18 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
 
 /**
  * GET /services/{id}. `insertDefaults=true` fills in default values. `ingress=true` adds the Skep
- * field `Ingress`, which holds all nodes' statistics for the published ports.
+ * field `Ingress`, which holds all nodes' statistics for the published ports. `node` returns the
+ * version that this node is meant to run.
  */
 export async function inspectService(call: ClusterRequestContext): Promise<void> {
   const isFull = readFlag(call, 'insertDefaults')
   const view = await readView(call)
-  const service = findService(view, param(call))
+  const node = call.query.get('node')
+  const service = serviceOn(
+    view,
+    findService(view, param(call)),
+    node ? findNode(view, node).id : undefined,
+  )
   const document = format(call, isFull ? withDefaults(service) : service)
   const { backend } = call.api
   const Ingress = readFlag(call, 'ingress') ? await portStats(backend, view, service) : undefined
@@ -163,7 +173,11 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
     type: 'service.create',
     spec: pinned.spec,
     ...(losses.length > 0 && { losses }),
-    ...defined({ registryAuth, imageId: local.imageId, listedIndex: listedIndexOf(call, spec) }),
+    ...defined({
+      registryAuth,
+      imageId: keptImageId(view, spec) ?? local.imageId,
+      listedIndex: listedIndexOf(call, spec),
+    }),
   })
   const warnings = [...pinned.warnings, ...answer.warnings, ...local.warnings, ...losses]
   sendJson(call, 201, { ID: answer.id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) })
@@ -314,6 +328,16 @@ async function networkId(
 interface LocalImage {
   readonly imageId?: string
   readonly warnings: readonly string[]
+}
+
+/** A one-off job on a held or fallen-back node gets that node's build, although the name has a newer one. */
+function keptImageId(view: View, { labels, task }: ServiceSpec): string | undefined {
+  const service = view.named('service', labels[oneOffLabel] ?? '')
+  if (service === undefined) return undefined
+  const constraints = parseConstraints(task.placement?.constraints ?? [])
+  const node = view.all('node').find((each) => matchesNode(constraints, each))
+  const version = serviceOn(view, service, node?.id)
+  return version === service ? undefined : lookUp(version.imageIds, task.container.image)
 }
 
 /** After the rollback of a stack, only a deployment brings back the newest build of an image's name. */

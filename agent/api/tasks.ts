@@ -1,5 +1,6 @@
 // Implements the /tasks routes, except for logs, which are in logs.ts.
 
+import { offeredOn, serviceOn } from '../../core/control/node-version.ts'
 import { isDirty } from '../../core/control/task-change.ts'
 import type { Task } from '../../core/object/task.ts'
 import { outsideDataFailure } from '../../core/schedule/outside-data.ts'
@@ -23,9 +24,15 @@ export async function listTasks(call: ClusterRequestContext): Promise<void> {
   await sendList(call, tasks, (task) => JSON.stringify(format(view, task, reports)))
 }
 
+/** After a fallback, both versions count, so that a waiting client sees the failure and its outcome. */
 function isUpToDate(view: View, task: Task): boolean {
   const service = view.get('service', task.serviceId)
-  return service !== undefined && !isDirty(service, task)
+  return (
+    service !== undefined &&
+    [offeredOn, serviceOn].some(
+      (versionOn) => !isDirty(versionOn(view, service, task.nodeId), task),
+    )
+  )
 }
 
 /** GET /tasks/{id}. */

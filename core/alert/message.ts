@@ -16,6 +16,7 @@ import { urlOfWebUi } from '../object/domains/web-ui.ts'
 import { hasLeft } from '../object/node.ts'
 import type { Condition, Conditions } from '../status/condition.ts'
 import { conditionFragment } from '../status/condition-link.ts'
+import { isGroupId } from '../status/groups.ts'
 import { shortId } from '../status/overview.ts'
 import { formatAge, formatClock, formatHeadline } from '../status/wording.ts'
 import type { View } from '../store/view.ts'
@@ -148,7 +149,8 @@ function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
  * Describes how a problem ended. If the user removed or drained the affected object, the text must
  * not claim a recovery.
  */
-function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): string {
+function endWords({ id, kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): string {
+  if (isGroupId(id)) return 'has ended'
   if (serviceId !== undefined) {
     if (view.get('service', serviceId) === undefined) return 'was removed'
   } else if (nodeId !== undefined) {
@@ -161,7 +163,8 @@ function endWords({ kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): 
 
 function missedWords(alert: Alert, sender: Sender): Words {
   const { kind, sinceMs, goneAtMs = alert.turnMs } = alert
-  const title = `${sentenceSubjectOf(alert)} ${ruleOf(kind)?.was ?? 'had a problem'}`
+  const was = isGroupId(alert.id) ? 'lasted' : ruleOf(kind)?.was
+  const title = `${sentenceSubjectOf(alert)} ${was ?? 'had a problem'}`
   const [from, to] = [sinceMs, goneAtMs].map((atMs) => formatClock(atMs, sender))
   return { title, text: `${title} from ${from} to ${to}.` }
 }

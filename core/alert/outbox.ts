@@ -19,6 +19,7 @@ import {
 import { hasLeft } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
 import type { Conditions } from '../status/condition.ts'
+import { withoutGroups } from '../status/groups.ts'
 import type { View } from '../store/view.ts'
 import {
   advance,
@@ -29,7 +30,7 @@ import {
   withTargets,
 } from './ledger.ts'
 import { messageOf, type Sender } from './message.ts'
-import { delayOf } from './rules.ts'
+import { alertable, delayOf } from './rules.ts'
 
 /** One attempt to send a request to a target. */
 export interface Delivery {
@@ -101,7 +102,7 @@ export class Outbox {
     this.#targets = targets
     const ids = targets.map(({ id }) => id)
     for (const id of this.#paces.keys()) if (!ids.includes(id)) this.#paces.delete(id)
-    const observed = all.conditions.flatMap((found) => {
+    const observed = alertable(view, all.conditions, this.#told.alerts).flatMap((found) => {
       const delayMs = delayOf(view, found)
       if (delayMs === undefined) return []
       const before = this.#observed.get(found.id)
@@ -203,10 +204,17 @@ export class Outbox {
  */
 function presenceIn(all: Conditions, view: View): (alert: Alert) => boolean {
   const { conditions, moreCount, uncheckedKinds = [] } = all
-  const there = new Set(conditions.flatMap((each) => [each, ...each.follows]).map(({ id }) => id))
+  const there = new Set(
+    withoutGroups(conditions)
+      .flatMap((each) => [each, ...each.follows])
+      .map(({ id }) => id),
+  )
+  const groups = alertable(view, conditions, []).filter(({ members }) => members)
   const hasCut = conditions.some(({ follows }) => follows.length >= limits.consequencesMax)
   return ({ id, kind, nodeId = '', serviceId, goneAtMs }) => {
     if (there.has(id)) return true
+    // An outage of several nodes goes on when it has become that of a whole stack.
+    if (groups.some((group) => `${group.id}:`.startsWith(`${id}:`))) return true
     if (goneAtMs !== undefined) return false
     if (uncheckedKinds.includes(kind)) return true
     const node = view.get('node', nodeId)

@@ -1,8 +1,10 @@
 // Defines when a problem triggers an alert. The rule of each kind is in core/status/kinds.ts.
 
 import { hourMs, minuteMs } from '../base/time.ts'
+import type { Alert } from '../object/alert.ts'
 import { shutDownMessage } from '../object/node.ts'
 import type { Condition } from '../status/condition.ts'
+import { combineGroups } from '../status/groups.ts'
 import { type AlertRule, kindRowOf } from '../status/kinds.ts'
 import type { View } from '../store/view.ts'
 
@@ -36,4 +38,24 @@ export function delayOf(view: Pick<View, 'get'>, condition: Condition): number |
   // run without the node.
   if (isShutDown && !follows.some((each) => each.kind === 'task-waits')) return undefined
   return ruleOf(kind)?.delayMs
+}
+
+/**
+ * Returns the problems that may begin an alert. Only members that would send an alert themselves count
+ * towards a group. While a group's alert is open, its last members send none, because they may be
+ * about to recover like the others.
+ */
+export function alertable(
+  view: Pick<View, 'get'>,
+  conditions: readonly Condition[],
+  alerts: readonly Alert[],
+): readonly Condition[] {
+  const open = alerts.filter(({ state }) => state === 'begun')
+  return conditions
+    .flatMap((each) =>
+      each.members
+        ? combineGroups(each.members.filter((member) => delayOf(view, member) !== undefined))
+        : each,
+    )
+    .filter(({ group }) => !group || !open.some(({ id }) => `${id}:`.startsWith(`${group.id}:`)))
 }

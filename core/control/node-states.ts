@@ -2,21 +2,23 @@
 // jobs, and why not. Commands, the status and the web UI summarize a fleet from these states.
 
 import { defined } from '../base/defined.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
+import { isOneOff } from '../object/one-off.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { isUp } from '../object/task.ts'
 import { stableMs } from '../schedule/restart-policy.ts'
-import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
+import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { nodesOfAny } from './absence.ts'
 import type { FallbackPlan } from './fallback.ts'
 import { planFallback } from './fallback.ts'
 import { currentSlotOn, isRefused, slotFailure } from './node-failures.ts'
-import { mayFallBack } from './node-trial.ts'
+import { mayFallBack, trialOf } from './node-trial.ts'
 import { fallbackOn, isHeldOn, offeredOn } from './node-version.ts'
 import { hasCompleted } from './slots.ts'
 import { isDirty } from './task-change.ts'
@@ -60,8 +62,22 @@ export function isFleet(services: readonly Service[]): boolean {
   )
 }
 
+/** Returns the services of each fleet, by the name of its stack. */
+export function fleetsOf(view: View): ReadonlyMap<string, readonly Service[]> {
+  const members = view.all('service').filter(({ spec }) => !isOneOff(spec.labels))
+  const stacks = Map.groupBy(members, ({ spec }) => spec.labels[namespaceLabel] ?? '')
+  return new Map([...stacks].filter(([stack, services]) => stack !== '' && isFleet(services)))
+}
+
 export function nodeStatesOf(view: View, stack: string, nowMs: number): readonly FleetNode[] {
-  const services = servicesOfStack(view, stack)
+  return statesOfServices(view, servicesOfStack(view, stack), nowMs)
+}
+
+export function statesOfServices(
+  view: View,
+  services: readonly Service[],
+  nowMs: number,
+): readonly FleetNode[] {
   const placed = services.flatMap((service) =>
     nodesOfAny(view, [service.spec]).map((node) => ({ node, service })),
   )
@@ -98,8 +114,17 @@ function deviationOf(
   if (slot.tasks.some(hasCompleted) || (isCurrent && newest.status.state === 'complete'))
     return undefined
   // A task that keeps crashing also runs now and then.
-  const hasRecovered = isServing && nowMs - (newest.status.runningSinceMs ?? nowMs) >= stableMs
-  const failure = hasRecovered ? undefined : slotFailure(view, service, slot)
+  const hasRecovered =
+    isServing && !isUnhealthy(newest) && nowMs - (newest.status.runningSinceMs ?? nowMs) >= stableMs
+  // Restarts add up over months, so only a series of them counts once the version has worked here.
+  const isMishap =
+    isCurrent &&
+    next !== undefined &&
+    !isUnhealthy(next) &&
+    (next.restarts?.failures ?? 0) < 2 &&
+    trialOf(offered, slot, nowMs).proof !== undefined &&
+    !service.job
+  const failure = hasRecovered || isMishap ? undefined : slotFailure(view, service, slot)
   if (failure !== undefined) {
     const plan = mayFallBack(service) ? planFallback(view, offered, slot, nowMs) : undefined
     const fallback = fallbackOn(view, service, node.id)

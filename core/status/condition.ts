@@ -43,6 +43,19 @@ export interface Condition extends Consequence {
    * test/core/status/safe-advice.test.ts).
    */
   readonly command?: string
+  /** Present if this problem is combined with others when it affects many nodes (groups.ts). */
+  readonly group?: Membership
+  /** The problems that this entry combines. */
+  readonly members?: readonly Condition[]
+}
+
+/** Describes the entry of a group. All members have the same values, apart from `nodeName`. */
+export interface Membership extends Pick<Condition, 'id' | 'subject' | 'help' | 'command'> {
+  /** Completes a title that begins with "20 nodes". */
+  readonly predicate: string
+  readonly nodeName: string
+  /** True if the entry repeats the message of its newest member. */
+  readonly hasExample?: true
 }
 
 export interface Consequence {
@@ -69,6 +82,11 @@ export interface Consequence {
    * to clients of the API. Alerts omit it, because they go to third parties.
    */
   readonly quote?: string
+  /**
+   * Present if every absence of a node has this consequence, so that a group only counts it. The text
+   * begins a sentence that ends with "on 20 of these nodes".
+   */
+  readonly routine?: string
   /** The affected node and service, if any. A problem with a published port has both. */
   readonly nodeId?: NodeId
   readonly serviceId?: ServiceId

@@ -18,6 +18,7 @@ import type { Condition, Consequence, FoundCondition, Status, StatusContext } fr
 import { findAuthorityConditions } from './domains/authority-conditions.ts'
 import { findHostConditions } from './domains/host-conditions.ts'
 import { findFloatingConditions } from './floating-status.ts'
+import { combineGroups } from './groups.ts'
 import { findImageConditions } from './image-conditions.ts'
 import { findKeyConditions } from './key-conditions.ts'
 import type { ConditionKind } from './kinds.ts'
@@ -126,11 +127,10 @@ export function conditionsOf(view: View, circumstances: StatusContext): Status {
     .sort((a, b) => (a.text < b.text ? -1 : 1))
   const isTransition = ({ expectedUntilMs = -Infinity }: FoundCondition): boolean =>
     circumstances.nowMs < expectedUntilMs
-  const all = underCauses(found.filter((each) => !isTransition(each))).sort(byWeight)
-  const transitions = found
-    .filter(isTransition)
-    .map((each) => ({ ...withoutHints(each), isUrgent: false }))
-    .sort(byWeight)
+  const all = combineGroups(underCauses(found.filter((each) => !isTransition(each)))).sort(byWeight)
+  const transitions = combineGroups(
+    found.filter(isTransition).map((each) => ({ ...withoutHints(each), isUrgent: false })),
+  ).sort(byWeight)
   return {
     conditions: all.slice(0, limits.conditionsMax),
     moreCount: Math.max(0, all.length - limits.conditionsMax),
@@ -221,7 +221,7 @@ function consequenceOf(found: FoundCondition): Consequence {
     kind,
     subject,
     message: asConsequence,
-    ...defined({ lines: found.lines, quote, nodeId, serviceId }),
+    ...defined({ lines: found.lines, routine: found.routine, quote, nodeId, serviceId }),
   }
 }
 
@@ -242,6 +242,9 @@ function bounded(
     kind,
     subject: `${moreCount} more things`,
     message: `${moreCount} more problems have the same cause.`,
+    ...defined({
+      routine: rest.every(({ routine }) => routine) ? 'There are further consequences' : undefined,
+    }),
   }
   return [...rest.slice(0, limits.consequencesMax - 1), count, ...last]
 }

@@ -1,8 +1,10 @@
 // Summarizes a fleet in one line, and lists the nodes behind each of its numbers.
 
+import { limits } from '../base/limits.ts'
+import { sanitizeText } from '../base/text.ts'
 import { nodeRevisionsOf } from '../control/node-revisions.ts'
 import type { FleetNode } from '../control/node-states.ts'
-import { nodeStates, nodeStatesOf } from '../control/node-states.ts'
+import { fleetsOf, nodeStates, nodeStatesOf } from '../control/node-states.ts'
 import { nodeName } from '../object/node.ts'
 import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
@@ -22,6 +24,8 @@ export interface FleetNodeJson {
 
 export interface FleetJson {
   readonly Stack: string
+  /** The API adds this field, because it also lists the nodes of an ordinary stack. */
+  readonly IsFleet?: boolean
   /** The current revision, or 0 if the stack has no history. */
   readonly Revision: number
   /** `Base` is the revision that the held nodes keep. */
@@ -33,12 +37,23 @@ export interface FleetJson {
   readonly Nodes: readonly FleetNodeJson[]
 }
 
+export type FleetSummaryJson = Omit<FleetJson, 'Nodes'>
+
 const mentionedStates = ['updating', 'offline', 'inactive', 'held', 'waiting', 'failed'] as const
 
 export function formatFleet(view: View, stack: string, nowMs: number): FleetJson {
-  const { current = 0, pilot } = historyOf(view, stack) ?? {}
   const nodes = nodeStatesOf(view, stack, nowMs)
   const revisions = nodeRevisionsOf(view, stack)
+  return {
+    ...summarize(view, stack, nodes),
+    Nodes: nodes
+      .map((each) => formatNode(each, revisions.get(each.node)))
+      .sort((a, b) => (a.Name < b.Name ? -1 : 1)),
+  }
+}
+
+function summarize(view: View, stack: string, nodes: readonly FleetNode[]): FleetSummaryJson {
+  const { current = 0, pilot } = historyOf(view, stack) ?? {}
   const groups = Map.groupBy(nodes, ({ state }) => state)
   const countOf = (state: FleetNode['state']): number => groups.get(state)?.length ?? 0
   return {
@@ -52,26 +67,33 @@ export function formatFleet(view: View, stack: string, nowMs: number): FleetJson
       ),
     ].join(', '),
     Counts: Object.fromEntries(nodeStates.map((state) => [state, countOf(state)])),
-    Nodes: nodes
-      .map((each) => formatNode(each, revisions.get(each.node)))
-      .sort((a, b) => (a.Name < b.Name ? -1 : 1)),
   }
 }
 
-function formatNode(
-  { node, state, reason = '', task, fallback }: FleetNode,
-  revision = 0,
-): FleetNodeJson {
-  const outcome =
-    fallback?.type === 'blocked'
-      ? `; the node does not fall back, because ${fallback.reason}`
-      : fallback && '; the node has fallen back to its last good version'
+/** Returns the summaries of all fleets, without their nodes. */
+export function formatFleets(view: View, nowMs: number): readonly FleetSummaryJson[] {
+  return [...fleetsOf(view).keys()]
+    .sort()
+    .map((stack) => summarize(view, stack, nodeStatesOf(view, stack, nowMs)))
+}
+
+function formatNode(entry: FleetNode, revision = 0): FleetNodeJson {
+  const { node, state, task } = entry
   return {
     ID: node.id,
     Name: nodeName(node),
     State: state,
     Revision: revision,
-    Message: `${reason}${outcome ?? ''}`,
+    Message: failureText(entry),
     TaskID: task?.id ?? '',
   }
+}
+
+/** Says why the node has failed or waits, and whether it has fallen back. */
+export function failureText({ reason = '', fallback }: FleetNode): string {
+  const outcome =
+    fallback?.type === 'blocked'
+      ? `; the node does not fall back, because ${fallback.reason}`
+      : fallback && '; the node has fallen back to its last good version'
+  return `${sanitizeText(reason, limits.reasonCharactersMax)}${outcome ?? ''}`
 }

@@ -8,6 +8,7 @@ import { upgradeId } from '../object/upgrade.ts'
 import { trialOf } from '../object/upgrade-state.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
+import { groupMark } from './groups.ts'
 import { commandOn, displayName } from './node-conditions.ts'
 import { patienceMs } from './service-progress.ts'
 import { formatNames } from './wording.ts'
@@ -76,10 +77,22 @@ function replacing(view: View, node: Node): readonly FoundCondition[] {
 
 function nodeUnknown(node: Node): FoundCondition {
   const name = displayName(node)
+  const groupOf = (key: string, predicate: string): Pick<FoundCondition, 'group'> =>
+    node.memberId === undefined
+      ? {
+          group: {
+            id: `node-unknown${groupMark}:${key}`,
+            subject: 'several nodes',
+            predicate,
+            nodeName: name,
+          },
+        }
+      : {}
   if (node.description === undefined) {
     return {
       ...common(node, 'node-unknown'),
       title: `${name} is joining`,
+      ...groupOf('joining', 'are joining'),
       message: `${name} is joining the cluster and has not connected yet.`,
       expectedUntilMs: node.createdAtMs + patienceMs,
     }
@@ -88,6 +101,7 @@ function nodeUnknown(node: Node): FoundCondition {
     return {
       ...common(node, 'node-unknown'),
       title: `${name} is restarting its agent`,
+      ...groupOf('restarting', 'are restarting their agents'),
       message: `${name} is restarting its agent. Its containers keep running, and its tasks are replaced if the agent is not back within a minute.`,
       // The leader marks the node as down if the agent does not return.
       expectedUntilMs: Infinity,
@@ -96,6 +110,7 @@ function nodeUnknown(node: Node): FoundCondition {
   return {
     ...common(node, 'node-unknown'),
     title: `${name} is not responding`,
+    ...groupOf('silent', 'are not responding'),
     message: `${name} is not responding, so the state of its tasks is unknown.`,
     help: `${name} rejoins automatically when it can reach a manager. Otherwise it is marked as down shortly.`,
   }

@@ -1,6 +1,8 @@
 // Finds nodes that are down, managers that are unreachable, and the loss of quorum.
 
+import { nodesOfAny } from '../control/absence.ts'
 import { notRestartedMessage } from '../object/agent-restart.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import {
   hasLeft,
   type Node,
@@ -12,6 +14,8 @@ import {
 import { agentOf, levelFault } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
+import { groupMark } from './groups.ts'
+import { watchedServices } from './watched-services.ts'
 import { formatClock, formatCount } from './wording.ts'
 
 export function findNodeConditions(
@@ -23,9 +27,13 @@ export function findNodeConditions(
   const { leaderlessSinceMs, silentManagers } = circumstances
   // trust-conditions.ts reports the nodes that are down because trust is missing.
   const untrusted = new Set(circumstances.untrustedNodes?.map(({ id }) => id))
+  const stranded = strandedNodes(view)
   const down = nodes
     .filter((node) => isUnexpectedlyDown(node) && !untrusted.has(node.id))
-    .map((node) => nodeDown(node, managers, circumstances))
+    .map((node) => ({
+      ...nodeDown(node, managers, circumstances),
+      ...outageOf(node, stranded.get(node)),
+    }))
   // Only a leader marks nodes as down. Without a leader, the store therefore does not show how many
   // managers remain.
   if (leaderlessSinceMs !== undefined) {
@@ -68,6 +76,32 @@ export function downSinceMs({ status, updatedAtMs }: Node): number {
 /** Reports whether a node is reachable but has itself reported that it cannot run tasks. */
 function hasFault({ status }: Node): boolean {
   return status.state === 'down' && status.downAtMs === undefined
+}
+
+/** Maps the nodes of each global service that has no node left to the name of its stack, or else its own. */
+function strandedNodes(view: View): ReadonlyMap<Node, string> {
+  if (!view.all('node').some(isUnexpectedlyDown)) return new Map()
+  const pairs = watchedServices(view).flatMap(({ spec }) => {
+    const nodes = nodesOfAny(view, [spec]).filter((node) => node.spec.availability !== 'drain')
+    if (nodes.some(({ status }) => status.state !== 'down')) return []
+    return nodes.map((node) => [node, spec.labels[namespaceLabel] ?? spec.name] as const)
+  })
+  return new Map(pairs.sort(([, a], [, b]) => (a < b ? 1 : -1)))
+}
+
+/** The last nodes of a service form a group of their own, so that its loss sends a new alert. */
+function outageOf(node: Node, lost: string | undefined): Pick<FoundCondition, 'group'> {
+  if (node.memberId !== undefined || hasFault(node)) return {}
+  return {
+    group: {
+      id: `node${groupMark}${lost ? `:${lost}` : ''}`,
+      subject: `the outage of ${lost ? `the nodes of ${lost}` : 'several nodes'}`,
+      predicate: `are down${lost ? `, which leaves a service of ${lost} without a connected node` : ''}`,
+      nodeName: displayName(node),
+      help: 'They rejoin automatically when they have power and a network connection. To list them, run:',
+      command: 'agent status --format table',
+    },
+  }
 }
 
 function nodeDown(

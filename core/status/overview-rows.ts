@@ -17,7 +17,6 @@ import { shownSlot, stateRank, type Task } from '../object/task.ts'
 import { shownState } from '../object/volume/reservation.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { routesOfService } from '../store/hosts.ts'
-import { countTasks } from '../store/query.ts'
 import type { View } from '../store/view.ts'
 import type { Condition, Consequence, StatusContext } from './condition.ts'
 import { heldAddresses } from './floating-status.ts'
@@ -33,6 +32,7 @@ import {
   type UpdateRow,
 } from './overview.ts'
 import { countNew, countUpdated, presentSlots } from './service-conditions.ts'
+import { countTasks } from './task-counts.ts'
 import { shownDownload } from './task-download.ts'
 import { imageOf, shownError, waitOf } from './task-messages.ts'
 
@@ -204,6 +204,7 @@ export function conditionRow(condition: Condition): ConditionRow {
     Follows: follows.map(consequenceRow),
     Consequences: follows.map(consequenceRow),
     ...defined({ Help: help, Advice: help, Command: command }),
+    ...defined({ Members: condition.members?.map(conditionRow) }),
   }
 }
 

@@ -251,6 +251,8 @@ export interface ConditionRow extends ConsequenceRow {
   readonly Consequences?: readonly ConsequenceRow[]
   readonly Advice?: string
   readonly Command?: string
+  /** The problems of the single nodes, if this row combines more than three. */
+  readonly Members?: readonly ConditionRow[]
 }
 
 export interface ConsequenceRow {

@@ -3,6 +3,7 @@
 
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
+import { serviceOn } from '../control/node-version.ts'
 import { hasCompleted, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
 import type { Service } from '../object/service.ts'
@@ -19,7 +20,7 @@ export function findPreventedTasks(
   slots: readonly TaskSlot[],
 ): readonly FoundCondition[] {
   const found = slots.flatMap((slot) => {
-    const task = preventedIn(service, slot)
+    const task = preventedIn(serviceOn(view, service, slot.tasks[0]?.nodeId), slot)
     return task === undefined ? [] : [{ task, slot }]
   })
   const [first] = found

@@ -7,6 +7,7 @@ import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { minuteMs } from '../base/time.ts'
 import { takesNewTasks } from '../control/global.ts'
+import { isHeldOn } from '../control/node-version.ts'
 import { hasCompleted, isActive, slotsOf, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
 import { describeCheck } from '../object/failed-check.ts'
@@ -29,12 +30,14 @@ import { isNodeLost } from '../store/volume-groups.ts'
 import { checkEach, describeService } from './check.ts'
 import { formatChoices, splitChoices } from './choices.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
+import { findFleetConditions } from './fleet-conditions.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
 import { pauseCauseOf } from './pause-cause.ts'
 import { findPreventedTasks } from './prevented-tasks.ts'
 import { findProgress } from './service-progress.ts'
 import { withSourceCause } from './source-conditions.ts'
 import { stackRollbackAdvice } from './stack-conditions.ts'
+import { isOfCurrentRun } from './task-counts.ts'
 import {
   adviceOf,
   failureReason,
@@ -62,26 +65,34 @@ export function findServiceConditions(
     .all('node')
     .filter(isUnexpectedlyDown)
     .toSorted((a, b) => downSinceMs(a) - downSinceMs(b) || (a.id < b.id ? -1 : 1))
-  return checkEach(watchedServices(view), { context, describe: describeService }, (service) => {
+  const fleets = findFleetConditions(view, context)
+  const check = (service: Service): readonly FoundCondition[] => {
     // A single node cannot tell whether a slot without an active task is running elsewhere.
-    const slots = presentSlots(view, service).filter(
+    const present = presentSlots(view, service).filter(
       ({ active }) => context.alone === undefined || active.length > 0,
     )
+    const skipped: ReadonlySet<NodeId | undefined> = fleets.reported.get(service.id) ?? new Set()
+    const slots = present.filter(({ tasks }) => !skipped.has(tasks[0]?.nodeId))
+    const offered = present.filter(({ tasks }) => !isHeldOn(view, service, tasks[0]?.nodeId))
     const waiting = slots.filter((slot) => waitIn(slot) !== undefined)
     const failures = slots.flatMap((slot) =>
       waitIn(slot) === undefined ? (failureIn(slot, nowMs) ?? []) : [],
     )
     const found = [
-      ...updatePaused(view, service, slots),
+      ...updatePaused(view, service, offered),
       ...(failures.length > 0
         ? tasksFail(view, service, failures)
         : tasksUnhealthy(view, service, slots)),
       ...findPreventedTasks(view, service, slots),
       ...tasksWait(view, service, { waiting, missed, nowMs }),
     ]
-    const all = found.length > 0 ? found : findProgress(view, service, { slots, context })
+    const all = found.length > 0 ? found : findProgress(view, service, { slots, skipped, context })
     return withCheckOutput(view, all, slots).map((each) => withSourceCause(view, service, each))
-  })
+  }
+  return [
+    ...fleets.found,
+    ...checkEach(watchedServices(view), { context, describe: describeService }, check),
+  ]
 }
 
 /** Adds the output of a failing health check to the most specific condition that it explains. */
@@ -118,9 +129,9 @@ function sickTaskIn({ tasks, active }: TaskSlot): Task | undefined {
  * current run. For a global service, they are the slots on its eligible nodes.
  */
 export function presentSlots(view: View, service: Service): readonly TaskSlot[] {
-  const { job, spec } = service
+  const { spec } = service
   const tasks = view.tasksOfService(service.id)
-  const slots = slotsOf(tasks.filter(({ jobIteration }) => jobIteration === job?.iteration))
+  const slots = slotsOf(tasks.filter((task) => isOfCurrentRun(view, service, task)))
   const constraints = parseConstraints(spec.task.placement?.constraints ?? [])
   return slots.filter(({ number, active, tasks: [first] }) => {
     if (number > 0 || active.some(({ status }) => status.state !== 'pending')) return true
@@ -241,6 +252,7 @@ function tasksFail(
         ? { help: restartHelp(service) }
         : {}),
       command: remedyOf(service, ended),
+      ...(task.slot === 0 && { routine: 'Tasks were interrupted' }),
       causeIds: [
         // An orphaned task may still run, and counts again when its node returns.
         ...(failures.every((each) => each.task.status.state === 'orphaned')

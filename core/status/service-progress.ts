@@ -5,6 +5,7 @@
 import { minuteMs, nsPerMs } from '../base/time.ts'
 import { isAwaitingNodes } from '../control/absence.ts'
 import { takesNewTasks } from '../control/global.ts'
+import { serviceOn } from '../control/node-version.ts'
 import { hasCompleted, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
 import { isUnderWay } from '../control/update.ts'
@@ -12,7 +13,7 @@ import { updateConfigOf } from '../control/update-settings.ts'
 import { fullRestart } from '../object/defaults.ts'
 import { nodeName } from '../object/node.ts'
 import { scheduleLabel } from '../object/schedule.ts'
-import type { Service } from '../object/service.ts'
+import { isGlobal, type Service } from '../object/service.ts'
 import { isUp, isWanted, type Task } from '../object/task.ts'
 import { parseTaskWait, subjectOfWait } from '../object/task-wait.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -44,16 +45,25 @@ interface Subject {
   readonly service: Service
   /** True if the view holds only the tasks of one node, and nothing about the node's labels. */
   readonly isPartial: boolean
+  /** The IDs of the nodes that another condition reports. */
+  readonly skipped: ReadonlySet<string | undefined>
 }
 
 /** `slots` are the slots that should currently have a task. */
 export function findProgress(
   view: View,
   service: Service,
-  { slots, context }: { readonly slots: readonly TaskSlot[]; readonly context: StatusContext },
+  {
+    slots,
+    skipped,
+    context,
+  }: Pick<Subject, 'skipped'> & {
+    readonly slots: readonly TaskSlot[]
+    readonly context: StatusContext
+  },
 ): readonly FoundCondition[] {
   const isPartial = context.alone !== undefined
-  const subject = { view, service, isPartial }
+  const subject = { view, service, isPartial, skipped }
   const deviations = slots.flatMap((slot) => deviationOf(subject, slot) ?? [])
   const wantedCount = isPartial ? slots.length : wantedCountOf(subject, slots)
   const main = deviations.find(({ download }) => download?.isStalled === true) ?? deviations[0]
@@ -88,6 +98,7 @@ export function findProgress(
       follows: [],
       ...(isDownloadStalled ? { help: stalledDownloadHelp } : {}),
       ...(isStalled ? { command: `agent service ps --no-trunc ${spec.name}` } : {}),
+      ...(isGlobal(spec.mode) && { routine: 'Tasks cannot be updated' }),
       causeIds: lost.flatMap((nodeId) => [`node:${nodeId}`, `node-unknown:${nodeId}`]),
     },
   ]
@@ -99,14 +110,16 @@ function activityOf({ updateStatus }: Service): string {
 }
 
 /** Returns the number of slots that the service should have. */
-function wantedCountOf({ view, service }: Subject, slots: readonly TaskSlot[]): number {
+function wantedCountOf({ view, service, skipped }: Subject, slots: readonly TaskSlot[]): number {
   const { mode, task } = service.spec
   if (mode.type === 'replicated') return mode.replicas
   if (mode.type !== 'global') return slots.length
   const constraints = parseConstraints(task.placement?.constraints ?? [])
   const eligible = view
     .all('node')
-    .filter((node) => takesNewTasks(node) && matchesNode(constraints, node))
+    .filter(
+      (node) => !skipped.has(node.id) && takesNewTasks(node) && matchesNode(constraints, node),
+    )
   return new Set([...eligible.map(({ id }) => id), ...slots.map(({ tasks }) => tasks[0]?.nodeId)])
     .size
 }
@@ -120,7 +133,8 @@ function deviationOf(subject: Subject, { tasks, active }: TaskSlot): Deviation |
   const task = active.at(-1) ?? tasks.at(-1)
   if (task === undefined || tasks.some(hasCompleted)) return undefined
   const name = `${shortName(task)}${placeOf(view, task)}`
-  const isOutdated = service.job === undefined && isDirty(service, task)
+  const isOutdated =
+    service.job === undefined && isDirty(serviceOn(view, service, task.nodeId), task)
   if (active.length === 0) {
     const isOneShot = fullRestart(task.spec.restart).condition !== 'any'
     if (task.status.state === 'complete' && isOneShot && !isOutdated) return undefined

@@ -9,8 +9,8 @@ import type { Labels } from '../object/meta.ts'
 import { matchId } from '../object/name-meaning.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import type { Config, Secret } from '../object/secret.ts'
-import { isGlobal, type Service } from '../object/service.ts'
-import { slotKey, type Task, taskName, taskStates } from '../object/task.ts'
+import type { Service } from '../object/service.ts'
+import { type Task, taskName, taskStates } from '../object/task.ts'
 import type { View } from './view.ts'
 
 /** Maps each filter name to its requested values. */
@@ -334,46 +334,4 @@ export interface ServiceCounts {
   readonly running: number
   readonly desired: number
   readonly completed: number
-}
-
-/** Counts the slots whose latest task has exited with code 0 and, by its policy, stays stopped. */
-function countFinishedSlots(view: View, { id, spec }: Service): number {
-  if ((spec.task.restart?.condition ?? 'any') === 'any') return 0
-  const tasks = view.tasksOfService(id).filter(({ desiredState }) => desiredState !== 'remove')
-  const byAge = tasks.toSorted((a, b) => a.createdAtMs - b.createdAtMs)
-  const latest = new Map(byAge.map((task) => [slotKey(task), task]))
-  return [...latest.values()].filter(({ status }) => status.state === 'complete').length
-}
-
-/** Counts the nodes whose only task waits, for example for a migration or for its restart. */
-function countWaitingNodes(tasks: readonly Task[]): number {
-  const nodesWith = (state: Task['desiredState']): ReadonlySet<Task['nodeId']> =>
-    new Set(tasks.filter(({ desiredState }) => desiredState === state).map(({ nodeId }) => nodeId))
-  const served = nodesWith('running')
-  return [...nodesWith('ready')].filter((id) => !served.has(id)).length
-}
-
-/** Counts a service's tasks for the REPLICAS column of `service ls`. */
-export function countTasks(view: View, service: Service): ServiceCounts {
-  const { mode } = service.spec
-  let running = 0
-  let completed = 0
-  let desiredGlobal = 0
-  for (const task of view.tasksOfService(service.id)) {
-    const { state } = task.status
-    if (service.job !== undefined) {
-      if (task.jobIteration !== service.job.iteration) continue
-      if (state === 'complete') completed++
-    }
-    // The controllers normally end the tasks of a lost node, but a bug may have stopped them.
-    if (state === 'running' && view.get('node', task.nodeId ?? '')?.status.state !== 'down')
-      running++
-    const isAwaited = task.desiredState === 'complete' && state !== 'complete'
-    if (task.desiredState === 'running' || isAwaited) desiredGlobal++
-  }
-  if (service.job === undefined) completed = countFinishedSlots(view, service)
-  if (mode.type === 'global') desiredGlobal += countWaitingNodes(view.tasksOfService(service.id))
-  if (isGlobal(mode)) return { running, desired: desiredGlobal, completed }
-  const desired = mode.type === 'replicated' ? mode.replicas : mode.maxConcurrent
-  return { running, desired, completed }
 }

@@ -2,6 +2,7 @@
 // the whole cluster, because a view without the other stacks would show false problems.
 
 import type { Condition, Consequence, Status } from '../../../core/status/condition.ts'
+import { combineGroups, withoutGroups } from '../../../core/status/groups.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterEvent } from '../event-log.ts'
 import { withoutOtherServices } from './stack-backend.ts'
@@ -24,7 +25,7 @@ export function stackStatus(view: View, stack: string, status: Status): Status {
     if (isOwn(condition) || condition.kind === 'leader') return [{ ...masked(condition), follows }]
     return follows.map((each) => ({ ...each, title: each.message, sinceMs, isUrgent, follows: [] }))
   }
-  const conditions = status.conditions.flatMap(narrow)
+  const conditions = combineGroups(withoutGroups(status.conditions).flatMap(narrow))
   const notes = (status.notes ?? [])
     .filter(({ serviceId }) => serviceId !== undefined && visible.get('service', serviceId))
     .map((note) => ({ ...note, text: withoutOtherServices(view, stack, note.text) }))

@@ -12,10 +12,13 @@ import type { Service } from '../../../core/object/service.ts'
 import { shownSlot, slotKey, type Task } from '../../../core/object/task.ts'
 import type { Conditions } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
+import { formatFleets } from '../../../core/status/fleet-json.ts'
+import { withoutGroups } from '../../../core/status/groups.ts'
 import { shortId } from '../../../core/status/overview.ts'
+import { countTasks, isOfCurrentRun } from '../../../core/status/task-counts.ts'
 import { nodeUpgradeStates, upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { hostsOf } from '../../../core/store/hosts.ts'
-import { countTasks, type ServiceCounts } from '../../../core/store/query.ts'
+import type { ServiceCounts } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterCounters, NodeCounters, Totals } from '../../../core/usage/counters.ts'
 import { type Column, type Metric, single, tabulate } from '../../base/metrics.ts'
@@ -67,6 +70,7 @@ export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric
     ...slotMetrics(facts.counters, labelOf),
     ...certificateMetrics(view, facts.nowMs),
     ...upgradeMetrics(view),
+    ...fleetMetrics(view, facts.nowMs),
   ].map((metric) => ({
     ...metric,
     samples: metric.samples.map(({ labels, value }) => ({
@@ -103,8 +107,16 @@ function upgradeMetrics(view: View): readonly Metric[] {
   return [{ name: 'skep_upgrade_nodes', type: 'gauge', help, samples }]
 }
 
+function fleetMetrics(view: View, nowMs: number): readonly Metric[] {
+  const samples = formatFleets(view, nowMs).flatMap(({ Stack: stack, Counts }) =>
+    Object.entries(Counts).map(([state, value]) => ({ labels: { stack, state }, value })),
+  )
+  const help = 'Number of nodes of a fleet in each state.'
+  return samples.length === 0 ? [] : [{ name: 'skep_stack_nodes', type: 'gauge', help, samples }]
+}
+
 function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metric[] {
-  const all = conditions.flatMap((condition) => [condition, ...condition.follows])
+  const all = withoutGroups(conditions).flatMap((condition) => [condition, ...condition.follows])
   const distinct = new Map(
     all.map(({ kind, subject }) => [`${kind} ${subject}`, { kind, subject }]),
   )
@@ -254,10 +266,10 @@ function serviceMetrics(view: View, labelOf: NodeLabel): readonly Metric[] {
 }
 
 /** Returns the newest task of each slot. */
-function newestTasks(view: View, { id, job }: Service): readonly Task[] {
+function newestTasks(view: View, service: Service): readonly Task[] {
   const newest = new Map<string, Task>()
-  for (const task of view.tasksOfService(id)) {
-    if (task.desiredState === 'remove' || task.jobIteration !== job?.iteration) continue
+  for (const task of view.tasksOfService(service.id)) {
+    if (task.desiredState === 'remove' || !isOfCurrentRun(view, service, task)) continue
     const known = newest.get(slotKey(task))
     if (known === undefined || known.createdAtMs < task.createdAtMs) newest.set(slotKey(task), task)
   }

@@ -35,6 +35,8 @@ import { envOf } from './service-spec.ts'
 /** The service whose settings a run copies. */
 export interface RunSource extends Pick<OneOffOptions, 'serviceId' | 'hasDependencies'> {
   readonly spec: ServiceSpec
+  /** Returns the version of one node, which a pilot may hold. */
+  readonly specOn?: (nodeId: string) => Promise<ServiceSpec>
 }
 
 /** As in `docker run`, this status means that the command itself has not run to its end. */
@@ -43,7 +45,16 @@ const exitCodeOfFailure = 125
 export function runService(context: CommandContext): Promise<number> {
   return runOneOff(context, { isTerminalDefault: false }, async () => {
     const { ID, Spec } = await getService(context.api, context.args[0] ?? '')
-    return { spec: withoutStop(parseServiceSpec(Spec)), serviceId: ID, hasDependencies: false }
+    const specOn = async (node: string): Promise<ServiceSpec> => {
+      const version = await context.api.get<ServiceJson>(`/services/${ID}`, { query: { node } })
+      return withoutStop(parseServiceSpec(version.Spec))
+    }
+    return {
+      spec: withoutStop(parseServiceSpec(Spec)),
+      specOn,
+      serviceId: ID,
+      hasDependencies: false,
+    }
   })
 }
 
@@ -58,9 +69,12 @@ export async function runOneOff(
   const input = watchInput(context)
   try {
     const source = await findSource()
-    const spec = oneOffSpec(source.spec, {
+    const replica = await findReplica(context, source)
+    const own =
+      replica.slot === 0 && replica.nodeId ? await source.specOn?.(replica.nodeId) : undefined
+    const spec = oneOffSpec(own ?? source.spec, {
       ...source,
-      ...(await findReplica(context, source)),
+      ...replica,
       suffix: Buffer.from(systemClock.randomBytes(3)).toString('hex'),
       container: containerChanges(context, streams),
     })

@@ -224,6 +224,7 @@ function failedJob(
     isUrgent: false,
     follows: [],
     ...remedy,
+    routine: 'Backups or their test restores are overdue',
     causeIds: [
       `volume-backup:target:${policy.targetName}`,
       `volume-backup:empty:${group.primaryId}:${name}`,

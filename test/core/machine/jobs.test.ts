@@ -4,7 +4,7 @@ import t from 'tap'
 import { asId, type ServiceId } from '../../../core/base/id.ts'
 import { parseTime } from '../../../core/base/time.ts'
 import type { Service, ServiceMode, ServiceSpec } from '../../../core/object/service.ts'
-import { countTasks } from '../../../core/store/query.ts'
+import { countTasks } from '../../../core/status/task-counts.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
 type SpecChange = Partial<Omit<ServiceSpec, 'task'>> & { task?: Partial<ServiceSpec['task']> }

@@ -4,7 +4,7 @@
 
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'
-import { countTasks } from '../../../core/store/query.ts'
+import { countTasks } from '../../../core/status/task-counts.ts'
 import { chance, pick } from '../../support/fuzz/corrupt.ts'
 import { seeds } from '../../support/seeds.ts'
 import { Fleet, release } from './support/fleet.ts'

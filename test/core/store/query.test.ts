@@ -6,8 +6,8 @@ import type { Node } from '../../../core/object/node.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Service } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { countTasks } from '../../../core/status/task-counts.ts'
 import {
-  countTasks,
   findNode,
   findService,
   findTask,

@@ -6,6 +6,7 @@ import { clusterMetrics } from '../../../../agent/api/skep/cluster-metrics.ts'
 import { formatMetrics } from '../../../../agent/base/metrics.ts'
 import { nodeMetrics } from '../../../../agent/daemon/metrics.ts'
 import { CodedError } from '../../../../core/base/error.ts'
+import { eachNodeLabel } from '../../../../core/object/node-scope.ts'
 import {
   documentedMetrics,
   hasPromtool,
@@ -121,7 +122,15 @@ function allMetrics(target = 'RESTIC_REPOSITORY=sftp:nas:/b\nRESTIC_PASSWORD=pw'
   const backups = [{ name: 'data', backup, verify: { error: 'unhealthy' }, sizeBytes: 7 }]
   const copies = [{ nodeId: twins[1].id, cutAtMs: 9_500 }]
   const group = { names: ['data'], primaryId: node.id, copies, backups }
-  const all = (kind) => ({ node: twins, 'volume-group': [group] })[kind] ?? view().all(kind)
+  const labels = { 'com.docker.stack.namespace': 'shop', [eachNodeLabel]: 'true' }
+  const service = view()
+    .all('service')
+    .map((each) => ({
+      ...each,
+      spec: { ...each.spec, labels: { ...each.spec.labels, ...labels } },
+    }))
+  const all = (kind) =>
+    ({ node: twins, service, 'volume-group': [group] })[kind] ?? view().all(kind)
   const extended = {
     ...view(),
     all,
@@ -149,6 +158,11 @@ function allMetrics(target = 'RESTIC_REPOSITORY=sftp:nas:/b\nRESTIC_PASSWORD=pw'
 
 t.test('the manual lists every metric with its type and labels, and no other', async (t) => {
   t.strictSame(documentedMetrics(), servedMetrics(allMetrics()))
+})
+
+t.test('a fleet has a count for each state, also if it is zero', async (t) => {
+  t.match(allMetrics(), /^skep_stack_nodes.*stack="shop",state="failed"\} 0$/m)
+  t.match(allMetrics(), /^skep_stack_nodes.*stack="shop",state="current"\} 1$/m)
 })
 
 t.test('the metrics of a volume give the times of its copy and its backups', async (t) => {

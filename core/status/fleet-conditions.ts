@@ -1,0 +1,113 @@
+// Reports each failed node of a fleet as one problem, however many of its services are affected.
+
+import { defined } from '../base/defined.ts'
+import type { NodeId } from '../base/id.ts'
+import { shellWord } from '../base/shell-word.ts'
+import { currentSlotOn } from '../control/node-failures.ts'
+import { type FleetNode, fleetsOf, statesOfServices } from '../control/node-states.ts'
+import { describeCheck } from '../object/failed-check.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import { nodeName } from '../object/node.ts'
+import { isGlobal, type Service } from '../object/service.ts'
+import { isUp, type Task } from '../object/task.ts'
+import { isUnhealthy } from '../spec/lifecycle-labels.ts'
+import type { View } from '../store/view.ts'
+import { checkEach } from './check.ts'
+import type { FoundCondition, StatusContext } from './condition.ts'
+import { failureText } from './fleet-json.ts'
+import { groupMark, separateNodesMax } from './groups.ts'
+import { withSourceCause } from './source-conditions.ts'
+import { failuresMin, isFailedStart } from './task-messages.ts'
+import { asSentence } from './wording.ts'
+
+export interface FleetConditions {
+  readonly found: readonly FoundCondition[]
+  /** Maps the ID of a fleet's service to the failed and absent nodes, which its own checks skip. */
+  readonly reported: ReadonlyMap<string, ReadonlySet<NodeId>>
+}
+
+interface Fleet {
+  readonly view: View
+  readonly stack: string
+  readonly services: readonly Service[]
+}
+
+export function findFleetConditions(view: View, context: StatusContext): FleetConditions {
+  const reported = new Map<string, ReadonlySet<NodeId>>()
+  // A global service can also fall back outside a stack.
+  const single = view
+    .all('service')
+    .filter(({ spec, fallbacks }) => fallbacks && !spec.labels[namespaceLabel])
+    .map((service) => [service.spec.name, [service]] as const)
+  const fleets = context.alone === undefined ? [...fleetsOf(view), ...single] : []
+  const found = checkEach(
+    fleets,
+    { context, describe: ([stack]) => `stack ${stack}` },
+    ([stack, services]) => {
+      const nodes = statesOfServices(view, services, context.nowMs)
+      const failed = nodes.flatMap((each) => nodeFailed({ view, stack, services }, each) ?? [])
+      const absent = nodes.flatMap(({ node }) => (node.status.state === 'ready' ? [] : node.id))
+      const nodeIds = new Set([...absent, ...failed.flatMap(({ nodeId }) => nodeId ?? [])])
+      for (const { id, spec } of services) if (isGlobal(spec.mode)) reported.set(id, nodeIds)
+      // As consequences of a paused update, many nodes would take a line each.
+      return failed.length > separateNodesMax
+        ? failed.map((each) => ({ ...each, causeIds: [] }))
+        : failed
+    },
+  )
+  return { found, reported }
+}
+
+function nodeFailed(fleet: Fleet, entry: FleetNode): FoundCondition | undefined {
+  const { view, stack } = fleet
+  const { node, state, task, fallback } = entry
+  const service = view.get('service', task?.serviceId ?? '')
+  if (state !== 'failed' || task === undefined || service === undefined) return undefined
+  const name = nodeName(node)
+  const title = `${stack} on ${name} has failed`
+  const { failedCheck, atMs } = task.status
+  const retry =
+    fallback?.type === 'done'
+      ? 'The node tries again at the next deployment.'
+      : 'Correct the cause, and deploy again.'
+  return withSourceCause(view, service, {
+    id: `task-fails:${stack}:${node.id}`,
+    kind: 'task-fails',
+    subject: `${stack} on ${name}`,
+    nodeId: node.id,
+    serviceId: service.id,
+    title,
+    message: `${title}: ${failureText(entry)}`,
+    ...defined({
+      quote: failedCheck && asSentence(`The health check ${describeCheck(failedCheck)}`),
+    }),
+    sinceMs: task.restarts?.failingSinceMs ?? atMs,
+    isUrgent: !isServing(fleet, node.id),
+    follows: [],
+    help: `${retry} To see the cause, run:`,
+    command: isFailedStart(task.status)
+      ? `agent service ps --no-trunc --filter node=${node.id} ${task.serviceName}`
+      : `agent service logs --tail 20 ${task.id}`,
+    causeIds: [`update:${service.id}`],
+    group: {
+      id: `task-fails${groupMark}:${stack}`,
+      subject: `the failure of ${stack} on several nodes`,
+      predicate: `of ${stack} have failed`,
+      nodeName: name,
+      hasExample: true,
+      help: 'Correct the causes, and deploy again. To list the nodes, run:',
+      command: service.spec.labels[namespaceLabel]
+        ? `agent stack nodes --filter state=failed ${shellWord(stack)}`
+        : `agent service ps ${stack}`,
+    },
+  })
+}
+
+/** Reports whether each service works on the node, in whatever version. */
+function isServing({ view, services }: Fleet, nodeId: NodeId): boolean {
+  const isWorking = (task: Task): boolean =>
+    isUp(task) && !isUnhealthy(task) && (task.restarts?.failures ?? 0) < failuresMin
+  return services
+    .filter(({ spec }) => spec.mode.type === 'global')
+    .every((service) => currentSlotOn(view, service, nodeId)?.active.some(isWorking) !== false)
+}

@@ -1,0 +1,78 @@
+// Counts the tasks of a service for lists and metrics.
+
+import { nodesOfAny } from '../control/absence.ts'
+import { takesNewTasks } from '../control/global.ts'
+import { offeredOn } from '../control/node-version.ts'
+import { hasCompleted, slotsOf } from '../control/slots.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
+import { isGlobal, type Service } from '../object/service.ts'
+import { slotKey, type Task } from '../object/task.ts'
+import type { ServiceCounts } from '../store/query.ts'
+import type { View } from '../store/view.ts'
+
+/** Counts a service's tasks for the REPLICAS column of `service ls`. */
+export function countTasks(view: View, service: Service): ServiceCounts {
+  const { mode } = service.spec
+  let running = 0
+  let completed = 0
+  let desiredGlobal = 0
+  for (const task of view.tasksOfService(service.id)) {
+    const { state } = task.status
+    if (service.job !== undefined) {
+      if (!isOfCurrentRun(view, service, task)) continue
+      if (state === 'complete') completed++
+    }
+    // The controllers normally end the tasks of a lost node, but a bug may have stopped them.
+    if (state === 'running' && view.get('node', task.nodeId ?? '')?.status.state !== 'down')
+      running++
+    const isAwaited = task.desiredState === 'complete' && state !== 'complete'
+    if (task.desiredState === 'running' || isAwaited) desiredGlobal++
+  }
+  if (service.job === undefined) completed = countFinishedSlots(view, service)
+  if (mode.type === 'global') desiredGlobal += countWaitingNodes(view.tasksOfService(service.id))
+  if (mode.type === 'global-job' && (isOnEachNode(service.spec.labels) || service.pilot))
+    desiredGlobal = countUnfinishedNodes(view, service)
+  if (isGlobal(mode)) return { running, desired: desiredGlobal, completed }
+  const desired = mode.type === 'replicated' ? mode.replicas : mode.maxConcurrent
+  return { running, desired, completed }
+}
+
+/** Reports whether the task belongs to the run of a job that its node is offered, or to no job. */
+export function isOfCurrentRun(view: View, service: Service, task: Task): boolean {
+  return (
+    service.job === undefined ||
+    task.jobIteration === offeredOn(view, service, task.nodeId).job?.iteration
+  )
+}
+
+/** Counts the nodes that have not completed a job. Unlike in Swarm, these include the failed ones. */
+function countUnfinishedNodes(view: View, service: Service): number {
+  const nodeIds = new Set<Task['nodeId']>(
+    nodesOfAny(view, [service.spec])
+      .filter(takesNewTasks)
+      .map(({ id }) => id),
+  )
+  return slotsOf(
+    view.tasksOfService(service.id).filter((task) => isOfCurrentRun(view, service, task)),
+  ).filter(
+    ({ tasks, active }) =>
+      !tasks.some(hasCompleted) && (active.length > 0 || nodeIds.has(tasks[0]?.nodeId)),
+  ).length
+}
+
+/** Counts the slots whose latest task has exited with code 0 and, by its policy, stays stopped. */
+function countFinishedSlots(view: View, { id, spec }: Service): number {
+  if ((spec.task.restart?.condition ?? 'any') === 'any') return 0
+  const tasks = view.tasksOfService(id).filter(({ desiredState }) => desiredState !== 'remove')
+  const byAge = tasks.toSorted((a, b) => a.createdAtMs - b.createdAtMs)
+  const latest = new Map(byAge.map((task) => [slotKey(task), task]))
+  return [...latest.values()].filter(({ status }) => status.state === 'complete').length
+}
+
+/** Counts the nodes whose only task waits, for example for a migration or for its restart. */
+function countWaitingNodes(tasks: readonly Task[]): number {
+  const nodesWith = (state: Task['desiredState']): ReadonlySet<Task['nodeId']> =>
+    new Set(tasks.filter(({ desiredState }) => desiredState === state).map(({ nodeId }) => nodeId))
+  const served = nodesWith('running')
+  return [...nodesWith('ready')].filter((id) => !served.has(id)).length
+}

@@ -1,0 +1,131 @@
+// Tests the status, the alerts and the counts of a fleet.
+
+import t from 'tap'
+import { conditionsOf } from '../../../core/status/conditions.ts'
+import { countTasks } from '../../../core/status/task-counts.ts'
+import { Inbox, targetOf } from '../machine/support/inbox.ts'
+import { only, Shops, shop } from '../stack/support/shops.ts'
+import { manager, viewOf, worker } from './objects.ts'
+
+t.setTimeout(300_000)
+
+function open(names?: string) {
+  const [fleet, inbox] = [new Shops(names).settle(shop(1)), new Inbox()]
+  const { cluster } = fleet
+  cluster.sendAlertsTo(inbox)
+  cluster.submit(targetOf('phone'))
+  /** Returns all lines of the status after some minutes. */
+  const linesAfter = (minutes: number): readonly string[] => {
+    for (let count = 0; count < minutes; count++) cluster.advance(60_000)
+    const { conditions, transitions } = conditionsOf(cluster.view, { nowMs: cluster.nowMs })
+    return [...conditions, ...transitions]
+      .flatMap((each) => [each, ...each.follows])
+      .map(({ message }) => message)
+  }
+  const titles = () => inbox.messages().map(({ title }) => title)
+  const jobCounts = () => countTasks(cluster.view, fleet.service('job'))
+  return { fleet, linesAfter, titles, jobCounts }
+}
+
+t.test('a long pilot is no problem, and the held boxes have completed their job', async (t) => {
+  const { fleet, linesAfter, titles, jobCounts } = open()
+  fleet.settle(shop(2), { only })
+  t.same([...linesAfter(20), ...titles()], [])
+  t.same(jobCounts(), { running: 0, desired: 0, completed: 3 })
+})
+
+for (const [start, schema, cause] of [
+  ['b web 2', 1, /shop_web: .*has fallen back/],
+  ['b web 2', 2, /shop_web: .*does not fall back, because/],
+  ['b job 2', 2, /shop_job: non-zero exit/],
+]) {
+  t.test(`${start} with schema ${schema} fails as one problem with one alert`, async (t) => {
+    const { fleet, linesAfter, titles, jobCounts } = open()
+    fleet.fail(start).settle(shop(2, { schema }))
+    const [line, ...rest] = linesAfter(20)
+    t.match(line, cause)
+    t.same(rest, [])
+    t.same(titles(), ['shop on b has failed'])
+    t.equal(jobCounts().desired + jobCounts().completed, 3)
+  })
+}
+
+t.test('a box that crashes once in a while has not failed', async (t) => {
+  const { fleet, titles } = open()
+  for (let round = 0; round < 5; round++) fleet.run(90).kill('b', 'web')
+  t.same(titles(), [])
+})
+
+t.test('a box that stays unhealthy stays failed', async (t) => {
+  const { fleet } = open()
+  const { job, web } = shop(2)
+  fleet
+    .fail('b web 2', 'sick:2000')
+    .settle({ job, web: { ...web, labels: { ...web.labels, 'skep.health': 'report' } } })
+  t.equal(fleet.run(60).fleet.Counts.failed, 1)
+})
+
+t.test('many failed boxes are one entry and one alert', async (t) => {
+  const { fleet, linesAfter, titles } = open('abcde')
+  fleet.run(60)
+  for (const box of 'bcde') fleet.fail(`${box} web 1`).kill(box, 'web')
+  t.match(linesAfter(3).join('\n'), /^4 nodes of shop have failed: .*non-zero exit.*$/)
+  t.same(titles(), ['4 nodes of shop have failed'])
+})
+
+t.test('many absent boxes send one alert, however they leave and return', async (t) => {
+  const { fleet, linesAfter, titles } = open('abcdef')
+  fleet
+    .cut(...'abcd')
+    .run(60)
+    .settle(shop(2))
+  t.match(linesAfter(12).join(), /^4 nodes are down: ., ., . and .\.$/)
+  fleet.cut('e')
+  t.match(linesAfter(3).join(), /^5 nodes are down: e, /)
+  for (const box of 'abcde') fleet.repair(box).run(40)
+  t.same(linesAfter(7), [])
+  t.same(titles(), ['4 nodes are down', 'The outage of several nodes has ended'])
+})
+
+t.test('a group neither ends the alert of a member nor hides the last absent box', async (t) => {
+  const { fleet, linesAfter, titles } = open('abcde')
+  fleet
+    .cut('a')
+    .run(150)
+    .cut(...'bcd')
+  linesAfter(8)
+  fleet.repair(...'cd')
+  linesAfter(8)
+  t.same(titles(), [
+    'a is down',
+    '4 nodes are down',
+    'The outage of several nodes has ended',
+    'b is down',
+  ])
+})
+
+t.test('a lost service sends an alert although many boxes are already absent', async (t) => {
+  const { fleet, linesAfter, titles } = open('abcdef')
+  const report = { image: 'good:0', task: { placement: { constraints: ['node.hostname==e'] } } }
+  fleet.settle({ ...shop(1), report })
+  for (const boxes of ['abcd', 'e', 'f']) fleet.cut(...boxes).run(150)
+  t.match(linesAfter(7).join(), 'is pending until e returns')
+  t.same(titles(), [
+    '4 nodes are down',
+    'e is down',
+    '5 nodes are down, which leaves a service of shop without a connected node',
+  ])
+})
+
+for (const state of ['down', 'unknown']) {
+  t.test(`a manager is not counted among many nodes that are ${state}`, async (t) => {
+    const absent = [manager('m3'), ...[...'abcd'].map((name) => worker(name))].map((node) => ({
+      ...node,
+      status: { state, downAtMs: 0 },
+    }))
+    const { conditions } = conditionsOf(viewOf([manager('m1'), manager('m2'), ...absent]), {
+      nowMs: 1,
+    })
+    t.same(conditions.map(({ members, subject }) => members?.length ?? subject).sort(), [4, 'm3'])
+  })
+}
