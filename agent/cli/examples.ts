@@ -197,6 +197,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'stack follow --ref stable -c a.yml shop https://git.example/shop.git',
     'stack follow --auth-secret token shop https://git.example/shop.git',
   ],
+  'stack nodes': ['stack nodes shop', 'stack nodes --filter state=failed shop'],
   'stack promote': ['stack promote shop'],
   'stack history': ['stack history shop'],
   'stack inspect': ['stack inspect shop'],

@@ -16,10 +16,17 @@ import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
 import { writeServices } from '../services/service-list.ts'
 import { printTasks } from '../tasks/task-list.ts'
+import { readFleet, sampledNodesMax, sampleTasks } from './stack-nodes.ts'
 
 const stackForm: ListForm = {
   typeName: '*formatter.stackContext',
-  headings: { Name: 'NAME', Services: 'SERVICES', Rules: 'RULES', Source: 'SOURCE' },
+  headings: {
+    Name: 'NAME',
+    Services: 'SERVICES',
+    Rules: 'RULES',
+    Source: 'SOURCE',
+    Nodes: 'NODES',
+  },
   table: 'table {{.Name}}\t{{.Services}}',
 }
 
@@ -98,19 +105,34 @@ export async function sourcesByStack(api: ApiClient): Promise<ReadonlyMap<string
 export async function listStacks({ api, flags, io }: CommandContext): Promise<undefined> {
   const stacks = await servicesByStack(api)
   const sources = await sourcesByStack(api)
+  const summaries = new Map<string, string>()
+  for (const [name, services] of stacks) {
+    const fleet = services.some(isGlobal) ? await readFleet(api, name) : undefined
+    if (fleet !== undefined) summaries.set(name, fleet.Summary)
+  }
   const rows = [...new Set([...stacks.keys(), ...sources.keys()])]
     .toSorted(compareNatural)
     .map((name) => {
       const services = stacks.get(name) ?? []
       const { rules } = storedRules(services.map(({ Spec: spec }) => spec?.Labels))
       const source = sources.size === 0 ? {} : { Source: sources.get(name) ?? '' }
-      return { fields: { Name: name, Services: String(services.length), Rules: rules, ...source } }
+      const nodes = summaries.size === 0 ? {} : { Nodes: summaries.get(name) ?? '' }
+      return {
+        fields: {
+          Name: name,
+          Services: String(services.length),
+          Rules: rules,
+          ...source,
+          ...nodes,
+        },
+      }
     })
   // The table is the same as Docker's while all stacks follow Swarm's rules and have no source.
   const columns = [
     stackForm.table,
     ...(rows.some(({ fields }) => fields.Rules !== 'swarm') ? ['{{.Rules}}'] : []),
     ...(sources.size > 0 ? ['{{.Source}}'] : []),
+    ...(summaries.size > 0 ? ['{{.Nodes}}'] : []),
   ]
   const form = { ...stackForm, table: columns.join('\t') }
   const format = listFormat(form, { format: flags.text('format'), isQuiet: false })
@@ -135,10 +157,34 @@ export async function listStackTasks(context: CommandContext): Promise<undefined
       `Stack ${stack} is stopped. To start it, run "agent stack start ${stack}".`,
     )
   }
-  await printTasks(context, tasks)
+  await printStackTasks(context, stack, tasks)
   const services = new Set(tasks.flatMap(({ ServiceID }) => ServiceID ?? []))
   if (!context.flags.isOn('quiet')) await warnOfHosts(context, [...services])
   return undefined
+}
+
+/** Only the plain command on a terminal leaves tasks out, because a program may count the lines. */
+async function printStackTasks(
+  context: CommandContext,
+  stack: string,
+  tasks: readonly TaskJson[],
+): Promise<void> {
+  const { api, flags, io } = context
+  const isPlain = !flags.isOn('quiet') && !flags.isSet('format') && flags.all('filter').length === 0
+  const fleet = isPlain && io.stdout.isTty ? await readFleet(api, stack) : undefined
+  const shown = fleet ? sampleTasks(fleet, tasks) : tasks
+  await printTasks(context, shown)
+  if (fleet === undefined) return
+  writeLine(io.stderr, `${stack}: ${fleet.Summary}`)
+  if (shown.length < tasks.length)
+    writeLine(
+      io.stderr,
+      `Only ${sampledNodesMax} of ${fleet.Nodes.length} nodes are shown. Use "--filter node=NAME" for one node, or "--format table" for all.`,
+    )
+}
+
+function isGlobal({ Spec: spec }: ServiceJson): boolean {
+  return (spec?.Mode?.Global ?? spec?.Mode?.GlobalJob) !== undefined
 }
 
 /** Runs `stack services`. */
@@ -155,5 +201,9 @@ export async function listStackServices(context: CommandContext): Promise<undefi
   })
   if (services.length === 0) writeLine(io.stderr, `Nothing found in stack: ${stack}`)
   else writeServices(context, services)
+  // The counts of a service do not show that a node has fallen back, is held or is offline.
+  const isPlain = !flags.isOn('quiet') && !flags.isSet('format')
+  const fleet = isPlain && services.some(isGlobal) ? await readFleet(api, stack) : undefined
+  if (fleet !== undefined) writeLine(io.stderr, `${stack}: ${fleet.Summary}`)
   return undefined
 }

@@ -4,11 +4,12 @@
 import { hasCode } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
 import { isStopped } from '../../../core/spec/stopped.ts'
-import type { TaskJson } from '../api-json.ts'
+import type { NodeJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, messageOf } from '../command.ts'
 import { readFrames } from '../containers/conversation.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 import { writeWarning } from '../messages.ts'
+import { checkConnected } from '../tasks/one-node.ts'
 import { nameResolver } from '../tasks/task-list.ts'
 import { parseContext } from '../tasks/task-logs.ts'
 import { type StackMember, selectMembers } from './stack-members.ts'
@@ -27,19 +28,25 @@ interface LogLine {
 type Lines = AsyncGenerator<LogLine, void>
 
 export async function showStackLogs(context: CommandContext): Promise<undefined> {
-  const { flags, io } = context
+  const { api, flags, io } = context
   const { stack, chosen } = await selectMembers(context)
   if (chosen.some(({ spec }) => isStopped(spec)))
     writeWarning(io, 'Stopped services have no logs, because their containers were removed.')
+  const asked = flags.text('node')
+  const node =
+    asked === '' ? undefined : await api.get<NodeJson>(`/nodes/${encodeURIComponent(asked)}`)
+  if (node !== undefined) checkConnected(node)
   const prefixOf = prefixes(context, stack, chosen)
   const write = async (line: LogLine): Promise<void> => {
+    // An older manager sends the lines of all nodes.
+    if (node !== undefined && parseContext(line.details).from.node !== node.ID) return
     const prefix = flags.isOn('no-log-prefix') ? '' : await prefixOf(line)
     const time = flags.isOn('timestamps') ? `${line.time} ` : ''
     const output = line.isError ? io.stderr : io.stdout
     output.writeVerbatim(Buffer.from(`${prefix}${time}${line.text}\n`, 'latin1'))
     await output.drained()
   }
-  const streams = chosen.map((member) => readLines(context, member))
+  const streams = chosen.map((member) => readLines(context, member, node?.ID))
   if (!flags.isOn('follow')) for await (const line of mergeByTime(streams)) await write(line)
   else
     await Promise.all(
@@ -68,7 +75,11 @@ async function* mergeByTime(streams: readonly Lines[]): Lines {
 /** Matches the time and the details with which the manager begins each entry (agent/api/logs.ts). */
 const entryHead = /(\d{4}-\d\d-\d\dT[\d:.]+Z) (\S*com\.docker\.swarm\.task\.id=\S+) /g
 
-async function* readLines({ api, flags, io }: CommandContext, member: StackMember): Lines {
+async function* readLines(
+  { api, flags, io }: CommandContext,
+  member: StackMember,
+  nodeId: string | undefined,
+): Lines {
   const { service, spec } = member
   const timeOf = (flag: string): string | undefined =>
     flags.text(flag) === '' ? undefined : parseTimestamp(flags.text(flag), io.now())
@@ -76,6 +87,7 @@ async function* readLines({ api, flags, io }: CommandContext, member: StackMembe
     query: {
       details: '1',
       follow: flags.isOn('follow') ? '1' : undefined,
+      node: nodeId,
       since: timeOf('since'),
       until: timeOf('until'),
       stderr: '1',

@@ -68,7 +68,10 @@ export async function showStatus(
     writeList(io.stdout, {
       form: conditionForm,
       format: listFormat(conditionForm, { format, isQuiet: false }),
-      rows: rows.map((row) => ({ fields: conditionFields(row) })),
+      // Programs get one row for each node, however many nodes have the problem.
+      rows: rows
+        .flatMap((row) => row.Members ?? row)
+        .map((row) => ({ fields: conditionFields(row) })),
     })
   }
   return rows.length === 0 ? 0 : 1
@@ -132,6 +135,7 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
   const blocks = [
     [
       `${Cluster.Scope === 'cluster' ? 'Cluster ' : ''}${Cluster.Name}: ${headline}${formatStackScope(Cluster.Stack)}`,
+      ...(Cluster.Fleets ?? []).map(({ Stack, Summary }) => `${Stack}: ${Summary}`),
     ],
     [...wrong, ...(MoreConditions === 0 ? [] : [`... and ${MoreConditions} more.`])],
     isOnlyChanging || changing.length === 0
@@ -209,7 +213,7 @@ export async function warnOfTasks(
   const messages: string[] = []
   for (const row of Conditions) {
     const Follows = row.Follows.filter(isAsked)
-    if (!isAsked(row) && Follows.length === 0) continue
+    if (!(row.Members ?? [row]).some(isAsked) && Follows.length === 0) continue
     const details = below({ ...row, Follows }).map((line) => `  ${line}`)
     writeLines(io.stderr, [`WARNING: ${headOf(row)}`, ...details])
     messages.push(...[row, ...Follows].map(({ Message }) => Message))

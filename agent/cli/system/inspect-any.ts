@@ -194,7 +194,8 @@ async function getTask(
   name: string,
   target: Target | undefined,
 ): Promise<InspectedObject> {
-  const [task] = target?.type === 'slot' ? await tasksOf(context.api, target) : []
+  const [task] =
+    target?.type === 'slot' ? await tasksOf(context.api, target, { mayBeDown: true }) : []
   const id = target?.type === 'container' ? target.labels[taskIdLabel] : task?.ID
   return at('/tasks')(context, id ?? name)
 }

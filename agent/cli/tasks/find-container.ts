@@ -5,6 +5,7 @@ import { splitSlot } from '../../../core/object/name-meaning.ts'
 import type { ApiClient } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
+import { checkOneNode } from './one-node.ts'
 import { type OwnTask, serviceNameLabel } from './own-tasks.ts'
 import { type Question, resolveName, type Target } from './resolve-name.ts'
 import { isLive, slotTasks } from './slot-tasks.ts'
@@ -88,9 +89,11 @@ export function onlyOwnTask(name: string, tasks: readonly OwnTask[]): OwnTask {
 export async function tasksOf(
   api: ApiClient,
   target: Exclude<Target, { readonly type: 'container' | 'own' }>,
+  options: { readonly mayBeDown?: boolean } = {},
 ): Promise<readonly [TaskJson, ...TaskJson[]]> {
   if (target.type === 'task') return [target.task]
   const all = target.type === 'slot' ? target.tasks : await slotTasks(api, target.service.ID)
+  await checkOneNode(api, target, all, options)
   const task = await currentTask(api, target.name, all)
   if (task !== undefined) return [task, ...all]
   const hint = target.type === 'service' ? '; the service is stopped, or has no task yet' : ''

@@ -25,7 +25,12 @@ import { slotTasks } from './slot-tasks.ts'
 export type Target =
   | { readonly type: 'service'; readonly service: ServiceJson; readonly name: string }
   /** The tasks are ordered from the newest to the oldest. */
-  | { readonly type: 'slot'; readonly tasks: readonly TaskJson[]; readonly name: string }
+  | {
+      readonly type: 'slot'
+      readonly service: ServiceJson
+      readonly tasks: readonly TaskJson[]
+      readonly name: string
+    }
   | { readonly type: 'task'; readonly task: TaskJson }
   /** The tasks of a worker, one for each slot. */
   | { readonly type: 'own'; readonly tasks: readonly OwnTask[] }
@@ -184,7 +189,9 @@ async function serviceTarget(
   const { slot } = splitSlot(name)
   if (slot === undefined) return { type: 'service', service, name }
   const tasks = await slotTasks(api, `${service.ID}.${slot}`)
-  return tasks.length > 0 || isReplicaSlot(slot) ? { type: 'slot', tasks, name } : undefined
+  return tasks.length > 0 || isReplicaSlot(slot)
+    ? { type: 'slot', service, tasks, name }
+    : undefined
 }
 
 async function findOnWorker(api: ApiClient, name: string): Promise<readonly Candidate[]> {

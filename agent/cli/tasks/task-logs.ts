@@ -14,6 +14,7 @@ import { cut } from '../flags/key-value.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 import { compareText } from '../output/natural-order.ts'
 import { truncateId } from '../output/table.ts'
+import { checkOneNode } from './one-node.ts'
 import { taskIdLabel } from './own-tasks.ts'
 import { resolveName, type Target } from './resolve-name.ts'
 import { isLive } from './slot-tasks.ts'
@@ -36,6 +37,7 @@ export async function showLogs(
   })
   const taskId = named?.type === 'container' ? named.labels[taskIdLabel] : undefined
   const target = taskId ? await resolveName(context, taskId, { isChange: false }) : named
+  if (target?.type === 'slot') await checkOneNode(context.api, target, target.tasks)
   if (target?.type === 'own') {
     await (await import('./own-logs.ts')).showOwnLogs(context, target.tasks, signal)
   } else if (target?.type === 'container' && !isOfService) {

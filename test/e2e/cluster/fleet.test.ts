@@ -148,6 +148,15 @@ await t.test('a failed release returns to the last good one while boxes are away
   t.equal(await ask(n6), expected(n6, 1))
 })
 
+await t.test('commands summarize the fleet, and select one box', async (t) => {
+  for (const command of [['status'], ['stack', 'ls']])
+    t.match((await manager.cli(...command)).stdout, /shop.* revision 2 on .* 2 offline/)
+  const offline = ['--filter', 'state=offline', '--format', '{{.Name}}={{.Revision}}']
+  t.equal(await manager.mustCli('stack', 'nodes', ...offline, 'shop'), 'n4=\nn6=1')
+  const logs = await manager.cli('stack', 'logs', '--node', 'n3', 'shop', 'db')
+  t.same(new Set(`${logs.stdout}${logs.stderr}`.match(/^db\S+/gm)), new Set(['db.n3']))
+})
+
 await t.test('offline boxes start in order after a power cut', async (t) => {
   await disconnect(n2)
   await Promise.all(
