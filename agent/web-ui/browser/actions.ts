@@ -11,6 +11,7 @@ const roles: Readonly<Record<Action['type'], 'deploy' | 'admin'>> = {
   restart: 'deploy',
   rollback: 'deploy',
   'rollback-stack': 'deploy',
+  promote: 'deploy',
   drain: 'admin',
   activate: 'admin',
   backup: 'admin',
@@ -43,6 +44,8 @@ export function undoOf(
     case 'rollback':
       return action
     case 'rollback-stack': {
+      // The reverse command would give the pilot's revision to all nodes.
+      if (action.isPilot) return undefined
       const current = fetchedValue(local.revisions)?.revisions.find(({ isCurrent }) => isCurrent)
       const isOther = current !== undefined && current.number !== action.revision
       return isOther ? { ...action, revision: current.number } : undefined
@@ -54,6 +57,7 @@ export function undoOf(
         return now === 'active' ? { ...action, type: 'activate' } : undefined
       return now === 'drain' ? { ...action, type: 'drain' } : undefined
     }
+    case 'promote':
     case 'restart':
     case 'backup':
     case 'verify':

@@ -7,6 +7,7 @@ import {
   formatHeadline,
   formatStackScope,
 } from '../../../core/status/wording.ts'
+import { fleetLines } from './fleet-screen.ts'
 import { isFolded, nodeRows, smallMap } from './node-map.ts'
 import { eventList, heading, note } from './parts.ts'
 import { problemList, revisionsLink } from './problem-list.ts'
@@ -28,6 +29,7 @@ export function clusterScreen(view: View): Content {
       'section',
       { key: 'state' },
       h('h1', { class: 'head' }, headline(view)),
+      fleetLines(view),
       !isFolded(view) && smallMap(view),
       Conditions.length === 0 && isWhole && h('p', { class: 'dim' }, summary(view, running)),
       problemList(view),

@@ -17,6 +17,8 @@ export interface DisplayEvent {
   /** The names of the service and the node that the event concerns. */
   readonly service?: string | undefined
   readonly node?: string | undefined
+  /** The name of the node of a task's event. */
+  readonly taskNode?: string | undefined
   /**
    * The label of the event's marker in charts. It is set only for events that can affect resource
    * usage.
@@ -60,7 +62,16 @@ export function displayEventOf(event: EventJson): DisplayEvent | undefined {
   if (message !== undefined) {
     const tone = type === 'task' ? (taskTones[event.Action] ?? 'well') : 'told'
     const bend = { lose: `${node} down`, fail: 'failed' }[event.Action]
-    return { key, atMs, tone, subject: name, message, service, bend }
+    return {
+      key,
+      atMs,
+      tone,
+      subject: name,
+      message,
+      service,
+      bend,
+      ...(node && { taskNode: node }),
+    }
   }
   const said = describeEvent(type, event.Action, attributes)
   // A joining node has no name yet, so no event is shown for the node until it becomes ready.

@@ -22,7 +22,7 @@ const trendsEveryMs = 10 * minuteMs
 
 export function streamQueryOf(place: Place): StreamQuery {
   if (!('name' in place) || !isPlainName(place.name)) return {}
-  if (place.type === 'logs') return { logs: place.name }
+  if (place.type === 'logs') return { logs: place.name, ...(place.only && { node: place.only }) }
   return place.type === 'service' ? { service: place.name } : {}
 }
 
@@ -77,6 +77,8 @@ export interface Poller {
    * the service has no port in the routing mesh.
    */
   readonly portsEveryMs: () => number | undefined
+  /** True if many nodes contribute to the charts of the displayed service. */
+  readonly isWidespread?: boolean
   readonly signal: AbortSignal
 }
 
@@ -92,7 +94,11 @@ export function pollFor(place: Place, poller: Poller): void {
   }
   if (place.type === 'service' || place.type === 'node') {
     void poll<History>(
-      { path: paths.history, query: { [place.type]: place.name }, everyMs: minuteMs },
+      {
+        path: paths.history,
+        query: { [place.type]: place.name },
+        everyMs: poller.isWidespread ? trendsEveryMs : minuteMs,
+      },
       (history) => set({ history }),
       poller,
     )

@@ -7,6 +7,7 @@ import { roleOf } from './actions.ts'
 import { clusterScreen } from './cluster-screen.ts'
 import { copyableCommand } from './copy.ts'
 import { domainList, domainScreen } from './domain-screen.ts'
+import { fleetLines, fleetScreen } from './fleet-screen.ts'
 import { helpScreen } from './help-screen.ts'
 import { accessScreen, stackList } from './list-screens.ts'
 import { logoutButton } from './login.ts'
@@ -32,7 +33,7 @@ const navigation: readonly {
 }[] = [
   { name: 'Cluster', href: '#/', has: ['cluster', 'node'] },
   { name: 'Services', href: '#/services', has: ['services', 'service'] },
-  { name: 'Stacks', href: '#/stacks', has: ['stacks', 'stack'] },
+  { name: 'Stacks', href: '#/stacks', has: ['stacks', 'stack', 'fleet'] },
   { name: 'Volumes', href: '#/volumes', has: ['volumes', 'volume'] },
   { name: 'Domains', href: '#/domains', has: ['domains', 'domain'] },
   { name: 'Logs', href: '#/logs', has: ['logs'] },
@@ -174,11 +175,13 @@ function screen(view: View, place: Place): Content {
     case 'services':
       return titled('Services', serviceTable(view))
     case 'stacks':
-      return titled('Stacks', stackList(view))
+      return titled('Stacks', fleetLines(view), stackList(view))
     case 'volumes':
       return volumesScreen(view)
     case 'stack':
       return stackScreen(view, place.name)
+    case 'fleet':
+      return fleetScreen(view, place.name, place.only)
     case 'volume':
       return volumeScreen(view, place.name)
     case 'domain':
@@ -206,7 +209,9 @@ function screen(view: View, place: Place): Content {
       if (place.name === '') return titled('Logs', note('There are no services.'))
       const service = findService(view.statuses, place.name)
       if (service === undefined) return titled(place.name, note('This service does not exist.'))
-      return place.type === 'logs' ? logsScreen(view, place.name) : serviceScreen(view, service)
+      return place.type === 'logs'
+        ? logsScreen(view, service, place.only)
+        : serviceScreen(view, service)
     }
   }
 }

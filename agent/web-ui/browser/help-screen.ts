@@ -22,6 +22,7 @@ const actions: readonly (readonly [name: string, meaning: string])[] = [
   ],
   ['Back up', 'Store a backup of a volume now.'],
   ['Verify backup', 'Test the latest backup of a volume without changing the volume.'],
+  ['Promote pilot', 'Give the revision of a pilot to all nodes of its stack.'],
   ['Drain', 'Move all tasks off a node, for example before maintenance.'],
   ['Activate', 'Allow tasks on a drained or paused node again.'],
 ]

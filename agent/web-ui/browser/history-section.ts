@@ -2,7 +2,7 @@
 // no data.
 
 import { hourMs } from '../../../core/base/time.ts'
-import { formatClock } from '../../../core/status/wording.ts'
+import { formatClock, summarizeMissed } from '../../../core/status/wording.ts'
 import type { History, Points, UsageSeries } from '../../../core/usage/usage.ts'
 import { type Chart, chart, type Marker } from './chart.ts'
 import { heading, note } from './parts.ts'
@@ -52,6 +52,9 @@ function seriesOf(view: View, history: History, { charts, bends, aside }: Histor
   })
   const since =
     Number.isFinite(keptMs) && `recorded since ${formatClock(nowMs - keptMs, view.clock)}`
+  const missed = summarizeMissed(
+    history.Missed.map(({ Name, Reason }) => ({ name: Name, reason: Reason })),
+  )
   return [
     heading(titles[span], [
       drawn.length > 0 && [aside, since].filter(Boolean).join(', '),
@@ -61,9 +64,9 @@ function seriesOf(view: View, history: History, { charts, bends, aside }: Histor
     drawn.length > 0
       ? h('div', { class: 'charts' }, drawn)
       : note('No data yet. Charts appear one minute after a container starts.'),
-    history.Missed.length > 0 &&
+    missed.length > 0 &&
       note(
-        `Data is missing from ${history.Missed.map(({ Name, Reason }) => `${Name} (${Reason})`).join(', ')}.`,
+        `Data is missing from ${missed.map(({ name, reason }) => `${name} (${reason})`).join(', ')}.`,
       ),
   ]
 }

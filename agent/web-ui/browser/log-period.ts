@@ -12,9 +12,15 @@ const downloadCharactersMax = 32e6
 /** The approximate size of a line's time, task and node. */
 const prefixCharacters = 60
 
+/** The name of a service, and optionally one of its nodes. */
+export interface LogSource {
+  readonly name: string
+  readonly only?: string | undefined
+}
+
 /** Never rejects. The lines are sorted by time. */
 export async function readPeriod(
-  service: string,
+  { name: service, only: node }: LogSource,
   { sinceMs, untilMs, skip, isWhole }: Omit<Period, 'choice'> & { readonly isWhole?: true },
   signal?: AbortSignal,
 ): Promise<LogExcerpt<LogLine>> {
@@ -22,6 +28,7 @@ export async function readPeriod(
     return { lines: [], problem: 'From is later than Until, so correct one of them' }
   const query: LogQuery = {
     service,
+    ...(node && { node }),
     ...(sinceMs !== undefined && { since: String(Math.max(0, Math.floor(sinceMs))) }),
     ...(untilMs !== undefined && { until: String(Math.max(1, Math.floor(untilMs))) }),
     ...(skip !== undefined && { skip: String(skip) }),
@@ -52,17 +59,20 @@ export async function readPeriod(
 
 /** Saves the lines of a period as a file, and returns the reason why lines are missing, if any. */
 export async function downloadLog(
-  service: string,
+  source: LogSource,
   period: Omit<Period, 'choice'>,
 ): Promise<string | undefined> {
-  const { lines, problem } = await readPeriod(service, { ...period, isWhole: true })
+  const { lines, problem } = await readPeriod(source, { ...period, isWhole: true })
   if (lines.length === 0) return problem ?? 'the time range has no lines'
   // Control characters are escaped, because the file may be printed in a terminal.
   const parts = lines.map(({ atMs, task, node, text }) =>
     visibleText(`${formatTime(atMs)} ${task}@${node} | ${text}\n`),
   )
   const href = URL.createObjectURL(new Blob(parts, { type: 'text/plain' }))
-  Object.assign(document.createElement('a'), { href, download: `${service}.log` }).click()
+  Object.assign(document.createElement('a'), {
+    href,
+    download: `${source.name}${source.only ? `.${source.only}` : ''}.log`,
+  }).click()
   setTimeout(() => URL.revokeObjectURL(href), 60_000)
   return problem
 }

@@ -6,11 +6,12 @@ import { dayMs, formatDay, formatTime, hourMs, minuteMs } from '../../../core/ba
 import { copyableCommand } from './copy.ts'
 import type { DisplayEvent } from './events.ts'
 import { parseColours, type Span } from './foreign-text.ts'
-import { downloadLog } from './log-period.ts'
+import { downloadLog, type LogSource } from './log-period.ts'
 import { boxOf } from './marks.ts'
 import { note } from './parts.ts'
 import { formatPlace } from './place.ts'
 import { logLinesMax, skippedLinesMax } from './protocol.ts'
+import { findNode, isWidespread, type ServiceStatus } from './status.ts'
 import type { NumberedLine, StreamState } from './stream-state.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
 import { fetchedValue, type Period, type View } from './view.ts'
@@ -36,11 +37,14 @@ const rangesMs: Readonly<Record<string, number>> = {
   'Last 7 days': 7 * dayMs,
 }
 
-export function logsScreen(view: View, name: string): Content {
+export function logsScreen(view: View, service: ServiceStatus, only: string | undefined): Content {
+  const name = service.row.Name
+  const node = only && (findNode(view.statuses, only)?.row.Name ?? only)
   const { known, local, clock, overview } = view
   const { filter = '', held, period, periodLines, download } = local
   const { log, events } = period === undefined ? (held ?? known) : linesOfPeriod(view, period)
-  const entries = logEntries({ log, events }, { service: name, filter })
+  const ownEvents = events.filter(({ taskNode = node }) => !node || taskNode === node)
+  const entries = logEntries({ log, events: ownEvents }, { service: name, filter })
   const problem = period === undefined ? known.broken.logs : periodLines?.problem
   const isLoading = period !== undefined && periodLines === undefined
   const days = [log[0], log.at(-1)].map((line) =>
@@ -61,7 +65,7 @@ export function logsScreen(view: View, name: string): Content {
     onscroll(event)
   }
   const onchange = ({ target }: { readonly target: HTMLSelectElement }): void => {
-    location.hash = formatPlace({ type: 'logs', name: target.value })
+    location.hash = formatPlace({ type: 'logs', name: target.value, only })
   }
   const oninput = ({ target }: { readonly target: HTMLInputElement }): void =>
     view.set({ filter: target.value, held: undefined })
@@ -93,7 +97,7 @@ export function logsScreen(view: View, name: string): Content {
   return h(
     'section',
     {},
-    h('h1', { class: 'head' }, `Logs of ${name}`),
+    h('h1', { class: 'head' }, `Logs of ${name}`, node && ` on ${node}`),
     h(
       'div',
       { class: 'tools' },
@@ -104,8 +108,9 @@ export function logsScreen(view: View, name: string): Content {
           h('option', { key: `${Name} ${Name === name}`, selected: Name === name }, Name),
         ),
       ),
+      nodeSelector(view, service, only),
       h('input', {
-        key: name,
+        key: `${name} ${only}`,
         type: 'search',
         placeholder: 'Filter',
         'aria-label': 'Filter',
@@ -117,7 +122,13 @@ export function logsScreen(view: View, name: string): Content {
         held || period ? 'Jump to latest' : 'Following',
       ),
     ),
-    periodTools(view, name, log),
+    periodTools(view, { name, only }, log),
+    !only &&
+      !period &&
+      isWidespread(service) &&
+      note(
+        'This log starts with only the last few lines of each node. Select a node to read more.',
+      ),
     download?.problem && note(`The download is incomplete: ${download.problem}`),
     h(
       'ul',
@@ -144,7 +155,37 @@ export function logsScreen(view: View, name: string): Content {
                 ? `There are no log lines ${period ? 'in this time range' : 'yet'}.`
                 : `None of these ${log.length} lines matches the filter.`,
           ),
-    note(copyableCommand(view, `agent service logs ${flags} ${name}`)),
+    note(
+      copyableCommand(
+        view,
+        `agent service logs ${flags} ${name}${only && service.row.Mode.startsWith('global') ? `.${only}` : ''}`,
+      ),
+    ),
+  )
+}
+
+function nodeSelector(
+  { statuses }: View,
+  service: ServiceStatus,
+  only: string | undefined,
+): Content {
+  const ids = new Set(service.tasks.map(({ row }) => row.NodeID))
+  if (ids.size < 2 && only === undefined) return undefined
+  const nodes = [...statuses.nodes.values()].filter(
+    ({ row, reference }) => ids.has(row.ID) || reference === only,
+  )
+  const onchange = ({ target }: { readonly target: HTMLSelectElement }): void => {
+    location.hash = formatPlace({ type: 'logs', name: service.row.Name, only: target.value })
+  }
+  const option = (value: string, text: string): Tree => {
+    const selected = value === (only ?? '')
+    return h('option', { key: `${value} ${selected}`, value, selected }, text)
+  }
+  return h(
+    'select',
+    { key: 'node', 'aria-label': 'Node', onchange },
+    option('', 'All nodes'),
+    nodes.map(({ row, reference }) => option(reference, row.Name)),
   )
 }
 
@@ -163,7 +204,7 @@ function showPeriod(view: View, period: Period | undefined): void {
 }
 
 /** Renders the controls for the time range, the older lines and the download. */
-function periodTools(view: View, service: string, log: readonly NumberedLine[]): Tree {
+function periodTools(view: View, source: LogSource, log: readonly NumberedLine[]): Tree {
   const { local, clock } = view
   const { period, download } = local
   const { choice = live, sinceMs, untilMs } = period ?? {}
@@ -199,7 +240,7 @@ function periodTools(view: View, service: string, log: readonly NumberedLine[]):
   const save = async (): Promise<void> => {
     if (download?.isRunning) return
     view.set({ download: { isRunning: true } })
-    const problem = await downloadLog(service, { sinceMs, untilMs })
+    const problem = await downloadLog(source, { sinceMs, untilMs })
     view.set({ download: { isRunning: false, problem } })
   }
   return h(
@@ -224,8 +265,9 @@ function periodTools(view: View, service: string, log: readonly NumberedLine[]):
 }
 
 /** Renders the last lines of a service, or of its failed task. Returns nothing if there are none. */
-export function lastLines({ local, clock }: View, service: string): Content {
-  const lines = fetchedValue(local.lastLines)?.find((each) => each.service === service)?.lines ?? []
+export function lastLines({ local, clock }: View, service: string, node?: string): Content {
+  const all = fetchedValue(local.lastLines)?.find((each) => each.service === service)?.lines ?? []
+  const lines = all.filter((line) => line.node === (node ?? line.node))
   return (
     lines.length > 0 &&
     h(

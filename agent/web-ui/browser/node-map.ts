@@ -1,6 +1,6 @@
 // Renders two views of the nodes: a list with one row of task names for each node, and a compact
 // map with a box for each node and a square for each task. With 13 or more nodes, only nodes that
-// have problems get a row.
+// have problems get a row at first, and a phone shows no map.
 
 import type { NodeRow, TaskRow } from '../../../core/status/overview.ts'
 import { formatAge, formatBytes, formatCount } from '../../../core/status/wording.ts'
@@ -8,12 +8,13 @@ import type { NodeUsage } from '../../../core/usage/usage.ts'
 import { boxOf, colourOf, mark, type Tone } from './marks.ts'
 import { byId, track } from './parts.ts'
 import { formatPlace } from './place.ts'
-import { type NodeStatus, type TaskStatus, worstFirst } from './status.ts'
+import { fewNodesMax } from './protocol.ts'
+import { shortList } from './short-list.ts'
+import { type NodeStatus, type TaskStatus, urgencyOf, worstFirst } from './status.ts'
 import { type Content, classes, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
 import { formatPercent } from './words.ts'
 
-const unfoldedNodesMax = 12
 /**
  * The maximum number of squares in a node's box. Each square represents one task. A node with more
  * tasks shows a count instead.
@@ -21,10 +22,10 @@ const unfoldedNodesMax = 12
 const squaresMax = 12
 
 export function isFolded({ statuses }: View): boolean {
-  return statuses.nodes.size > unfoldedNodesMax
+  return statuses.nodes.size > fewNodesMax
 }
 
-export function nodeRows(view: View): Tree {
+export function nodeRows(view: View): Content {
   const { nodes, unplaced } = view.statuses
   const { Nodes, Missed } = view.known.usage ?? {}
   const [usage, missed] = [byId(Nodes), byId(Missed)]
@@ -48,28 +49,36 @@ export function nodeRows(view: View): Tree {
             node.isUnreachable ? 'unreachable' : downFor(view, node.row),
           )
         : uses(view, node, usage.get(ID) ?? missed.get(ID)?.Reason ?? view.known.broken.usage),
-      State === 'down' && node.tasks.length === 0
-        ? h('div', { class: 'dim' }, 'No tasks remain on this node.')
+      State === 'down' && (node.tasks.length === 0 || node.row.Fleets)
+        ? // The node of a fleet keeps running its tasks while it is offline.
+          !node.row.Fleets && h('div', { class: 'dim' }, 'No tasks remain on this node.')
         : taskList(view, node.tasks, `Tasks on ${Name}`),
     )
   }
-  return h(
-    'ul',
-    { class: 'map' },
-    [...nodes.values()].filter((node) => !isFolded(view) || isTroubled(node)).map(row),
+  const waiting =
     unplaced.length > 0 &&
-      h(
-        'li',
-        { key: 'unplaced' },
-        h('div', { class: 'name' }, h('b', {}, 'Unscheduled')),
-        h('div', { class: 'warn wide' }, 'pending'),
-        taskList(view, unplaced, 'Tasks without a node'),
-      ),
+    h(
+      'li',
+      { key: 'unplaced' },
+      h('div', { class: 'name' }, h('b', {}, 'Unscheduled')),
+      h('div', { class: 'warn wide' }, 'pending'),
+      taskList(view, unplaced, 'Tasks without a node'),
+    )
+  const items = [...nodes.values()]
+  const firstCount = items.filter((node) => troubleOf(node) !== 'well').length
+  const rankOf = (node: NodeStatus): number => urgencyOf(troubleOf(node), node.row)
+  return shortList(view, { noun: 'nodes', items, textOf, rankOf, firstCount }, (shown) =>
+    h('ul', { class: 'map' }, shown.map(row), waiting),
   )
 }
 
-function isTroubled({ tone, tasks }: NodeStatus): boolean {
-  return tone !== 'well' || tasks.some((task) => task.tone === 'bad' || task.tone === 'wait')
+function troubleOf(node: NodeStatus): Tone {
+  return worstFirst([node, ...node.tasks.filter(({ tone }) => tone !== 'move')])[0]?.tone ?? 'well'
+}
+
+function textOf({ row }: NodeStatus): string {
+  const states = row.Fleets?.map(({ State }) => State) ?? []
+  return [row.Name, row.State, roleOf(row), row.AgentVersion, ...states].join(' ')
 }
 
 function roleOf({ Availability, Role, FloatingAddresses: held = [] }: NodeRow): string {
@@ -110,7 +119,7 @@ function uses(view: View, { row }: NodeStatus, usage: NodeUsage | string | undef
 }
 
 /** Renders a list of task names. Hovering over a task highlights the other tasks of its service. */
-export function taskList(view: View, tasks: readonly TaskStatus[], label: string): Tree {
+function taskList(view: View, tasks: readonly TaskStatus[], label: string): Tree {
   const enter = ({ target }: Event & { readonly target: Element }): void => {
     view.set({ kin: target.closest('a')?.getAttribute('data-service') ?? undefined })
   }

@@ -6,12 +6,13 @@ import { formatBytes, formatClock, formatCount } from '../../../core/status/word
 import { actionButton, actionPanel } from './action-panel.ts'
 import { mayRun, roleOf } from './actions.ts'
 import { units } from './chart.ts'
+import { membershipLines } from './fleet-screen.ts'
 import { historySection, markersOf } from './history-section.ts'
 import { colourOf } from './marks.ts'
-import { taskList } from './node-map.ts'
 import { byId, heading, note } from './parts.ts'
 import { problemSection } from './problem-list.ts'
 import type { NodeStatus } from './status.ts'
+import { taskTable } from './task-table.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import { fetchedValue, type View } from './view.ts'
 import { volumeTable } from './volume-screen.ts'
@@ -27,6 +28,7 @@ export function nodeScreen(view: View, node: NodeStatus): Content {
       { key: 'head' },
       h('h1', {}, row.Name || row.ID),
       facts(view, node),
+      membershipLines(node),
       !wrong && row.Message && note(row.Message),
       canChange &&
         h(
@@ -40,13 +42,7 @@ export function nodeScreen(view: View, node: NodeStatus): Content {
       actionPanel(view),
     ),
     wrong,
-    tasks.length > 0 &&
-      h(
-        'section',
-        { key: 'tasks' },
-        heading('Tasks'),
-        taskList(view, tasks, `Tasks on ${row.Name}`),
-      ),
+    tasks.length > 0 && h('section', { key: 'tasks' }, heading('Tasks'), taskTable(view, tasks)),
     volumes.length > 0 &&
       h(
         'section',

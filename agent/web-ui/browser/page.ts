@@ -15,7 +15,14 @@ import { formatPlace, type Place, parsePlace } from './place.ts'
 import { beatEveryMs, keyHeader, type StreamLine, secretPattern } from './protocol.ts'
 import { runAction } from './run-action.ts'
 import { detailsFor } from './screen-data.ts'
-import { findNode, findService, type Statuses, statusesOf } from './status.ts'
+import {
+  findFleet,
+  findNode,
+  findService,
+  isWidespread,
+  type Statuses,
+  statusesOf,
+} from './status.ts'
 import { applyLine, initialStreamState, type StreamState, staleReason } from './stream-state.ts'
 import type { Local, Panel, View } from './view.ts'
 
@@ -156,12 +163,14 @@ function ask(): void {
   const isLive = isLooking && staleReason(known) === undefined && isThere(place)
   // The role `deploy` cannot read the history of a node.
   const isPolling = isLive && !(place.type === 'node' && roleOf(known) === 'deploy')
+  const service =
+    place.type === 'service' && statuses ? findService(statuses, place.name) : undefined
   ensureLoop('polls', isPolling && formatPlace(place), (signal) =>
-    pollFor(place, { set, portsEveryMs, signal }),
+    pollFor(place, { set, portsEveryMs, isWidespread: isWidespread(service), signal }),
   )
   const { period, periodLines } = local
   ensureLoop('period', isLive && !!period && !periodLines && 'lines', async (signal) => {
-    const lines = await readPeriod('name' in place ? place.name : '', period ?? {}, signal)
+    const lines = await readPeriod('name' in place ? place : { name: '' }, period ?? {}, signal)
     if (!signal.aborted) set({ periodLines: lines })
   })
   askForDetails(isLive)
@@ -173,7 +182,14 @@ function askForDetails(isLive: boolean): void {
     isLive && overview && statuses ? detailsFor({ place, known, overview, statuses, local }) : []
   const wanted = new Set(['stream', 'polls', 'period', ...details.map(({ name }) => name)])
   for (const loop of asking.keys()) if (!wanted.has(loop)) stopLoop(loop)
-  const revision = [finishedCount, overview?.Cluster.IsStale, serviceRevisions()]
+  const fleet = overview && place.type === 'stack' ? findFleet(overview, place.name) : undefined
+  const revision = [
+    finishedCount,
+    overview?.Cluster.IsStale,
+    serviceRevisions(),
+    fleet?.Revision,
+    fleet?.Pilot,
+  ]
   for (const detail of details) {
     ensureLoop(detail.name, JSON.stringify([detail, revision]), (signal) =>
       pollDetail(detail, { set, portsEveryMs, signal }),

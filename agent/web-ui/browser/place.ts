@@ -2,7 +2,7 @@
 
 import { fragmentOf } from '../../../core/status/condition-link.ts'
 
-const namedScreens = ['service', 'node', 'stack', 'volume', 'domain', 'logs'] as const
+const namedScreens = ['service', 'node', 'stack', 'volume', 'domain', 'logs', 'fleet'] as const
 
 const unnamedScreens = [
   'services',
@@ -17,18 +17,24 @@ const unnamedScreens = [
 export type Place =
   | { readonly type: 'cluster' | (typeof unnamedScreens)[number] }
   /** For `logs`, an empty name selects the service with the most severe status. */
-  | { readonly type: (typeof namedScreens)[number]; readonly name: string }
+  | {
+      readonly type: (typeof namedScreens)[number]
+      readonly name: string
+      /** Selects a node for `logs` and `volume`, or a state of the nodes for `fleet`. */
+      readonly only?: string | undefined
+    }
 
 /** Parses a URL fragment. An unknown fragment selects the cluster screen. */
 export function parsePlace(hash: string): Place {
-  const [, word, ...rest] = hash.split('/')
+  const [path = '', only = ''] = hash.split('?only=')
+  const [, word, ...rest] = path.split('/')
   const name = rest.join('/')
   const unnamed = unnamedScreens.find((each) => each === word)
   if (unnamed !== undefined) return { type: unnamed }
   const type = namedScreens.find((each) => each === word)
   if (type === undefined || (name === '' && type !== 'logs')) return { type: 'cluster' }
   try {
-    return { type, name: decodeURIComponent(name) }
+    return { type, name: decodeURIComponent(name), ...(isPlainName(only) && { only }) }
   } catch {
     return { type, name }
   }
@@ -37,7 +43,7 @@ export function parsePlace(hash: string): Place {
 export function formatPlace(place: Place): string {
   if (place.type === 'cluster') return '#/'
   return 'name' in place && place.name !== ''
-    ? fragmentOf(place.type, place.name)
+    ? fragmentOf(place.type, place.name) + (place.only ? `?only=${place.only}` : '')
     : `#/${place.type}`
 }
 

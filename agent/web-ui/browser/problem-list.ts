@@ -9,6 +9,7 @@ import { boxOf, mark } from './marks.ts'
 import { sentence } from './parts.ts'
 import { formatPlace, parsePlace } from './place.ts'
 import { loggedServiceOf, problemsAt } from './screen-data.ts'
+import { shortList } from './short-list.ts'
 import { hrefOf } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { View } from './view.ts'
@@ -28,7 +29,8 @@ export function problemList(view: View): Content {
   const said = (part: ConsequenceRow): Content =>
     sentence(part.Subject, part.Lines?.join('\n') ?? part.Message, linkOf(part))
   const logged = problems.map((each) => loggedServiceOf(view, each))
-  const item = (condition: ConditionRow, index: number): Tree => {
+  const item = (condition: ConditionRow): Tree => {
+    const index = problems.indexOf(condition)
     const { ID, Urgent, SinceMs, Follows, Help, Command } = condition
     const [tone, service, href] = [
       Urgent ? 'bad' : 'warn',
@@ -39,11 +41,18 @@ export function problemList(view: View): Content {
     const isLogCommand = service !== undefined && Command?.startsWith('agent service logs ')
     const command = isLogCommand && !Help?.endsWith(':') ? undefined : Command
     const stack = /^agent stack rollback ([\w.-]+)$/.exec(Command ?? '')?.[1]
+    // The problem of one node in a fleet must not show the lines of another node.
+    const node = view.statuses.nodes.get(condition.NodeID ?? '')
+    const box = node?.row.Fleets && node
     const links = [
       stack && view.place.type !== 'stack' && revisionsLink(stack),
       href && h('a', { href }, linkText(href)),
       service &&
-        h('a', { href: formatPlace({ type: 'logs', name: service }) }, `Logs of ${service}`),
+        h(
+          'a',
+          { href: formatPlace({ type: 'logs', name: service, only: box?.reference }) },
+          `Logs of ${service}`,
+        ),
     ].filter(Boolean)
     return h(
       'li',
@@ -61,13 +70,22 @@ export function problemList(view: View): Content {
           { key: 'then', class: 'then' },
           Follows.map((each) => h('li', {}, said(each))),
         ),
-      service && logged.indexOf(service) === index && lastLines(view, service),
+      service &&
+        (box !== undefined || logged.indexOf(service) === index) &&
+        lastLines(view, service, box?.row.Name),
       (Help ?? command) &&
         h('div', { key: 'help', class: 'help' }, Help, command && copyableCommand(view, command)),
       links.length > 0 && h('div', { key: 'links', class: 'actions' }, links),
     )
   }
-  return problems.length > 0 && h('ul', { class: 'wrong' }, problems.map(item))
+  const textOf = (each: ConditionRow): string =>
+    [each, ...each.Follows].map(({ Message }) => Message).join(' ')
+  return (
+    problems.length > 0 &&
+    shortList(view, { noun: 'problems', items: problems, textOf }, (shown) =>
+      h('ul', { class: 'wrong' }, shown.map(item)),
+    )
+  )
 }
 
 /** Links to the screen that can roll a stack back. */

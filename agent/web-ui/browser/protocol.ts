@@ -92,6 +92,8 @@ export interface StreamQuery {
    * followed by new lines.
    */
   readonly logs?: string
+  /** Limits the log to the tasks on one node. */
+  readonly node?: string
   /**
    * The name of a service. If it is set, the usage data includes `Tasks`, which lists the resource
    * usage of each task of that service.
@@ -99,12 +101,16 @@ export interface StreamQuery {
   readonly service?: string
 }
 
+/** With more nodes or entries than this, the web UI shortens its lists and refreshes less often. */
+export const fewNodesMax = 12
+
 export const logLinesMax = 400
 export const skippedLinesMax = 4 * logLinesMax
 
 /** Selects a period of a service's log. The times are in milliseconds since 1970, and inclusive. */
 export interface LogQuery {
   readonly service: string
+  readonly node?: string
   readonly since?: string
   readonly until?: string
   /**
@@ -249,7 +255,15 @@ export type Action =
   | { readonly type: 'restart' | 'rollback'; readonly service: string }
   /** `node` is the node's host name, or its ID if the host name is ambiguous. */
   | { readonly type: 'drain' | 'activate'; readonly node: string }
-  | { readonly type: 'rollback-stack'; readonly stack: string; readonly revision: number }
+  | {
+      readonly type: 'rollback-stack'
+      readonly stack: string
+      readonly revision: number
+      /** Set if the rollback ends a pilot. */
+      readonly isPilot?: true
+    }
+  /** The cluster refuses the promotion if `revision` is no longer the pilot. */
+  | { readonly type: 'promote'; readonly stack: string; readonly revision: number }
   /** `node` is set if several nodes have a volume with this name. */
   | { readonly type: 'backup' | 'verify'; readonly volume: string; readonly node?: string }
 
@@ -271,6 +285,8 @@ export function wordsOf(action: Action): readonly string[] {
       return ['node', 'update', '--availability', 'active', action.node]
     case 'rollback-stack':
       return ['stack', 'rollback', action.stack, String(action.revision)]
+    case 'promote':
+      return ['stack', 'promote', '--rollback-on-failure', action.stack, String(action.revision)]
     case 'backup':
     case 'verify': {
       const verb = action.type === 'backup' ? ['backup'] : ['restore', '--verify']

@@ -6,8 +6,8 @@ import { type ConditionRow, shortId } from '../../../core/status/overview.ts'
 import { roleOf } from './actions.ts'
 import { type Details, type Domain, excerptsMax, type Volume } from './details.ts'
 import { isPlainName } from './place.ts'
-import { wordsOf } from './protocol.ts'
-import { findNode, findService, problemsOf } from './status.ts'
+import { fewNodesMax, wordsOf } from './protocol.ts'
+import { findNode, findService, isWidespread, problemsOf } from './status.ts'
 import { fetchedValue, type View } from './view.ts'
 
 export interface DetailRequest {
@@ -43,6 +43,11 @@ function ofScreen(view: Context): readonly (DetailRequest | false)[] {
   const schedules = (name?: string): DetailRequest | false =>
     overview.Services.some(({ Name, Mode }) => Mode.endsWith('-job') && Name === (name ?? Name)) &&
     request('schedules')
+  // The manager asks every node for this list.
+  const allVolumes = (query = {}): DetailRequest => ({
+    ...request('volumes', query),
+    ...(overview.Nodes.length > fewNodesMax && { everyMs: 2 * minuteMs }),
+  })
   switch (place.type) {
     case 'cluster':
     case 'services':
@@ -62,12 +67,12 @@ function ofScreen(view: Context): readonly (DetailRequest | false)[] {
       ]
     }
     case 'volumes':
-      return [request('volumes'), request('sizes'), isAdmin && request('stateBackup')]
+      return [allVolumes(), request('sizes'), isAdmin && request('stateBackup')]
     case 'volume': {
       const query = { volume: place.name }
       const { owner, node } = ownersOf(view)
       const backups = request('backups', { ...query, ...(node && { node }) })
-      return [request('volumes', query), request('sizes', query), isAdmin && !!owner && backups]
+      return [allVolumes(query), request('sizes', query), isAdmin && !!owner && backups]
     }
     case 'domain':
       return [request('domains'), request('requests', { domain: place.name })]
@@ -78,6 +83,7 @@ function ofScreen(view: Context): readonly (DetailRequest | false)[] {
     }
     case 'access':
       return isAdmin ? [request('accessKeys'), request('audit')] : []
+    case 'fleet':
     case 'logs':
     case 'events':
     case 'help':
@@ -89,14 +95,16 @@ function ofScreen(view: Context): readonly (DetailRequest | false)[] {
  * Returns the primaries of the displayed volume, and the one that the user has selected. `node` is
  * set if a command must name that node.
  */
-export function ownersOf({ local, statuses }: Pick<View, 'local' | 'statuses'>): {
+export function ownersOf({ place, local, statuses }: Pick<View, 'place' | 'local' | 'statuses'>): {
   readonly owners: readonly Volume[]
   readonly owner: Volume | undefined
   readonly node: string | undefined
 } {
   const all = fetchedValue(local.volumes)?.volumes ?? []
   const owners = all.filter(({ role = 'primary' }) => role === 'primary')
-  const owner = owners.find(({ nodeId }) => nodeId === local.nodeId) ?? owners[0]
+  const linked = 'only' in place ? findNode(statuses, place.only ?? '') : undefined
+  const chosenId = shortId(local.nodeId ?? linked?.row.ID ?? '')
+  const owner = owners.find(({ nodeId }) => shortId(nodeId) === chosenId) ?? owners[0]
   const node = statuses.nodes.get(shortId(owner?.nodeId ?? ''))?.reference
   return { owners, owner, node: owners.length > 1 ? node : undefined }
 }
@@ -134,8 +142,10 @@ function lastLinesFor(view: Context): DetailRequest | false {
   const namesOf = (some: readonly ConditionRow[]): readonly string[] =>
     some.flatMap((each) => loggedServiceOf(view, each) ?? [])
   const own = place.type === 'service' && findService(statuses, place.name) ? [place.name] : []
-  const services = [...new Set([...own, ...namesOf(problems)])].slice(0, excerptsMax)
   const failing = namesOf(problems.filter(({ Kind }) => Kind === 'task-fails' || Kind === 'update'))
+  const services = [...new Set([...own, ...namesOf(problems)])]
+    .filter((name) => failing.includes(name) || !isWidespread(findService(statuses, name)))
+    .slice(0, excerptsMax)
   const crashed = services.filter((name) => failing.includes(name))
   return (
     services.length > 0 &&

@@ -3,43 +3,28 @@
 
 import { withAddress } from '../../../core/object/service.ts'
 import { type PortRow, shortId, type UpdateRow } from '../../../core/status/overview.ts'
-import { formatAge, formatBytes, formatClock } from '../../../core/status/wording.ts'
+import { formatAge, formatClock } from '../../../core/status/wording.ts'
 import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
 import type { Marker } from './chart.ts'
 import { units } from './chart.ts'
-import { copyableCommand } from './copy.ts'
 import type { EarlierTask, Setting } from './details.ts'
+import { fleetLine } from './fleet-screen.ts'
 import { historySection, markersOf } from './history-section.ts'
 import { lastLines } from './logs-screen.ts'
 import { colourOf, mark } from './marks.ts'
-import {
-  byId,
-  heading,
-  link,
-  list,
-  note,
-  status,
-  table,
-  track,
-  usageValue,
-  whenLoaded,
-} from './parts.ts'
+import { byId, heading, link, list, note, status, track, whenLoaded } from './parts.ts'
 import { formatPlace } from './place.ts'
 import type { PortRates } from './port-rates.ts'
 import { problemSection } from './problem-list.ts'
 import { loggedServiceOf, problemsAt } from './screen-data.ts'
 import { domainLink } from './service-table.ts'
-import { type ServiceStatus, type TaskStatus, worstFirst } from './status.ts'
+import { findFleet, type ServiceStatus } from './status.ts'
+import { taskTable } from './task-table.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import { formatNextRun, scheduleOf, updateOutcome, updateTitle } from './update-status.ts'
 import { fetchedValue, type View } from './view.ts'
-import { formatPercent, formatRate, versionOf } from './words.ts'
+import { formatRate, versionOf } from './words.ts'
 
-/**
- * The maximum number of rows in the task table. If there are more tasks, the table lists tasks with
- * problems first and counts the rest.
- */
-const taskRowsMax = 200
 const slotSquaresMax = 40
 const barsMax = 12
 
@@ -50,7 +35,8 @@ const onFailure: Readonly<Record<UpdateRow['OnFailure'], string>> = {
 }
 
 export function serviceScreen(view: View, service: ServiceStatus): Content {
-  const { Name, Mode, Desired, PreviousImage } = service.row
+  const { Name, Mode, Desired, PreviousImage, IsPilot } = service.row
+  const fleet = findFleet(view.overview, fetchedValue(view.local.config)?.stack)
   const isManager = view.overview.Cluster.Scope === 'cluster'
   const problems = problemsAt(view)
   const isPauseShown = problems.some(({ Kind, Subject }) => Kind === 'update' && Subject === Name)
@@ -64,6 +50,11 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
       { key: 'head' },
       h('h1', {}, Name),
       facts(view, service),
+      fleet && fleetLine(view, fleet),
+      IsPilot &&
+        note(
+          'This service is part of a pilot. Its tasks cannot be changed until the stack is promoted or rolled back.',
+        ),
       rollOut(view, service),
       !isPauseShown && outcome(view, service),
       isManager &&
@@ -71,11 +62,13 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
           'div',
           { key: 'actions', class: 'actions' },
           Mode === 'replicated' && scaleButtons(view, Name, Desired),
-          actionButton(view, Mode.endsWith('-job') ? 'Run job' : 'Restart', {
-            type: 'restart',
-            service: Name,
-          }),
-          PreviousImage !== undefined &&
+          !IsPilot &&
+            actionButton(view, Mode.endsWith('-job') ? 'Run job' : 'Restart', {
+              type: 'restart',
+              service: Name,
+            }),
+          !IsPilot &&
+            PreviousImage !== undefined &&
             actionButton(view, 'Roll back', { type: 'rollback', service: Name }),
           h('a', { key: 'logs', href: formatPlace({ type: 'logs', name: Name }) }, 'Logs'),
         ),
@@ -88,7 +81,14 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
         { key: 'notes' },
         notes.map(({ Text }) => note(Text)),
       ),
-    h('section', { key: 'tasks' }, heading('Tasks'), taskTable(view, service)),
+    h(
+      'section',
+      { key: 'tasks' },
+      heading('Tasks'),
+      service.tasks.length === 0
+        ? note('This service has no tasks.')
+        : taskTable(view, service.tasks),
+    ),
     earlierTasks(view, service),
     lines && h('section', { key: 'lines' }, heading('Last log lines'), lines),
     portSections(view, service),
@@ -185,54 +185,6 @@ function rollOut({ clock }: View, service: ServiceStatus): Content {
     ),
     h('div', { class: 'slots', 'aria-hidden': 'true' }, Array.from({ length: count }, square)),
   )
-}
-
-function taskTable(view: View, { row: service, tasks }: ServiceStatus): Content {
-  if (tasks.length === 0) return note('This service has no tasks.')
-  const usage = byId(view.known.usage?.Tasks)
-  const nodeCell = ({ row }: TaskStatus): Content => {
-    const node = view.statuses.nodes.get(row.NodeID)
-    return node === undefined ? '\u2013' : h('a', { href: node.href }, node.row.Name)
-  }
-  const stateCell = ({ row, tone, word }: TaskStatus): Content => [
-    h('span', { class: colourOf(tone) }, tone !== 'well' && [mark(tone), '\u00a0'], word),
-    word === row.State &&
-      h(
-        'span',
-        { class: 'dim' },
-        ` ${formatAge(view.clock.nowMs - row.SinceMs).replace(' ', '\u00a0')}`,
-      ),
-    row.Error && h('span', { class: 'sub' }, row.Error),
-    row.Download && h('span', { class: 'sub' }, row.Download),
-  ]
-  const more = tasks.length - taskRowsMax
-  return [
-    table<TaskStatus>(
-      [
-        { title: 'Task', class: 'short', cell: ({ name }) => h('span', { class: 'mono' }, name) },
-        { title: 'Node', class: 'short', cell: nodeCell },
-        { title: 'State', cell: stateCell },
-        {
-          title: 'Version',
-          class: 'wide short',
-          cell: ({ row }) => h('span', { class: 'mono' }, versionOf(row.OldImage ?? service.Image)),
-        },
-        {
-          title: 'CPU',
-          class: 'num wide',
-          cell: ({ row }) => usageValue(usage.get(row.ID)?.Cpu, formatPercent),
-        },
-        {
-          title: 'Memory',
-          class: 'num',
-          cell: ({ row }) => usageValue(usage.get(row.ID)?.Memory, formatBytes),
-        },
-      ],
-      more > 0 ? worstFirst(tasks).slice(0, taskRowsMax) : tasks,
-    ),
-    more > 0 &&
-      note(`And ${more} more: `, copyableCommand(view, `agent service ps ${service.Name}`)),
-  ]
 }
 
 function earlierTasks(view: View, { tasks }: ServiceStatus): Content {

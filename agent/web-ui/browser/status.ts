@@ -7,16 +7,18 @@ import type { ConditionKind } from '../../../core/status/kinds.ts'
 import {
   type ConditionRow,
   type ConsequenceRow,
+  type FleetRow,
+  type FleetState,
   type NodeRow,
   type Overview,
   type ServiceWithTasks,
   shortId,
   type TaskRow,
 } from '../../../core/status/overview.ts'
-
 import type { UsageSnapshot } from '../../../core/usage/usage.ts'
 import { rankOf, type Tone } from './marks.ts'
 import { formatPlace, isPlainName, type Place } from './place.ts'
+import { fewNodesMax } from './protocol.ts'
 
 export interface Status {
   readonly tone: Tone
@@ -70,39 +72,55 @@ const serviceWords: Readonly<Partial<Record<ConditionKind, string>>> = {
   certificate: 'certificate problem',
 }
 
+/** The states of a fleet's nodes, in the order in which they are listed. */
+export const fleetTones: Readonly<Record<FleetState, Tone>> = {
+  failed: 'bad',
+  waiting: 'wait',
+  updating: 'move',
+  offline: 'warn',
+  inactive: 'well',
+  current: 'well',
+  held: 'well',
+}
+
 const well: Status = { tone: 'well', word: '' }
 
 export function statusesOf(overview: Overview, usage?: Pick<UsageSnapshot, 'Missed'>): Statuses {
-  const { Nodes, Services, Conditions } = overview
+  const { Nodes, Services } = overview
+  const conditions = overview.Conditions.flatMap(membersOf)
   const unreachable = unreachableManagers(overview, usage)
-  const down = new Set(Nodes.filter(({ State }) => State === 'down').map(({ ID }) => ID))
+  const down = new Map(Nodes.filter(({ State }) => State === 'down').map((node) => [node.ID, node]))
   const failing = new Set(
-    Conditions.flatMap(partsOf)
+    conditions
+      .flatMap(partsOf)
       .filter(({ Kind }) => Kind === 'task-fails')
       .map(({ ServiceID }) => ServiceID),
   )
+  const positions = new Map(Nodes.map(({ ID }, index) => [ID, index]))
+  const positionOf = ({ Slot, NodeID }: TaskRow): number => Slot || (positions.get(NodeID) ?? 0)
   const services = Services.map((row): ServiceStatus => {
-    const tasks = row.Tasks.map((task) => ({
+    const tasks = row.Tasks.toSorted((a, b) => positionOf(a) - positionOf(b)).map((task) => ({
       row: task,
       service: row,
       name: task.Slot === 0 ? row.Name : `${row.Name}.${task.Slot}`,
       ...taskStatus(task, {
-        isNodeDown: down.has(task.NodeID),
+        downNode: down.get(task.NodeID),
         keepsFailing: failing.has(row.ID),
       }),
     }))
     const href = formatPlace({ type: 'service', name: row.Name })
-    return { row, href, tasks, ...serviceStatus(row, tasks, Conditions) }
+    return { row, href, tasks, ...serviceStatus(row, tasks, conditions) }
   })
   const byNode = Map.groupBy(
     services.flatMap(({ tasks }) => tasks),
     ({ row }) => row.NodeID,
   )
+  const problemsByNode = Map.groupBy(conditions, ({ NodeID }) => NodeID)
   const byName = Map.groupBy(Nodes, ({ Name }) => Name)
   const nodes = Nodes.map((row): NodeStatus => {
     const reference =
       isPlainName(row.Name) && byName.get(row.Name)?.length === 1 ? row.Name : row.ID
-    const own = Conditions.filter(({ NodeID }) => NodeID === row.ID)
+    const own = problemsByNode.get(row.ID) ?? []
     const tone = own.length === 0 ? 'well' : own.some(({ Urgent }) => Urgent) ? 'bad' : 'warn'
     const href = formatPlace({ type: 'node', name: reference })
     return {
@@ -130,11 +148,16 @@ function isUnexpectedlyDown({ State, Availability, HasLeft }: NodeRow): boolean 
 }
 
 function taskStatus(
-  { State, Error: error, NodeID }: TaskRow,
-  { isNodeDown, keepsFailing }: { readonly isNodeDown: boolean; readonly keepsFailing: boolean },
+  { State, Error: error, NodeID, Slot }: TaskRow,
+  {
+    downNode,
+    keepsFailing,
+  }: { readonly downNode: NodeRow | undefined; readonly keepsFailing: boolean },
 ): Status {
   if (State === 'complete' || State === 'shutdown') return { tone: 'well', word: State }
-  if (isNodeDown) return { tone: 'bad', word: 'node is down' }
+  // The node of a fleet keeps working while it is offline, so its service has not failed.
+  if (downNode?.Fleets && Slot === 0) return { tone: 'warn', word: 'node is offline' }
+  if (downNode) return { tone: 'bad', word: 'node is down' }
   if (State === 'running') return { tone: 'well', word: State }
   if (State === 'failed' || State === 'rejected' || State === 'orphaned')
     return { tone: 'bad', word: State }
@@ -152,8 +175,13 @@ function serviceStatus(
   conditions: readonly ConditionRow[],
 ): Status {
   const told = conditions.flatMap((condition) =>
-    partsOf(condition).flatMap(({ ServiceID, Kind }): Status[] => {
-      const word = ServiceID === row.ID ? serviceWords[Kind] : undefined
+    partsOf(condition).flatMap(({ ServiceID, NodeID, Kind }): Status[] => {
+      if (ServiceID !== row.ID) return []
+      const hasFallenBack = tasks.some(
+        ({ row }) => row.NodeID === NodeID && row.Kept === 'fallback',
+      )
+      const word =
+        Kind === 'task-fails' && hasFallenBack ? 'has fallen back on a node' : serviceWords[Kind]
       return word === undefined ? [] : [{ tone: condition.Urgent ? 'bad' : 'warn', word }]
     }),
   )
@@ -170,6 +198,11 @@ function serviceStatus(
     has('move') && { tone: 'move', word: 'starting' },
   ]
   return worstFirst([...told, ...seen.filter((each) => typeof each === 'object')])[0] ?? well
+}
+
+/** Splits an entry that combines many nodes into their own problems. */
+function membersOf(condition: ConditionRow): readonly ConditionRow[] {
+  return condition.Members ?? [condition]
 }
 
 /** Returns a cluster problem (condition) followed by its consequences. */
@@ -195,14 +228,21 @@ export function problemsOf(
   { place, members }: { readonly place: Place; readonly members: readonly string[] },
 ): readonly ConditionRow[] {
   if (place.type === 'cluster') return Conditions
-  if (!('name' in place || place.type === 'volumes') || place.type === 'logs') return []
+  if (
+    !('name' in place || place.type === 'volumes') ||
+    place.type === 'logs' ||
+    place.type === 'fleet'
+  )
+    return []
   const names = place.type === 'service' ? [place.name] : members
   const node = place.type === 'node' ? findNode(statuses, place.name) : undefined
+  const here = formatPlace('name' in place ? { ...place, only: undefined } : place)
   const isShown = (part: ConsequenceRow): boolean =>
-    hrefOf(statuses, part) === formatPlace(place) ||
+    hrefOf(statuses, part) === here ||
     names.includes(statuses.services.get(part.ServiceID ?? '')?.row.Name ?? '') ||
     (node !== undefined && part.NodeID === node.row.ID)
-  return Conditions.filter((each) => partsOf(each).some(isShown))
+  const problems = node ? Conditions.flatMap(membersOf) : Conditions
+  return problems.filter((each) => membersOf(each).flatMap(partsOf).some(isShown))
 }
 
 /**
@@ -212,6 +252,23 @@ export function problemsOf(
 export function worstFirst<T extends { readonly tone: Tone }>(all: readonly T[]): readonly T[] {
   const byTone = [...Map.groupBy(all, ({ tone }) => tone)]
   return byTone.sort(([a], [b]) => rankOf(a) - rankOf(b)).flatMap(([, some]) => some)
+}
+
+/**
+ * Returns the rank of a node, or of something on that node, in a long list. Absent nodes follow all
+ * other problems, because a fleet always has some.
+ */
+export function urgencyOf(tone: Tone, node: NodeRow | undefined): number {
+  return tone !== 'well' && node?.State === 'down' ? 2 * rankOf('well') - 1 : 2 * rankOf(tone)
+}
+
+export function findFleet({ Cluster }: Overview, stack: string | undefined): FleetRow | undefined {
+  return Cluster.Fleets?.find(({ Stack }) => Stack === stack)
+}
+
+/** Reports whether reading the whole log of a service would involve many nodes. */
+export function isWidespread(service: ServiceStatus | undefined): boolean {
+  return new Set(service?.tasks.map(({ row }) => row.NodeID)).size > fewNodesMax
 }
 
 export function findService({ services }: Statuses, name: string): ServiceStatus | undefined {

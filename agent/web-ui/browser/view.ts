@@ -40,6 +40,8 @@ export interface Local extends AskedDetails {
   /** The name of the chart under the pointer, and the pointer's horizontal position from 0 to 1. */
   readonly pointed?: { readonly chart: string; readonly at: number } | undefined
   readonly filter?: string
+  /** The user's input for each list of short-list.ts. */
+  readonly lists?: Readonly<Record<string, { readonly search: string; readonly moreCount: number }>>
   /** The command whose Copy button was just clicked, and whether copying succeeded. */
   readonly copied?: { readonly command: string; readonly isCopied: boolean } | undefined
   /**

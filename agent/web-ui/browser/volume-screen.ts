@@ -1,7 +1,7 @@
 // Renders the list of volumes, and the screen of one volume: its size, its copies and its backups.
 
 import { shortId } from '../../../core/status/overview.ts'
-import { formatAge, formatClock } from '../../../core/status/wording.ts'
+import { formatAge, formatClock, summarizeMissed } from '../../../core/status/wording.ts'
 import { actionButton, actionPanel } from './action-panel.ts'
 import { mayRun, roleOf } from './actions.ts'
 import { copyableCommand } from './copy.ts'
@@ -9,7 +9,10 @@ import type { Backup, BackupList, StateBackup, Volume, VolumeList } from './deta
 import type { Tone } from './marks.ts'
 import { heading, link, list, note, status, whenLoaded } from './parts.ts'
 import { problemSection } from './problem-list.ts'
+import { fewNodesMax } from './protocol.ts'
 import { ownersOf } from './screen-data.ts'
+import { shortList } from './short-list.ts'
+import { urgencyOf } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import { fetchedValue, type View } from './view.ts'
 import { asSentence, formatSize } from './words.ts'
@@ -27,9 +30,12 @@ export function volumesScreen(view: View): Content {
     const shown = volumes.filter(
       ({ name, role, state }) => role !== 'copy' || !primaries.has(name) || isLost(state),
     )
+    const groups = [...Map.groupBy(shown, ({ name }) => name).values()]
+    const common = groups.filter((group) => group.length > fewNodesMax)
+    const others = groups.filter((group) => group.length <= fewNodesMax).flat()
     return shown.length + missed.length === 0
       ? note('No volumes were found. A volume is created when a task first mounts it.')
-      : volumeTable(view, { volumes: shown, missed })
+      : [common.map(commonVolume), volumeTable(view, { volumes: others, missed })]
   }
   return [
     h(
@@ -45,6 +51,32 @@ export function volumesScreen(view: View): Content {
   ]
 }
 
+/** Summarizes the volumes that many nodes have under one name. */
+function commonVolume(volumes: readonly Volume[]): Tree {
+  const name = volumes[0]?.name ?? ''
+  const part = (tone: Tone, text: string, isCounted: (volume: Volume) => boolean): Content => {
+    const count = volumes.filter(isCounted).length
+    return count > 0 && [', ', status(tone, `${count} ${text}`)]
+  }
+  return h(
+    'p',
+    { key: `volume ${name}`, class: 'fleet' },
+    link({ type: 'volume', name }, h('b', {}, name)),
+    `: on ${volumes.length} nodes`,
+    part('warn', 'unreachable', ({ state }) => state === 'unreachable'),
+    part(
+      'bad',
+      'with a problem',
+      (each) => each.state !== 'unreachable' && toneOf(each) !== 'well',
+    ),
+    part('well', 'without a backup', ({ hasBackup }) => hasBackup === false),
+  )
+}
+
+function toneOf({ state, notes = [] }: Volume): Tone {
+  return isLost(state) ? 'bad' : notes.some(({ isProblem }) => isProblem) ? 'warn' : 'well'
+}
+
 function isLost(state: string): boolean {
   return states[state]?.[0] === 'bad'
 }
@@ -57,7 +89,10 @@ export function volumeTable(view: View, { volumes, missed }: VolumeList): Conten
     return [
       place.type === 'volume'
         ? h('b', {}, role === 'set-aside' ? 'Set aside' : role === 'copy' ? 'Copy' : 'Primary')
-        : link({ type: 'volume', name }, h('b', {}, name)),
+        : link(
+            { type: 'volume', name, only: place.type === 'node' ? place.name : undefined },
+            h('b', {}, name),
+          ),
       (role === 'primary' || isLost(state)) &&
         h(
           'span',
@@ -92,20 +127,27 @@ export function volumeTable(view: View, { volumes, missed }: VolumeList): Conten
     if (bytes !== undefined) return formatSize(bytes)
     return local.sizes && h('span', { class: 'dim' }, 'Unknown')
   }
+  const textOf = ({ name, node, state, notes = [] }: Volume): string =>
+    [name, node, state, ...notes.map(({ text }) => text)].join(' ')
+  const rankOf = (volume: Volume): number =>
+    urgencyOf(toneOf(volume), statuses.nodes.get(shortId(volume.nodeId))?.row)
   return [
     volumes.length > 0 &&
-      list(volumes, [
-        { title: place.type === 'volume' ? 'Role' : 'Volume', cell: nameCell },
-        ...(place.type === 'node' ? [] : [{ title: 'Node', class: 'short', cell: nodeCell }]),
-        {
-          title: 'Used by',
-          class: place.type === 'node' ? 'short' : 'short wide',
-          cell: usersCell,
-        },
-        ...(place.type === 'node' ? [] : [{ title: 'Size', class: 'num', cell: sizeCell }]),
-      ]),
-    missed.map(({ node, reason }) =>
-      note(status('warn', `Volumes on ${node} may be missing from this list: ${reason}`)),
+      shortList(view, { noun: 'volumes', items: volumes, textOf, rankOf }, (shown) =>
+        list(shown, [
+          { title: place.type === 'volume' ? 'Role' : 'Volume', cell: nameCell },
+          ...(place.type === 'node' ? [] : [{ title: 'Node', class: 'short', cell: nodeCell }]),
+          {
+            title: 'Used by',
+            class: place.type === 'node' ? 'short' : 'short wide',
+            cell: usersCell,
+          },
+          ...(place.type === 'node' ? [] : [{ title: 'Size', class: 'num', cell: sizeCell }]),
+        ]),
+      ),
+    summarizeMissed(missed.map(({ node, reason }) => ({ name: node, reason }))).map(
+      ({ name, reason }) =>
+        note(status('warn', `Volumes on ${name} may be missing from this list: ${reason}`)),
     ),
   ]
 }

@@ -29,7 +29,7 @@ export function parseAction(words: readonly string[]): Action {
   if (found !== undefined) return found
   throw new CodedError(
     'bad-request',
-    'the web UI can only scale, restart and roll back services, roll back stacks, drain and activate nodes, and back up and verify volumes; run other commands in a terminal',
+    'the web UI can only scale, restart and roll back services, promote and roll back stacks, drain and activate nodes, and back up and verify volumes; run other commands in a terminal',
   )
 }
 
@@ -43,7 +43,10 @@ function actionsOn(before: string, last: string): readonly Action[] {
     actions.push({ type: 'drain', node: last }, { type: 'activate', node: last })
   }
   if (namePattern.test(before) && /^\d{1,9}$/.test(last))
-    actions.push({ type: 'rollback-stack', stack: before, revision: Number(last) })
+    actions.push(
+      { type: 'rollback-stack', stack: before, revision: Number(last) },
+      { type: 'promote', stack: before, revision: Number(last) },
+    )
   for (const type of isVolumeName(last) ? (['backup', 'verify'] as const) : []) {
     actions.push({ type, volume: last })
     if (namePattern.test(before)) actions.push({ type, volume: last, node: before })

@@ -126,7 +126,7 @@ export async function readVolumes(get: Get, query: VolumeQuery = {}): Promise<Vo
           sizeBytes: UsageData && UsageData.Size >= 0 ? UsageData.Size : undefined,
         }),
       }))
-      .sort((a, b) => byName(a, b) || a.node.localeCompare(b.node, 'en')),
+      .sort((a, b) => byName(a, b) || a.node.localeCompare(b.node, 'en', { numeric: true })),
     missed: Missed.map(({ Hostname, Reason }) => ({ node: Hostname, reason: Reason })),
   }
 }

@@ -22,6 +22,7 @@ const agentLinesMax = 20
 
 export interface LogPeriod {
   readonly name: string
+  readonly node?: string | undefined
   readonly sinceMs: number | undefined
   readonly untilMs: number | undefined
   readonly skip: number
@@ -31,7 +32,7 @@ export interface LogPeriod {
 
 export async function sendLog(
   { api, signal }: AgentCall,
-  { name, sinceMs, untilMs, skip, isWhole }: LogPeriod,
+  { name, node, sinceMs, untilMs, skip, isWhole }: LogPeriod,
   send: (line: StreamLine) => Promise<void>,
 ): Promise<void> {
   const seconds = (ms: number | undefined): string | undefined =>
@@ -40,6 +41,7 @@ export async function sendLog(
   const tail = isWhole || untilMs !== undefined ? undefined : String(logLinesMax + skip)
   const request = {
     name,
+    node,
     signal,
     query: { since: seconds(sinceMs), until: seconds(untilMs && untilMs + 0.999), tail },
   }

@@ -5,10 +5,15 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { FrameDecoder, type LogFrame } from '../../base/log-frames.ts'
-import type { ApiClient, Query } from '../../cli/api.ts'
-import type { ServiceJson, TaskJson } from '../../cli/api-json.ts'
+import { type ApiClient, formatFilters, type Query } from '../../cli/api.ts'
+import type { NodeJson, ServiceJson, TaskJson } from '../../cli/api-json.ts'
 import { nameResolver } from '../../cli/tasks/task-list.ts'
-import { type LogLine, logLineCharactersMax } from '../browser/protocol.ts'
+import {
+  fewNodesMax,
+  type LogLine,
+  logLineCharactersMax,
+  logLinesMax,
+} from '../browser/protocol.ts'
 
 /**
  * The maximum number of cached task names. A limit is needed because a service in a crash loop
@@ -28,6 +33,8 @@ export interface LogRequest {
   readonly name: string
   /** Limits the log to one task of the service. */
   readonly taskId?: string | undefined
+  /** Limits the log to the tasks on the node with this name or ID. */
+  readonly node?: string | undefined
   /** Docker's parameters `follow`, `tail`, `since` and `until`. */
   readonly query: Query
   readonly signal: AbortSignal
@@ -44,15 +51,35 @@ export interface LogBatch {
  */
 export async function openLog(
   api: ApiClient,
-  { name, taskId, query: asked, signal }: LogRequest,
+  { name, taskId, node, query: asked, signal }: LogRequest,
 ): Promise<AsyncIterable<LogBatch>> {
   const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(name)}`, { signal })
-  const query = { ...asked, stdout: '1', stderr: '1', timestamps: '1', details: '1' }
+  const nodeId = node && (await api.get<NodeJson>(`/nodes/${node}`, { signal })).ID
+  const filters = formatFilters({ service: [service.ID] })
+  const tasks =
+    taskId || node
+      ? []
+      : await api.get<readonly TaskJson[]>('/tasks', { query: { filters }, signal })
+  const nodeCount = new Set(tasks.map(({ NodeID }) => NodeID)).size
+  const isWidespread = nodeCount > fewNodesMax
+  const nodes = isWidespread ? await api.get<readonly NodeJson[]>('/nodes', { signal }) : []
+  // `tail` applies to each task, and all lines of a followed log reach the browser.
+  const share = isWidespread &&
+    asked['follow'] !== undefined && { tail: String(Math.ceil(logLinesMax / nodeCount)) }
+  const query = {
+    ...asked,
+    ...share,
+    node: nodeId,
+    stdout: '1',
+    stderr: '1',
+    timestamps: '1',
+    details: '1',
+  }
   const owner = taskId === undefined ? `/services/${service.ID}` : `/tasks/${taskId}`
   const { body } = await api.stream('GET', `${owner}/logs`, { query, signal })
   const isTerminal = service.Spec?.TaskTemplate?.ContainerSpec?.TTY === true
-  const writerOf = writerNames(api, service.Spec?.Name ?? name)
-  return linesOf(body, { cut: isTerminal ? terminalEntries() : framedEntries(), writerOf })
+  const writerOf = writerNames(api, service.Spec?.Name ?? name, { tasks, nodes })
+  return linesOf(body, { cut: isTerminal ? terminalEntries() : framedEntries(), writerOf, nodeId })
 }
 
 type Writer = Pick<LogLine, 'task' | 'node'>
@@ -61,7 +88,15 @@ type Cut = (chunk: Uint8Array) => Iterable<LogFrame>
 
 async function* linesOf(
   body: AsyncIterable<Uint8Array>,
-  { cut, writerOf }: { readonly cut: Cut; readonly writerOf: (taskId: string) => Promise<Writer> },
+  {
+    cut,
+    writerOf,
+    nodeId,
+  }: {
+    readonly cut: Cut
+    readonly nodeId: string | undefined
+    readonly writerOf: (taskId: string) => Promise<Writer>
+  },
 ): AsyncGenerator<LogBatch> {
   for await (const chunk of body) {
     const lines: LogLine[] = []
@@ -74,6 +109,8 @@ async function* linesOf(
       }
       const [head, time = '', taskId = ''] = entryPattern.exec(entry) ?? []
       if (head === undefined) continue
+      // An older manager ignores the parameter `node`.
+      if (nodeId && !head.includes(`node.id=${nodeId},`)) continue
       const { task, node } = await writerOf(taskId)
       const line = { atMs: Date.parse(time), task, node, text: textOf(entry.slice(head.length)) }
       lines.push(stream === 'stderr' ? { ...line, isStderr: true } : line)
@@ -109,13 +146,26 @@ function terminalEntries(): Cut {
   }
 }
 
-function writerNames(api: ApiClient, service: string): (taskId: string) => Promise<Writer> {
+/** Requests only the tasks and nodes that are not in `listed`. */
+function writerNames(
+  api: ApiClient,
+  service: string,
+  listed: { readonly tasks: readonly TaskJson[]; readonly nodes: readonly NodeJson[] },
+): (taskId: string) => Promise<Writer> {
   const nodes = nameResolver(api, { isResolving: true })
+  const tasks = new Map(listed.tasks.map(({ ID, Slot, NodeID }) => [ID, { Slot, NodeID }]))
+  const names = new Map(
+    listed.nodes.map(({ ID, Spec, Description }) => [ID, Spec?.Name || Description?.Hostname]),
+  )
   const known = new Map<string, Writer>()
   const find = async (taskId: string): Promise<Writer> => {
     try {
-      const { Slot = 0, NodeID = '' } = await api.get<TaskJson>(`/tasks/${taskId}`)
-      return { task: Slot === 0 ? service : `${service}.${Slot}`, node: await nodes.node(NodeID) }
+      const { Slot = 0, NodeID = '' } =
+        tasks.get(taskId) ?? (await api.get<TaskJson>(`/tasks/${taskId}`))
+      return {
+        task: Slot === 0 ? service : `${service}.${Slot}`,
+        node: names.get(NodeID) ?? (await nodes.node(NodeID)),
+      }
     } catch (error) {
       // The task may no longer exist, because its last log lines can arrive after it has been
       // removed.

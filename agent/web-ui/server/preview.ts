@@ -4,7 +4,9 @@ import { CodedError } from '../../../core/base/error.ts'
 import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import type { PlanJson } from '../../../core/stack/plan-json.ts'
 import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
+import type { FleetJson } from '../../../core/status/fleet-json.ts'
 import type { PreviewJson } from '../../../core/status/previews.ts'
+import { formatAbsent, formatCount } from '../../../core/status/wording.ts'
 import type { Preview } from '../browser/details.ts'
 import type { Action } from '../browser/protocol.ts'
 import { displayMessageOf } from './agent-connection.ts'
@@ -44,6 +46,8 @@ async function predict(get: Get, action: Action, agent: AgentCall): Promise<Part
       return { effects: ['New tasks can be scheduled on this node again.'] }
     case 'rollback-stack':
       return planRollback(agent, action)
+    case 'promote':
+      return planPromotion(agent, action)
     case 'backup': {
       const { problem } = await readBackups(get, action)
       const effect =
@@ -63,6 +67,23 @@ function fromJson({ Effects, Changes, Warnings, Risks }: PreviewJson): Partial<P
   const changes =
     Changes.length === 0 ? [] : [{ title: 'Changes these settings', details: Changes }]
   return { effects: Effects, changes, warnings: Warnings, risks: Risks }
+}
+
+async function planPromotion(
+  { api, signal }: AgentCall,
+  { stack, revision }: Extract<Action, { type: 'promote' }>,
+): Promise<Partial<Preview>> {
+  const { Counts, Pilot } = await api.get<FleetJson>(`/skep/stacks/${stack}/nodes`, { signal })
+  const body = { Revision: revision, DryRun: true }
+  await api.post(`/skep/stacks/${stack}/promote`, { body, signal })
+  const { held = 0, offline = 0 } = Counts
+  return {
+    effects: [
+      `Revision ${revision} is deployed to all nodes, including ${formatCount(held, 'held node')}.`,
+      ...(offline === 0 ? [] : [formatAbsent(offline)]),
+      `If the deployment fails, the stack returns to revision ${Pilot?.Base}.`,
+    ],
+  }
 }
 
 async function planRollback(

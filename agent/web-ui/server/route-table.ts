@@ -64,7 +64,11 @@ const rows = {
   login: row('POST', { key: anyText }, Infinity),
   logout: row('POST', {}, Infinity),
   // The remaining routes need a session.
-  stream: row('GET', { logs: optional(name), service: optional(name) }, limits.uiStreamsMax),
+  stream: row(
+    'GET',
+    { logs: optional(name), node: optional(name), service: optional(name) },
+    limits.uiStreamsMax,
+  ),
   history: row('GET', { service: optional(name), node: optional(name) }),
   ports: row('GET', { service: name }),
   config: row('GET', { service: name }),
@@ -87,6 +91,7 @@ const rows = {
     'GET',
     {
       service: name,
+      node: optional(name),
       since: optional(decimal(timeMsMax)),
       until: optional(decimal(timeMsMax)),
       skip: withDefault(decimal(skippedLinesMax), 0),

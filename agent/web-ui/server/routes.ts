@@ -144,8 +144,8 @@ async function ports(
 }
 
 async function log(input: InputOf<'log'>, call: PageCall, { line }: RouteOptions): Promise<void> {
-  const { service: name, since: sinceMs, until: untilMs, skip, all } = input
-  const period = { name, sinceMs, untilMs, skip, isWhole: all === 'true' }
+  const { service: name, node, since: sinceMs, until: untilMs, skip, all } = input
+  const period = { name, node, sinceMs, untilMs, skip, isWhole: all === 'true' }
   await line.reached()
   const agent = { api: line.shared, signal: call.signal }
   await sendLog(agent, period, call.beginLines<StreamLine>())

@@ -13,6 +13,7 @@ import { type ApiClient, formatFilters, type Query } from '../../cli/api.ts'
 import { readJsonLines } from '../../cli/json-lines.ts'
 import {
   beatEveryMs,
+  fewNodesMax,
   logLinesMax,
   type Source,
   type StreamLine,
@@ -49,23 +50,27 @@ const pausesMs = [250, 500, 1_000, 2_000]
  */
 const silenceMsMax = 45_000
 
+const usageMsPerNode = 300
+const usageEveryMsMax = 120_000
+
 /** Sends the merged stream to the browser until the signal is aborted. */
 export async function sendStream(options: StreamOptions): Promise<void> {
-  const { logs, service } = options.query
+  const { logs, node, service } = options.query
   const live = { follow: '1', tail: String(logLinesMax) }
+  const openUsage = jsonLines('usage', {
+    path: '/skep/figures',
+    query: { follow: 'true', service },
+  })
   const sources: Readonly<Partial<Record<Source, Open>>> = {
     overview: jsonLines('overview', { path: '/skep/overview', query: { follow: 'true' } }),
-    usage: jsonLines('usage', {
-      path: '/skep/figures',
-      query: { follow: 'true', service },
-    }),
+    usage: async (api, signal) => paceUsage(await openUsage(api, signal)),
     events: jsonLines('event', {
       path: '/events',
       query: { tasks: 'true', since: '0', filters: formatFilters({ scope: ['swarm'] }) },
     }),
     ...(logs === undefined
       ? {}
-      : { logs: (api, signal) => openLog(api, { name: logs, query: live, signal }) }),
+      : { logs: (api, signal) => openLog(api, { name: logs, node, query: live, signal }) }),
   }
   const names = ['overview', 'usage', 'events', 'logs'] as const
   await Promise.all([
@@ -87,6 +92,27 @@ function jsonLines(
     for await (const { value } of readJsonLines<never>(body)) yield { type, value }
   }
   return async (api, signal) => wrapped((await api.stream('GET', path, { query, signal })).body)
+}
+
+/**
+ * Skips snapshots in a large cluster. Each snapshot lists all nodes, so a phone would otherwise
+ * receive a megabyte a minute from 100 nodes. The browser polls the ports at the same pace.
+ */
+export async function* paceUsage(lines: AsyncIterable<StreamLine>): AsyncGenerator<StreamLine> {
+  let index = 0
+  for await (const line of lines) {
+    if (line.type !== 'usage') continue
+    const { Nodes, Missed, EveryMs } = line.value
+    const count = Nodes.length + Missed.length
+    const step =
+      count > fewNodesMax
+        ? Math.ceil(Math.min(usageEveryMsMax, count * usageMsPerNode) / EveryMs)
+        : 1
+    // Slow nodes are missing from the first snapshot, so the second one is always sent.
+    if (index === 0 || (index - 1) % step === 0)
+      yield { ...line, value: { ...line.value, EveryMs: step * EveryMs } }
+    index++
+  }
 }
 
 async function beat({ clock, send, signal }: StreamOptions): Promise<void> {

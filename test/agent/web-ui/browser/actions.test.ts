@@ -19,11 +19,19 @@ function viewOf(Role: User['Role'], plan: Plan & { hash?: string; local?: Local 
 }
 
 t.test('each role gets only its own actions, and a worker offers none', async (t) => {
-  const types = ['scale', 'restart', 'rollback', 'rollback-stack', 'drain', 'backup'] as const
+  const types = [
+    'scale',
+    'restart',
+    'rollback',
+    'rollback-stack',
+    'promote',
+    'drain',
+    'backup',
+  ] as const
   const allowed = (role: User['Role'], plan?: Plan) =>
     types.filter((type) => mayRun(viewOf(role, plan), type))
   t.strictSame(allowed('read'), [])
-  t.strictSame(allowed('deploy'), types.slice(0, 4))
+  t.strictSame(allowed('deploy'), types.slice(0, 5))
   t.strictSame(allowed('admin'), types)
   t.strictSame(allowed('admin', { cluster: { Scope: 'node' } }), [])
 })

@@ -1,13 +1,19 @@
 // Tests the tone and label of services, tasks and nodes, and how URLs and commands refer to a node.
 
 import t from 'tap'
-import { statusesOf } from '../../../../agent/web-ui/browser/status.ts'
+import { problemsOf, statusesOf } from '../../../../agent/web-ui/browser/status.ts'
 import { overviewFor, type Plan, statusesFor } from './overviews.ts'
 
 const Update = { State: 'updating', Done: 0, Total: 2, OnFailure: 'pause', Message: '' } as const
 
 const services: readonly (Plan & { name: string; want: string })[] = [
   { name: 'a running service has no label', want: 'well ' },
+  {
+    name: 'an offline node of a fleet does not mark its service',
+    nodes: [{ State: 'down', Fleets: [{ Stack: 'shop', State: 'offline' }] }],
+    tasks: [{ Slot: 0 }],
+    want: 'well ',
+  },
   { name: 'a completed job has no label', tasks: [{ State: 'complete' }], want: 'well ' },
   {
     name: 'a service with a preparing task is starting',
@@ -102,3 +108,18 @@ t.test('without a leader, a manager that does not respond is marked as failed', 
   )
   t.same(tones({ cluster }, usage), ['well', 'well'], 'a worker is not marked')
 })
+
+t.test(
+  'a node shows its own part of a combined problem, and a service shows the whole',
+  async (t) => {
+    const conditions = ['n1', 'n2'].map((ID) => ({ ID, NodeID: `id-${ID}`, ServiceID: 'id-web' }))
+    const overview = overviewFor({
+      conditions: [{ ID: 'all', Members: overviewFor({ conditions }).Conditions }],
+    })
+    const statuses = statusesOf(overview)
+    const shown = (type: 'node' | 'service', name: string) =>
+      problemsOf(overview, statuses, { place: { type, name }, members: [] }).map(({ ID }) => ID)
+    t.same([shown('node', 'n2'), shown('service', 'web')], [['n2'], ['all']])
+    t.equal(statuses.nodes.get('id-n2')?.tone, 'bad')
+  },
+)

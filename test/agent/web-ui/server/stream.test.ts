@@ -5,6 +5,7 @@ import { mkdirSync } from 'node:fs'
 import t from 'tap'
 import { createApiServer } from '../../../../agent/api/server.ts'
 import type { LogLine, StreamLine } from '../../../../agent/web-ui/browser/protocol.ts'
+import { paceUsage } from '../../../../agent/web-ui/server/stream.ts'
 import { type Look, openAnswer, openPage } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { serviceBody, type TestApi } from '../../api/api.ts'
@@ -163,3 +164,16 @@ t.test(
     t.ok(written.megabytes < 200, 'disconnecting stops the log')
   },
 )
+
+t.test('a large cluster gets fewer usage snapshots', async (t) => {
+  async function* minute(length: number) {
+    for (let AtMs = 0; AtMs < 60_000; AtMs += 2_000)
+      yield { type: 'usage', value: { AtMs, EveryMs: 2_000, Nodes: Array(length), Missed: [] } }
+  }
+  const sent = (nodes: number) => Array.fromAsync(paceUsage(minute(nodes)), ({ value }) => value)
+  t.equal((await sent(12)).length, 30)
+  t.same(
+    (await sent(100)).map(({ AtMs, EveryMs }) => [AtMs, EveryMs]),
+    [0, 2_000, 32_000].map((atMs) => [atMs, 30_000]),
+  )
+})

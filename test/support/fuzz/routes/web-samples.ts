@@ -20,7 +20,7 @@ export const webSamples: Readonly<Record<RouteName, WebSample | readonly WebSamp
   key: { role: 'any', body: { secret: 'a' }, refusal: /page not found/ },
   login: { role: 'open', body: { key: '$accessKey' } },
   logout: { role: 'open', body: {} },
-  stream: { role: 'any', query: { logs: service, service }, isStream: true },
+  stream: { role: 'any', query: { logs: service, node, service }, isStream: true },
   history: [
     { role: 'any', query: { service } },
     { role: 'any', query: { node }, refusal: /deploy cannot see a node's history/ },
@@ -43,6 +43,6 @@ export const webSamples: Readonly<Record<RouteName, WebSample | readonly WebSamp
   accessKeys: { role: 'admin' },
   audit: { role: 'admin' },
   preview: { role: 'deploy', query: { words }, needs: ['$service'] },
-  log: { role: 'any', query: { service, since: 1, until: 4e12, skip: 0, all: true } },
+  log: { role: 'any', query: { service, node, since: 1, until: 4e12, skip: 0, all: true } },
   run: { role: 'deploy', body: { words }, needs: ['$service'] },
 }
