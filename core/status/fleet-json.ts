@@ -8,7 +8,8 @@ import { fleetsOf, nodeStates, nodeStatesOf } from '../control/node-states.ts'
 import { nodeName } from '../object/node.ts'
 import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
-import { formatCount } from './wording.ts'
+import { fleetPhrases } from './fleet-phrases.ts'
+import type { FleetRow } from './overview.ts'
 
 export interface FleetNodeJson {
   readonly ID: string
@@ -22,24 +23,14 @@ export interface FleetNodeJson {
   readonly TaskID: string
 }
 
-export interface FleetJson {
-  readonly Stack: string
+export interface FleetJson extends FleetRow {
   /** The API adds this field, because it also lists the nodes of an ordinary stack. */
   readonly IsFleet?: boolean
-  /** The current revision, or 0 if the stack has no history. */
-  readonly Revision: number
-  /** `Base` is the revision that the held nodes keep. */
-  readonly Pilot?: { readonly Constraints: readonly string[]; readonly Base: number }
-  /** A line such as "revision 8 on 91 nodes, 6 offline, 2 held, 1 failed". */
-  readonly Summary: string
-  readonly Counts: Readonly<Partial<Record<FleetNode['state'], number>>>
   /** The nodes by name. */
   readonly Nodes: readonly FleetNodeJson[]
 }
 
 export type FleetSummaryJson = Omit<FleetJson, 'Nodes'>
-
-const mentionedStates = ['updating', 'offline', 'inactive', 'held', 'waiting', 'failed'] as const
 
 export function formatFleet(view: View, stack: string, nowMs: number): FleetJson {
   const nodes = nodeStatesOf(view, stack, nowMs)
@@ -56,18 +47,14 @@ function summarize(view: View, stack: string, nodes: readonly FleetNode[]): Flee
   const { current = 0, pilot } = historyOf(view, stack) ?? {}
   const groups = Map.groupBy(nodes, ({ state }) => state)
   const countOf = (state: FleetNode['state']): number => groups.get(state)?.length ?? 0
-  return {
+  const fleet = {
     Stack: stack,
     Revision: current,
     ...(pilot && { Pilot: { Constraints: pilot.constraints, Base: pilot.base } }),
-    Summary: [
-      `${pilot ? 'pilot ' : ''}${current === 0 ? 'running' : `revision ${current}`} on ${formatCount(countOf('current'), 'node')}`,
-      ...mentionedStates.flatMap((state) =>
-        groups.has(state) ? `${countOf(state)} ${state}` : [],
-      ),
-    ].join(', '),
     Counts: Object.fromEntries(nodeStates.map((state) => [state, countOf(state)])),
   }
+  const phrases = fleetPhrases(fleet).map(({ text }) => text)
+  return { ...fleet, Summary: phrases.join(', ') }
 }
 
 /** Returns the summaries of all fleets, without their nodes. */
