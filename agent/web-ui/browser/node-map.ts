@@ -65,7 +65,10 @@ export function nodeRows(view: View): Content {
       taskList(view, unplaced, 'Tasks without a node'),
     )
   const items = [...nodes.values()]
-  const firstCount = items.filter((node) => troubleOf(node) !== 'well').length
+  // The summary of a fleet already leads to its offline nodes.
+  const firstCount = items.filter(
+    (node) => troubleOf(node) !== 'well' && !(node.row.Fleets && node.row.State === 'down'),
+  ).length
   const rankOf = (node: NodeStatus): number => urgencyOf(troubleOf(node), node.row)
   return shortList(view, { noun: 'nodes', items, textOf, rankOf, firstCount }, (shown) =>
     h('ul', { class: 'map' }, shown.map(row), waiting),

@@ -188,6 +188,7 @@ export function volumeScreen(view: View, name: string): Content {
     found.volumes.length === 0 && note('No node that has responded has this volume.'),
     volumeTable(view, found),
     owner &&
+      owners.length <= fewNodesMax &&
       !found.volumes.some(({ role }) => role === 'copy') &&
       !owner.notes?.some(({ text }) => text.startsWith('copy')) &&
       note(
@@ -232,7 +233,13 @@ export function volumeScreen(view: View, name: string): Content {
       heading('Data and copies'),
       whenLoaded(view, { asked: view.local.volumes, what: 'the volume' }, places),
     ),
-    owner && h('section', { key: 'backups' }, heading('Backups'), backups(view, owner)),
+    owner &&
+      h(
+        'section',
+        { key: 'backups' },
+        heading('Backups', node && `of ${owner.node}`),
+        backups(view, owner),
+      ),
   ]
 }
 
