@@ -89,6 +89,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/hosts/old-node-guards.test.ts',
   'test/e2e/hosts/routes.test.ts',
   'test/e2e/monitoring/failing-traffic.test.ts',
+  'test/e2e/monitoring/page-fleet.test.ts',
   'test/e2e/network/ipv6-only.test.ts',
   'test/e2e/network/paths-on-demand.test.ts',
   'test/e2e/network/port-forward.test.ts',

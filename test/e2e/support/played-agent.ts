@@ -27,6 +27,8 @@ export interface Size {
   readonly replicas: number
   /** The response of GET /skep/rights. */
   readonly rights?: User
+  /** Replaces the response to a request, unless it returns undefined. */
+  readonly answer?: (path: string, query: URLSearchParams) => unknown
 }
 
 /** The fake agent's current time, which is 03:12:40 in the cluster's time zone. */
@@ -40,8 +42,14 @@ export async function startFakeAgent(socket: string, size: Size): Promise<FakeAg
   const server = createServer((request, response) => {
     const { pathname, searchParams: query } = new URL(request.url ?? '', 'http://agent')
     response.setHeader('Content-Type', 'application/json')
-    paths.add(pathname.replace(/^\/v[\d.]+/, ''))
-    if (pathname.endsWith('/skep/overview')) {
+    const path = pathname.replace(/^\/v[\d.]+/, '')
+    paths.add(path)
+    const answer = size.answer?.(path, query)
+    if (answer !== undefined)
+      response[query.has('follow') ? 'write' : 'end'](
+        answer instanceof Uint8Array ? answer : line(answer),
+      )
+    else if (pathname.endsWith('/skep/overview')) {
       response.write(line(overviewOf(size)))
       if (query.has('follow')) followers.add(response.on('close', () => followers.delete(response)))
       else response.end()

@@ -58,7 +58,7 @@ export class Shops extends LabelledFleet {
   /** Maps such a start to the image whose behaviour it gets. */
   readonly faults = new Map<string, string>()
 
-  constructor(names = 'abc') {
+  constructor(names: Iterable<string> = 'abc') {
     super(Object.fromEntries([...names].map((box, at) => [box, at === 0 ? { ring: 'pilot' } : {}])))
     const describe = (box: string, { serviceName, spec }: Task) =>
       `${box} ${serviceName.slice(stack.length + 1)} ${spec.container.image.split('_')[1]}`
