@@ -99,7 +99,7 @@ function outageOf(node: Node, lost: string | undefined): Pick<FoundCondition, 'g
       predicate: `are down${lost ? `, which leaves a service of ${lost} without a connected node` : ''}`,
       nodeName: displayName(node),
       help: 'They rejoin automatically when they have power and a network connection. To list them, run:',
-      command: 'agent status --format table',
+      command: 'agent node ls',
     },
   }
 }

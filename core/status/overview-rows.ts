@@ -204,7 +204,7 @@ export function conditionRow(condition: Condition): ConditionRow {
     Follows: follows.map(consequenceRow),
     Consequences: follows.map(consequenceRow),
     ...defined({ Help: help, Advice: help, Command: command }),
-    ...defined({ Members: condition.members?.map(conditionRow) }),
+    ...defined({ Members: condition.members?.slice(0, limits.conditionsMax).map(conditionRow) }),
   }
 }
 

@@ -251,7 +251,7 @@ export interface ConditionRow extends ConsequenceRow {
   readonly Consequences?: readonly ConsequenceRow[]
   readonly Advice?: string
   readonly Command?: string
-  /** The problems of the single nodes, if this row combines more than three. */
+  /** The problems of up to 100 single nodes, if this row combines more than three. */
   readonly Members?: readonly ConditionRow[]
 }
 

@@ -23,6 +23,9 @@ import { findRepositoryConditions } from './repository-conditions.ts'
 const graceMsMin = hourMs
 const graceMsMax = 6 * hourMs
 
+/** An absent node cannot report a backup, so a group of such nodes only counts these problems. */
+const routine = 'Backups or test restores are overdue or unusable'
+
 const jobs = [
   { key: 'backup', schedule: 'schedule', noun: 'backup', command: 'backup' },
   { key: 'verify', schedule: 'verify', noun: 'test restore', command: 'restore --verify' },
@@ -179,6 +182,7 @@ function uselessBackup(
         ? `Check that it is mounted where the program writes its data, and then run "${command}".`
         : `To make a backup now, run "${command}".`,
     ...(isNote ? { isNote } : type === 'new-target' && { expectedUntilMs: sinceMs + graceMsMin }),
+    routine,
     causeIds: nodeCauses(group.primaryId),
   }
 }
@@ -224,7 +228,7 @@ function failedJob(
     isUrgent: false,
     follows: [],
     ...remedy,
-    routine: 'Backups or their test restores are overdue',
+    routine,
     causeIds: [
       `volume-backup:target:${policy.targetName}`,
       `volume-backup:empty:${group.primaryId}:${name}`,

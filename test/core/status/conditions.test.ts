@@ -352,7 +352,8 @@ t.test('subjects keep their released values, because they are metric labels', as
 })
 
 t.test('conditions beyond a hundred and consequences beyond ten are only counted', async (t) => {
-  const nodes = Array.from({ length: 130 }, (_, at) => worker(`n${at}`, downFor(200 - at)))
+  // Absent workers would share one entry.
+  const nodes = Array.from({ length: 130 }, (_, at) => manager(`n${at}`, downFor(200 - at)))
   const services = Array.from({ length: 15 }, (_, at) => service(`s${at}`))
   const tasks = services.map((each) => task(each, { state: 'pending', error: 'no suitable node' }))
   const { conditions, moreCount } = conditionsOf(viewOf([...nodes, ...services, ...tasks]), {

@@ -6,6 +6,7 @@ import { GroupRunner } from '../../../../core/machine/volume/group-runner.ts'
 import { backupOrderOf, OrderFeed } from '../../../../core/machine/volume/order-feed.ts'
 import { objectKinds } from '../../../../core/object/object.ts'
 import { isOfNeighbour } from '../../../../core/object/volume/retention.ts'
+import { conditionsOf } from '../../../../core/status/conditions.ts'
 import { Store } from '../../../../core/store/store.ts'
 import { Visits } from '../../../support/visits.ts'
 import { update } from '../support/one-service.ts'
@@ -87,4 +88,15 @@ t.test('boxes that already share a repository see only their own backups', async
   t.notOk(isHidden('here', 'y', 'a'), 'its earlier data')
   t.notOk(isHidden('here', 'x', 'old'), 'the box that it has replaced')
   t.notOk(isHidden('former', 'y', 'b'), 'the cluster before a rebuild')
+})
+
+t.test('the overdue backups of many absent boxes take one line of the status', async (t) => {
+  const shops = new Shops([...'abcde'])
+  for (const box of 'abcd') shops.lose(box)
+  const { conditions } = conditionsOf(shops.view, { nowMs: shops.nowMs + 3 * 86_400_000 })
+  const absences = conditions.filter(({ kind }) => kind === 'node')
+  t.same(
+    absences.map(({ follows }) => follows.map(({ message }) => message)),
+    [['Backups or test restores are overdue or unusable on 4 of these nodes.']],
+  )
 })
