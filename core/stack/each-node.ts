@@ -36,33 +36,40 @@ export function unmatchedWarnings(view: View, specs: readonly ServiceSpec[]): re
   )
 }
 
-/** Names the nodes that lose the whole stack. If no node keeps it, the constraints have a mistake. */
+/** Names the nodes that lose the whole stack. If a service keeps no node, its constraints have a mistake. */
 export function checkLostNodes(
   view: View,
   { stack, services }: StackState,
   specs: readonly ServiceSpec[],
 ): Pick<StackPlan, 'warnings' | 'refusals'> {
-  const kept = nodesOf(view, specs)
-  const running = [...services.values()].map(({ stored }) => stored)
-  const lost = [...nodesOf(view, running)].filter((node) => !kept.has(node))
-  if (lost.length === 0 || !specs.some(({ labels }) => isOnEachNode(labels)))
-    return { warnings: [], refusals: [] }
-  const names = lost.map(nodeName).sort()
-  const where = names.length === 1 ? names[0] : `${names.length} nodes, such as ${names[0]}`
-  if (kept.size > 0) {
-    const warning = `Stack ${stack} stops on ${where}, because its constraints no longer match there. The volumes stay.`
-    return { warnings: [warning], refusals: [] }
+  const wanted = specs.filter(({ labels }) => isOnEachNode(labels))
+  for (const spec of wanted) {
+    const running = services.get(spec.name)?.stored
+    const lost = running && !hasNodes(view, { spec }) ? nodesOfAny(view, [running]) : []
+    if (lost.length > 0) return refuseLoss(spec, `service ${spec.name}`, lost)
   }
-  const constraints = specs[0]?.task.placement?.constraints?.join(' and ')
-  const message = `no node matches ${constraints}, so stack ${stack} would stop on ${where}: correct ${eachNodeKey}, or label the nodes first`
+  const kept = new Set(nodesOfAny(view, wanted))
+  const running = [...services.values()]
+    .map(({ stored }) => stored)
+    .filter(({ labels }) => isOnEachNode(labels))
+  const lost = nodesOfAny(view, running).filter((node) => !kept.has(node))
+  const [first] = wanted
+  if (lost.length === 0 || first === undefined) return { warnings: [], refusals: [] }
+  if (kept.size === 0) return refuseLoss(first, `stack ${stack}`, lost)
+  const warning = `Stack ${stack} stops on ${describe(lost)}, because its constraints no longer match there. The volumes stay.`
+  return { warnings: [warning], refusals: [] }
+}
+
+function refuseLoss(
+  { task }: ServiceSpec,
+  subject: string,
+  lost: readonly Node[],
+): Pick<StackPlan, 'warnings' | 'refusals'> {
+  const message = `no node matches ${task.placement?.constraints?.join(' and ')}, so ${subject} would stop on ${describe(lost)}: correct ${eachNodeKey} or the service's constraints, or label the nodes first`
   return { warnings: [], refusals: [{ service: '', place: [], message }] }
 }
 
-function nodesOf(view: View, specs: readonly ServiceSpec[]): ReadonlySet<Node> {
-  return new Set(
-    nodesOfAny(
-      view,
-      specs.filter(({ labels }) => isOnEachNode(labels)),
-    ),
-  )
+function describe(nodes: readonly Node[]): string {
+  const [first = ''] = nodes.map(nodeName).sort()
+  return nodes.length === 1 ? first : `${nodes.length} nodes, such as ${first}`
 }

@@ -139,6 +139,8 @@ t.test('constraints that would stop the stack on all its nodes are refused', asy
   })
   const fleet = openFleet('a', 'b').settle(on('node.role==worker')).cut('b').run(30)
   t.throws(() => fleet.deploy(on('node.labels.kind==shops')), /would stop on 2 nodes/)
+  const db = on('node.role==worker').web
+  t.throws(() => fleet.deploy({ db, ...on('node.labels.kind==shops') }), /shop_web would stop/)
   t.match(fleet.deploy(on('node.hostname==a')).join(), 'Stack shop stops on b,')
 })
 
