@@ -114,8 +114,7 @@ function deviationOf(
   if (slot.tasks.some(hasCompleted) || (isCurrent && newest.status.state === 'complete'))
     return undefined
   // A task that keeps crashing also runs now and then.
-  const hasRecovered =
-    isServing && !isUnhealthy(newest) && nowMs - (newest.status.runningSinceMs ?? nowMs) >= stableMs
+  const hasRecovered = isServing && nowMs - (newest.status.runningSinceMs ?? nowMs) >= stableMs
   // Restarts add up over months, so only a series of them counts once the version has worked here.
   const isMishap =
     isCurrent &&

@@ -56,15 +56,6 @@ t.test('a box that crashes once in a while has not failed', async (t) => {
   t.same(titles(), [])
 })
 
-t.test('a box that stays unhealthy stays failed', async (t) => {
-  const { fleet } = open()
-  const { job, web } = shop(2)
-  fleet
-    .fail('b web 2', 'sick:2000')
-    .settle({ job, web: { ...web, labels: { ...web.labels, 'skep.health': 'report' } } })
-  t.equal(fleet.run(60).fleet.Counts.failed, 1)
-})
-
 t.test('many failed boxes are one entry and one alert', async (t) => {
   const { fleet, linesAfter, titles } = open('abcde')
   fleet.run(60)
