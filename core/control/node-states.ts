@@ -12,6 +12,7 @@ import type { Task } from '../object/task.ts'
 import { isUp } from '../object/task.ts'
 import { stableMs } from '../schedule/restart-policy.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { isStopped, withoutStop } from '../spec/stopped.ts'
 import { servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { nodesOfAny } from './absence.ts'
@@ -37,7 +38,7 @@ export const nodeStates = [
 export interface FleetNode {
   readonly node: Node
   /**
-   * - `inactive`: the node is drained, or it is paused and behind.
+   * - `inactive`: the stack is stopped, or the node is drained, or it is paused and behind.
    * - `waiting`: the node lacks something that a task needs, such as a label or a device.
    * - `held`: a pilot keeps the node on the fleet's version.
    */
@@ -78,13 +79,20 @@ export function statesOfServices(
   services: readonly Service[],
   nowMs: number,
 ): readonly FleetNode[] {
+  // `stack stop` leaves finished jobs as they are.
+  const isOff =
+    services.some(({ spec }) => isStopped(spec)) &&
+    services.every(({ spec, job }) => job || isStopped(spec))
   const placed = services.flatMap((service) =>
-    nodesOfAny(view, [service.spec]).map((node) => ({ node, service })),
+    nodesOfAny(view, [isOff ? withoutStop(service.spec) : service.spec]).map((node) => ({
+      node,
+      service,
+    })),
   )
   return [...Map.groupBy(placed, ({ node }) => node)].map(([node, own]): FleetNode => {
     const isHeld = services.some((service) => isHeldOn(view, service, node.id))
     if (node.status.state === 'down') return { node, isHeld, state: 'offline' }
-    if (node.spec.availability === 'drain') return { node, isHeld, state: 'inactive' }
+    if (isOff || node.spec.availability === 'drain') return { node, isHeld, state: 'inactive' }
     const [worst = { state: isHeld ? 'held' : 'current' }] = own
       .flatMap(({ service }) => deviationOf(view, service, node, nowMs) ?? [])
       .sort((a, b) => nodeStates.indexOf(a.state) - nodeStates.indexOf(b.state))

@@ -8,7 +8,12 @@ import { formatCount } from './wording.ts'
 /** A script can change a label on every node, and that must not hide the other notes. */
 const nodesMax = 3
 
-export function findNodeEnvNotes(view: View, { nowMs }: StatusContext): readonly FoundCondition[] {
+export function findNodeEnvNotes(
+  view: View,
+  { nowMs, alone }: StatusContext,
+): readonly FoundCondition[] {
+  // A worker does not know its own labels.
+  if (alone !== undefined) return []
   const all = view.all('node').flatMap((node) => findOutdatedEnv(view, node))
   return [...Map.groupBy(all, ({ serviceId }) => serviceId).values()].flatMap((entries) => {
     const isSummary = entries.length > nodesMax

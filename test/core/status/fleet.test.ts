@@ -1,9 +1,13 @@
 // Tests the status, the alerts and the counts of a fleet.
 
 import t from 'tap'
+import { withStop } from '../../../core/spec/stopped.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
+import { ownView } from '../../../core/status/own-view.ts'
 import { countTasks } from '../../../core/status/task-counts.ts'
 import { Inbox, targetOf } from '../machine/support/inbox.ts'
+import { update } from '../machine/support/one-service.ts'
+import { withEnv } from '../stack/support/labelled-fleet.ts'
 import { only, Shops, shop } from '../stack/support/shops.ts'
 import { manager, viewOf, worker } from './objects.ts'
 
@@ -120,3 +124,18 @@ for (const state of ['down', 'unknown']) {
     t.same(conditions.map(({ members, subject }) => members?.length ?? subject).sort(), [4, 'm3'])
   })
 }
+
+t.test('a stopped fleet runs on no node, although its job has completed', async (t) => {
+  const { fleet } = open()
+  const { id, spec } = fleet.service('web')
+  update(fleet.cluster, id, withStop(spec))
+  t.equal(fleet.run(20).fleet.Summary, 'revision 1 on 0 nodes, 3 inactive')
+})
+
+t.test("a box's own status does not claim that its labels were removed", async (t) => {
+  const { job, web } = shop(1)
+  const { view, nowMs } = new Shops('a').settle({ job, web: withEnv(web, 'RING=ring') }).cluster
+  const node = view.get('node', 'a')
+  const own = ownView({ ...node, spec: { ...node.spec, labels: {} } }, view.tasksOfNode('a'))
+  t.equal(conditionsOf(own, { nowMs, alone: { type: 'worker' } }).notes, undefined)
+})
