@@ -32,7 +32,11 @@ export function isHealthy(view: View, service: Service, nowMs: number): boolean 
   const open = present.filter((slot) => !isProving(slot))
   // An unfinished update may have lost its tasks in the middle of their monitoring.
   if (!(service.updateStatus?.state ?? 'completed').endsWith('completed')) {
-    return present.length > 0 && open.length === 0
+    // One slow node can keep the update of a fleet open for days.
+    const isTolerated =
+      isOnEachNode(service.spec.labels) &&
+      !isVersionAtFault(view, service, { failedCount: open.length, slotCount: present.length })
+    return open.length < present.length && (open.length === 0 || isTolerated)
   }
   // A node that has fallen back says nothing against a version that the others run.
   const failedCount = open.filter(

@@ -89,12 +89,15 @@ export function evidenceOf(
   slot: TaskSlot,
   nowMs: number,
 ): readonly Task[] {
+  // The older runs must not displace the last one, or a failed migration would run again.
   if (service.spec.mode.type === 'global-job')
-    return service.spec.labels[scheduleLabel] ? [] : latestMigrationsOf(slot)
+    return service.spec.labels[scheduleLabel]
+      ? []
+      : [...latestMigrationsOf(slot), ...slot.tasks.slice(-1)]
   if (!mayFallBack(service)) return []
   const nodeId = slot.tasks[0]?.nodeId
   const { good, tries, proof } = trialOf(offeredOn(view, service, nodeId), slot, nowMs)
   const { goodTaskId, failedTaskId } = fallbackOn(view, service, nodeId) ?? {}
   const ids = [good?.id, good && tries[0]?.id, proof?.id, goodTaskId, failedTaskId]
-  return slot.tasks.filter(({ id }) => ids.includes(id))
+  return slot.tasks.filter(({ id }) => ids.includes(id) || id === slot.tasks.at(-1)?.id)
 }

@@ -27,7 +27,11 @@ export function admitPilotNodes({ draft }: ControlPass, service: Service): void 
   if (added.length === 0) return
   const nodeIds = [...known, ...added.map(({ id }) => id)].sort()
   // The migration of such a node must count as newer than the tasks of its earlier fallback.
-  draft.put<Service>({ ...service, specVersion: draft.index, pilot: { ...pilot, nodeIds } })
+  const isBehind = added.some(({ id }) =>
+    draft.tasksOfNode(id).some((task) => task.specVersion > service.specVersion),
+  )
+  const specVersion = isBehind ? draft.index : service.specVersion
+  draft.put<Service>({ ...service, specVersion, pilot: { ...pilot, nodeIds } })
 }
 
 /** Makes the service's present spec the fleet's version, which is also the target of its own rollback. */

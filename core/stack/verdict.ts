@@ -3,7 +3,13 @@
 // monitoring period.
 
 import { attendanceOf, isAwaitingNodes, isSlotAbsent } from '../control/absence.ts'
-import { isRefused, isSidelined, isVersionAtFault, slotFailure } from '../control/node-failures.ts'
+import {
+  hasWorkedAnywhere,
+  isRefused,
+  isSidelined,
+  isVersionAtFault,
+  slotFailure,
+} from '../control/node-failures.ts'
 import { isHeldOn } from '../control/node-version.ts'
 import { hasCompleted, slotsOf, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
@@ -84,7 +90,11 @@ export function judgeService(
   if (first !== undefined && isAtFault(failures.length))
     return { type: 'failed', reason: `${spec.name}${placeOf(view, first.task)}: ${first.reason}` }
   if (isOverdue && isPerNode && hasProof && !isAtFault(open.length)) return { type: 'good' }
-  const { presentCount, excusedCount } = attendanceOf(view, service)
+  const { presentCount, absentCount, excusedCount } = attendanceOf(view, service)
+  // The version works on an absent node, so a timeout must not let the few failed nodes undo it.
+  const hasOnlyFailures = isPerNode && !hasProof && failures.length === open.length
+  if (hasOnlyFailures && absentCount > 0 && hasWorkedAnywhere(view, service))
+    return { type: 'absent' }
   const isMeantToRun = isGlobal(spec.mode) ? presentCount + excusedCount > 0 : slots.length > 0
   const isWaiting =
     (isMeantToRun && !hasProof) ||

@@ -50,7 +50,7 @@ for (const [kind, project] of [
     const fleet = new Shops().settle(project(1)).cut('c').run(60).fail('c web 3')
     fleet.settle(project(2)).settle(project(3)).cluster.advance(4_000_000)
     t.equal(fleet.repair('c').run(20).versions(), '3 3 1')
-    t.match(fleet.fleet.Nodes[2], { State: 'failed', Message: /shop_web: .*has fallen back/ })
+    t.match(fleet.fleet.Nodes[2], { State: /^failed$/, Message: /shop_web: .*has fallen back/ })
     fleet.takeStarts()
     for (let round = 0; round < 3; round++) {
       fleet.kill('c', 'web').run(40).reboot('c').run(10).cluster.changeLeader()
@@ -240,6 +240,33 @@ t.test('a fallback that a released leader has ignored does not take effect later
   const { fallbacks } = fleet.settle(project(2)).repair('c').run(20).service('web')
   fleet.faults.clear()
   // A released leader keeps the unknown field during a deployment.
-  Object.assign(fleet.settle(project(2)).service('web'), { fallbacks })
+  Object.assign(fleet.settle(project(2)).run(30).service('web'), { fallbacks })
   t.equal(fleet.kill('c', 'web').run(30).versions(), '2 2 2')
 })
+
+t.test('a failed migration is not forgotten without a task history', async (t) => {
+  const fleet = new Shops().keepTasks(0).settle(shop(1)).fail('c job 2').settle(shop(2))
+  fleet.takeStarts()
+  fleet.cluster.changeLeader()
+  t.same([fleet.run(10).takeStarts(), fleet.fleet.Summary], [[], 'revision 2 on 2 nodes, 1 failed'])
+})
+
+t.test('one slow box does not make the others skip a version that has worked', async (t) => {
+  const fleet = new Shops('abcd').settle(patch(1)).fail('d web 2', 'slow:9000000').settle(patch(2))
+  fleet
+    .settle(patch(3, { web: 'crash:500' }))
+    .set('c', 'drain')
+    .run(10)
+  t.equal(fleet.set('c', 'active').run(20).versions(), '2 2 2 1')
+})
+
+for (const start of ['b web 2', 'b job 2']) {
+  t.test(
+    `the only connected box does not undo a release that has worked, if ${start} fails`,
+    async (t) => {
+      const fleet = new Shops().settle(shop(1)).fail(start).fail('c web 2', 'slow:90000')
+      fleet.settle(shop(2), { isGuarded: true, timeoutMs: 90_000 }).cut('a', 'c').run(150)
+      t.equal(fleet.repair('a', 'c').run(60).history.good, 2)
+    },
+  )
+}

@@ -23,14 +23,14 @@ export function shop(
   version: number,
   { schema = version, web = 'good:0', job = 'done:3000' } = {},
 ) {
-  const migration = release(schema, { job }).job as Entry
+  const migration = release(schema, { job })['job'] as Entry
   return {
     job: onEachNode({
       ...migration,
       labels: { 'skep.restart': 'interrupted' },
       task: { ...migration.task, restart: { condition: 'on-failure' } },
     }),
-    web: onEachNode(release(version, { web }).web as Entry),
+    web: onEachNode(release(version, { web })['web'] as Entry),
   }
 }
 
@@ -93,7 +93,14 @@ export class Shops extends LabelledFleet {
   keepTasks(taskHistoryLimit: number): this {
     const { version, spec: old } = present(this.cluster.view.cluster(), 'the cluster')
     const spec = { ...old, orchestration: { taskHistoryLimit } }
-    this.cluster.submit({ type: 'cluster.update', version, spec, rotate: {} })
+    this.cluster.submit({
+      type: 'cluster.update',
+      version,
+      spec,
+      rotate: {},
+      freshUnlockKey: new Uint8Array(32),
+      isUnlockKeyRotated: false,
+    })
     return this
   }
 
