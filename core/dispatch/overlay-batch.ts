@@ -8,6 +8,7 @@
 import { endpointMac } from '../allocate/mac.ts'
 import { plainAddress } from '../base/address.ts'
 import { equal } from '../base/equal.ts'
+import { isLocalNetwork, scopeLabel } from '../object/node-scope.ts'
 import { isEnded, isUp, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
@@ -41,7 +42,7 @@ export class StartBatch {
     const starts = new Map(
       applied.flatMap((change) => {
         const task = startedTask(change)
-        return task === undefined ? [] : [[change, task] as const]
+        return task === undefined || isLocal(this.#view, task) ? [] : [[change, task] as const]
       }),
     )
     const delayed = new Set<Applied>()
@@ -76,4 +77,13 @@ function macsOf({ networks, status }: Task): readonly string[] {
       status.endpoints?.find((each) => each.networkId === networkId)?.mac,
     ),
   )
+}
+
+/** No other node learns of a task whose ports and networks are local, so a delay would save nothing. */
+function isLocal(view: View, { networks, serviceLabels }: Task): boolean {
+  if (serviceLabels[scopeLabel] !== 'node') return false
+  return networks.every(({ networkId }) => {
+    const network = view.get('network', networkId)
+    return network !== undefined && isLocalNetwork(network.spec)
+  })
 }
