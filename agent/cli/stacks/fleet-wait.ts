@@ -25,7 +25,7 @@ interface FleetDeployment {
 /** If all nodes lack something that a task needs, they get this long, because a node may be rebooting. */
 const blockedMsMax = minuteMs
 /** The summary is asked for this often, because it examines every node. */
-const summaryEveryMs = 1_000
+const summaryEveryMs = { least: 1_000, perNode: 5 }
 const namedNodesMax = 3
 
 /** Reports whether the leader has its verdict, or cannot have one until a node returns. */
@@ -54,7 +54,11 @@ export async function waitOnFleet(
       error = `revision ${revision} of stack ${stack} did not finish`
       return true
     }
-    if (!isSettled(history) && io.now() < shownAtMs + summaryEveryMs) return false
+    const pauseMs = Math.max(
+      summaryEveryMs.least,
+      summaryEveryMs.perNode * (fleet?.Nodes.length ?? 0),
+    )
+    if (!isSettled(history) && io.now() < shownAtMs + pauseMs) return false
     fleet = await api.get<FleetJson>(stackPath(stack, 'nodes'), request)
     shownAtMs = io.now()
     write({ id: stack, action: fleet.Summary })
