@@ -28,6 +28,7 @@ interface BoxRecord {
 export class PilotChecker {
   fleet: Release = { db: 0, job: 0, web: 0 }
   pilot: Release | undefined
+  isStartFirst = false
   /** The boxes that have the pilot's label. */
   readonly members = new Set(['a'])
   /** The boxes on which nothing has a reason to start. */
@@ -77,7 +78,7 @@ export class PilotChecker {
     if (version < wanted.web && record.served?.web === wanted.web && record.web === wanted.web)
       fail('fallback', `${start}, although version ${wanted.web} has worked there`)
     // With start-first, the old task serves until the new one works, and may be restarted until then.
-    const hasReplaced = this.#shops.service('web').spec.update?.order !== 'start-first'
+    const hasReplaced = !this.isStartFirst
     if (hasReplaced && record.web === wanted.web && needed < wanted.job && !this.isPilotBroken)
       fail('fallback', `${start} behind migration ${wanted.job}`)
     record.web = version

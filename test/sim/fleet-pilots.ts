@@ -59,6 +59,7 @@ export class PilotStory {
       order: dice.of(['stop-first', 'stop-first', 'start-first'] as const),
       failureAction: dice.of(['pause', 'rollback'] as const),
     }
+    this.checker.isStartFirst = this.#update.order === 'start-first'
     const limit = dice.of([0, 1, 5])
     this.shops.keepTasks(limit).cluster.onProgram = (box, container) => {
       const { serviceName, spec } = container.task
