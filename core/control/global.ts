@@ -14,6 +14,7 @@ import { nodesIn, tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { restoredImageIds } from './image-ids.ts'
 import { isUnprepared } from './label-waits.ts'
+import { isSidelined } from './node-failures.ts'
 import { putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 import { isDirty, isTaskChange } from './task-change.ts'
 
@@ -85,7 +86,8 @@ function findInterrupted(
   if (isUnprepared(node, last.serviceLabels)) return undefined
   const wait = findWait(pass, service, false, last.nodeId)
   // A task that a drain has stopped is resumed only if the new version cannot follow.
-  if (last.status.state === 'shutdown' && wait?.isFailing !== true) return undefined
+  const isStuck = wait !== undefined && (wait.isFailing || isSidelined(pass.draft, active.at(-1)))
+  if (last.status.state === 'shutdown' && !isStuck) return undefined
   const isHeld = isUnprepared(node, service.spec.labels) || wait?.isLocal === true
   return isHeld && decideRestart(last, pass.draft.nowMs).isAllowed ? last : undefined
 }

@@ -43,9 +43,8 @@ export function slotFailure(view: View, service: Service, slot: TaskSlot): SlotF
   if (last === undefined || isExcused(last.status) || tasks.some(hasCompleted)) return undefined
   const next = slot.active.at(-1)
   const { state } = last.status
-  // An update retries a task that could not be prepared, and the old version serves meanwhile.
+  // An update retries a task that has failed while the old version still serves.
   const isRetried =
-    state === 'rejected' &&
     isOnEachNode(service.spec.labels) &&
     last.specVersion === offered.specVersion &&
     slot.active.some((task) => isUp(task) && isDirty(offered, task))

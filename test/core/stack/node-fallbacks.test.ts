@@ -270,3 +270,18 @@ for (const start of ['b web 2', 'b job 2']) {
     },
   )
 }
+
+t.test('a box on which a start-first task fails after a migration counts as failed', async (t) => {
+  const web = withUpdate(shop(2).web, { order: 'start-first' })
+  const fleet = new Shops()
+    .settle(shop(1))
+    .fail('b web 2')
+    .settle({ ...shop(2), web })
+  t.same([fleet.versions(), fleet.history.good], ['2 1 2', 2])
+})
+
+t.test('a box whose database has fallen back serves again after a drain', async (t) => {
+  const project = (db: number) => shopWithDatabase({ db, job: db, web: db })
+  const fleet = new Shops().settle(project(1)).fail('b db 2', 'doomed:500').settle(project(2))
+  t.equal(fleet.set('b', 'drain').run(10).set('b', 'active').run(20).versions(), '2 1 2')
+})
