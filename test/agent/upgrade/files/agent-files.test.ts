@@ -218,13 +218,14 @@ t.test('stalled downloads do not hold up that of another worker', async (t) => {
   await m1.upload()
   want([file])
   const header = { sha256: file.sha256, indexes: [...Array(50).keys()] }
-  for (const name of slow) {
-    const stream = await openStream(name, 'm1', fileKinds.blocks, header)
-    t.teardown(() => stream.reset())
-    await stream.read()
-  }
+  const streams = await Promise.all(
+    slow.map((name) => openStream(name, 'm1', fileKinds.blocks, header)),
+  )
+  for (const stream of streams) await stream.read()
   await w.fetch()
   t.ok(readFileSync(w.path).equals(bytes))
+  // The manager closes its file when a transfer ends.
+  for (const stream of streams) while ((await stream.read()) !== undefined);
 })
 
 t.test('an upload sends only what the manager lacks, also after an interruption', async (t) => {
