@@ -255,11 +255,13 @@ export function worstFirst<T extends { readonly tone: Tone }>(all: readonly T[])
 }
 
 /**
- * Returns the rank of a node, or of something on that node, in a long list. Absent nodes follow all
- * other problems, because a fleet always has some.
+ * Returns the rank of a node, or of something on that node, in a long list. The absent nodes of a fleet
+ * follow all other problems, because there are always some.
  */
 export function urgencyOf(tone: Tone, node: NodeRow | undefined): number {
-  return tone !== 'well' && node?.State === 'down' ? 2 * rankOf('well') - 1 : 2 * rankOf(tone)
+  return tone !== 'well' && node?.Fleets && node.State === 'down'
+    ? 2 * rankOf('well') - 1
+    : 2 * rankOf(tone)
 }
 
 export function findFleet({ Cluster }: Overview, stack: string | undefined): FleetRow | undefined {

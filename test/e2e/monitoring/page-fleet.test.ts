@@ -71,11 +71,7 @@ if (hasAllVariants())
             await tab.screenshot(),
           )
       }
-      t.match(
-        await tab.text('.map .name a'),
-        /^shop97\nshop5\n/,
-        'a failure precedes the absent boxes',
-      )
+      t.equal(await tab.text('.map .name a'), 'shop97', 'only the failed box has a row')
       t.notMatch(
         await tab.text('tbody'),
         /down|updating/,
