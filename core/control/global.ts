@@ -15,7 +15,7 @@ import { findWait } from './dependencies.ts'
 import { restoredImageIds } from './image-ids.ts'
 import { isUnprepared } from './label-waits.ts'
 import { isSidelined } from './node-failures.ts'
-import { putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
+import { isPlaced, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 import { isDirty, isTaskChange } from './task-change.ts'
 
 /**
@@ -28,10 +28,18 @@ export function coverNodes(pass: ControlPass, service: Service): void {
   const slots = new Map(slotsOf(tasks).map((slot) => [slot.key, slot]))
   const taken = takenSlots(tasks)
   const constraints = parseConstraints(service.spec.task.placement?.constraints ?? [])
+  let room: number | undefined
   for (const node of nodesIn(pass)) {
     if (!takesNewTasks(node) || !matchesNode(constraints, node)) continue
     const key = slotKey({ slot: 0, nodeId: node.id })
     const slot = slots.get(key)
+    if (slot === undefined) {
+      room ??= roomForNewNodes(pass, tasks)
+      if (room-- <= 0) {
+        pass.wake(pass.draft.nowMs + firstStarts.checkMs)
+        continue
+      }
+    }
     const from = slot && findInterrupted(pass, service, slot, node)
     if (from !== undefined) {
       putTask(pass, service, { slot: from, desiredState: 'ready', from })
@@ -42,6 +50,29 @@ export function coverNodes(pass: ControlPass, service: Service): void {
     const safe = defined({ from: versionBeforePause(service, slot) })
     putTask(pass, service, { slot: { slot: 0, nodeId: node.id }, desiredState, ...safe })
   }
+}
+
+/**
+ * The first task of a service makes a node download an image, and set up networks and ports. Nodes may
+ * share a registry, a link or a host, so in a large cluster only some of them do that at the same time.
+ * A slow node gives up its place after `turnMs`.
+ */
+const firstStarts = { unlimitedMax: 20, leastCount: 10, share: 0.1, turnMs: 10_000, checkMs: 1_000 }
+
+/** Returns how many more nodes may get their first task of a service now. */
+function roomForNewNodes({ draft }: ControlPass, tasks: readonly Task[]): number {
+  const { unlimitedMax, leastCount, share, turnMs } = firstStarts
+  const nodeCount = draft.count('node')
+  if (nodeCount <= unlimitedMax) return Infinity
+  const isStarting = (task: Task): boolean =>
+    draft.nowMs < task.createdAtMs + turnMs &&
+    isPlaced(task) &&
+    task.status.state !== task.desiredState &&
+    task.restarts === undefined
+  const size = Math.max(leastCount, Math.floor(share * nodeCount))
+  const room = size - tasks.filter(isStarting).length
+  // Places are filled in groups, because each group is one message to every node of a shared overlay.
+  return 2 * room > size ? room : 0
 }
 
 /** Returns the last healthy version, if the update has paused before it reached the node. */

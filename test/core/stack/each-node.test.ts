@@ -150,3 +150,19 @@ t.test('a box with an older agent gets no task, and does not undo the deployment
   fleet.join('old').settle({ web: onEachNode('good:2') }, { isGuarded: true, timeoutMs: 30_000 })
   t.same(fleet.run(60).actual(), ['good:2', ''])
 })
+
+t.test(
+  'a large fleet gets its first tasks in groups, and slow boxes give up their places',
+  async (t) => {
+    const fleet = openFleet(...Array.from({ length: 24 }, (_, at) => `w${at + 1}`))
+    const countTasks = (): number =>
+      fleet.cluster.view.tasksOfService(fleet.service('web').id).length
+    fleet.deploy({ web: onEachNode('slow:60000') })
+    t.same(
+      [5, 10, 10].map((seconds) => fleet.run(seconds) && countTasks()),
+      [10, 20, 24],
+    )
+    t.equal(fleet.run(45).history.good, undefined, 'the verdict waits for the last group')
+    t.equal(fleet.run(30).history.good, 1)
+  },
+)
