@@ -2,7 +2,7 @@
 // failed.
 
 import { present } from '../base/assert.ts'
-import { formatDuration, nsPerMs } from '../base/time.ts'
+import { formatDuration, minuteMs, nsPerMs } from '../base/time.ts'
 import { isRolledBack } from '../control/source-deployment.ts'
 import { isTaskChange } from '../control/task-change.ts'
 import { recheckMsMax } from '../control/update.ts'
@@ -21,6 +21,9 @@ export interface Watched {
   readonly failure: string | undefined
 }
 
+/** Even without a time limit, the verdict on a fleet waits only this long for a few slow nodes. */
+const stragglersMsMax = 10 * minuteMs
+
 export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs: number): Watched {
   const { isAwaitingNodes: wasAwaiting, ...rollout } = history.rollout
   const { services } = contentOf(
@@ -30,8 +33,8 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
   const wanted = new Map(services.map(({ spec }) => [spec.name, spec]))
   const { timeoutMs = Infinity } = rollout
   // The limit is for starting. It includes neither the monitoring nor the time without a leader.
-  const isOverdue = (service: Service, sinceMs: number): boolean =>
-    draft.nowMs - Math.max(sinceMs + timeoutMs, leadingSinceMs + recheckMsMax) >=
+  const isOverdue = (service: Service, sinceMs: number, limitMs: number): boolean =>
+    draft.nowMs - Math.max(sinceMs + limitMs, leadingSinceMs + recheckMsMax) >=
     monitorMsOf(forwardConfigOf(service))
   /** Returns undefined for a service that was removed, stopped or given other tasks by hand. */
   const judge = (id: string, specVersion: number): ServiceVerdict | undefined => {
@@ -54,7 +57,7 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
       draft,
       service,
       draft.nowMs - monitorMs,
-      isOverdue(service, rollout.sinceMs),
+      isOverdue(service, rollout.sinceMs, Math.min(timeoutMs, stragglersMsMax)),
     )
     // The time during which the cluster was down must not pass for a successful monitoring period.
     const isEarly = draft.nowMs < leadingSinceMs + Math.min(monitorMs, recheckMsMax)
@@ -73,7 +76,7 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
   const late = open
     .filter(({ verdict }) => verdict?.type !== 'absent')
     .flatMap(({ entry: [id] }) => draft.get('service', id) ?? [])
-    .find((service) => isOverdue(service, sinceMs))
+    .find((service) => isOverdue(service, sinceMs, timeoutMs))
   return {
     rollout: {
       ...rollout,

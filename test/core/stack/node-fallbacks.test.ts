@@ -285,3 +285,10 @@ t.test('a box whose database has fallen back serves again after a drain', async 
   const fleet = new Shops().settle(project(1)).fail('b db 2', 'doomed:500').settle(project(2))
   t.equal(fleet.set('b', 'drain').run(10).set('b', 'active').run(20).versions(), '2 1 2')
 })
+
+t.test('a release without a time limit becomes good although one box hangs', async (t) => {
+  const fleet = new Shops().settle(shop(1)).fail('c job 2', 'good:0').settle(shop(2))
+  t.equal(fleet.history.good, 1)
+  fleet.cluster.advance(620_000)
+  t.equal(fleet.history.good, 2)
+})
