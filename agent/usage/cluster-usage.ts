@@ -71,6 +71,7 @@ interface Round {
  * covers only the nodes that have responded by then.
  */
 const firstRoundMsMax = 2_000
+const frequentNodesMax = 20
 const down = { reason: 'the node is down' }
 
 export class ClusterUsage {
@@ -334,8 +335,14 @@ export class ClusterUsage {
     )
   }
 
+  /** Many nodes report as rarely as on metered links, because one manager receives all reports. */
   #isMetered(): boolean {
-    return this.#view()?.cluster()?.spec.labels[trafficProfileLabel] === 'metered'
+    const view = this.#view()
+    if (view === undefined) return false
+    return (
+      view.count('node') > frequentNodesMax ||
+      view.cluster()?.spec.labels[trafficProfileLabel] === 'metered'
+    )
   }
 }
 
