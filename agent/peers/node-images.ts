@@ -459,7 +459,7 @@ class ImageSender {
   }
 
   #enqueue(peer: MemberPeer, stream: MuxStream, transfer: Transfer): Promise<void> {
-    const run = (): Promise<void> => this.#sending.run(stream, transfer)
+    const run = (): Promise<void> => this.#sending.run(peer.nodeId, stream, transfer)
     // Managers may download several images concurrently.
     return peer.role === 'manager' ? run() : this.#semaphoreOf(peer.nodeId).run(run, stream.signal)
   }

@@ -2,14 +2,19 @@
 
 /** Runs a limited number of operations at a time, in the order of their arrival. */
 export interface Semaphore {
-  readonly run: <T>(work: () => Promise<T>, signal: AbortSignal) => Promise<T>
+  /** An operation with `isUrgent` overtakes those that wait. */
+  readonly run: <T>(
+    work: () => Promise<T>,
+    signal: AbortSignal,
+    options?: { readonly isUrgent: boolean },
+  ) => Promise<T>
 }
 
 export function createSemaphore(count: number): Semaphore {
   const waiting: (() => void)[] = []
   let free = count
 
-  async function take(signal: AbortSignal): Promise<void> {
+  async function take(signal: AbortSignal, isUrgent: boolean): Promise<void> {
     signal.throwIfAborted()
     if (free > 0) {
       free -= 1
@@ -25,7 +30,8 @@ export function createSemaphore(count: number): Semaphore {
         reject(signal.reason)
       }
       signal.addEventListener('abort', leave, { once: true })
-      waiting.push(enter)
+      if (isUrgent) waiting.unshift(enter)
+      else waiting.push(enter)
     })
   }
 
@@ -36,8 +42,8 @@ export function createSemaphore(count: number): Semaphore {
   }
 
   return {
-    run: async (work, signal) => {
-      await take(signal)
+    run: async (work, signal, options) => {
+      await take(signal, options?.isUrgent === true)
       try {
         return await work()
       } finally {

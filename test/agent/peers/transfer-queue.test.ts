@@ -24,7 +24,7 @@ async function sendAll(piecesMs: readonly number[]) {
       untilAborted(new Promise<void>((done) => clock.after(pieceMs, done)), signal)
     const end = (code: string) => ends.set(index, { atMs: clock.steadyMs(), code })
     queue
-      .run({ signal, write, reset: (error) => closing.abort(error) }, async (sink) => {
+      .run(`n${index}`, { signal, write, reset: (error) => closing.abort(error) }, async (sink) => {
         activeMax = Math.max(activeMax, ++active)
         for (let count = 0; count < 50; count++) await sink.write(Uint8Array.of(1))
         active--
@@ -52,4 +52,18 @@ t.test('slow and vanished receivers delay the next one by a second', async (t) =
     const { ends } = await sendAll([...Array(fastTransfersMax).fill(pieceMs), 10])
     t.same([ends.get(0), ends.get(fastTransfersMax)], [first, { atMs: 1_500, code: 'sent' }])
   }
+})
+
+t.test("a node's next layer overtakes the nodes that have not begun", async (t) => {
+  const queue = new TransferQueue(manualClock())
+  const stream = { signal: new AbortController().signal, write: setImmediate }
+  const order: string[] = []
+  const fetchImage = async (node: string) => {
+    for (const layer of [1, 2]) {
+      await queue.run(node, stream, (sink) => sink.write(Uint8Array.of(layer)))
+      order.push(`${node} ${layer}`)
+    }
+  }
+  await Promise.all(Array.from({ length: 40 }, (_, at) => fetchImage(`n${at}`)))
+  t.ok(order.indexOf('n0 2') < order.indexOf('n20 1'))
 })
