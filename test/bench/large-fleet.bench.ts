@@ -10,6 +10,7 @@
 //   --logs DIR       Keeps the logs of the agents.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
+import { cpus } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
@@ -208,6 +209,7 @@ async function observe(
   const countSilent = (): number => countInLogs(managers, /node\.silent/g)
   const known = new Set((await listTasks(manager)).map(({ ID }) => ID))
   const [lost, silent, cpuMs] = [countLost(), countSilent(), managerCap.cpuMs()]
+  const busyMs = machineCpuMs()
   let peakBytes = 0
   const sampler = setInterval(() => {
     peakBytes = Math.max(peakBytes, managerCap.anonymousBytes())
@@ -220,6 +222,7 @@ async function observe(
     row('nodes marked unknown or down', [countSilent() - silent, '']),
     row('new tasks', [newTasks.length, ''], budgets.newTasksMax),
     row('CPU time of the manager', [(managerCap.cpuMs() - cpuMs) / 1e3, 's']),
+    row('CPU time of the whole machine', [(machineCpuMs() - busyMs) / 1e3, 's']),
     row('peak memory of the manager', [peakBytes / 1e6, 'MB']),
   ]
 }
@@ -293,6 +296,10 @@ async function measureBoxMemory({ box }: Fleet): Promise<number> {
   await box.mustCli('exec', await containerOf(box), 'wget', '-qO-', 'http://db:8080/')
   await sleep(settleMs)
   return memoryOf(present(box.pid, 'a running agent')).anonymousBytes / 1e6
+}
+
+function machineCpuMs(): number {
+  return cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys + times.irq, 0)
 }
 
 function countInLogs(agents: readonly Agent[], pattern: RegExp): number {
