@@ -1,8 +1,10 @@
 // Decides which nodes are absent. An absent node counts neither for nor against a version of a
 // service, and nothing waits for that node while another one can do the work.
 
+import type { NodeId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { isEnded, type Task } from '../object/task.ts'
@@ -67,6 +69,25 @@ export function isSlotAbsent(view: View, { tasks }: { readonly tasks: readonly T
   if (last === undefined) return false
   const node = view.get('node', last.nodeId ?? '')
   return node === undefined ? last.slot === 0 : !isPresent(node)
+}
+
+/**
+ * Reports whether it is better to wait for a silent node than to mark it as down. None of its tasks
+ * could run elsewhere, and it is either starting or stopping one, or serves only its own site.
+ */
+export function canAwaitNode(view: View, id: NodeId): boolean {
+  const node = view.get('node', id)
+  const tasks = view.tasksOfNode(id).filter(({ status }) => !isEnded(status.state))
+  if (node === undefined || tasks.some(({ slot }) => slot > 0)) return false
+  if (tasks.some(({ status, desiredState }) => status.state !== desiredState)) return true
+  const specs = view
+    .all('service')
+    .map(({ spec }) => spec)
+    .filter(
+      ({ mode, task }) =>
+        isGlobal(mode) && matchesNode(parseConstraints(task.placement?.constraints ?? []), node),
+    )
+  return specs.length > 0 && specs.every(({ labels }) => isOnEachNode(labels))
 }
 
 /** A node whose agent is restarting is present, because its containers keep running. */

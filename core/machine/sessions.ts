@@ -9,6 +9,7 @@ import { defined } from '../base/defined.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import { nsPerMs } from '../base/time.ts'
 import type { Command } from '../command/command.ts'
+import { canAwaitNode } from '../control/absence.ts'
 import {
   confirmsGlobalVolume,
   hasUntrackedVolumes,
@@ -33,7 +34,6 @@ import { trialOf } from '../object/upgrade-state.ts'
 import { hasVolumes, type NodeVolumes } from '../object/volume/volume.ts'
 import type { Applied } from '../store/change.ts'
 import { isInUse } from '../store/level.ts'
-import type { View } from '../store/view.ts'
 import { Assigner } from './assigner.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { ManagerEvent } from './manager-events.ts'
@@ -84,7 +84,7 @@ export class Sessions {
         (committed.cluster() ?? { spec: defaultClusterSpec }).spec.dispatcher.heartbeatPeriodNs /
         nsPerMs,
       graceHeartbeats: () => timingOf(committed.cluster()).graceHeartbeats,
-      mayBeBusy: (id) => isChangingGlobalTasks(context.store.newest, id),
+      mayBeBusy: (id) => canAwaitNode(context.store.newest, id),
     })
   }
 
@@ -393,16 +393,6 @@ export class Sessions {
       this.#record({ type: 'node.state', id, state: 'down', message }, nowMs)
     }
   }
-}
-
-/** Reports whether the node is starting or stopping a task, and has no task that could run elsewhere. */
-function isChangingGlobalTasks(view: View, id: NodeId): boolean {
-  const tasks = view.tasksOfNode(id).filter(({ status }) => !isEnded(status.state))
-  const isGlobal = ({ serviceId }: Task): boolean =>
-    view.get('service', serviceId)?.spec.mode.type.startsWith('global') !== false
-  return (
-    tasks.every(isGlobal) && tasks.some(({ status, desiredState }) => status.state !== desiredState)
-  )
 }
 
 /**

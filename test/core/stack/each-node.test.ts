@@ -166,3 +166,12 @@ t.test(
     t.equal(fleet.run(30).history.good, 1)
   },
 )
+
+t.test('a box of a large fleet stays ready through a short silence', async (t) => {
+  const fleet = openFleet(...'abcdefghijkl')
+    .settle({ web: onEachNode('good:1') })
+    .cut('a')
+  const stateAfter = (seconds: number) =>
+    fleet.run(seconds).cluster.view.get('node', 'a')?.status.state
+  t.same([stateAfter(10), stateAfter(10)], ['ready', 'down'])
+})
