@@ -46,6 +46,7 @@ export const buildTest = 'test/build/build.test.ts'
  */
 export const soakTests: readonly string[] = [
   'test/build/arm64.test.ts', // build/machine-code and runtime/launcher/syscall-program
+  'test/build/packages.test.ts', // build/build and cluster/init-scripts
   'test/e2e/api/swarm-output.test.ts', // api/conformance and api/other-clients
   'test/e2e/api/wrong-input.test.ts', // api/wrong-requests, hosts/hostile and network/node-connections
   'test/e2e/cluster/executable-trial.test.ts', // cluster/released-upgrade
@@ -61,6 +62,7 @@ export const soakTests: readonly string[] = [
   'test/e2e/cluster/upgrade.test.ts', // cluster/mixed-versions and cluster/released-upgrade
   'test/e2e/cluster/upgrade-files.test.ts', // cluster/released-upgrade
   'test/e2e/cluster/wrong-clocks.test.ts', // cluster/stepped-clocks and cluster/chaos
+  'test/e2e/containers/docker-client.test.ts', // containers/nodes-without-docker and services/docker-compose
   'test/e2e/containers/image-push-transfer.test.ts', // containers/image-push-ssh and containers/layer-transfers
   'test/e2e/examples.test.ts', // tutorial, volumes/backups and services/docker-compose
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
@@ -68,7 +70,9 @@ export const soakTests: readonly string[] = [
   'test/e2e/monitoring/service-metrics.test.ts', // monitoring/container-metrics and monitoring/scrape
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
   'test/e2e/services/stacks.test.ts', // services/stack-revisions and services/docker-compose
+  'test/e2e/services/volumes.test.ts', // volumes/identity and volumes/removals
   'test/e2e/storage/managers-on-bad-disks.test.ts', // storage/read-only-disk and storage/wal
+  'test/e2e/volumes/backup-origins.test.ts', // volumes/backups and volumes/rebuild
   'test/e2e/volumes/hung-target.test.ts', // agent/base/path-process
   'test/e2e/volumes/move-faults.test.ts', // volumes/moves and core/machine/volume/copy-property
   'test/sim/more-seeds.test.ts', // sim/sim
@@ -76,7 +80,6 @@ export const soakTests: readonly string[] = [
 
 /** Files of which `make soak` runs more variants than CI does (test/support/variants.ts). */
 export const variantTests: readonly string[] = [
-  'test/build/packages.test.ts',
   'test/e2e/api/access-keys.test.ts',
   'test/e2e/client.test.ts',
   'test/e2e/cluster/init-scripts.test.ts',
@@ -101,7 +104,6 @@ export const variantTests: readonly string[] = [
   'test/e2e/services/replaced-mounts.test.ts',
   'test/e2e/services/waiting.test.ts',
   'test/e2e/services/stack-revisions.test.ts',
-  'test/e2e/volumes/backup-origins.test.ts',
   'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/identity.test.ts',
   'test/e2e/volumes/removals.test.ts',
@@ -209,6 +211,8 @@ export const slowUnitTests: readonly string[] = [
   'test/agent/volume/sync/faults.test.ts',
   'test/core/machine/address-failover.test.ts',
   'test/core/machine/volume/copy-property.test.ts',
+  'test/core/stack/fleet-work.test.ts',
+  'test/core/stack/interrupted-pilots.test.ts',
 ]
 
 /**
@@ -240,15 +244,14 @@ export const coreTests: readonly string[] = [
 
 /** The longest files of each suite. They start first, so that no core is idle at the end of the run. */
 export const longestTests: readonly string[] = [
+  'test/e2e/cluster/fleet.test.ts',
   'test/e2e/monitoring/page.test.ts',
   'test/e2e/services/docker-compose.test.ts',
   'test/e2e/services/self-healing.test.ts',
   'test/e2e/services/services.test.ts',
   'test/e2e/services/updates.test.ts',
-  'test/e2e/services/volumes.test.ts',
   'test/e2e/stack-source/follow.test.ts',
   'test/e2e/tutorial.test.ts',
-  'test/e2e/volumes/backup-origins.test.ts',
   'test/e2e/volumes/backups.test.ts',
   'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/copies.test.ts',

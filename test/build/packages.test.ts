@@ -1,4 +1,4 @@
-// Installs the agent as users do: with apt, and with npm from a tarball and (in `make soak`) from a
+// Installs the agent as users do: with apt, and with npm from a tarball and from a
 // git URL. Each installation must be able to run a service without using this checkout or Docker.
 // On other systems, npm must install a client that the user's own Node.js runs.
 
