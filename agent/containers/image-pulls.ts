@@ -15,7 +15,7 @@ import type { DownloadCount } from '../../core/object/image-download.ts'
 import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { pullPolicyLabel, pullPolicyOf } from '../../core/object/pull-policy.ts'
 import type { Task } from '../../core/object/task.ts'
-import { type ImageReference, parseImage } from '../../core/spec/image.ts'
+import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { explainPull } from '../../core/spec/pull-faults.ts'
 import { parseRegistryAuth, type RegistryLogin } from '../../core/spec/registry-login.ts'
 import { untilAborted } from '../../net/base/abort.ts'
@@ -29,7 +29,7 @@ import { imageOf } from './task-container.ts'
 export interface ImagePulls {
   /**
    * Tries to make the task's image available on this node. Throws the signal's abort reason,
-   * `disk-full`, or `unavailable` if the engine is unreachable.
+   * `disk-full`, `not-found` if only a wrong build is present, or `unavailable` if the engine is unreachable.
    */
   readonly ensure: (task: Task, signal: AbortSignal) => Promise<Ensured>
   /** Returns the progress of the download for which `ensure` is waiting, if there is one. */
@@ -168,11 +168,16 @@ export function createImagePulls(options: {
     const meant = await retryWhileBusy(searchLast, { obstacles, clock: options.clock, signal })
     if (meant !== undefined) return { name: meant.name }
     const obstacle = result.obstacle ?? findObstacle(task, obstacles)
+    // The local image with this name is not the version that the service was created with.
+    const isOther = found !== undefined && (task.imageId ?? found.id) !== found.id
+    if (isOther && needsOwnBuild(task, image, obstacles)) {
+      if (obstacle !== undefined) throw missingImage(task, { obstacle })
+      const text = `no manager has sent the deployed build of ${formatImage(image)} (${task.imageId}), and this node has another one: load or build the image on a manager, and deploy again`
+      throw new CodedError('not-found', text)
+    }
     if (obstacle === undefined) {
       return { ...result, ...defined({ copyFailure: explainNoCopy(task, result, obstacles) }) }
     }
-    // The local image with this name is not the version that the service was created with.
-    const isOther = found !== undefined && (task.imageId ?? found.id) !== found.id
     if (isOther && obstacle.code === 'disk-full') throw obstacle
     return { ...result, obstacle }
   }
@@ -181,6 +186,21 @@ export function createImagePulls(options: {
     ensure: (task, signal) => ensure(task, signal).finally(() => waiting.delete(task.id)),
     downloadOf: (id) => waiting.get(id)?.(),
   }
+}
+
+/**
+ * Reports whether another build must not stand in for the task's. A box of a fleet would otherwise run
+ * an old program or migration as part of the new revision. However, a box may have its own build of a
+ * public name, for example for another architecture, and must be able to restart that offline.
+ */
+function needsOwnBuild(
+  task: Task,
+  image: ImageReference,
+  obstacles: readonly CodedError[],
+): boolean {
+  if (!isOnEachNode(task.serviceLabels) || image.digest !== undefined) return false
+  const canWait = task.desiredState !== 'running' && findObstacle(task, obstacles) !== undefined
+  return canWait || obstacles.length === 0 || isPushed(task, image)
 }
 
 function isBusy({ detail }: CodedError): boolean {

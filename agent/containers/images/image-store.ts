@@ -360,8 +360,8 @@ export class ImageStore {
     await this.#refresh()
     const removed: Removed[] = []
     for (const row of [...this.#index.images.values()]) {
-      // A newer build has taken this image's name, but a service or a rollback still needs it.
-      if (row.isNamed && row.references.length === 0) continue
+      // A service or a rollback needs this image, and the manager may have its only copy.
+      if (row.isNamed) continue
       if (this.#index.holders(row.id).length > 0 || !isGoing(this.#describe(row))) continue
       removed.push(...(await removeImage(this.#index, row, { reference: row.id, isForced: true })))
     }

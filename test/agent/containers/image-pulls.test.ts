@@ -278,3 +278,14 @@ t.test('a task that runs on each node does not get its image from a worker', asy
   await pulls.ensure({ ...makeTask({ image: `web:1@${id}` }), serviceLabels }, signal)
   t.equal(pulled.length, 1)
 })
+
+t.test('a box never runs another build in place of one that the managers have lost', async (t) => {
+  for (const image of ['localhost/web:1', 'web:1']) {
+    const made = fixture()
+    made.answer = failed
+    made.here.set(image, otherId)
+    const serviceLabels = { 'io.skep.stack.each-node': 'true' }
+    const task = { ...makeTask({ image }, { imageId: id }), serviceLabels }
+    await t.rejects(made.pulls.ensure(task, signal), /no manager has sent the deployed build/)
+  }
+})
