@@ -4,6 +4,7 @@
 
 import type { ServiceId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import { explainSwarmHold } from '../object/swarm-hold.ts'
 import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
 import { formatTaskWait, writerWait } from '../object/task-wait.ts'
@@ -13,8 +14,14 @@ import type { View } from '../store/view.ts'
 
 /** Returns a function that says why a task must wait. The function is valid for one scheduler pass. */
 export function writerWaits(view: View): (task: Task) => string | undefined {
-  let leaving: ReadonlyMap<string, readonly Leaving[]> | undefined
-  return ({ serviceId, spec, serviceLabels }) => {
+  const leavingIn = (tasks: readonly Task[]): LeavingByName =>
+    Map.groupBy(
+      tasks.flatMap((task) => leavingOf(view, task)),
+      ({ name }) => name,
+    )
+  let leaving: LeavingByName | undefined
+  const everywhere = (): LeavingByName => (leaving ??= leavingIn(view.all('task')))
+  return ({ serviceId, spec, serviceLabels, nodeId }) => {
     const [stack, names] = [serviceLabels[namespaceLabel], writtenData(spec)]
     const service = view.get('service', serviceId)
     if (service?.swarmHold !== undefined)
@@ -34,11 +41,12 @@ export function writerWaits(view: View): (task: Task) => string | undefined {
       const reason = `because that service has left the stack's files but still writes to ${describeVolume(name)}; deploy with --prune. ${sharingAdvice}`
       return formatTaskWait({ type: 'removal', service: other.name, reason })
     }
-    leaving ??= Map.groupBy(
-      view.all('task').flatMap((task) => leavingOf(view, task)),
-      ({ name }) => name,
-    )
-    for (const { task: other, name } of names.flatMap((each) => leaving?.get(each) ?? [])) {
+    // The same name on another box of a fleet is other data.
+    const writers =
+      nodeId !== undefined && isOnEachNode(serviceLabels)
+        ? leavingIn(view.tasksOfNode(nodeId))
+        : everywhere()
+    for (const { task: other, name } of names.flatMap((each) => writers.get(each) ?? [])) {
       if (other.serviceId === serviceId || other.serviceLabels[namespaceLabel] !== stack) continue
       if (isWanted(other) && hasShared(view, serviceId, { task: other, name })) continue
       return formatTaskWait(writerWait(taskName(other), name))
@@ -46,6 +54,8 @@ export function writerWaits(view: View): (task: Task) => string | undefined {
     return undefined
   }
 }
+
+type LeavingByName = ReadonlyMap<string, readonly Leaving[]>
 
 interface Leaving {
   readonly task: Task

@@ -292,3 +292,12 @@ t.test('a release without a time limit becomes good although one box hangs', asy
   fleet.cluster.advance(620_000)
   t.equal(fleet.history.good, 2)
 })
+
+t.test("a box does not wait for a writer of another box's volume", async (t) => {
+  const project = (version: number) => {
+    const { job, web } = shop(version)
+    return { job: { ...job, data: ['/srv/data'] }, web: { ...web, data: ['/srv/data'] } }
+  }
+  const fleet = new Shops().settle(project(1)).fail('c job 2', 'busy:900000').settle(project(2))
+  t.equal(fleet.settle(project(3)).versions(), '3 3 1')
+})
