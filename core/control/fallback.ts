@@ -20,6 +20,7 @@ import type { Task } from '../object/task.ts'
 import { mayRun } from '../object/task.ts'
 import { isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { Draft } from '../store/draft.ts'
+import { contentOf, historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { allDependencies } from './dependencies.ts'
@@ -30,7 +31,7 @@ import { fallbackOn, offeredOn, serviceOn } from './node-version.ts'
 import { hasLostClaims } from './rollback-claims.ts'
 import type { TaskSlot } from './slots.ts'
 import { hasFailed, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
-import { isDirty } from './task-change.ts'
+import { isDirty, isTaskOf } from './task-change.ts'
 import { isUnderWay } from './update.ts'
 
 export function fallBackNodes(pass: ControlPass, stored: Service): void {
@@ -132,7 +133,25 @@ function findMigration(view: View, { spec }: Service, good: Task, first: Task): 
   return [...Map.groupBy(runs, ({ serviceId }) => serviceId).values()]
     .flatMap(slotsOf)
     .flatMap(latestMigrationsOf)
-    .find((run) => run.specVersion > good.specVersion && isRelated(run))
+    .find(
+      (run) =>
+        run.specVersion > good.specVersion &&
+        isRelated(run) &&
+        !haveWorkedTogether(view, good, run),
+    )
+}
+
+/** A rollback runs the old migration again, which is not new to a task that the rollback has left running. */
+function haveWorkedTogether(view: View, good: Task, run: Task): boolean {
+  const { revisions = [] } = historyOf(view, good.serviceLabels[namespaceLabel] ?? '') ?? {}
+  return revisions
+    .filter(({ verdict }) => verdict === 'good')
+    .map((revision) => contentOf(view, revision).services)
+    .some((services) =>
+      [good, run].every((task) =>
+        services.some((each) => each.spec.name === task.serviceName && isTaskOf(view, each, task)),
+      ),
+    )
 }
 
 function dropEndedFallbacks(draft: Draft, service: Service): Service {

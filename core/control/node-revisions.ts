@@ -7,15 +7,13 @@ import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import type { RevisionService } from '../object/stack-revision.ts'
 import { isUp, type Task } from '../object/task.ts'
-import { writtenSpec } from '../spec/same-service.ts'
-import { isSameHostAccess, isSameTask } from '../spec/same-task.ts'
 import { contentOf, historyOf, servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { nodesOfAny } from './absence.ts'
 import { isFleet } from './node-states.ts'
 import { isHeldOn, offeredOn } from './node-version.ts'
 import { hasCompleted, slotsOf } from './slots.ts'
-import { isDirty } from './task-change.ts'
+import { isDirty, isTaskOf } from './task-change.ts'
 
 /** The history keeps this many revisions for the nodes that run them. */
 export const revisionsInUseMax = 10
@@ -97,13 +95,4 @@ function evidenceOfService(
 
 function hasRun({ status }: Task): boolean {
   return status.runningSinceMs !== undefined || ['failed', 'complete'].includes(status.state)
-}
-
-function isTaskOf(view: View, { spec, imageId }: RevisionService, task: Task): boolean {
-  if (imageId !== undefined && task.imageId !== undefined && imageId !== task.imageId) return false
-  const written = writtenSpec(
-    { ...spec, labels: task.serviceLabels, task: task.spec },
-    (id) => view.get('network', id)?.spec.name,
-  )
-  return isSameTask(written.task, spec.task) && isSameHostAccess(written.labels, spec.labels)
 }

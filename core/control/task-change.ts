@@ -5,9 +5,12 @@ import { dockerSocketLabel, socketOfTask } from '../object/docker-socket.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
 import type { Labels } from '../object/meta.ts'
 import { isHostMode, type PortConfig, type Service, type ServiceSpec } from '../object/service.ts'
+import type { RevisionService } from '../object/stack-revision.ts'
 import type { Task } from '../object/task.ts'
 import { portsOf } from '../spec/bound-ports.ts'
+import { writtenSpec } from '../spec/same-service.ts'
 import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
+import type { View } from '../store/view.ts'
 
 /** Reports whether the task differs from what the service's current spec would create. */
 export function isDirty(service: Service, task: Task): boolean {
@@ -41,4 +44,14 @@ function isSameLabels(a: Labels, b: Labels): boolean {
  */
 export function hostPorts(ports: readonly PortConfig[]): readonly PortConfig[] {
   return ports.filter(isHostMode)
+}
+
+/** Reports whether the task runs this service of a revision. */
+export function isTaskOf(view: View, { spec, imageId }: RevisionService, task: Task): boolean {
+  if (imageId !== undefined && task.imageId !== undefined && imageId !== task.imageId) return false
+  const written = writtenSpec(
+    { ...spec, labels: task.serviceLabels, task: task.spec },
+    (id) => view.get('network', id)?.spec.name,
+  )
+  return isSameTask(written.task, spec.task) && isSameHostAccess(written.labels, spec.labels)
 }

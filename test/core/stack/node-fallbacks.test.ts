@@ -301,3 +301,11 @@ t.test("a box does not wait for a writer of another box's volume", async (t) => 
   const fleet = new Shops().settle(project(1)).fail('c job 2', 'busy:900000').settle(project(2))
   t.equal(fleet.settle(project(3)).versions(), '3 3 1')
 })
+
+t.test('the old migration that a rollback has repeated does not prevent a fallback', async (t) => {
+  const fleet = new Shops()
+    .settle(shop(1))
+    .settle(shop(2, { web: 'crash:1000' }), guarded)
+    .run(30)
+  t.equal(fleet.fail('c web 3').settle(patch(3)).versions(), '3 3 1')
+})
