@@ -39,7 +39,8 @@ export interface FleetNode {
   readonly node: Node
   /**
    * - `inactive`: the stack is stopped, or the node is drained, or it is paused and behind.
-   * - `waiting`: the node lacks something that a task needs, such as a label or a device.
+   * - `waiting`: the node lacks something that a task needs, such as a label or a device, or the update
+   *   has paused before the node's turn.
    * - `held`: a pilot keeps the node on the fleet's version.
    */
   readonly state: (typeof nodeStates)[number]
@@ -48,6 +49,8 @@ export interface FleetNode {
   /** Names the service that has failed or waits, and the cause. */
   readonly reason?: string
   readonly task?: Task
+  /** True if no older version of the failed service runs in its place. */
+  readonly hasOutage?: boolean
   /** Present if a new version has failed on the node. */
   readonly fallback?:
     | { readonly type: 'done' }
@@ -143,10 +146,13 @@ function deviationOf(
       state: 'failed',
       reason: `${name}: ${failure.reason}`,
       task: failure.task,
+      hasOutage: !service.job && !slot.active.some((task) => isDirty(offered, task)),
       ...defined({ fallback }),
     }
   }
   if (next !== undefined && isRefused(next))
     return { state: 'waiting', reason: `${name}: ${next.status.error}`, task: next }
+  if (!isServing && offered.updateStatus?.state.endsWith('paused'))
+    return { state: 'waiting', reason: `${name}: its update has paused after failures` }
   return isServing ? undefined : { state: 'updating' }
 }

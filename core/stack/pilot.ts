@@ -133,7 +133,7 @@ function stackObstacle(view: View, stack: string, only: readonly string[]): stri
     (service) => service.pilot === undefined && isUnsettled(view, service),
   )
   if (unsettled !== undefined)
-    return `the last update of ${unsettled.spec.name} has not reached all nodes, so they have no common version to keep: let it finish, or run "agent stack rollback ${stack}"`
+    return `the last update of ${unsettled.spec.name} has not reached all nodes, so they have no common version to keep: ${unsettled.updateStatus?.state.endsWith('paused') ? 'deploy a correction without --only' : 'let it finish'}, or run "agent stack rollback ${stack}"`
   if (history?.pilot === undefined && revisionOf(history, history?.current)?.verdict === 'failed')
     return `revision ${history?.current} has failed, and the other nodes would keep it: run "agent stack rollback ${stack}" first`
   return undefined

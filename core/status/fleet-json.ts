@@ -21,6 +21,10 @@ export interface FleetNodeJson {
   readonly Message: string
   /** The task that has failed or waits, if any. */
   readonly TaskID: string
+  /** Present if a pilot holds the node, whatever its state. */
+  readonly IsHeld?: true
+  /** Present if no older version of the failed service runs in its place. */
+  readonly HasOutage?: true
 }
 
 export interface FleetJson extends FleetRow {
@@ -73,6 +77,8 @@ function formatNode(entry: FleetNode, revision = 0): FleetNodeJson {
     Revision: revision,
     Message: failureText(entry),
     TaskID: task?.id ?? '',
+    ...(entry.isHeld && { IsHeld: true }),
+    ...(entry.hasOutage && { HasOutage: true }),
   }
 }
 

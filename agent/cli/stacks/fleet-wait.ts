@@ -4,6 +4,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { minuteMs } from '../../../core/base/time.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import type { FleetJson } from '../../../core/status/fleet-json.ts'
+import { formatNames } from '../../../core/status/wording.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { progressWriter, writeContinuing } from '../output/progress-lines.ts'
@@ -33,7 +34,7 @@ export function isSettled({ Rollout: { State, AwaitsNodes } }: HistoryJson): boo
   return State === 'finished' || State === 'failed' || AwaitsNodes === true
 }
 
-/** A few failed nodes cause warnings, but no error. Pass the result to `checkWait`. */
+/** Pass the result to `checkWait`. */
 export async function waitOnFleet(
   context: CommandContext,
   deployment: FleetDeployment,
@@ -81,7 +82,17 @@ export async function waitOnFleet(
   if (ending === 'timeout')
     error = `stack ${stack} was not ready within ${flags.text('timeout')}, and continues in the background: run "agent stack nodes ${stack}"`
   for (const warning of fleet ? warningsOf(fleet) : []) writeWarning(io, warning)
+  error ??= fleet && nodeError(fleet)
   return { ending, errors: error === undefined ? [] : [error] }
+}
+
+/** A node that still serves its old version causes only a warning, unless it is meant to test a pilot. */
+export function nodeError({ Stack, Revision, Pilot, Nodes }: FleetJson): string | undefined {
+  const failed = Nodes.filter(
+    ({ State, IsHeld, HasOutage }) => State === 'failed' && !IsHeld && (HasOutage || Pilot),
+  )
+  if (failed.length === 0) return undefined
+  return `revision ${Revision} of stack ${Stack} has failed on ${formatNames(failed.map(({ Name }) => Name))}, and stays deployed: deploy a correction${Pilot ? ' with --only' : ''}, or run "agent stack rollback ${Stack}"`
 }
 
 /** Shows the last output of one failed task of each service, or else the problem with one of its ports. */
@@ -106,7 +117,7 @@ function warningsOf({
   Pilot,
   Counts: { offline = 0 },
 }: FleetJson): readonly string[] {
-  const troubled = Nodes.filter(({ Message }) => Message !== '')
+  const troubled = Nodes.filter(({ TaskID }) => TaskID !== '')
   const warnings = troubled
     .slice(0, namedNodesMax)
     .map(({ Name, Message }) => `${Name}: ${Message}.`)

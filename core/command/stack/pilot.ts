@@ -117,7 +117,7 @@ export function promotionRefusal(
   const failed = nodes.find(({ state }) => state === 'failed')
   if (failed !== undefined)
     return `${subject} has failed on the pilot node ${nodeName(failed.node)} (${failed.reason}): ${remedy}; --force promotes it anyway`
-  if (phase.type === 'watching' && !nodes.some(({ state }) => state === 'current'))
-    return `no pilot node runs ${subject} yet: wait for one; --force promotes it anyway`
+  if (!nodes.some(({ state }) => state === 'current'))
+    return `no pilot node runs ${subject} and is connected: wait for one; --force promotes it anyway`
   return undefined
 }

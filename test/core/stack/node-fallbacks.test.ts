@@ -137,6 +137,7 @@ t.test('a version that works nowhere reaches two boxes, and no new or drained bo
   const fleet = new Shops('abcde').settle(patch(1)).settle(patch(2, { web: 'crash:1000' }))
   fleet.set('e', 'drain').join('f').run(10).set('e', 'active').run(20)
   t.equal(fleet.versions(), '1 1 1 1 1 1')
+  t.equal(fleet.fleet.Summary, 'revision 2 on 0 nodes, 4 waiting, 2 failed')
   t.same(
     fleet.takeStarts().filter((each) => each.endsWith('web 2')),
     ['a web 2', 'b web 2'],

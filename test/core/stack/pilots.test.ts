@@ -309,3 +309,7 @@ t.test(
     t.equal(fleet.run(30).versions(), '2 1 1')
   },
 )
+
+t.test('a pilot whose boxes have all gone offline is not promoted', async (t) => {
+  t.throws(() => piloted().cut('a').run(60).promote(), /no pilot node runs/)
+})

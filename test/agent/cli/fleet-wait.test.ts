@@ -1,0 +1,22 @@
+// Tests which failures of single boxes make a deployment exit with an error.
+
+import t from 'tap'
+import { nodeError } from '../../../agent/cli/stacks/fleet-wait.ts'
+import { Shops, shop } from '../../core/stack/support/shops.ts'
+
+for (const [what, start, schema, options, isError] of [
+  ['has fallen back', 'b web 2', 1, {}, false],
+  ['has failed its migration', 'b job 2', 2, {}, false],
+  ['serves nothing', 'b web 2', 2, {}, true],
+  ['has fallen back in a pilot', 'b web 2', 1, { only: ['node.id!=c'] }, true],
+]) {
+  t.test(`a box that ${what} causes ${isError ? 'an error' : 'a warning'}`, async (t) => {
+    const { fleet } = new Shops()
+      .settle(shop(1))
+      .fail(start)
+      .settle(shop(2, { schema }), options)
+      .run(30)
+    t.equal(fleet.Counts.failed, 1)
+    t.equal(nodeError(fleet) !== undefined, isError)
+  })
+}
