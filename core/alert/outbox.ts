@@ -19,6 +19,7 @@ import {
 import { hasLeft } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
 import type { Conditions } from '../status/condition.ts'
+import { unrecoveredIds } from '../status/fleet-conditions.ts'
 import { withoutGroups } from '../status/groups.ts'
 import type { View } from '../store/view.ts'
 import {
@@ -211,12 +212,16 @@ function presenceIn(all: Conditions, view: View): (alert: Alert) => boolean {
   )
   const groups = alertable(view, conditions, []).filter(({ members }) => members)
   const hasCut = conditions.some(({ follows }) => follows.length >= limits.consequencesMax)
+  let unrecovered: readonly string[] | undefined
+  const findUnrecovered = (): readonly string[] => (unrecovered ??= unrecoveredIds(view))
   return ({ id, kind, nodeId = '', serviceId, goneAtMs }) => {
     if (there.has(id)) return true
     // An outage of several nodes goes on when it has become that of a whole stack.
     if (groups.some((group) => `${group.id}:`.startsWith(`${id}:`))) return true
     if (goneAtMs !== undefined) return false
     if (uncheckedKinds.includes(kind)) return true
+    if (kind === 'task-fails' && findUnrecovered().some((start) => id.startsWith(start)))
+      return true
     const node = view.get('node', nodeId)
     // A node that is down does not report the state of its disk and ports, so its other problems
     // cannot be observed.

@@ -58,6 +58,15 @@ export function findFleetConditions(view: View, context: StatusContext): FleetCo
   return { found, reported }
 }
 
+/** Returns the prefixes of the IDs of the failures that have not ended, although a new attempt may hide them. */
+export function unrecoveredIds(view: View): readonly string[] {
+  return [...fleetsOf(view)].flatMap(([stack, services]) =>
+    statesOfServices(view, services, Infinity)
+      .filter(({ state }) => ['failed', 'waiting', 'updating'].includes(state))
+      .map(({ node }) => `task-fails:${stack}:${node.id}`),
+  )
+}
+
 function nodeFailed(fleet: Fleet, entry: FleetNode): FoundCondition | undefined {
   const { view, stack } = fleet
   const { node, state, task, fallback } = entry
@@ -71,7 +80,8 @@ function nodeFailed(fleet: Fleet, entry: FleetNode): FoundCondition | undefined 
       ? 'The node tries again at the next deployment.'
       : 'Correct the cause, and deploy again.'
   return withSourceCause(view, service, {
-    id: `task-fails:${stack}:${node.id}`,
+    // An outage needs an alert of its own, even while that of an earlier fallback is open.
+    id: `task-fails:${stack}:${node.id}${entry.hasOutage ? ':outage' : ''}`,
     kind: 'task-fails',
     subject: `${stack} on ${name}`,
     nodeId: node.id,

@@ -139,3 +139,19 @@ t.test("a box's own status does not claim that its labels were removed", async (
   const own = ownView({ ...node, spec: { ...node.spec, labels: {} } }, view.tasksOfNode('a'))
   t.equal(conditionsOf(own, { nowMs, alone: { type: 'worker' } }).notes, undefined)
 })
+
+t.test(
+  'a new attempt does not end the alert of a box, and an outage sends another one',
+  async (t) => {
+    const { fleet, linesAfter, titles } = open()
+    fleet
+      .fail('b web 2')
+      .settle(shop(2, { schema: 1 }))
+      .run(60)
+    fleet.fail('b web 3', 'slow:480000').settle(shop(3, { schema: 1 }))
+    linesAfter(7)
+    t.same(titles(), ['shop on b has failed'])
+    fleet.fail('b web 4').settle(shop(4)).run(90)
+    t.same(titles(), ['shop on b has failed', 'shop on b has failed'])
+  },
+)
