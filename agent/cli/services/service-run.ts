@@ -25,6 +25,7 @@ import { withDefaultTag } from '../images/image-names.ts'
 import { registryAuth } from '../images/registry-auth.ts'
 import { interruptible } from '../interruptible.ts'
 import { writeLine, writeWarning } from '../messages.ts'
+import { checkConnected } from '../tasks/one-node.ts'
 import { slotTasks } from '../tasks/slot-tasks.ts'
 import { hasEnded, waitUntilStopped } from '../tasks/stop-wait.ts'
 import { allowedNodes } from './allowed-nodes.ts'
@@ -196,7 +197,10 @@ async function chooseNode(
   )
   const meant = named.length > 0 ? named : all.filter(({ ID }) => ID.startsWith(asked))
   const found = meant.filter(({ ID }) => allowed.has(ID))
-  if (found[0] !== undefined && found.length === 1) return found[0].ID
+  if (found[0] !== undefined && found.length === 1) {
+    checkConnected(found[0])
+    return found[0].ID
+  }
   if (asked !== '' && found.length === 0)
     throw exitError(
       `service ${name} does not run on node ${JSON.stringify(asked)}: see "agent service ps ${name}"`,

@@ -6,6 +6,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
+import { isOnEachNode } from '../../../core/object/node-scope.ts'
 import type { TaskJson } from '../api-json.ts'
 import type { CliOutput } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -62,6 +63,7 @@ async function copyLogs(
       details: flags.isOn('details') || !isRaw ? '1' : undefined,
       follow: flags.isOn('follow') ? '1' : undefined,
       since: since === '' ? undefined : parseTimestamp(since, io.now()),
+      node: source.nodeId,
       stderr: '1',
       stdout: '1',
       tail: flags.text('tail'),
@@ -91,6 +93,7 @@ async function copyLogs(
 
 interface LogSource {
   readonly path: string
+  readonly nodeId?: string | undefined
   readonly isTty: boolean
   /**
    * The number of digits in the highest replica number. The prefixes of log lines are padded to fit
@@ -100,6 +103,18 @@ interface LogSource {
 }
 
 function sourceOf(name: string, target: Target | undefined): LogSource {
+  // After a fallback, the cause is in the log of an earlier task of the box.
+  if (
+    target?.type === 'slot' &&
+    target.tasks[0] &&
+    isOnEachNode(target.service.Spec?.Labels ?? {})
+  ) {
+    const { service } = target
+    return {
+      ...sourceOf(name, { type: 'service', service, name: service.ID }),
+      nodeId: target.tasks[0].NodeID,
+    }
+  }
   if (target?.type === 'service') {
     const { Spec } = target.service
     const replicas = Spec?.Mode?.Replicated?.Replicas

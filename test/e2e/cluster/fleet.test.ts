@@ -202,6 +202,10 @@ await t.test('a box that takes a release late falls back alone', async (t) => {
   )
   t.equal(await firstResponse(n2, 2), expected(n2, 2))
   t.match(await ask(n3), 'version=4 ')
+  t.match(await manager.mustCli('logs', 'shop_pos.n2'), 'version 4 is broken')
+  t.match(await manager.cli('service', 'run', '--slot', 'n6', 'shop_pos', 'true'), {
+    stderr: 'node n6 is down',
+  })
   t.match(await deploy(5, { schema: 2 }), { code: 0 })
   t.match(await ask(n2), 'version=5 ')
 })
