@@ -73,13 +73,15 @@ export function isSlotAbsent(view: View, { tasks }: { readonly tasks: readonly T
 
 /**
  * Reports whether it is better to wait for a silent node than to mark it as down. None of its tasks
- * could run elsewhere, and it is either starting or stopping one, or serves only its own site.
+ * could run elsewhere, and it either takes part in a rollout, or serves only its own site.
  */
 export function canAwaitNode(view: View, id: NodeId): boolean {
   const node = view.get('node', id)
   const tasks = view.tasksOfNode(id).filter(({ status }) => !isEnded(status.state))
   if (node === undefined || tasks.some(({ slot }) => slot > 0)) return false
-  if (tasks.some(({ status, desiredState }) => status.state !== desiredState)) return true
+  const isChanging = ({ status: { state }, desiredState }: Task): boolean =>
+    state !== desiredState && state !== 'pending' && !isEnded(state)
+  if (tasks.some(({ serviceId }) => view.tasksOfService(serviceId).some(isChanging))) return true
   const specs = view
     .all('service')
     .map(({ spec }) => spec)

@@ -4,6 +4,7 @@
 import { defined } from '../base/defined.ts'
 import { lookUp } from '../base/look-up.ts'
 import type { Node } from '../object/node.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service, TaskVersion } from '../object/service.ts'
 import { isHeldNewVersion, slotKey, type Task } from '../object/task.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
@@ -33,7 +34,7 @@ export function coverNodes(pass: ControlPass, service: Service): void {
     if (!takesNewTasks(node) || !matchesNode(constraints, node)) continue
     const key = slotKey({ slot: 0, nodeId: node.id })
     const slot = slots.get(key)
-    if (slot === undefined) {
+    if (slot === undefined && isOnEachNode(service.spec.labels)) {
       room ??= roomForNewNodes(pass, tasks)
       if (room-- <= 0) {
         pass.wake(pass.draft.nowMs + firstStarts.checkMs)
@@ -54,8 +55,9 @@ export function coverNodes(pass: ControlPass, service: Service): void {
 
 /**
  * The first task of a service makes a node download an image, and set up networks and ports. Nodes may
- * share a registry, a link or a host, so in a large cluster only some of them do that at the same time.
- * A slow node gives up its place after `turnMs`.
+ * share a registry, a link or a host, so in a large fleet only some of them do that at the same time.
+ * A slow node gives up its place after `turnMs`. Other global services start everywhere together, because
+ * each group of new addresses would be one more message to every node of their overlay.
  */
 const firstStarts = { unlimitedMax: 20, leastCount: 10, share: 0.1, turnMs: 10_000, checkMs: 1_000 }
 
@@ -69,10 +71,7 @@ function roomForNewNodes({ draft }: ControlPass, tasks: readonly Task[]): number
     isPlaced(task) &&
     task.status.state !== task.desiredState &&
     task.restarts === undefined
-  const size = Math.max(leastCount, Math.floor(share * nodeCount))
-  const room = size - tasks.filter(isStarting).length
-  // Places are filled in groups, because each group is one message to every node of a shared overlay.
-  return 2 * room > size ? room : 0
+  return Math.max(leastCount, Math.floor(share * nodeCount)) - tasks.filter(isStarting).length
 }
 
 /** Returns the last healthy version, if the update has paused before it reached the node. */

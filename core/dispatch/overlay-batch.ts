@@ -15,9 +15,9 @@ import type { View } from '../store/view.ts'
 
 /** In a cluster of up to this many nodes, and for this many tasks of a service, nothing is delayed. */
 export const undelayedMax = 10
-/** The delay grows with the cluster, so that the leader sends about 25 such messages a second. */
-const delayOfNodeMs = 40
-const delayMsMax = 5_000
+/** The delay grows with the cluster, so that the leader sends about 10 such messages a second. */
+const delayOfNodeMs = 100
+const delayMsMax = 10_000
 
 export class StartBatch {
   /** The time at which `take` must be called again, or Infinity if nothing is delayed. */

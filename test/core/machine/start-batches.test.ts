@@ -41,7 +41,7 @@ t.test(
     const { known, serving } = countSeen()
     t.equal(known, 30)
     t.ok(serving >= undelayedMax && serving < 30, `${serving} tasks serve`)
-    const counts = Array.from({ length: 150 }, () => {
+    const counts = Array.from({ length: 350 }, () => {
       cluster.advance(10)
       return countSeen().serving
     })
