@@ -60,11 +60,17 @@ export function findFleetConditions(view: View, context: StatusContext): FleetCo
 
 /** Returns the prefixes of the IDs of the failures that have not ended, although a new attempt may hide them. */
 export function unrecoveredIds(view: View): readonly string[] {
-  return [...fleetsOf(view)].flatMap(([stack, services]) =>
-    statesOfServices(view, services, Infinity)
-      .filter(({ state }) => ['failed', 'waiting', 'updating'].includes(state))
-      .map(({ node }) => `task-fails:${stack}:${node.id}`),
-  )
+  return [...fleetsOf(view)].flatMap(([stack, services]) => {
+    const nodes = statesOfServices(view, services, Infinity).filter(({ state }) =>
+      ['failed', 'waiting', 'updating'].includes(state),
+    )
+    // While a node is updating, the check of its service reports the failures of the old version.
+    const mayBeDown = nodes.some(({ state, hasOutage }) => hasOutage || state === 'updating')
+    return [
+      ...nodes.map(({ node }) => `task-fails:${stack}:${node.id}`),
+      ...(mayBeDown ? services.map(({ id }) => `task-fails:${id}`) : []),
+    ]
+  })
 }
 
 function nodeFailed(fleet: Fleet, entry: FleetNode): FoundCondition | undefined {
