@@ -172,7 +172,7 @@ export function createImagePulls(options: {
     const isOther = found !== undefined && (task.imageId ?? found.id) !== found.id
     if (isOther && needsOwnBuild(task, image, obstacles)) {
       if (obstacle !== undefined) throw missingImage(task, { obstacle })
-      const text = `no manager has sent the deployed build of ${formatImage(image)} (${task.imageId}), and this node has another one: load or build the image on a manager, and deploy again`
+      const text = `no manager has sent the deployed build of ${formatImage(image)} (${task.imageId}; load it on a manager, and deploy again), and another build is present`
       throw new CodedError('not-found', text)
     }
     if (obstacle === undefined) {

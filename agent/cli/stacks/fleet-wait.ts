@@ -47,9 +47,11 @@ export async function waitOnFleet(
   let [shownAtMs, movedAtMs] = [-Infinity, startMs]
   let fleet: FleetJson | undefined
   let error: string | undefined
+  let isRollback = false
   const poll = async (signal: AbortSignal): Promise<boolean> => {
     const request = { signal, headers: { 'skep-read': 'strict' } }
     const history = await api.get<HistoryJson>(stackPath(stack, 'history'), request)
+    isRollback = history.Rollout.Kind === 'rollback'
     if (history.Current !== revision) {
       fleet = undefined
       error = `revision ${revision} of stack ${stack} did not finish`
@@ -82,7 +84,8 @@ export async function waitOnFleet(
   if (ending === 'timeout')
     error = `stack ${stack} was not ready within ${flags.text('timeout')}, and continues in the background: run "agent stack nodes ${stack}"`
   for (const warning of fleet ? warningsOf(fleet) : []) writeWarning(io, warning)
-  error ??= fleet && nodeError(fleet)
+  // A script that repeated a successful rollback would undo one more revision.
+  if (!isRollback) error ??= fleet && nodeError(fleet)
   return { ending, errors: error === undefined ? [] : [error] }
 }
 
@@ -92,7 +95,7 @@ export function nodeError({ Stack, Revision, Pilot, Nodes }: FleetJson): string 
     ({ State, IsHeld, HasOutage }) => State === 'failed' && !IsHeld && (HasOutage || Pilot),
   )
   if (failed.length === 0) return undefined
-  return `revision ${Revision} of stack ${Stack} has failed on ${formatNames(failed.map(({ Name }) => Name))}, and stays deployed: deploy a correction${Pilot ? ' with --only' : ''}, or run "agent stack rollback ${Stack}"`
+  return `revision ${Revision} of stack ${Stack} has failed on ${formatNames(failed.map(({ Name }) => Name))}, and stays deployed: deploy a correction${Pilot ? ' with --only' : ''}, or roll the stack back`
 }
 
 /** Shows the last output of one failed task of each service, or else the problem with one of its ports. */
