@@ -42,6 +42,7 @@ function play({ seconds, at, state = 'ready', isDeaf = false, respond, ...more }
   const node = { status: { state }, spec: {} }
   const view = {
     cluster: () => undefined,
+    all: () => [],
     get: (_: string, id: string) => (id === '' ? undefined : node),
   } as unknown as View
   const outbox = new Outbox({ alerts: [], targets: [] })

@@ -147,6 +147,7 @@ const forBoth = [
   ...['GET /skep/volumes', 'GET /skep/hosts', 'GET /skep/stacks/{name}/recipient'],
   ...['GET /skep/sources', 'GET /skep/stacks/{name}/grants'],
   'GET /skep/services/{id}/requests',
+  'GET /skep/stacks/{name}/nodes',
   ...['GET /skep/stacks/{name}/history', 'POST /skep/stacks/{name}/plan'],
   ...['GET /events', 'GET /skep/usage', 'GET /skep/figures', 'GET /skep/overview'],
   ...['GET /skep/rights', 'GET /skep/ui', 'POST /skep/paths/find'],
@@ -164,6 +165,7 @@ const forDeploy = [
   ...['POST /networks/create', 'DELETE /networks/{id}', 'POST /skep/services/{id}/rebalance'],
   ...['POST /skep/services/check', 'GET /skep/services/{id}/preview'],
   ...['POST /skep/stacks/{name}/deploy', 'POST /skep/stacks/{name}/rollback'],
+  'POST /skep/stacks/{name}/promote',
   'POST /skep/sources/{stack}/sync',
   ...['GET /distribution/{name*}/json', 'GET /images/{name*}/json'],
 ]
@@ -331,11 +333,13 @@ t.test('the role deploy finds no object of another stack, by name or by ID', asy
   )
   t.equal((await api.json('GET', '/skep/hosts')).Hosts.length, 2)
   t.equal((await shop.ask('GET', '/skep/stacks/bank/recipient')).status, 403)
+  t.equal((await shop.ask('GET', '/skep/stacks/bank/nodes')).status, 403)
   t.equal((await shop.ask('GET', '/skep/stacks/bank/history')).status, 403)
   for (const path of [
     'stacks/bank/plan',
     'stacks/bank/deploy',
     'stacks/bank/rollback',
+    'stacks/bank/promote',
     'sources/bank/sync',
   ])
     t.equal((await shop.ask('POST', `/skep/${path}`, {})).status, 403, path)
