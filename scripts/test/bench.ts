@@ -13,7 +13,7 @@ import { run, stopGroupsOnSignal } from '../process.ts'
 
 const root = join(import.meta.dirname, '../..')
 const directory = 'test/bench'
-const timeoutMs = 30 * 60_000
+const timeoutMs = 60 * 60_000
 /** The programs beside which the copies and backups of volumes are measured. */
 const rivals = ['rsync', 'restic'].map((program) => ({ program, debianPackage: program }))
 
