@@ -17,8 +17,8 @@ import { isOneOff } from '../object/one-off.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { mayRun } from '../object/task.ts'
-import { isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { isUp, mayRun } from '../object/task.ts'
+import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { Draft } from '../store/draft.ts'
 import { contentOf, historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
@@ -30,9 +30,10 @@ import { latestMigrationsOf, mayFallBack, trialMsMax, trialOf } from './node-tri
 import { fallbackOn, offeredOn, serviceOn } from './node-version.ts'
 import { hasLostClaims } from './rollback-claims.ts'
 import type { TaskSlot } from './slots.ts'
-import { hasFailed, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
+import { hasEverStarted, hasFailed, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
 import { isDirty, isTaskOf } from './task-change.ts'
 import { isUnderWay } from './update.ts'
+import { forwardConfigOf, monitorMsOf } from './update-settings.ts'
 
 export function fallBackNodes(pass: ControlPass, stored: Service): void {
   const { draft } = pass
@@ -42,10 +43,9 @@ export function fallBackNodes(pass: ControlPass, stored: Service): void {
     const node = draft.get('node', slot.tasks[0]?.nodeId ?? '')
     if (node === undefined || !takesNewTasks(node) || service.fallbacks?.[node.id]) continue
     const offered = offeredOn(draft, service, node.id)
-    // As in Swarm, a failure during the update of an ordinary service rolls back that whole update.
-    if (isUnderWay(offered.updateStatus) && !isOnEachNode(service.spec.labels)) continue
     const plan = planFallback(draft, offered, slot, draft.nowMs)
     if (plan?.type !== 'possible' || !mayStayOnNode(pass, service, plan.failed)) continue
+    if (!isDue(offered, slot, plan.failed)) continue
     const fallback = {
       failedTaskId: plan.failed.id,
       goodTaskId: plan.good.id,
@@ -60,6 +60,27 @@ export function fallBackNodes(pass: ControlPass, stored: Service): void {
     if (slot.active.every((task) => isDirty(restored, task)))
       putTask(pass, restored, { slot: plan.good, desiredState: 'ready' })
   }
+}
+
+/**
+ * A restarted task that serves is left alone until it fails too. An ordinary service keeps Swarm's rules:
+ * only the monitoring period counts, and a node that takes part in the update is judged by that update.
+ */
+function isDue(offered: Service, { tasks, active }: TaskSlot, failed: Task): boolean {
+  const isServing = (task: Task): boolean => isUp(task) && !isAwaitingHealth(task.status.message)
+  if (active.some((task) => isServing(task) && !isDirty(offered, task))) return false
+  if (isOnEachNode(offered.spec.labels)) return true
+  const { startedAtMs = 0, completedAtMs = 0 } = offered.updateStatus ?? {}
+  const hasTakenPart = tasks.some(
+    (task) =>
+      !isDirty(offered, task) &&
+      hasEverStarted(task) &&
+      task.createdAtMs >= startedAtMs &&
+      task.createdAtMs < completedAtMs,
+  )
+  if (hasTakenPart || isUnderWay(offered.updateStatus)) return false
+  const { updateStatus: _finished, ...updating } = offered
+  return isUnhealthy(failed) || hasFailed(failed, monitorMsOf(forwardConfigOf(updating)))
 }
 
 export type FallbackPlan =
