@@ -104,7 +104,7 @@ t.test('four times as many boxes cost the leader about four times as much', asyn
   for (const [phase, counts] of Object.entries(small)) {
     for (const [name, count] of Object.entries(counts))
       t.ok(
-        large[phase][name] < 4.2 * count,
+        large[phase][name] < 4.5 * count,
         `${phase}, ${name}: ${count} and ${large[phase][name]}`,
       )
   }

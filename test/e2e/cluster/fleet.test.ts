@@ -134,7 +134,7 @@ await t.test('a pilot and its migration reach the other boxes only when promoted
       box,
       'container',
       'stop',
-      await cluster.must(box, 'ps', '-q', '-f', 'name=shop_pos'),
+      await cluster.must(box, 'container', 'ls', '-q', '-f', 'name=shop_pos'),
     )
     t.equal(await firstResponse(box, 1), expected(box, 1))
   }

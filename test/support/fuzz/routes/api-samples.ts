@@ -212,6 +212,7 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   'POST /skep/stacks/{name}/deploy': { ...stack, body: deployment },
   'POST /skep/stacks/{name}/promote': {
     ...stack,
+    refusal: /has no pilot/,
     body: {
       Revision: '$revision',
       Force: false,
