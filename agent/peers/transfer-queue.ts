@@ -1,4 +1,4 @@
-// Limits the large transfers that a node sends at once.
+// Limits the large transfers that a node sends concurrently.
 //
 //   queued --> fast (at most 3) --has waited a second for its receiver--> slow (at most 16 in all)
 //

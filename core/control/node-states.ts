@@ -112,7 +112,7 @@ function deviationOf(
   nowMs: number,
 ): ServiceState | undefined {
   const { name, labels } = service.spec
-  // The runs of a scheduled job are no part of a deployment.
+  // The runs of a scheduled job are not part of a deployment.
   if (labels[scheduleLabel]) return undefined
   const slot = currentSlotOn(view, service, node.id)
   if (slot === undefined) return { state: 'updating' }

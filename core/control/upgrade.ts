@@ -25,7 +25,7 @@ import {
 
 /** A download that takes longer than this continues, but leaves its place to another node. */
 const slowMs = minuteMs
-/** This many workers download at once, and as many restart, because they may share a host or a link. */
+/** This many workers download concurrently, and as many restart, because they may share a host or a link. */
 const stepWorkersMax = 8
 /** A download begins with seconds of hashing, which starves the restarting agents of the same host. */
 const hashing = { workersMax: 2, durationMs: 8_000 }

@@ -24,7 +24,7 @@ export const trialMsMax = 120_000
 /** The longest monitoring period. It leaves half of `trialMsMax` for elections and reconnections. */
 export const monitorMsMax = trialMsMax / 2
 
-/** The number of workers on trial at once, which is the most that a late failure can affect. */
+/** The number of workers on trial concurrently, which is the most that a late failure can affect. */
 export const batchSizeMax = 20
 /** The workers' turns suffice for one batch on trial, the next batch, and as many slow downloads. */
 export const turnsMax = 3 * batchSizeMax

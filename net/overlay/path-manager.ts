@@ -191,7 +191,7 @@ export class PathManager {
   }
 
   /**
-   * Announces the end of this data plane to the workers that the next one will not contact by itself.
+   * Announces the end of this data plane to the workers that the next one will not contact automatically.
    * They would otherwise encrypt their next frames with keys that no longer exist.
    */
   sayBye(): void {

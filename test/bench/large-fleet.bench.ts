@@ -1,4 +1,4 @@
-// Measures events that involve all boxes of a fleet at once (support/fleet-lab.ts).
+// Measures events that involve all boxes of a fleet concurrently (support/fleet-lab.ts).
 //
 //   node test/bench/large-fleet.bench.ts [OPTIONS] [STEP ...]    default: all steps of `steps` below
 //
@@ -331,7 +331,7 @@ function keepLogs({ managers, boxes }: Fleet): void {
 const chosen = (positionals.length > 0 ? positionals : Object.keys(steps)).map((name) => {
   const step = steps[name]
   if (step !== undefined) return { name, step }
-  throw new Error(`there is no step "${name}": choose from ${Object.keys(steps).join(', ')}`)
+  throw new Error(`unknown step "${name}": choose from ${Object.keys(steps).join(', ')}`)
 })
 await withFleet(plan, async (fleet) => {
   print('setup', [row('time', [performance.now() / 1e3, 's'])])

@@ -1,4 +1,4 @@
-// Tests with a manual clock how many transfers a node sends at once.
+// Tests with a manual clock how many transfers a node sends concurrently.
 
 import { setImmediate } from 'node:timers/promises'
 import t from 'tap'

@@ -30,12 +30,12 @@ function deploy(boxCount: number): {
   }
 }
 
-t.test('a small cluster learns of every start at once', async (t) => {
+t.test('a small cluster learns of every start immediately', async (t) => {
   t.same(deploy(undelayedMax - 1).countSeen(), { known: 30, serving: 30 })
 })
 
 t.test(
-  'a large cluster learns of the first starts at once, and of the rest together',
+  'a large cluster learns of the first starts immediately, and of the rest together',
   async (t) => {
     const { cluster, boxes, countSeen } = deploy(29)
     const { known, serving } = countSeen()
@@ -50,7 +50,7 @@ t.test(
   },
 )
 
-t.test('a task that stops is announced at once, with the starts before it', async (t) => {
+t.test('a task that stops is announced immediately, with the starts before it', async (t) => {
   const { cluster, countSeen } = deploy(29)
   cluster.kill('pos.7', 1)
   cluster.advance(20)

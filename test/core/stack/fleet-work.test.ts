@@ -111,7 +111,7 @@ t.test('four times as many boxes cost the leader about four times as much', asyn
 })
 
 t.test(
-  'a crash in a quiet fleet is handled at once, and the next one with the next round',
+  'a crash in a quiet fleet is handled immediately, and the next one with the next round',
   async (t) => {
     const site = openFleet(30).settle({ web: everywhere('good:0') })
     const countTasks = (): number => site.cluster.view.count('task')

@@ -180,7 +180,7 @@ t.test(
     })
     const fleet = new Shops().settle(project(1, 1)).settle(project(1, 2))
     fleet.fail('b db 2', 'doomed:500').settle(project(2, 3)).run(30)
-    t.equal(fleet.versions('db'), '2 1 2', 'the migration of an earlier release is no obstacle')
+    t.equal(fleet.versions('db'), '2 1 2', 'an earlier migration does not prevent it')
     fleet.fail('c db 3', 'crash:15000').fail('c mail 3', 'crash:15000').takeStarts()
     fleet.settle(project(3, 4)).run(30)
     t.same(

@@ -155,7 +155,7 @@ t.test('the tasks of every node in a batch are kept while its new agent hangs', 
   t.same([...fleet.lost], [])
 })
 
-t.test('downloads begin in pairs, and at most eight run at once', async (t) => {
+t.test('downloads begin in pairs, and at most eight run concurrently', async (t) => {
   const fleet = new Fleet(['m1', ...workerNames(6)])
   fleet.start([good])
   fleet.finish()

@@ -30,7 +30,7 @@ t.test('the output for 100 nodes is brief, and includes every failure of a batch
 const first = ['w00', 'w03', 'm1']
 for (const { name, Version = '0.3.0', State = 'completed', flags = [], starts, exitCode = 0 } of [
   { name: 'an older leader is replaced first', starts: [first, []] },
-  { name: 'a current leader gets all nodes at once', Version: '0.4.0', starts: [[]] },
+  { name: 'a current leader gets all nodes in one request', Version: '0.4.0', starts: [[]] },
   {
     name: 'a failure of a first node stops the command',
     State: 'paused',
