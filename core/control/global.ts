@@ -16,6 +16,7 @@ import { findWait } from './dependencies.ts'
 import { restoredImageIds } from './image-ids.ts'
 import { isUnprepared } from './label-waits.ts'
 import { isSidelined } from './node-failures.ts'
+import { withLoginFor } from './rollback-login.ts'
 import { isPlaced, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 import { isDirty, isTaskChange } from './task-change.ts'
 
@@ -94,7 +95,7 @@ function versionBeforePause(
     spec: task,
     specVersion: specVersion - 1,
     serviceLabels: labels,
-    ...defined({ imageId }),
+    ...defined({ imageId, registryAuth: withLoginFor(service, healthySpec).registryAuth }),
   }
 }
 

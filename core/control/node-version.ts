@@ -10,19 +10,13 @@ import { present } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
-import type {
-  NodeFallback,
-  Service,
-  ServicePilot,
-  TaskSpec,
-  TaskVersion,
-} from '../object/service.ts'
+import type { NodeFallback, Service, ServicePilot, TaskVersion } from '../object/service.ts'
 import { portsLabel } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
-import { parseImage } from '../spec/image.ts'
 import { allProtections, withProtections } from '../spec/protections.ts'
 import { withConstraints } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
+import { loginOfVersion } from './rollback-login.ts'
 import { isDirty } from './task-change.ts'
 
 /** Returns the service as the node is meant to run it. For most nodes, that is the same object. */
@@ -93,10 +87,8 @@ const fleetVersionOf = memoized((service: Service): Service => {
 })
 
 function withVersion(service: Service, version: TaskVersion): Service {
-  const { pilot: _pilot, fallbacks: _fallbacks, registryAuth, ...rest } = service
+  const { pilot: _pilot, fallbacks: _fallbacks, registryAuth: _login, ...rest } = service
   const { spec, specVersion, imageId } = version
-  const registryOf = ({ container }: TaskSpec): string | undefined =>
-    parseImage(container.image)?.domain
   // The newest constraints choose the nodes, so that `stack stop` also stops older versions.
   const constraints = service.spec.task.placement?.constraints ?? []
   return {
@@ -104,10 +96,6 @@ function withVersion(service: Service, version: TaskVersion): Service {
     spec: withConstraints({ ...service.spec, task: spec }, () => constraints),
     specVersion,
     imageIds: imageId === undefined ? {} : { [spec.container.image]: imageId },
-    // The present login is newer, but is valid only for its own registry.
-    ...defined({
-      registryAuth:
-        registryOf(spec) === registryOf(service.spec.task) ? registryAuth : version.registryAuth,
-    }),
+    ...defined({ registryAuth: loginOfVersion(service, version) }),
   }
 }

@@ -8,9 +8,8 @@ import { makeId, type NodeId, type TaskId } from '../base/id.ts'
 import { lookUp } from '../base/look-up.ts'
 import { memoized } from '../base/maps.ts'
 import { socketOfTask } from '../object/docker-socket.ts'
-import { nodeVariablesOf, withNodeVariables } from '../object/node-env.ts'
 import { findHealthyNode } from '../object/prior-health.ts'
-import type { Service, TaskSpec } from '../object/service.ts'
+import type { Service, TaskSpec, TaskVersion } from '../object/service.ts'
 import {
   compareInSlot,
   type DesiredState,
@@ -24,10 +23,11 @@ import {
 } from '../object/task.ts'
 import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
-import { isSameTask } from '../spec/same-task.ts'
+import { isSameTask, withHostAccessOf } from '../spec/same-task.ts'
 import { taskCountOf, workloadShareOf } from '../spec/workload.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findWait, hasLocalDependency } from './dependencies.ts'
+import { loginOfVersion } from './rollback-login.ts'
 import { isDirty } from './task-change.ts'
 
 export interface TaskSlot {
@@ -120,7 +120,7 @@ export function putTask(
     /** The desired state. For a job, `running` is converted to `complete`. */
     readonly desiredState: 'ready' | 'running'
     /** The spec and version to use instead of the service's current spec. */
-    readonly from?: Pick<Task, 'spec' | 'specVersion' | 'imageId' | 'serviceLabels'>
+    readonly from?: TaskVersion & Pick<Task, 'serviceLabels'>
     readonly restarts?: RestartHistory
     readonly startAtMs?: number
     readonly isHeldBack?: boolean
@@ -143,9 +143,8 @@ export function putTask(
     id: makeId<TaskId>(pass.random),
     serviceId: service.id,
     serviceName: service.spec.name,
-    // The node may lack a label that only the newer version needs.
     serviceLabels: from
-      ? withNodeVariables(service.spec.labels, nodeVariablesOf(from.serviceLabels))
+      ? withHostAccessOf(from.serviceLabels, service.spec.labels)
       : service.spec.labels,
     slot: slot.slot,
     ...(slot.slot === 0 && slot.nodeId !== undefined ? { nodeId: slot.nodeId } : {}),
@@ -166,7 +165,10 @@ export function putTask(
     ...(service.job === undefined ? {} : { jobIteration: service.job.iteration }),
     ...defined({ restarts, startAtMs, healthyOn }),
     ...(isHeldBack === true ? { isHeldBack } : {}),
-    ...defined({ registryAuth: service.registryAuth, imageId }),
+    ...defined({
+      registryAuth: from ? loginOfVersion(service, from) : service.registryAuth,
+      imageId,
+    }),
   })
 }
 

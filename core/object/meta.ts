@@ -27,3 +27,7 @@ export type Labels = Readonly<Record<string, string>>
 export function isDnsName(name: string): boolean {
   return /^[a-zA-Z0-9](?:[-_a-zA-Z0-9]*[a-zA-Z0-9])?$/.test(name)
 }
+
+export function pickLabels(labels: Labels, names: readonly string[]): Labels {
+  return Object.fromEntries(Object.entries(labels).filter(([name]) => names.includes(name)))
+}

@@ -4,6 +4,7 @@
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
+import type { TaskSpec } from '../object/service.ts'
 
 /** The parts of an image reference, with the default domain and namespace filled in. */
 export interface ImageReference {
@@ -116,4 +117,8 @@ function isDigest(digest: string): boolean {
   const [algorithm, hex, ...more] = digest.split(':')
   if (algorithm === undefined || hex === undefined || more.length > 0) return false
   return hexDigits[algorithm] === hex.length && /^[a-f0-9]+$/.test(hex)
+}
+
+export function registryOfTask({ container }: TaskSpec): string | undefined {
+  return parseImage(container.image)?.domain
 }

@@ -5,7 +5,7 @@ import { defined } from '../base/defined.ts'
 import { asId, type NodeId, type ServiceId, type TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { dependsOnLabel } from '../object/dependency.ts'
-import type { Labels } from '../object/meta.ts'
+import { pickLabels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { nodeVariablesOf, withNodeVariables } from '../object/node-env.ts'
 import { oneOffLabel } from '../object/one-off.ts'
@@ -56,7 +56,7 @@ export function oneOffSpec(spec: ServiceSpec, options: OneOffOptions): ServiceSp
   return {
     name: `${spec.name.slice(0, limits.nameCharactersMax - ending.length)}${ending}`,
     labels: {
-      ...withNodeVariables(pick(spec.labels, labels), variables),
+      ...withNodeVariables(pickLabels(spec.labels, labels), variables),
       [oneOffLabel]: spec.name,
     },
     mode: { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 },
@@ -67,7 +67,7 @@ export function oneOffSpec(spec: ServiceSpec, options: OneOffOptions): ServiceSp
         // As in Docker, another entrypoint also drops the arguments of the service.
         ...(changes.command !== undefined && { args: [] }),
         ...changes,
-        labels: pick(container.labels ?? {}, [namespaceLabel]),
+        labels: pickLabels(container.labels ?? {}, [namespaceLabel]),
         env: [...(container.env ?? []), ...(changes.env ?? [])],
         mounts: (container.mounts ?? []).map((mount) => mountOf(spec, mount, options)),
         health: { test: ['NONE'] },
@@ -113,8 +113,4 @@ function mountOf(spec: ServiceSpec, mount: Mount, { serviceId, slot }: OneOffOpt
     ...defined({ source: expanded?.source }),
     ...(volume && { volume: { ...volume, labels: Object.fromEntries(labels) } }),
   }
-}
-
-function pick(labels: Labels, names: readonly string[]): Labels {
-  return Object.fromEntries(Object.entries(labels).filter(([name]) => names.includes(name)))
 }

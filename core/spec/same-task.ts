@@ -7,6 +7,7 @@ import { memoized } from '../base/maps.ts'
 import { defaultStopGraceNs, fullRestart } from '../object/defaults.ts'
 import { hostAccessOf, hostLabels } from '../object/host-access.ts'
 import type { Labels } from '../object/meta.ts'
+import { pickLabels } from '../object/meta.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { nodeVariablesOf } from '../object/node-env.ts'
 import type { ContainerSpec, Mount, Placement, PortConfig, TaskSpec } from '../object/service.ts'
@@ -51,6 +52,16 @@ export function isSameHostAccess(a: Labels, b: Labels): boolean {
   if (!equal(taskSettings(a), taskSettings(b))) return false
   if (!isSameHardware(a, b)) return false
   return equal(hostLabels(a), hostLabels(b)) || equal(canonicalAccess(a), canonicalAccess(b))
+}
+
+/** Returns `labels` with those of `older` that shape a container, and therefore belong to its version. */
+export function withHostAccessOf(older: Labels, labels: Labels): Labels {
+  if (isSameHostAccess(older, labels)) return labels
+  const keys = Object.keys({ ...labels, ...older })
+  const { changed = [], kept = [] } = Object.groupBy(keys, (key) =>
+    isSameHostAccess(pickLabels(older, [key]), pickLabels(labels, [key])) ? 'kept' : 'changed',
+  )
+  return { ...pickLabels(labels, kept), ...pickLabels(older, changed) }
 }
 
 /** The other settings that a task takes from its service's labels when it is created. */

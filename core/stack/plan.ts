@@ -16,7 +16,7 @@ import {
   type StackContent,
 } from '../object/stack-revision.ts'
 import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
-import { parseImage } from '../spec/image.ts'
+import { registryOfTask } from '../spec/image.ts'
 import { describeLabel } from '../spec/label-table.ts'
 import {
   allProtections,
@@ -192,8 +192,8 @@ export function withLogin(
   before: RunningService | undefined,
   intent: Intent,
 ): RevisionService {
-  const registryOf = ({ spec }: RevisionService) => parseImage(spec.task.container.image)?.domain
-  if (before?.registryAuth === undefined || registryOf(before) !== registryOf(wanted)) return wanted
+  if (before?.registryAuth === undefined) return wanted
+  if (registryOfTask(before.spec.task) !== registryOfTask(wanted.spec.task)) return wanted
   const isSent = wanted.registryAuth !== undefined && !isBackward(intent)
   return isSent ? wanted : { ...wanted, registryAuth: before.registryAuth }
 }

@@ -12,7 +12,7 @@ import { namespaceLabel } from '../../object/name-scope.ts'
 import { versionLabel } from '../../object/secret.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
-import { parseImage } from '../../spec/image.ts'
+import { registryOfTask } from '../../spec/image.ts'
 import { withoutProtections } from '../../spec/protections.ts'
 import { validateService } from '../../spec/validate-service.ts'
 import { familyNameOf } from '../../store/backup-targets.ts'
@@ -250,9 +250,8 @@ export function checkGrants(
 function dropLogins(draft: Draft, { before, after }: Edit, command: Command): readonly string[] {
   if (before?.kind !== 'service' || after?.kind !== 'service') return []
   if (command.type !== 'service.update') return []
-  const registryOf = ({ task }: ServiceSpec): string | undefined =>
-    parseImage(task.container.image)?.domain
-  if (specsOf(after).every((spec) => registryOf(spec) === registryOf(before.spec))) return []
+  const registry = registryOfTask(before.spec.task)
+  if (specsOf(after).every(({ task }) => registryOfTask(task) === registry)) return []
   const isSent = !command.rollback && command.registryAuth !== undefined
   const { registryAuth, previousRegistryAuth, ...rest } = after
   if ((registryAuth ?? previousRegistryAuth) === undefined) return []

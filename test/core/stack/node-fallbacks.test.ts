@@ -310,3 +310,29 @@ t.test('the old migration that a rollback has repeated does not prevent a fallba
     .run(30)
   t.equal(fleet.fail('c web 3').settle(patch(3)).versions(), '3 3 1')
 })
+
+t.test(
+  'a task of an older version gets the login and the host access of that version',
+  async (t) => {
+    const project = (version: number, labels = {}) => {
+      const web = withLabels(everywhere(`r${version}.example/web:0_${version}`), labels)
+      const login = { username: 'u', password: 'p', serveraddress: `r${version}.example` }
+      const registryAuth = btoa(JSON.stringify(login))
+      return {
+        web: { ...withUpdate(web, { parallelism: 1, failureAction: 'pause' }), registryAuth },
+      }
+    }
+    const fleet = new Shops().settle(project(1)).fail('a web 2').fail('b web 2').fail('c web 2')
+    fleet.settle(project(2, { 'skep.domainname': 'new.example', note: 'new' }))
+    const { id, updateStatus } = fleet.service('web')
+    t.equal(updateStatus?.state, 'paused')
+    fleet.kill('b', 'web').kill('c', 'web').join('d').run(30)
+    t.match(fleet.versions(), / 1$/)
+    const { view } = fleet.cluster
+    for (const { spec, registryAuth, serviceLabels } of view.tasksOfService(id)) {
+      const version = Number(spec.container.image.at(-1))
+      t.equal(registryAuth, project(version).web.registryAuth)
+      t.equal('skep.domainname' in serviceLabels, version === 2)
+    }
+  },
+)

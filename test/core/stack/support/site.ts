@@ -41,6 +41,7 @@ export const stack = 'shop'
 export interface Entry extends Parts {
   readonly image?: string
   readonly imageId?: string
+  readonly registryAuth?: string
   /** Names of volumes, or paths on the node. */
   readonly data?: readonly string[]
   /** True if the service mounts the stack's secret. */
@@ -122,7 +123,7 @@ export class Site {
         const entry = typeof each === 'string' ? { image: each } : each
         return {
           spec: specOf(key, entry, { files, networks }),
-          ...defined({ imageId: entry.imageId }),
+          ...defined({ imageId: entry.imageId, registryAuth: entry.registryAuth }),
         }
       }),
       networks: [...networks, ...(options.networks ?? [])],
