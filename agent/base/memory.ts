@@ -17,6 +17,7 @@ import { readFileSync, readlinkSync } from '../../net/linux/kernel-files.ts'
 import { readAnonymousBytes } from '../../net/linux/process-facts.ts'
 import { checked, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
+
 import type { Clock } from './clock.ts'
 
 /**
@@ -40,6 +41,8 @@ export interface TrimOptions {
   readonly quorumRole: () => keyof typeof releaseMsMax
   /** Returns the CPU time used by this process so far. The default is `ownCpuMs`. */
   readonly cpuUsedMs?: () => number
+  /** Returns the time for which the machine's cores have been idle so far. */
+  readonly machineIdleMs?: () => number
   /** Returns the size of the main thread's heap, including its free space. */
   readonly heapBytes?: () => number
   /** Returns the machine's available memory and this process's anonymous memory. */
@@ -68,6 +71,11 @@ const workCpuMs = 3_000
  * light traffic. It waits for a minute after the last release, so that its pauses stay rare.
  */
 const idleGrowth = { factor: 1.1, checksMin: 6 } as const
+/**
+ * A process that gets little CPU time looks idle, but a release would pause it for seconds. A release
+ * therefore waits, for up to three minutes, while the machine has less than a tenth of a core to spare.
+ */
+const saturation = { idleMs: idleCheckMs / 10, checksMax: 18 } as const
 /** An agent that is not idle is paused for a release only if its heap has grown by this factor. */
 const heapGrowthMin = 1.5
 /**
@@ -96,7 +104,7 @@ const anonymousPattern = /^Anonymous:\s+(\d+) kB$/
  */
 export function startTrimming(options: TrimOptions): () => void {
   const { clock, cpuUsedMs = ownCpuMs, giveBack = releaseMemory } = options
-  const { readMemory = readOwnMemory } = options
+  const { readMemory = readOwnMemory, machineIdleMs = readMachineIdleMs } = options
   const heapBytes = options.heapBytes ?? (() => process.memoryUsage().heapTotal)
   let lastCheckMs = cpuUsedMs()
   // Startup counts as a burst of work.
@@ -106,6 +114,8 @@ export function startTrimming(options: TrimOptions): () => void {
   let lowestBytes = Number.POSITIVE_INFINITY
   let checksSinceRelease = 0
   let isRetry = false
+  let postponedChecks = 0
+  let lastIdleMs = machineIdleMs()
   let cancel = clock.after(idleCheckMs, () => attempt(check))
   return () => cancel()
 
@@ -138,7 +148,12 @@ export function startTrimming(options: TrimOptions): () => void {
         : usedMs < peakMs / 2 && heapBytes() > released.heapBytes * heapGrowthMin
     const isShort =
       availableBytes < shortage.availableBytes && ownBytes > lowestBytes + shortage.growthBytes
-    if (!isDue && !isShort) return
+    const idleMs = machineIdleMs()
+    const isPostponed =
+      idleMs - lastIdleMs < saturation.idleMs && postponedChecks < saturation.checksMax
+    lastIdleMs = idleMs
+    postponedChecks = isDue && isPostponed ? postponedChecks + 1 : 0
+    if ((!isDue || isPostponed) && !isShort) return
     const startMs = clock.steadyMs()
     giveBack('major')
     const isSlow = clock.steadyMs() - startMs >= releaseMsMax[options.quorumRole()]
@@ -166,6 +181,10 @@ export function startTrimming(options: TrimOptions): () => void {
 /** Reports whether the machine has so little memory left that the kernel evicts the code of programs. */
 export function isShortOfMemory(): boolean {
   return freemem() < shortage.availableBytes
+}
+
+function readMachineIdleMs(): number {
+  return 1_000 * Number(readFileSync('/proc/uptime', 'utf8').split(' ')[1])
 }
 
 function readOwnMemory(): { availableBytes: number; ownBytes: number } {

@@ -49,15 +49,18 @@ function intervalsTrimmed(
     heapBytesPerMs = 10_000,
     isLeader = true,
     availableBytes = 1e9,
+    saturatedCount = 0,
   } = {},
 ): number[] {
   const trimmed: number[] = []
   const clock = manualClock()
   let [cpuMs, pausedMs, heapBytes, interval, count] = [300, 0, 20e6, 0, 0]
+  let idleMs = 0
   startTrimming({
     clock: { after: clock.after, steadyMs: () => pausedMs },
     quorumRole: () => (isLeader ? 'leader' : 'none'),
     cpuUsedMs: () => cpuMs,
+    machineIdleMs: () => idleMs,
     heapBytes: () => heapBytes,
     readMemory: () => ({ availableBytes, ownBytes: heapBytes }),
     giveBack: (type) => {
@@ -69,6 +72,7 @@ function intervalsTrimmed(
   })
   for (const used of cpuMsOfIntervals) {
     cpuMs += used
+    if (interval >= saturatedCount) idleMs += idleCheckMs
     heapBytes += used * heapBytesPerMs
     const before = pausedMs
     clock.advance(idleCheckMs)
@@ -123,6 +127,13 @@ t.test('the heap is not shrunk if an ordinary collection is already slow', async
   t.same(intervalsTrimmed(idle, { slowCount: 9, isLeader: false }), [0], 'a worker may pause')
 })
 
+t.test('a release waits for a saturated machine, but not for ever or in a shortage', async (t) => {
+  const idle = Array(30).fill(1)
+  t.same(intervalsTrimmed(idle, { saturatedCount: 5 }), [5])
+  t.same(intervalsTrimmed(idle, { saturatedCount: 30 }), [18])
+  t.same(intervalsTrimmed([1, 2_000], { saturatedCount: 30, availableBytes: 30e6 }), [1])
+})
+
 t.test('a release that fails for lack of descriptors is retried', async (t) => {
   const clock = manualClock()
   let tries = 0
@@ -130,6 +141,7 @@ t.test('a release that fails for lack of descriptors is retried', async (t) => {
     clock,
     quorumRole: () => 'none',
     cpuUsedMs: () => 0,
+    machineIdleMs: clock.steadyMs,
     giveBack: () => {
       if (++tries === 1) throw Object.assign(new Error('too many open files'), { code: 'EMFILE' })
     },
