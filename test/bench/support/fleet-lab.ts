@@ -111,7 +111,9 @@ function start(host: Host, cap?: MemoryCap): Promise<Agent> {
   const path = join(host.directory, 'bin/agent')
   mkdirSync(join(host.directory, 'bin'))
   linkSync(join(host.lab.directory, 'agent'), path)
-  const command = cap?.wrap([path]) ?? [path]
+  // The kernel divides CPU time among sessions. In one session, all agents together would get the share
+  // of a single traffic process.
+  const command = cap?.wrap([path]) ?? ['setsid', path]
   return startAgent(host, { command, env: daemonEnvironment, hasAddressFlags: false })
 }
 
