@@ -31,7 +31,7 @@ import {
   withTargets,
 } from './ledger.ts'
 import { messageOf, type Sender } from './message.ts'
-import { alertable, delayOf } from './rules.ts'
+import { alertable, delayOf, spreadMsOf } from './rules.ts'
 
 /** One attempt to send a request to a target. */
 export interface Delivery {
@@ -103,9 +103,11 @@ export class Outbox {
     this.#targets = targets
     const ids = targets.map(({ id }) => id)
     for (const id of this.#paces.keys()) if (!ids.includes(id)) this.#paces.delete(id)
-    const observed = alertable(view, all.conditions, this.#told.alerts).flatMap((found) => {
-      const delayMs = delayOf(view, found)
-      if (delayMs === undefined) return []
+    const problems = alertable(view, all.conditions, this.#told.alerts)
+    const observed = problems.flatMap((found) => {
+      const ruleDelayMs = delayOf(view, found)
+      if (ruleDelayMs === undefined) return []
+      const delayMs = ruleDelayMs + spreadMsOf(view, found, problems)
       const before = this.#observed.get(found.id)
       // Keep the earliest known start time of the problem. The alert delay is counted from that
       // time, so the alert would never fire if the start time kept advancing.

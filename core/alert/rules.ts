@@ -3,13 +3,16 @@
 import { hourMs, minuteMs } from '../base/time.ts'
 import type { Alert } from '../object/alert.ts'
 import { shutDownMessage } from '../object/node.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import type { Condition } from '../status/condition.ts'
-import { combineGroups } from '../status/groups.ts'
+import { combineGroups, withoutGroups } from '../status/groups.ts'
 import { type AlertRule, kindRowOf } from '../status/kinds.ts'
 import type { View } from '../store/view.ts'
 
 /** Alert changes that occur within this interval are sent in one message. */
 export const gatherMs = 10_000
+/** An outage that keeps spreading postpones its alert by at most this long. */
+const spreadMsMax = 2 * minuteMs
 /** An alert is resolved when its problem has been absent for this long. */
 export const quietMs = 5 * minuteMs
 /**
@@ -41,9 +44,22 @@ export function delayOf(view: Pick<View, 'get'>, condition: Condition): number |
 }
 
 /**
+ * Returns the additional delay for absent boxes of a fleet, whose alert waits for the box that went down
+ * last. Otherwise, the first boxes of an outage would send one alert, and the whole group another.
+ */
+export function spreadMsOf(view: View, condition: Condition, all: readonly Condition[]): number {
+  const isAbsence = ({ kind, group, members }: Condition): boolean =>
+    kind === 'node' && (group ?? members) !== undefined
+  if (!isAbsence(condition)) return 0
+  if (!view.all('service').some(({ spec }) => isOnEachNode(spec.labels))) return 0
+  const lastMs = Math.max(...withoutGroups(all.filter(isAbsence)).map(({ sinceMs }) => sinceMs))
+  return Math.min(spreadMsMax, lastMs - condition.sinceMs)
+}
+
+/**
  * Returns the problems that may begin an alert. Only members that would send an alert themselves count
  * towards a group. While a group's alert is open, its last members send none, because they may be
- * about to recover like the others.
+ * about to recover like the others. That also applies if those members form a smaller group.
  */
 export function alertable(
   view: Pick<View, 'get'>,
@@ -58,4 +74,5 @@ export function alertable(
         : each,
     )
     .filter(({ group }) => !group || !open.some(({ id }) => `${id}:`.startsWith(`${group.id}:`)))
+    .filter((each) => !each.members || !open.some(({ id }) => id.startsWith(`${each.id}:`)))
 }

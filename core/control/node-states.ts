@@ -3,13 +3,13 @@
 
 import { defined } from '../base/defined.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
-import type { Node } from '../object/node.ts'
+import { hasLeft, type Node } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import { isOneOff } from '../object/one-off.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { isUp } from '../object/task.ts'
+import { isUp, isWanted } from '../object/task.ts'
 import { stableMs } from '../schedule/restart-policy.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isStopped, withoutStop } from '../spec/stopped.ts'
@@ -21,10 +21,10 @@ import { planFallback } from './fallback.ts'
 import { currentSlotOn, isRefused, slotFailure } from './node-failures.ts'
 import { mayFallBack, trialOf } from './node-trial.ts'
 import { fallbackOn, isHeldOn, offeredOn } from './node-version.ts'
-import { hasCompleted } from './slots.ts'
+import { hasCompleted, isActive, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
 
-/** A node has the first of these states that applies to any of its services. */
+/** A node has the first of these states that applies, except that a failed node stays failed while it is down. */
 export const nodeStates = [
   'offline',
   'inactive',
@@ -94,11 +94,15 @@ export function statesOfServices(
   )
   return [...Map.groupBy(placed, ({ node }) => node)].map(([node, own]): FleetNode => {
     const isHeld = services.some((service) => isHeldOn(view, service, node.id))
-    if (node.status.state === 'down') return { node, isHeld, state: 'offline' }
-    if (isOff || node.spec.availability === 'drain') return { node, isHeld, state: 'inactive' }
+    const isDown = node.status.state === 'down'
+    if (isOff || node.spec.availability === 'drain' || hasLeft(node))
+      return { node, isHeld, state: isDown ? 'offline' : 'inactive' }
+    // A task does not become stable while its node cannot report a crash.
+    const seenAtMs = isDown ? (node.status.downAtMs ?? nowMs) : nowMs
     const [worst = { state: isHeld ? 'held' : 'current' }] = own
-      .flatMap(({ service }) => deviationOf(view, service, node, nowMs) ?? [])
+      .flatMap(({ service }) => deviationOf(view, service, node, seenAtMs) ?? [])
       .sort((a, b) => nodeStates.indexOf(a.state) - nodeStates.indexOf(b.state))
+    if (isDown && worst.state !== 'failed') return { node, isHeld, state: 'offline' }
     const isPaused = worst.state === 'updating' && node.spec.availability === 'pause'
     return { node, isHeld, ...(isPaused ? { state: 'inactive' } : worst) }
   })
@@ -114,8 +118,10 @@ function deviationOf(
   const { name, labels } = service.spec
   // The runs of a scheduled job are not part of a deployment.
   if (labels[scheduleLabel]) return undefined
-  const slot = currentSlotOn(view, service, node.id)
-  if (slot === undefined) return { state: 'updating' }
+  const stored = currentSlotOn(view, service, node.id)
+  if (stored === undefined) return { state: 'updating' }
+  const isDown = node.status.state === 'down'
+  const slot = isDown ? asLastSeen(stored) : stored
   const offered = offeredOn(view, service, node.id)
   const next = slot.active.at(-1)
   const newest = next ?? slot.tasks.at(-1)
@@ -142,11 +148,18 @@ function deviationOf(
       : plan?.type === 'blocked'
         ? plan
         : undefined
+    // The tasks of a node that shuts down end without successors, which proves no failure or outage.
+    const isShutDown = isDown && next === undefined && !service.job
+    const hasFallenBack = fallback?.type === 'done'
+    if (isShutDown && !hasFallenBack && (failure.task.restarts?.failures ?? 0) < 2) return undefined
+    const isCovered = isShutDown
+      ? hasFallenBack
+      : slot.active.some((task) => isDirty(offered, task))
     return {
       state: 'failed',
       reason: `${name}: ${failure.reason}`,
       task: failure.task,
-      hasOutage: !service.job && !slot.active.some((task) => isDirty(offered, task)),
+      hasOutage: !service.job && !isCovered,
       ...defined({ fallback }),
     }
   }
@@ -155,4 +168,14 @@ function deviationOf(
   if (!isServing && offered.updateStatus?.state.endsWith('paused'))
     return { state: 'waiting', reason: `${name}: its update has paused after failures` }
   return isServing ? undefined : { state: 'updating' }
+}
+
+/** Returns the slot as it was before the loss of its node orphaned its tasks. */
+function asLastSeen(slot: TaskSlot): TaskSlot {
+  const tasks = slot.tasks.map((task): Task => {
+    if (task.status.state !== 'orphaned' || !isWanted(task)) return task
+    const state = task.status.runningSinceMs === undefined ? 'ready' : 'running'
+    return { ...task, status: { ...task.status, state } }
+  })
+  return { ...slot, tasks, active: tasks.filter(isActive) }
 }

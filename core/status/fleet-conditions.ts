@@ -101,9 +101,10 @@ function nodeFailed(fleet: Fleet, entry: FleetNode): FoundCondition | undefined 
     isUrgent: !isServing(fleet, node.id),
     follows: [],
     help: `${retry} To see the cause, run:`,
-    command: isFailedStart(task.status)
-      ? `agent service ps --no-trunc --filter node=${node.id} ${task.serviceName}`
-      : `agent service logs --tail 20 ${task.id}`,
+    command:
+      isFailedStart(task.status) || node.status.state === 'down'
+        ? `agent service ps --no-trunc --filter node=${node.id} ${task.serviceName}`
+        : `agent service logs --tail 20 ${task.id}`,
     causeIds: [`update:${service.id}`],
     group: {
       id: `task-fails${groupMark}:${stack}`,

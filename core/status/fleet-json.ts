@@ -25,6 +25,8 @@ export interface FleetNodeJson {
   readonly IsHeld?: true
   /** Present if no older version of the failed service runs in its place. */
   readonly HasOutage?: true
+  /** Present if the node is down. Its state is then `offline` or `failed`. */
+  readonly IsDown?: true
 }
 
 export interface FleetJson extends FleetRow {
@@ -79,14 +81,16 @@ function formatNode(entry: FleetNode, revision = 0): FleetNodeJson {
     TaskID: task?.id ?? '',
     ...(entry.isHeld && { IsHeld: true }),
     ...(entry.hasOutage && { HasOutage: true }),
+    ...(node.status.state === 'down' && { IsDown: true }),
   }
 }
 
 /** Says why the node has failed or waits, and whether it has fallen back. */
-export function failureText({ reason = '', fallback }: FleetNode): string {
+export function failureText({ node, reason = '', fallback }: FleetNode): string {
   const outcome =
     fallback?.type === 'blocked'
       ? `; the node does not fall back, because ${fallback.reason}`
       : fallback && '; the node has fallen back to its last good version'
-  return `${sanitizeText(reason, limits.reasonCharactersMax)}${outcome ?? ''}`
+  const absence = reason && node.status.state === 'down' ? '; the node is now offline' : ''
+  return `${sanitizeText(reason, limits.reasonCharactersMax)}${outcome ?? ''}${absence}`
 }

@@ -89,10 +89,11 @@ export async function waitOnFleet(
   return { ending, errors: error === undefined ? [] : [error] }
 }
 
-/** A node that still serves its old version causes only a warning, unless it is meant to test a pilot. */
+/** A node that still serves its old version, or is down, causes only a warning, unless it is meant to test a pilot. */
 export function nodeError({ Stack, Revision, Pilot, Nodes }: FleetJson): string | undefined {
   const failed = Nodes.filter(
-    ({ State, IsHeld, HasOutage }) => State === 'failed' && !IsHeld && (HasOutage || Pilot),
+    ({ State, IsHeld, HasOutage, IsDown }) =>
+      State === 'failed' && !IsHeld && ((HasOutage && !IsDown) || Pilot),
   )
   if (failed.length === 0) return undefined
   return `revision ${Revision} of stack ${Stack} has failed on ${formatNames(failed.map(({ Name }) => Name))}, and stays deployed: deploy a correction${Pilot ? ' with --only' : ''}, or roll the stack back`
@@ -114,12 +115,8 @@ async function explainTasks(
   }
 }
 
-function warningsOf({
-  Stack,
-  Nodes,
-  Pilot,
-  Counts: { offline = 0 },
-}: FleetJson): readonly string[] {
+function warningsOf({ Stack, Nodes, Pilot }: FleetJson): readonly string[] {
+  const offline = Nodes.filter(({ IsDown }) => IsDown).length
   const troubled = Nodes.filter(({ TaskID }) => TaskID !== '')
   const warnings = troubled
     .slice(0, namedNodesMax)

@@ -20,3 +20,9 @@ for (const [what, start, schema, options, isError] of [
     t.equal(nodeError(fleet) !== undefined, isError)
   })
 }
+
+t.test('a failed box that has gone offline causes only a warning', async (t) => {
+  const shops = new Shops().settle(shop(1)).fail('b web 2').settle(shop(2)).run(30)
+  const { fleet } = shops.cut('b').run(60)
+  t.same([fleet.Counts.failed, nodeError(fleet)], [1, undefined])
+})

@@ -313,3 +313,9 @@ t.test(
 t.test('a pilot whose boxes have all gone offline is not promoted', async (t) => {
   t.throws(() => piloted().cut('a').run(60).promote(), /no pilot node runs/)
 })
+
+t.test('a failed pilot box prevents the promotion even after it has gone offline', async (t) => {
+  const fleet = new Shops().settle(shop(1)).fail('a job 2')
+  fleet.settle(shop(2), { only: ['node.id!=c'] })
+  t.throws(() => fleet.cut('a').run(60).promote(), /has failed on the pilot node a/)
+})

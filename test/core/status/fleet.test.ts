@@ -1,6 +1,7 @@
 // Tests the status, the alerts and the counts of a fleet.
 
 import t from 'tap'
+import { Outbox } from '../../../core/alert/outbox.ts'
 import { withStop } from '../../../core/spec/stopped.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { ownView } from '../../../core/status/own-view.ts'
@@ -58,6 +59,7 @@ t.test('a box that crashes once in a while has not failed', async (t) => {
   const { fleet, titles } = open()
   for (let round = 0; round < 5; round++) fleet.run(90).kill('b', 'web')
   t.same(titles(), [])
+  t.equal(fleet.run(90).cut('b').run(90).fleet.Summary, 'revision 1 on 2 nodes, 1 offline')
 })
 
 t.test('many failed boxes are one entry and one alert', async (t) => {
@@ -155,3 +157,56 @@ t.test(
     t.same(titles(), ['shop on b has failed', 'shop on b has failed'])
   },
 )
+
+for (const [start, schema] of [
+  ['b web 2', 1],
+  ['b web 2', 2],
+  ['b job 2', 2],
+]) {
+  t.test(`the failure of ${start} with schema ${schema} is shown while b is offline`, async (t) => {
+    const { fleet, linesAfter, titles } = open()
+    fleet.fail(start).settle(shop(2, { schema })).run(60).cut('b', 'c')
+    t.match(linesAfter(8).join('\n'), /shop on b has failed: .*is now offline/)
+    t.equal(fleet.fleet.Summary, 'revision 2 on 1 node, 1 offline, 1 failed')
+    t.match(titles().join('\n'), /^shop on b has failed\n.* down.*$/, 'no recovery is reported')
+    t.equal(fleet.settle(shop(3)).fleet.Summary, 'revision 3 on 1 node, 2 offline')
+  })
+}
+
+t.test('the alert of a service lasts until its failing box has recovered', async (t) => {
+  const { fleet } = open()
+  fleet.fail('b web 2').settle(shop(2)).run(60)
+  const id = `task-fails:${fleet.service('web').id}`
+  const alert = { id, kind: 'task-fails', state: 'begun', turnMs: 0, owed: [], missed: [] }
+  const isOpen = (): boolean => {
+    const { view, nowMs } = fleet.cluster
+    const outbox = new Outbox({ alerts: [alert], targets: [] })
+    outbox.look(conditionsOf(view, { nowMs }), { view, nowMs, targets: view.all('secret') })
+    return outbox.told.alerts[0].goneAtMs === undefined
+  }
+  t.ok(isOpen(), 'the failure is reported under the name of the box')
+  fleet.cut('b').run(90)
+  t.ok(isOpen(), 'the box is offline')
+  fleet.repair('b').run(30).fail('b job 3', 'done:60000').settle(shop(3))
+  t.ok(isOpen(), 'the box is updating')
+  fleet.run(90)
+  t.notOk(isOpen())
+})
+
+t.test('an outage that spreads to all boxes and ends box by box sends one alert', async (t) => {
+  const { fleet, linesAfter, titles } = open('abcdef')
+  for (const box of 'abcdef') fleet.cut(box).run(30)
+  linesAfter(2)
+  for (const box of 'abcdef') fleet.repair(box).run(20)
+  linesAfter(6)
+  t.same(titles(), [
+    '6 nodes are down, which leaves a service of shop without a connected node',
+    'The outage of the nodes of shop has ended',
+  ])
+})
+
+t.test('boxes that keep going down do not postpone their alert forever', async (t) => {
+  const { fleet, titles } = open('abcdefghij')
+  for (const boxes of ['abcd', ...'efghi']) fleet.cut(...boxes).run(40)
+  t.equal(titles().length, 1)
+})
