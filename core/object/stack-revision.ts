@@ -62,6 +62,8 @@ export interface Revision {
   /** A good revision stays good, even if a later rollback to it fails. */
   readonly verdict: 'unproven' | 'good' | 'failed'
   readonly failure?: string
+  /** Present if the revision was deployed as a pilot. */
+  readonly pilot?: 'started' | 'promoted'
   /** The last revision that ran before this one and had not failed. */
   readonly previous?: number
 }
@@ -138,7 +140,7 @@ export interface StoredPart {
 }
 
 /** A revision as a manager submits it. The leader adds the remaining fields. */
-export type ProposedRevision = Omit<Revision, 'atMs' | 'author' | 'previous'>
+export type ProposedRevision = Omit<Revision, 'atMs' | 'author' | 'pilot' | 'previous'>
 
 export type RevisionCommand =
   /** Stores a part of a revision that is too large for one log entry. */

@@ -17,7 +17,9 @@ import { mountedFiles } from './files.ts'
 export interface RevisionJson {
   readonly Revision: number
   readonly CreatedAt: string
-  readonly State: Revision['verdict'] | 'deploying' | 'pilot'
+  readonly State: Revision['verdict'] | 'deploying' | 'pilot' | 'withdrawn'
+  /** Present if the revision began as a pilot, and was then promoted. */
+  readonly IsPromoted?: true
   readonly Author: string
   readonly Origin: string
   readonly Changes: string
@@ -66,12 +68,8 @@ export function formatHistory(
     return {
       Revision: number,
       CreatedAt: formatTime(revision.atMs),
-      State:
-        number === current && history.pilot && verdict !== 'failed'
-          ? 'pilot'
-          : number === current && verdict === 'unproven' && isOpenRollout(rollout)
-            ? 'deploying'
-            : verdict,
+      State: stateOf(history, revision),
+      ...(revision.pilot === 'promoted' && { IsPromoted: true }),
       Author: hasAuthors ? revision.author : '',
       Origin:
         origin.type === 'files'
@@ -97,4 +95,14 @@ export function formatHistory(
       Warnings: (rollout.warnings ?? []).map(redactWarning).map(shown),
     },
   }
+}
+
+function stateOf(
+  history: StackHistory,
+  { number, verdict, pilot }: Revision,
+): RevisionJson['State'] {
+  if (number !== history.current)
+    return verdict === 'unproven' && pilot === 'started' ? 'withdrawn' : verdict
+  if (history.pilot && verdict !== 'failed') return 'pilot'
+  return verdict === 'unproven' && isOpenRollout(history.rollout) ? 'deploying' : verdict
 }

@@ -64,6 +64,13 @@ const planFlags: readonly Flag[] = [
   registryAuthFlag,
 ]
 
+/** A command with these flags must call `withOwnFlags`. */
+export const waitFlags: readonly Flag[] = [
+  waitTimeoutFlag,
+  { name: 'wait', kind: 'bool', help: 'Wait for the services, as with --detach=false' },
+  { name: 'wait-timeout', kind: 'seconds', help: 'Like --timeout, but in seconds' },
+]
+
 export const guardFlag: Flag = {
   name: 'rollback-on-failure',
   kind: 'bool',
@@ -145,9 +152,7 @@ export const deployCommands: readonly CliCommand[] = [
         help: 'Exit immediately instead of waiting for the stack services to converge',
         default: 'true',
       },
-      waitTimeoutFlag,
-      { name: 'wait', kind: 'bool', help: 'Wait for the services, as with --detach=false' },
-      { name: 'wait-timeout', kind: 'seconds', help: 'Like --timeout, but in seconds' },
+      ...waitFlags,
       ...planFlags,
       quietProgressFlag,
       guardFlag,

@@ -15,7 +15,7 @@ import {
 import { runFlags } from '../services/run-flags.ts'
 import { detachFlag } from '../services/service-flags.ts'
 import { inspectCommand } from '../system/system-commands.ts'
-import { deployCommands, guardFlag } from './deploy-commands.ts'
+import { deployCommands, guardFlag, waitFlags } from './deploy-commands.ts'
 import { composeFileFlag, envFileFlag, profileFlag, projectNameFlag } from './project-flags.ts'
 import type { NameUse } from './project-names.ts'
 
@@ -155,7 +155,7 @@ const commands: readonly CliCommand[] = [
       },
       quietProgressFlag,
       guardFlag,
-      waitTimeoutFlag,
+      ...waitFlags,
     ],
     run: async (context) => (await import('./stack-revisions.ts')).promoteStack(context),
   },
@@ -234,7 +234,7 @@ const commands: readonly CliCommand[] = [
       detachFlag,
       { name: 'dry-run', kind: 'bool', help: 'Only show what the rollback would change' },
       quietProgressFlag,
-      waitTimeoutFlag,
+      ...waitFlags,
     ],
     run: async (context) => (await import('./stack-revisions.ts')).rollBackStack(context),
   },

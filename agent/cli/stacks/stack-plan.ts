@@ -17,6 +17,7 @@ import { writeLines } from '../messages.ts'
 import { type Colour, paint } from '../output/colour.ts'
 import { asLines } from '../output/terminal-text.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
+import { combineProblems } from './resolve/source-file.ts'
 import type { ResolvedStack } from './resolve/stack-resolve.ts'
 
 /** The response to a deployment or a rollback. An older leader stores no revision. */
@@ -68,13 +69,13 @@ async function requestPlan(context: CommandContext, resolved: ResolvedStack): Pr
   }
 }
 
-/** Returns the refusals of a plan as one error, which points to the lines of the files. */
-export function refusalOf({ stack, refuse }: LoadedFiles, { Refusals }: PlanJson): CodedError {
-  return refuse(
+/** Returns the refusals of a plan as one error, in which those of a service point to its line. */
+export function refusalOf({ stack, locate }: LoadedFiles, { Refusals }: PlanJson): CodedError {
+  return combineProblems(
     Refusals.map(({ Service, Place, Message }) => {
-      if (Service === '') return { place: [], message: Message }
+      if (Service === '') return Message
       const place = ['services', Service.slice(stack.length + 1), ...Place]
-      return { place, message: `${formatPlace(place)}: ${Message}` }
+      return locate({ place, message: `${formatPlace(place)}: ${Message}` })
     }),
   )
 }

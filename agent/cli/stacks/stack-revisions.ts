@@ -15,6 +15,7 @@ import {
   writePlanWarnings,
 } from './stack-plan.ts'
 import { changesOf, followDeployment, guardFields } from './stack-wait.ts'
+import { withOwnFlags } from './up-flags.ts'
 
 const historyForm: ListForm = {
   typeName: '*formatter.revisionContext',
@@ -41,16 +42,17 @@ export async function listRevisions({ api, args, flags, io }: CommandContext): P
   const { Current, Revisions, Rollout } = await api
     .get<HistoryJson>(stackPath(stack, 'history'))
     .catch(explainOlder)
-  const rows = Revisions.map(({ Failure, Obstacle, ...revision }) => {
+  const rows = Revisions.map(({ Failure, Obstacle, IsPromoted, ...revision }) => {
     const isCurrent = revision.Revision === Current
     const errors = [
       Failure || (isCurrent && Rollout.Failure),
       Obstacle && `cannot be restored: ${Obstacle}`,
     ]
+    const notes = [isCurrent && 'current', IsPromoted && 'promoted'].filter(Boolean).join(', ')
     const fields = {
       ...revision,
       Current: isCurrent,
-      Status: `${revision.State}${isCurrent ? ' (current)' : ''}`,
+      Status: `${revision.State}${notes && ` (${notes})`}`,
       CreatedSince: `${formatHumanDuration(io.now() - Date.parse(revision.CreatedAt))} ago`,
       Error: errors.filter(Boolean).join('; '),
     }
@@ -61,7 +63,8 @@ export async function listRevisions({ api, args, flags, io }: CommandContext): P
   return undefined
 }
 
-export async function promoteStack(context: CommandContext): Promise<undefined> {
+export async function promoteStack(typed: CommandContext): Promise<undefined> {
+  const context = withOwnFlags(typed)
   const { api, args, flags, io } = context
   const [stack = '', text] = args
   checkStackName(stack)
@@ -84,7 +87,8 @@ export async function promoteStack(context: CommandContext): Promise<undefined> 
   return undefined
 }
 
-export async function rollBackStack(context: CommandContext): Promise<undefined> {
+export async function rollBackStack(typed: CommandContext): Promise<undefined> {
+  const context = withOwnFlags(typed)
   const { api, args, flags, io } = context
   const [stack = '', text] = args
   checkStackName(stack)

@@ -75,7 +75,7 @@ export interface RevisionList {
 export interface Revision {
   readonly number: number
   readonly atMs: number
-  /** "good", "failed", "unproven" or "deploying". */
+  /** "good", "failed", "unproven", "deploying", "pilot" or "withdrawn". */
   readonly state: string
   readonly isCurrent: boolean
   /** Empty unless the user is an administrator. */

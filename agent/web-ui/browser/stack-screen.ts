@@ -21,6 +21,7 @@ const states: Readonly<Record<string, readonly [Tone, string]>> = {
   failed: ['bad', 'failed'],
   deploying: ['move', 'deploying'],
   pilot: ['move', 'pilot'],
+  withdrawn: ['well', 'withdrawn pilot'],
   unproven: ['well', 'not confirmed to work'],
 }
 

@@ -75,7 +75,13 @@ export function applyRevision(
   let past: Past = { ...closed, ...(open && { current: open.base }) }
   for (const revision of command.revisions) {
     const who = revision.origin.type === 'running' ? '' : describeAuthor(draft, author).who
-    past = withRevision(past, { ...revision, atMs: draft.nowMs, author: who })
+    const isPilot = command.only !== undefined && revision.number === target
+    past = withRevision(past, {
+      ...revision,
+      atMs: draft.nowMs,
+      author: who,
+      ...(isPilot && { pilot: 'started' }),
+    })
     if (revision.number !== target) past = withCurrent(past, revision.number)
   }
   if (revisionOf(past, target) === undefined) throw outdated(stack)
@@ -152,6 +158,7 @@ function withRevision(past: Past, revision: Revision): Past {
     ...revision,
     ...(old && { atMs: old.atMs, author: old.author }),
     ...(old?.verdict === 'good' && { verdict: old.verdict }),
+    ...(old?.pilot === 'promoted' && { pilot: revision.pilot ?? old.pilot }),
     // A revision that is deployed again must not become its own predecessor.
     ...defined({ previous: previous === revision.number ? old?.previous : previous }),
   }

@@ -19,7 +19,7 @@ import { phaseOf } from '../../object/rollout-phase.ts'
 import type { Service } from '../../object/service.ts'
 import { isGlobal } from '../../object/service.ts'
 import type { RevisionCommand, Rollout, StackPilot } from '../../object/stack-revision.ts'
-import { withProgress } from '../../stack/history.ts'
+import { amended, withProgress } from '../../stack/history.ts'
 import { requireHistory } from '../../stack/proposal.ts'
 import type { PlanStep } from '../../stack/steps.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -93,7 +93,8 @@ export function promotePilot(
       hadDrifted: history.rollout.hadDrifted,
     }),
   }
-  putHistory(draft, stack, withProgress({ ...history, rollout }))
+  const promoted = amended({ ...history, rollout }, history.current, { pilot: 'promoted' })
+  putHistory(draft, stack, withProgress(promoted))
   return { id: stack, warnings: [] }
 }
 

@@ -1,0 +1,48 @@
+// Runs the commands for pilots and rollbacks against the API of a fleet in virtual time.
+
+import t from 'tap'
+import { by, socket } from '../../../core/command/access/support.ts'
+import { only, Shops, shop } from '../../../core/stack/support/shops.ts'
+import { learnLevel, startCluster } from '../../api/api.ts'
+import { run } from '../support/memory-io.ts'
+
+t.setTimeout(300_000)
+
+const api = await startCluster()
+t.teardown(api.close)
+await learnLevel(api, 5)
+
+function cli(fleet: Shops, command: string, files = {}) {
+  api.backend.read = async () => fleet.cluster.view
+  api.backend.submit = async (each) =>
+    fleet.cluster.submit(each.type.startsWith('stack.') ? by(socket, each) : each)
+  const words = ['-H', `unix://${api.socket}`, 'stack', ...command.split(' ')]
+  return run(words, { files, onSleep: async () => void fleet.run(5) })
+}
+
+t.test('promote --wait waits, and the history shows how each pilot has ended', async (t) => {
+  const fleet = new Shops().settle(shop(1)).settle(shop(2), { only })
+  fleet.rollBack()
+  fleet.run(30).settle(shop(3), { only })
+  t.has(await cli(fleet, 'promote --wait shop'), { exitCode: 0, err: '' })
+  t.equal(fleet.versions(), '3 3 3')
+  const { out } = await cli(fleet.settle(shop(3)), 'history --format {{.Status}} shop')
+  t.equal(out, 'good\nwithdrawn\ngood (current, promoted)\n')
+})
+
+for (const [boxes, exitCode] of [
+  ['b', 0],
+  ['abc', 1],
+]) {
+  t.test(`a rollback that fails on ${boxes} exits with status ${exitCode}`, async (t) => {
+    const fleet = new Shops().settle(shop(1)).settle(shop(2))
+    for (const box of boxes) fleet.fail(`${box} web 1`).fail(`${box} web 2`).kill(box, 'web')
+    t.match(await cli(fleet.run(60), 'rollback --wait shop'), { exitCode, err: /non-zero exit/ })
+  })
+}
+
+t.test('an error of --only does not blame the Compose file', async (t) => {
+  const files = { 'compose.yaml': 'services: {web: {image: a}}' }
+  const command = 'deploy --resolve-image never --only ring=pilot shop'
+  t.match(await cli(new Shops(), command, files), { exitCode: 1, err: /^invalid --only/m })
+})
