@@ -55,9 +55,13 @@ export interface LocalImages {
   readonly keep: (ids: ReadonlySet<string>) => Promise<void>
   /**
    * Sets the function that returns the current argument for `keep`, or undefined if that is unknown.
+   * `fleetOf` names a fleet that deploys an image, whose removal must then be forced.
    * Only a store that removes images automatically has this method.
    */
-  readonly follow?: (needed: () => ReadonlySet<string> | undefined) => void
+  readonly follow?: (
+    needed: () => ReadonlySet<string> | undefined,
+    fleetOf: (imageId: string) => string | undefined,
+  ) => void
   /**
    * Returns the digests of the layers that this node already has. A sender can omit these layers.
    */

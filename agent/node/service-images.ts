@@ -9,7 +9,10 @@
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { lookUp } from '../../core/base/look-up.ts'
 import { buildsOf } from '../../core/control/image-ids.ts'
+import { namespaceLabel } from '../../core/object/name-scope.ts'
+import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { revisionOf } from '../../core/object/stack-revision.ts'
 import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
@@ -98,7 +101,7 @@ export function createServiceImages(options: {
   }
   return {
     start: () => {
-      images.follow?.(needed)
+      images.follow?.(needed, (imageId) => fleetOf(options.view(), imageId))
       images.manifests.useCluster(askForManifest)
       start()
     },
@@ -108,6 +111,17 @@ export function createServiceImages(options: {
       cancel?.()
     },
   }
+}
+
+/** Returns the name of a fleet that offers the build to any of its nodes. */
+function fleetOf(view: View | undefined, imageId: string): string | undefined {
+  const service = view
+    ?.all('service')
+    .filter(({ spec, pilot }) => pilot || isOnEachNode(spec.labels))
+    .find(({ spec, imageIds, pilot }) =>
+      [lookUp(imageIds, spec.task.container.image), pilot?.fleet.imageId].includes(imageId),
+    )
+  return service?.spec.labels[namespaceLabel]
 }
 
 /** Returns the images that services refer to, keyed by image ID. */

@@ -36,7 +36,15 @@ const fullShare = { from: 0.85, to: 0.8 }
 export async function removeImage(
   index: ImageIndex,
   row: ImageRow,
-  { reference, isForced }: { readonly reference: string; readonly isForced: boolean },
+  {
+    reference,
+    isForced,
+    fleetOf,
+  }: {
+    readonly reference: string
+    readonly isForced: boolean
+    readonly fleetOf?: (imageId: string) => string | undefined
+  },
 ): Promise<readonly Removed[]> {
   const named = parseImage(reference)
   const name = named === undefined ? '' : formatImage(named)
@@ -56,6 +64,14 @@ export async function removeImage(
     throw new CodedError(
       'conflict',
       `conflict: unable to ${what} (must force) - container ${holder.slice(0, 12)} is using its referenced image ${short}`,
+    )
+  }
+  // A manager runs no container of a fleet, but the boxes fetch their builds from it.
+  const fleet = isForced || stay.length > 0 ? undefined : fleetOf?.(row.id)
+  if (fleet !== undefined) {
+    throw new CodedError(
+      'conflict',
+      `conflict: unable to delete ${short} (must be forced) - stack ${fleet} deploys this image, and its offline, held or new nodes may find no other copy: deploy another image first, or use --force`,
     )
   }
   const untagged = going.map((each) => ({ untagged: each }))

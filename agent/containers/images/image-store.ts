@@ -125,6 +125,7 @@ export class ImageStore {
   readonly #layers: LayerStore
   readonly #collector: ImageCollector
   #needed: () => ReadonlySet<string> | undefined = () => undefined
+  #fleetOf: (imageId: string) => string | undefined = () => undefined
 
   /** Use openImageStore instead of calling this constructor. */
   constructor(options: ImageStoreOptions, index: ImageIndex) {
@@ -344,7 +345,11 @@ export class ImageStore {
     const lost = isKnown ? undefined : await this.#index.removeDamaged(names)
     const removed =
       lost === undefined
-        ? await removeImage(this.#index, this.#presentRow(reference), { reference, isForced })
+        ? await removeImage(this.#index, this.#presentRow(reference), {
+            reference,
+            isForced,
+            fleetOf: this.#fleetOf,
+          })
         : [{ deleted: lost }]
     await this.#layers.removeUnused('all')
     return removed
@@ -403,10 +408,15 @@ export class ImageStore {
 
   /**
    * Sets the function that returns the current argument for `keep`, or undefined if that is unknown.
-   * The function is called before an image is added or removed automatically.
+   * The function is called before an image is added or removed automatically. `fleetOf` names a fleet
+   * that deploys an image.
    */
-  follow(needed: () => ReadonlySet<string> | undefined): void {
+  follow(
+    needed: () => ReadonlySet<string> | undefined,
+    fleetOf: (imageId: string) => string | undefined,
+  ): void {
     this.#needed = needed
+    this.#fleetOf = fleetOf
   }
 
   async #refresh(): Promise<void> {

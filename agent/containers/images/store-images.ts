@@ -17,7 +17,7 @@ export function storeImages(images: ImageStore): LocalImages {
     registry: async () => images.registry,
     has: async (image) => images.find(formatImage(image)) !== undefined,
     keep: (ids) => images.keep(ids),
-    follow: (needed) => images.follow(needed),
+    follow: (needed, fleetOf) => images.follow(needed, fleetOf),
     layers: () => images.layerIds(),
     open: async (image, { without }) => {
       const name = formatImage(image)
