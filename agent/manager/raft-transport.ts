@@ -216,7 +216,7 @@ export class RaftTransport {
       }
       if (this.#isUpToDate(peer.nodeId) === false) {
         const { agentVersion } = peer.agreement.peer
-        const text = `agent ${agentVersion} on node ${peer.nodeId} is too old for the cluster state (state level ${level()}); upgrade it`
+        const text = `agent ${agentVersion} on node ${peer.nodeId} is too old for the cluster state (state version ${level()}); upgrade it`
         throw new CodedError('permission-denied', text)
       }
       if (to === memberId()) return { from, message }

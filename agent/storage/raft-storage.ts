@@ -445,6 +445,6 @@ async function* formatValues(
 }
 
 function unknownLevel(what: string, level: unknown, known: number): CodedError {
-  const text = `${what} holds state of level ${level}, but this agent supports levels up to ${known}`
+  const text = `${what} has state version ${level}, but this agent supports versions up to ${known}`
   return new CodedError('not-supported', `${text}; run the newer agent version again`)
 }

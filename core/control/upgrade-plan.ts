@@ -57,7 +57,7 @@ export function planOf(view: Pick<View, 'cluster'>, goal: UpgradeGoal, node: Nod
 export function fileLevelFault(view: Pick<View, 'cluster'>, file: AgentFile): string | undefined {
   const level = levelInUse(view)
   if (file.stateLevel >= level) return undefined
-  return `version ${file.version} supports state level ${file.stateLevel}, but the cluster already uses level ${level}; upgrade to a version that supports this level instead`
+  return `version ${file.version} supports state version ${file.stateLevel}, but the cluster already uses state version ${level}; upgrade to a release that supports it instead`
 }
 
 function unable(reason: string): NodePlan {

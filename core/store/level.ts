@@ -62,7 +62,7 @@ export function managersFault(
   const behind = managersOf(view).filter((node) => (node.description?.stateLevel ?? 1) < level)
   if (behind.length === 0) return undefined
   const names = behind.map(formatAgent).sort().join(', ')
-  return `not all managers support ${subject} (state level ${level}): upgrade the agent of ${names}, then try again`
+  return `not all managers support ${subject} (state version ${level}): upgrade the agent of ${names}, then try again`
 }
 
 /**
@@ -102,7 +102,7 @@ export function levelFault(view: Pick<View, 'cluster'>, agent: LeveledAgent): st
   const { name, stateLevel = 1 } = agent
   const level = levelInUse(view)
   if (stateLevel >= level) return undefined
-  return `${name} is too old to be a manager (it supports state level ${stateLevel}, but the cluster uses ${level}): upgrade it first, or use it as a worker`
+  return `${name} is too old to be a manager (it supports state version ${stateLevel}, but the cluster uses ${level}): upgrade it first, or use it as a worker`
 }
 
 /** Throws `failed-precondition` if the agent is too old to be a manager. */

@@ -663,6 +663,7 @@ const markupMakers =
 /** These patterns are also banned in comments. */
 const bannedInText: readonly { readonly pattern: RegExp; readonly why: string }[] = [
   { pattern: /@ts-(ignore|nocheck)/, why: 'do not disable type checking' },
+  { pattern: /\bstate level \$\{/, why: 'messages use the manual\'s term, "state version"' },
   {
     pattern: /\bFIXME\b|\bXXX\b|\bTODO(?=[:(]|$)(?!\(#\d+\): \S)/,
     why: 'write TODO(#issue): description',

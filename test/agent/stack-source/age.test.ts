@@ -172,7 +172,7 @@ t.test('a secret is refused without a seed or a stack, and never stored encrypte
   const site = await openSite(t, 3)
   site.write(encrypt('pw', '-r', shopRecipient))
   t.match(await site.deploy(), { exitCode: 1, err: 'agent stack recipient shop' })
-  t.match(await site.agent('stack', 'recipient', 'shop'), { exitCode: 1, err: 'state level 4' })
+  t.match(await site.agent('stack', 'recipient', 'shop'), { exitCode: 1, err: 'state version 4' })
   const labels = { 'skep.encrypted': 'age' }
   const body = { Name: 'x', Labels: labels, Data: btoa('x') }
   t.match(await site.api.json('POST', '/secrets/create', body), { message: 'needs a stack' })

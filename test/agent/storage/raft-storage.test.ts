@@ -386,7 +386,7 @@ t.test(
     for (const piece of pieces) await older.save(piece)
     const refusal = {
       code: 'not-supported',
-      message: /state of level 2, .* levels up to 1; run the newer/,
+      message: /state version 2, .* versions up to 1; run the newer/,
     }
     if (install !== undefined) await t.rejects(older.save(install), refusal)
     await t.rejects(older.save({ id: 9, commit: 0, entries: rise }), refusal)

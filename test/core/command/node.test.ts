@@ -226,7 +226,7 @@ t.test('a new state level is used only when all managers support it', async (t) 
   const store = (): void => desk.write((draft) => requireLevel(draft, 2))
   const behind = (names: string): Refusal => ({
     code: 'failed-precondition',
-    message: `not all managers support this feature (state level 2): upgrade the agent of ${names}, then try again`,
+    message: `not all managers support this feature (state version 2): upgrade the agent of ${names}, then try again`,
   })
   desk.join(2, 'manager')
   desk.join(3, 'worker')
@@ -256,7 +256,7 @@ t.test("an agent below the cluster's state level cannot be a manager", async (t)
   for (const number of [1, 2, 3]) desk.describe(number, number === 2 ? {} : { stateLevel: 2 })
   desk.write((draft) => requireLevel(draft, 2))
   const fault = (name: string): string =>
-    `${name} is too old to be a manager (it supports state level 1, but the cluster uses 2): upgrade it first, or use it as a worker`
+    `${name} is too old to be a manager (it supports state version 1, but the cluster uses 2): upgrade it first, or use it as a worker`
   const refusal = (name: string): Refusal => ({
     code: 'failed-precondition',
     message: fault(name),

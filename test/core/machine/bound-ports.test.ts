@@ -83,7 +83,7 @@ t.test('the label is rejected while a manager is too old', async (t) => {
   describe(cluster, 'n1', { stateLevel: 3 })
   t.throws(
     () => create(cluster, bound('127.0.0.1:80:80')),
-    /label skep.ports: not all managers support ports that are bound to an address \(state level 4\)/,
+    /label skep.ports: not all managers support ports that are bound to an address \(state version 4\)/,
   )
 })
 

@@ -346,7 +346,7 @@ t.test(
     world.describe('n2', 2)
     const refusal = {
       code: 'failed-precondition',
-      message: /\(state level 3\): upgrade the agent of n2 /,
+      message: /\(state version 3\): upgrade the agent of n2 /,
     }
     t.throws(() => world.submit(acme({})), refusal)
     t.throws(() => world.serve(shop), refusal)

@@ -359,9 +359,9 @@ t.test('a rollback is refused once the cluster uses a level that the old file la
   Object.assign(fleet.view.cluster() ?? {}, { stateLevel: 5 })
   t.throws(
     () => fleet.change({ type: 'rollback' }),
-    /m1 cannot be rolled back: .* level 4, .* level 5/,
+    /m1 cannot be rolled back: .* state version 4, .* state version 5/,
   )
-  t.throws(() => fleet.start([fileOf('3.0.0')]), /already uses level 5/)
+  t.throws(() => fleet.start([fileOf('3.0.0')]), /already uses state version 5/)
 })
 
 t.test('a cancelled upgrade finishes its trial and upgrades no other node', async (t) => {

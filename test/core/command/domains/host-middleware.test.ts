@@ -192,7 +192,7 @@ t.test('the labels are rejected until all managers support them', async (t) => {
   const cluster = open()
   startAt(cluster, 'n1', 3)
   const deploy = () => create(cluster, named('shop.lan', { options: allow }))
-  t.throws(deploy, /label skep.host.allow: .*state level 4\): upgrade the agent of n1/)
+  t.throws(deploy, /label skep.host.allow: .*state version 4\): upgrade the agent of n1/)
   startAt(cluster, 'n1', 4)
   deploy()
   t.equal(cluster.view.cluster()?.stateLevel, 4)

@@ -171,7 +171,10 @@ t.test('host names are rejected until all managers support them', async (t) => {
   const cluster = open()
   cluster.stateLevel = 2
   cluster.startWorker('n1')
-  t.throws(() => create(cluster, named('shop.example')), /state level 3\): upgrade the agent of n1/)
+  t.throws(
+    () => create(cluster, named('shop.example')),
+    /state version 3\): upgrade the agent of n1/,
+  )
   t.equal(cluster.view.count('service'), 0)
   cluster.stateLevel = 3
   cluster.startWorker('n1')

@@ -85,7 +85,7 @@ t.test('the label needs a valid secret and upgraded managers, and keeps its secr
   supply(world, 'RFC2136_TSIG_KEY=key')
   t.throws(serve, /label skep.host.https: secret provider has no RFC2136_NAMESERVER/)
   const id = supply(world, valid, 2)
-  t.throws(serve, /state level 4\): upgrade the agent of n1/)
+  t.throws(serve, /state version 4\): upgrade the agent of n1/)
   world.describe('n1', 4)
   serve()
   t.throws(() => world.submit({ type: 'secret.remove', id: asId(id) }), { code: 'in-use' })

@@ -90,7 +90,7 @@ class VolumeStory {
   }
 
   #upgrade(stateLevel: number): void {
-    this.told.push(`state level ${stateLevel}`)
+    this.told.push(`state version ${stateLevel}`)
     this.#cluster.stateLevel = stateLevel
     this.#cluster.restart('n1', { isReboot: false })
     this.#advance(1_000)
