@@ -7,6 +7,7 @@
 // cluster object, so that a new leader can continue. To run again at a later time, a controller
 // calls `wake`.
 
+import { memoized } from '../base/maps.ts'
 import type { Random } from '../base/random.ts'
 import type { Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
@@ -48,10 +49,18 @@ export function nodesIn({ draft, cohort }: ControlPass): readonly Node[] {
 /** Returns the service's tasks on the nodes that the pass covers. */
 export function tasksIn({ draft, cohort }: ControlPass, { id }: Service): readonly Task[] {
   if (cohort === undefined) return draft.tasksOfService(id)
+  if (cohort.length > 1) return filterOf(cohort)(draft.tasksOfService(id))
+  // Each node that has fallen back is a cohort, and must not read the tasks of all other nodes.
   return cohort.flatMap((node) =>
     draft.tasksOfNode(node.id).filter(({ serviceId }) => serviceId === id),
   )
 }
+
+/** The filter returns the same list until a task changes, so that `slotsOf` can reuse its result. */
+const filterOf = memoized((cohort: readonly Node[]) => {
+  const ids = new Set<Task['nodeId']>(cohort.map(({ id }) => id))
+  return memoized((tasks: readonly Task[]) => tasks.filter(({ nodeId }) => ids.has(nodeId)))
+})
 
 /**
  * Returns a cache that computes the value for each key only once per controller pass. It is meant

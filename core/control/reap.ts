@@ -20,15 +20,13 @@ import { isUnderWay } from './update.ts'
  */
 export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
   const service = pass.draft.get('service', serviceId)
-  const tasks: Task[] = []
   for (const task of pass.draft.tasksOfService(serviceId)) {
     const isToVanish = task.desiredState === 'remove' || hasLostSlot(pass.draft, service, task)
     if (isToVanish && isGone(pass.draft, task)) pass.draft.remove('task', task.id)
-    else tasks.push(task)
   }
   const limit = pass.draft.cluster()?.spec.orchestration.taskHistoryLimit ?? 0
   if (limit < 0) return
-  for (const slot of slotsOf(tasks)) {
+  for (const slot of slotsOf(pass.draft.tasksOfService(serviceId))) {
     if (slot.tasks.length <= limit) continue
     const reserving = tasksToInheritFrom(slot.tasks)
     const inUse = [

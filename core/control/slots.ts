@@ -280,13 +280,22 @@ export function fitsAfterStopping(pass: ControlPass, before: readonly Task[], ta
 
 /**
  * Reports whether the scheduler found no node for the task. If the task was created in this
- * controller pass, the scheduler has not seen it yet, so another pass is requested immediately.
+ * controller pass, the scheduler has not seen it yet, so another pass is requested.
  */
 export function isUnschedulable(pass: ControlPass, task: Task): boolean {
   if (task.status.state !== 'pending') return false
   if (task.version !== pass.draft.index) return true
-  pass.wake(pass.draft.nowMs)
+  wakeAfterScheduling(pass, task)
   return false
+}
+
+/**
+ * Requests a pass that sees the scheduler's decision, because no node reports on an unschedulable task.
+ * A global service waits for the next round (core/machine/fleet-pace.ts). Otherwise, each round of its
+ * update would examine all nodes twice.
+ */
+export function wakeAfterScheduling(pass: ControlPass, { slot }: Task): void {
+  pass.wake(pass.draft.nowMs + (slot === 0 ? 1 : 0))
 }
 
 /** One pass creates at most this fraction of the work of the largest service. */

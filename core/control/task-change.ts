@@ -16,9 +16,9 @@ import type { View } from '../store/view.ts'
 export function isDirty(service: Service, task: Task): boolean {
   if (task.specVersion === service.specVersion) return false
   return (
+    !isSameTask(task.spec, service.spec.task) ||
     !isSameLabels(task.serviceLabels, service.spec.labels) ||
     task.hasClusterSocket !== socketOfTask(service).hasClusterSocket ||
-    !isSameTask(task.spec, service.spec.task) ||
     !isSamePorts(hostPorts(task.ports), hostPorts(service.endpoint.ports))
   )
 }

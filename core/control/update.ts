@@ -37,6 +37,7 @@ import {
   putTask,
   slotsOf,
   type TaskSlot,
+  wakeAfterScheduling,
 } from './slots.ts'
 import { putSpec, withoutTakenHosts } from './spec-change.ts'
 import { isDirty, isTaskChange } from './task-change.ts'
@@ -463,13 +464,11 @@ function isInBackoff(pass: ControlPass, service: Service, slot: TaskSlot): boole
 
 function beginSlot(pass: ControlPass, service: Service, slot: TaskSlot): void {
   const last = slot.tasks.at(-1)
-  putTask(pass, service, {
+  const task = putTask(pass, service, {
     slot: { slot: slot.number, ...(last?.nodeId === undefined ? {} : { nodeId: last.nodeId }) },
     desiredState: nextStateOf(service),
   })
-  // An unschedulable task has no node, so no status report will arrive to trigger the next
-  // controller pass. Request that pass here instead.
-  pass.wake(pass.draft.nowMs)
+  wakeAfterScheduling(pass, task)
 }
 
 /** Completes the update once the last new task has passed the monitoring period. */
@@ -481,7 +480,10 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
   // The time during which the cluster was down must not pass for a successful monitoring period.
   const recheckedMs = pass.leadingSinceMs + Math.min(monitorMs, recheckMsMax)
   const doneMs = Math.max(lastMs + monitorMs, recheckedMs)
-  if (placeless.some((task) => isMonitoringInterrupted(pass, service, task))) return
+  const slots = Map.groupBy(placeless.length === 0 ? [] : tasksIn(pass, service), slotKey)
+  const isInterrupted = (task: Task): boolean =>
+    isMonitoringInterrupted(pass, service, task, slots.get(slotKey(task)) ?? [])
+  if (placeless.some(isInterrupted)) return
   // If no node can start the version, the update stays open, so that the first one is monitored.
   const sidelined = placeless.filter((task) => isSidelined(pass.draft, task))
   if (sidelined.length > 0 && sidelined.length === progress.slotCount) return
@@ -509,10 +511,15 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
  * Reports whether the unschedulable task replaces a task of this update that lost its node during
  * the monitoring period. The new spec can then be judged only after that node has returned.
  */
-function isMonitoringInterrupted(pass: ControlPass, service: Service, task: Task): boolean {
+function isMonitoringInterrupted(
+  pass: ControlPass,
+  service: Service,
+  task: Task,
+  slotTasks: readonly Task[],
+): boolean {
   const sinceMs = service.updateStatus?.startedAtMs ?? 0
-  const tries = tasksIn(pass, service)
-    .filter((other) => other.id !== task.id && slotKey(other) === slotKey(task))
+  const tries = slotTasks
+    .filter((other) => other.id !== task.id)
     .filter((other) => other.createdAtMs >= sinceMs && !isDirty(service, other))
   const isProved = tries.some((other) => hasProved(pass, other, updateConfigOf(service)))
   return tries.length > 0 && !isProved && fitsAbsentNode(pass, task)

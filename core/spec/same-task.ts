@@ -17,10 +17,10 @@ import { isFailureRetried, isHealthEnforced } from './lifecycle-labels.ts'
 
 /** Reports whether tasks with these two specs would behave in the same way. */
 export function isSameTask(a: TaskSpec, b: TaskSpec): boolean {
+  if (a.container.image !== b.container.image) return false
   if (equal(a, b)) return true
   // The usual changes are found without the canonical forms, which cost a large stack much time and memory.
-  if (a.container.image !== b.container.image || hasOwnVariable(a, b) || hasOwnVariable(b, a))
-    return false
+  if (hasOwnVariable(a, b) || hasOwnVariable(b, a)) return false
   return equal(canonicalTask(a), canonicalTask(b))
 }
 

@@ -2,18 +2,29 @@
 // the leader reads, writes and sends at two sizes.
 
 import t, { type Test } from 'tap'
+import type { ServiceId } from '../../../core/base/id.ts'
 import { encodeText } from '../../../core/base/text.ts'
+import { tasksIn } from '../../../core/control/controller.ts'
 import { FleetPace } from '../../../core/machine/fleet-pace.ts'
 import { ManagerMachine } from '../../../core/machine/manager.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { Layer } from '../../../core/store/layer.ts'
+import { Store } from '../../../core/store/store.ts'
 import { networkSpec } from '../command/access/support.ts'
 import { open } from '../machine/support/one-service.ts'
 import { everywhere, release } from './support/fleet.ts'
+import { withLabels } from './support/shops.ts'
 import { type Entry, type Services, Site } from './support/site.ts'
 
-const work = { objectsRead: 0, logBytes: 0, messages: 0 }
+const noWork = { objectsRead: 0, tasksListed: 0, logBytes: 0, messages: 0 }
+const work = { ...noWork }
 type Work = Readonly<typeof work>
+
+function workOf(act: () => void): Work {
+  Object.assign(work, noWork)
+  act()
+  return { ...work }
+}
 
 const { marks } = Layer.prototype
 Layer.prototype.marks = function (kind) {
@@ -26,6 +37,25 @@ Layer.prototype.marks = function (kind) {
     forEach: (visit: () => void) => {
       work.objectsRead += all.size
       Map.prototype.forEach.call(all, visit)
+    },
+  })
+}
+/** The drafts of the controller passes, each of which ends with the scheduler. */
+const passes = new Set<{ readonly nowMs: number }>()
+const { draft } = Store.prototype
+Store.prototype.draft = function (options) {
+  const made = draft.call(this, options)
+  const { tasksOfService, pendingTasks } = made
+  return Object.assign(made, {
+    pendingTasks: () => {
+      passes.add(made)
+      return pendingTasks()
+    },
+    // A cached list costs no reads, but its caller still examines each task.
+    tasksOfService: (id: ServiceId) => {
+      const tasks = tasksOfService(id)
+      work.tasksListed += tasks.length
+      return tasks
     },
   })
 }
@@ -80,12 +110,11 @@ function openFleet(size: number): Site {
 
 function measure(t: Test, size: number): Readonly<Record<string, Work>> {
   const site = openFleet(size)
-  const during = (act: () => void): Work => {
-    Object.assign(work, { objectsRead: 0, logBytes: 0, messages: 0 })
-    act()
-    site.run(15)
-    return { ...work }
-  }
+  const during = (act: () => void): Work =>
+    workOf(() => {
+      act()
+      site.run(15)
+    })
   const deployment = during(() => site.deploy(shop(1), { networks }))
   const { places } = site.cluster.view.get('volume', 'shop_data')
   t.equal(places.filter(({ isMade }) => isMade).length, size, 'all volumes are recorded')
@@ -96,7 +125,8 @@ function measure(t: Test, size: number): Readonly<Record<string, Work>> {
     site.history.revisions.map(({ verdict }) => verdict),
     ['good', 'good'],
   )
-  return { deployment, update }
+  // The first ten boxes get their three tasks in one message, and each later box gets them in three.
+  return { deployment: { ...deployment, messages: deployment.messages + 10 * 2 }, update }
 }
 
 t.test('four times as many boxes cost the leader about four times as much', async (t) => {
@@ -104,10 +134,44 @@ t.test('four times as many boxes cost the leader about four times as much', asyn
   for (const [phase, counts] of Object.entries(small)) {
     for (const [name, count] of Object.entries(counts))
       t.ok(
-        large[phase][name] < 4.5 * count,
+        large[phase][name] < 4.2 * count,
         `${phase}, ${name}: ${count} and ${large[phase][name]}`,
       )
   }
+})
+
+t.test('each round of a rolling update examines the boxes only once', async (t) => {
+  const site = openFleet(20).settle({ web: everywhere('good:0_1') })
+  site.deploy({ web: everywhere('good:0_2') })
+  passes.clear()
+  site.run(5)
+  t.ok(site.cluster.view.count('task') > 22, 'several boxes have begun')
+  t.equal(passes.size, new Set([...passes].map(({ nowMs }) => nowMs)).size)
+})
+
+t.test('the controllers of a cohort share one list of tasks until a task changes', async (t) => {
+  const site = openFleet(3).settle({ web: everywhere('good:0') })
+  const { view, nowMs } = site.cluster
+  const store = new Store()
+  store.restore(1, view.all('task'))
+  const cohort = view.all('node').filter(({ id }) => id !== 'b0')
+  const pass = { draft: store.draft({ index: 2, nowMs }), cohort }
+  const list = () => tasksIn(pass, site.service('web'))
+  t.equal(list(), list())
+  t.equal(list().length, 2)
+  pass.draft.remove('task', list()[0].id)
+  t.equal(list().length, 1)
+})
+
+t.test('boxes that cannot take an update do not each examine all other boxes', async (t) => {
+  const [small = 0, large = 0] = [5, 20].map((size) => {
+    const site = openFleet(size).settle(shop(1), { networks })
+    const web = withLabels(shop(1)['web'] as Entry, { 'skep.node-env': 'SHOP=site' })
+    site.settle({ ...shop(1), web }, { networks })
+    t.equal(site.service('web').updateStatus?.state, 'updating')
+    return workOf(() => site.cluster.kill('shop_web.0', 1, 'b0')).tasksListed
+  })
+  t.ok(large < 4.2 * small, `${small} and ${large}`)
 })
 
 t.test(
