@@ -8,6 +8,7 @@
 // For a shorter run, SKIP=history or SKIP=update omits that phase.
 
 import { readFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { daemonEnvironment } from '../../../agent/daemon/service-unit.ts'
 import { defaultClusterSpec } from '../../../core/object/defaults.ts'
 import { Agent, startAgent } from '../../support/agent.ts'
@@ -138,6 +139,8 @@ async function runFleet(lab: Lab, cap: MemoryCap, count: number): Promise<void> 
   try {
     await crowd.ask('scatter')
     await phase('joins', () => crowd.ask('begin').then(() => awaitSessions(count, 0)))
+    // A longer rollout includes more heartbeats, and this phase shows their share.
+    await phase('idle', () => sleep(20_000))
     let version = 1
     await phase('first deployment', () => deploy(client, version))
     await crowd.ask('cut')
