@@ -98,6 +98,8 @@ export interface NewLink extends LinkChange {
    * specifies.
    */
   readonly peerLink?: LinkChange & { readonly name: string }
+  /** The index of the parent of a macvlan link, which is created in bridge mode. */
+  readonly macvlanParent?: number
   readonly bridge?: BridgeOptions
   readonly vxlan?: VxlanOptions
 }
@@ -149,6 +151,8 @@ const VETH_INFO_PEER = 1
 const IFLA_BR_AGEING_TIME = 4
 const IFLA_BR_STP_STATE = 5
 const IFLA_BR_MCAST_SNOOPING = 23
+const IFLA_MACVLAN_MODE = 1
+const MACVLAN_MODE_BRIDGE = 4
 const IFLA_VXLAN_ID = 1
 const IFLA_VXLAN_LOCAL = 4
 const IFLA_VXLAN_LEARNING = 7
@@ -216,7 +220,8 @@ export function encodeNewLink(link: NewLink): readonly Attribute[] {
   const data = kindData(link)
   const info = [text(IFLA_INFO_KIND, link.kind)]
   if (data.length > 0) info.push(nested(IFLA_INFO_DATA, data))
-  return [...encodeLinkChange(link), nested(IFLA_LINKINFO, info)]
+  const parent = link.macvlanParent === undefined ? [] : [u32(IFLA_LINK, link.macvlanParent)]
+  return [...encodeLinkChange(link), ...parent, nested(IFLA_LINKINFO, info)]
 }
 
 /** Restricts a dump to the links of one kind, or to the ports of one bridge. */
@@ -233,6 +238,7 @@ export function encodeLinkFilter({ kind, master }: LinkFilter): readonly Attribu
 function kindData(link: NewLink): readonly Attribute[] {
   if (link.peerLink !== undefined) return [encodePeer(link.peerLink)]
   if (link.bridge !== undefined) return encodeBridge(link.bridge)
+  if (link.macvlanParent !== undefined) return [u32(IFLA_MACVLAN_MODE, MACVLAN_MODE_BRIDGE)]
   if (link.vxlan !== undefined) return encodeVxlan(link.vxlan)
   return []
 }

@@ -6,7 +6,9 @@
 // kernel's error. Use `hasErrno` to check for codes such as EEXIST and ENOENT.
 
 import { defined } from '../../../core/base/defined.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { hasErrno } from '../../native/ffi.ts'
+import { inNamespace } from '../namespace.ts'
 import {
   type BridgeOptions,
   type BridgePort,
@@ -156,6 +158,32 @@ export class Netlink {
       ...defined({ namespaceFd: peerNamespaceFd, mac: peerMac, mtu: link.mtu }),
     }
     return this.addLink({ ...link, kind: 'veth', peerLink })
+  }
+
+  /** Creates a macvlan link in another namespace. Throws `failed-precondition` if that is impossible here. */
+  addMacvlan({
+    parent,
+    ...link
+  }: LinkChange & {
+    readonly name: string
+    readonly parent: string
+    readonly namespaceFd: number
+  }): void {
+    const macvlanParent = this.link(parent)?.index
+    if (macvlanParent === undefined)
+      throw new CodedError('failed-precondition', `the interface ${parent} does not exist`)
+    // The kernel may require the name to be free in this namespace too, so the link is renamed there.
+    const name = 'skep-macvlan'
+    if (!unless('ENOTSUP', () => this.addLink({ ...link, name, kind: 'macvlan', macvlanParent })))
+      throw new CodedError(
+        'failed-precondition',
+        'the kernel lacks macvlan: load the module macvlan',
+      )
+    inNamespace(link.namespaceFd, () =>
+      withNetlink((inside) =>
+        inside.setLink({ index: inside.link(name)?.index ?? 0, name: link.name }),
+      ),
+    )
   }
 
   /** Removes a link by name or index. Returns false if the link did not exist. */
@@ -360,6 +388,16 @@ export class Netlink {
     return (
       unless(absent, () => this.#socket.request(what, requestOf(type, 0, encoded))) !== undefined
     )
+  }
+}
+
+/** Runs `act` with a socket in the thread's current namespace. */
+export function withNetlink<T>(act: (netlink: Netlink) => T): T {
+  const netlink = new Netlink()
+  try {
+    return act(netlink)
+  } finally {
+    netlink.close()
   }
 }
 
