@@ -29,6 +29,7 @@ import {
 import { defined } from '../base/defined.ts'
 import type { NetworkId, NodeId, ServiceId, TaskId } from '../base/id.ts'
 import { fixedAddressesOf, reservedForLabel } from '../object/fixed-address.ts'
+import { isLanNetwork, visiblePools } from '../object/lan.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import {
   formatFullNetwork,
@@ -280,7 +281,7 @@ function next(options: {
  * Returns the first and last allocatable address, within the IP range if one is set. Excludes the
  * network and broadcast addresses.
  */
-function boundsOf(subnet: Cidr, { range }: IpamConfig): { first: bigint; final: bigint } {
+export function boundsOf(subnet: Cidr, { range }: IpamConfig): { first: bigint; final: bigint } {
   const part = range === undefined ? subnet : (parseCidr(range) ?? subnet)
   const lowest = firstIp(subnet).value + 1n
   const highest = lastIp(subnet).value - (subnet.ip.version === 4 ? 1n : 0n)
@@ -299,7 +300,7 @@ export function contains(subnet: Cidr, text: string): boolean {
   return ip !== undefined && containsIp(subnet, ip)
 }
 
-function isOnNetwork({ ipam }: Network, text: string): boolean {
+export function isOnNetwork({ ipam }: Network, text: string): boolean {
   return ipam.some(({ subnet = '' }) => {
     const cidr = parseCidr(subnet)
     return cidr !== undefined && contains(cidr, text)
@@ -323,14 +324,15 @@ function findHolders(view: View, id: NetworkId, address: string): readonly Task[
  */
 export function findAddressUser(
   view: View,
-  { id, ipam }: Network,
+  network: Network,
   { address, except }: { readonly address: string; readonly except: ServiceId | undefined },
 ): string | undefined {
   const isSame = (text = ''): boolean => {
     const ip = parseIp(text)
     return ip !== undefined && formatIp(ip) === address
   }
-  for (const { gateway, reserved = {} } of ipam) {
+  const { id } = network
+  for (const { gateway, reserved = {} } of visiblePools(network)) {
     if (isSame(gateway)) return 'the gateway'
     for (const [name, text] of Object.entries(reserved))
       if (isSame(text) && !name.startsWith(reservedForLabel)) return `the auxiliary address ${name}`
@@ -455,7 +457,7 @@ export function allocateVips(
   if (fixedAddressesOf(spec.labels).length > 0) return []
   const own = spec.task.networks
     .map(({ target }) => target)
-    .filter((target) => !isNodeNetwork(target))
+    .filter((target) => !isNodeNetwork(target) && !isLanNetwork(draft.get('network', target)?.spec))
   const isUsed = (networkId: NetworkId): boolean =>
     draft
       .tasksOfService(id)

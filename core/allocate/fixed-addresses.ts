@@ -3,11 +3,14 @@
 import { parseCidr, parseIp } from '../base/address.ts'
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
-import { addressLabel, fixedAddressesOf } from '../object/fixed-address.ts'
+import { addressLabel, fixedAddressesOf, sharedAddressText } from '../object/fixed-address.ts'
+import { isLanNetwork, visiblePools } from '../object/lan.ts'
 import type { Network } from '../object/network.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import { isGlobal } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 import { contains, findAddressUser, isHost } from './addresses.ts'
+import { checkLanService } from './lan-services.ts'
 
 /** Throws `invalid-argument` or `conflict`. `id` is undefined for a new service. */
 export function checkFixedAddresses(
@@ -15,9 +18,10 @@ export function checkFixedAddresses(
   spec: ServiceSpec,
   id: ServiceId | undefined,
 ): void {
+  checkLanService(view, spec, id)
   const networks = spec.task.networks.flatMap(({ target }) => view.get('network', target) ?? [])
   const pools = networks.flatMap((network) =>
-    network.ipam.flatMap(({ subnet: text = '' }) => {
+    visiblePools(network).flatMap(({ subnet: text = '' }) => {
       const subnet = parseCidr(text)
       return subnet === undefined ? [] : [{ network, subnet, text }]
     }),
@@ -25,6 +29,13 @@ export function checkFixedAddresses(
   const used = new Set<(typeof pools)[number]>()
   for (const address of fixedAddressesOf(spec.labels)) {
     const pool = pools.find(({ subnet }) => contains(subnet, address))
+    const configured = networks.find((each) => each.spec.configFrom !== undefined)
+    if (pool === undefined && configured !== undefined) {
+      checkFree(view, configured, { address, id })
+      continue
+    }
+    if (isGlobal(spec.mode) && pool !== undefined && !isLanNetwork(pool.network.spec))
+      throw invalid(sharedAddressText(address))
     if (pool === undefined) {
       const known = pools.map(({ network, text }) => `${text} of ${network.spec.name}`).join(', ')
       const remedy =

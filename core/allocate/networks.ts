@@ -28,6 +28,7 @@ import {
 } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
+import { isLanNetwork } from '../object/lan.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import {
   type IpamConfig,
@@ -72,8 +73,10 @@ interface Obstacle {
  * unavailable, and `resource-exhausted` if the pools have no free subnet.
  */
 export function allocateNetwork(view: View, spec: NetworkSpec): Pick<Network, 'ipam' | 'vni'> {
-  const obstacles = obstaclesOf(view, spec.labels[namespaceLabel])
-  const given = spec.ipam.configs.flatMap((config) => {
+  const obstacles = [...obstaclesOf(view, spec.labels[namespaceLabel]), ...obstaclesOfLan(spec)]
+  // A macvlan network's own subnets are those of the LAN, and its node side needs only IPv4.
+  const isLan = isLanNetwork(spec)
+  const given = (isLan ? [] : spec.ipam.configs).flatMap((config) => {
     const subnet = parseCidr(config.subnet ?? '')
     return subnet === undefined ? [] : [{ config, subnet: subnetOf(subnet) }]
   })
@@ -82,7 +85,7 @@ export function allocateNetwork(view: View, spec: NetworkSpec): Pick<Network, 'i
   const of = (version: Ip['version']): readonly IpamConfig[] => {
     const named = given.filter(({ subnet }) => subnet.ip.version === version)
     if (named.length > 0) return named.map(({ config, subnet }) => withGateway(subnet, config))
-    if (version === 6 && !spec.ipv6) return []
+    if (version === 6 && (!spec.ipv6 || isLan)) return []
     for (const rankMax of [ranks.worker, ranks.manager, ranks.firm]) {
       const avoided = obstacles.filter(({ rank }) => rank <= rankMax)
       const widened = avoided.map((each) => ({ ...each, subnet: each.around ?? each.subnet }))
@@ -110,8 +113,19 @@ function obstaclesOf(view: View, stack: string | undefined): readonly Obstacle[]
           ? ranks.worker
           : ranks.firm,
     })),
+    ...view.all('network').flatMap(({ spec }) => obstaclesOfLan(spec)),
     ...view.all('node').flatMap(obstaclesOfNode),
   ]
+}
+
+function obstaclesOfLan(spec: NetworkSpec): readonly Obstacle[] {
+  return (isLanNetwork(spec) ? spec.ipam.configs : [])
+    .flatMap(({ subnet = '' }) => parseCidr(subnet) ?? [])
+    .map((subnet) => ({
+      subnet,
+      text: `${formatCidr(subnet)} of network ${spec.name}`,
+      rank: ranks.firm,
+    }))
 }
 
 function obstaclesOfNode(node: Node): readonly Obstacle[] {

@@ -20,6 +20,7 @@ import {
 import { portsOf } from '../spec/bound-ports.ts'
 import { areDisjoint, sharedPortAdvice } from '../spec/serving-nodes.ts'
 import type { View } from '../store/view.ts'
+import { ignoresPorts } from './lan-services.ts'
 
 /** The dynamic range of published ports, which is the same as in swarmkit's allocator. */
 const dynamicPortMin = 30_000
@@ -40,7 +41,7 @@ export function allocatePorts(
 ): readonly PortConfig[] {
   const { serviceId, spec, had = [] } = options
   const wanted = portsOf(spec)
-  if (wanted.length === 0) return []
+  if (wanted.length === 0 || ignoresPorts(view, spec)) return []
   const others = view.all('service').filter((service) => service.id !== serviceId)
   const taken = new Set<number>()
   for (const { endpoint } of others) for (const port of endpoint.ports) taken.add(portKey(port))

@@ -140,6 +140,12 @@ export const errorEvents = {
       'find the client in the event ingress.full with "agent node logs" and block it in a firewall, or spread the clients over more nodes; if file descriptors ran out, raise LimitNOFILE in the systemd unit; this problem clears 5 minutes after the port was last full',
     quietMs: 5 * 60_000,
   },
+  'lan.address-conflict': {
+    text: "a task's address on the LAN is used twice",
+    remedy:
+      'give the device or the service another address, and exclude it from the range of the DHCP server',
+    quietMs: 40_000,
+  },
   'log-driver.failed': {
     text: 'container logs cannot be sent to their log server',
     remedy:

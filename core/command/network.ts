@@ -13,6 +13,7 @@ import { type AttachmentId, makeId, type NetworkId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { trackVolumes } from '../control/volume/volumes.ts'
 import type { Attachment } from '../object/attachment.ts'
+import { isLanNetwork } from '../object/lan.ts'
 import type { Network } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
 import { conflictingRoute, isUnroutable, subnetsOf } from '../object/node-routes.ts'
@@ -94,7 +95,7 @@ export function localNetworkWarnings(view: View, spec: ServiceSpec): readonly st
   if (isGlobal(spec.mode)) return []
   return spec.task.networks
     .flatMap(({ target }) => view.get('network', target)?.spec ?? [])
-    .filter(isLocalNetwork)
+    .filter((each) => isLocalNetwork(each) && !isLanNetwork(each))
     .map(
       ({ name }) =>
         `Network ${name} is node-local, so each task of ${spec.name} finds only the containers on its own node. Make the service global, or use an overlay network.`,
@@ -150,6 +151,10 @@ export function createAttachment(
 ): CommandAnswer {
   const { nodeId, containerId, name, aliases, wanted = [] } = command
   const network = networkOf(draft, command.networkId)
+  if (isLanNetwork(network.spec)) {
+    const text = `only services can use the macvlan network ${network.spec.name}: run the container with "agent service create"`
+    throw new CodedError('failed-precondition', text)
+  }
   if (!network.spec.attachable) {
     throw new CodedError(
       'permission-denied',

@@ -7,10 +7,12 @@
 // Every field of TaskStatus and NodeDescription needs a rule, or this file does not compile. A rule
 // returns the value to store, and drops the parts that only a malicious worker would report.
 
+import { lanNetworksOf } from '../allocate/lan-services.ts'
 import { mayUseMac } from '../allocate/mac.ts'
 import { plainAddress } from '../base/address.ts'
 import { isHostPort } from '../object/domains/host-route.ts'
 import { webUiName } from '../object/domains/web-ui-name.ts'
+import { lanSideOf } from '../object/lan.ts'
 import { isLeased } from '../object/lease.ts'
 import type { NodeDescription, UnavailablePort } from '../object/node.ts'
 import { condensedRoutes } from '../object/node-routes.ts'
@@ -177,6 +179,9 @@ function sinceCreation(atMs: number, { draft, task }: TaskContext): number {
 
 function ownEndpoint(draft: Draft, task: Task, report: TaskEndpoint): readonly TaskEndpoint[] {
   const { networkId, mac } = report
+  // The node chooses its LAN addresses, and they affect only the names of this task's service.
+  if (lanNetworksOf(draft, task.spec).some(({ id }) => lanSideOf(id) === networkId))
+    return [{ networkId, mac, addresses: report.addresses.slice(0, 2) }]
   const place = task.networks.find((each) => each.networkId === networkId)
   if (place === undefined || !mayUseMac(draft, { ...place, id: task.id }, mac)) return []
   const addresses = place.addresses.map(plainAddress)

@@ -3,6 +3,7 @@
 
 import { allocateVips } from '../allocate/addresses.ts'
 import { checkFixedAddresses } from '../allocate/fixed-addresses.ts'
+import { lanWarnings } from '../allocate/lan-services.ts'
 import { allocatePorts } from '../allocate/ports.ts'
 import { parseCron, zoneExamples } from '../base/cron.ts'
 import { defined } from '../base/defined.ts'
@@ -23,6 +24,7 @@ import { isTaskChange } from '../control/task-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { socketDefaultAfter } from '../object/docker-socket.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
+import { macOption } from '../object/lan.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
@@ -135,13 +137,14 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
           `Placement preference spread=${spread} is ignored, because nodes have no such attribute.`,
       ),
     ...spec.task.networks.flatMap(({ target, driverOptions = {} }) => {
-      const names = Object.keys(driverOptions)
+      const names = Object.keys(driverOptions).filter((name) => name !== macOption)
       const network = view.get('network', target)?.spec.name ?? target
       return names.length === 0
         ? []
         : [`These driver options of network ${network} have no effect: ${names.join(', ')}.`]
     }),
     ...localNetworkWarnings(view, spec),
+    ...lanWarnings(view, spec),
     ...volumeWarnings(view, spec),
     ...dockerPathWarnings(view, spec),
     ...serviceLabelWarnings(spec),

@@ -10,7 +10,7 @@ import type { ServiceSpec } from '../object/service.ts'
 import { hostPathsLabel, pinLabel } from '../object/volume/volume.ts'
 import { imageFault, parseImage } from '../spec/image.ts'
 import { liftLabels } from '../spec/lifted-labels.ts'
-import { isClusterNetwork, parseNetworkSpec } from '../spec/network-json.ts'
+import { parseNetworkSpec } from '../spec/network-json.ts'
 import { serviceLabelFault } from '../spec/own-labels.ts'
 import type { Problem } from '../spec/problem.ts'
 import { parseConfigSpec, parseSecretSpec } from '../spec/secret-json.ts'
@@ -47,7 +47,7 @@ export function* findStackProblems(stack: Stack): Findings {
   if (ofEachNode.length > 0) return yield* ofEachNode
   for (const key of Object.keys(file.services)) yield* checkService(key, stack)
   for (const { key, body } of stackNetworks(stack.stack, file).own) {
-    yield* checkObject(['networks', key], () => checkNetwork(body))
+    yield* checkObject(['networks', key], () => validateNetwork(parseNetworkSpec(body)))
   }
   const secrets = stackFiles(stack.stack, file.secrets, (name) => data(`secrets.${name}`))
   for (const { key, body } of secrets) {
@@ -65,14 +65,6 @@ function checkContent<T extends SecretSpec | ConfigSpec>(
 ): void {
   validate(spec)
   checkTemplating(spec)
-}
-
-function checkNetwork(body: Json): void {
-  if (isClusterNetwork(body)) return validateNetwork(parseNetworkSpec(body))
-  throw new CodedError(
-    'invalid-argument',
-    `driver ${body['Driver']} creates a single-node network, which services cannot use: remove the driver option`,
-  )
 }
 
 function* checkObject(place: DocumentPath, check: () => void): Findings {

@@ -84,6 +84,8 @@ export interface ComposeFileReference {
 export type ComposeUlimit = number | { readonly soft?: number; readonly hard?: number }
 
 export interface ServiceNetwork {
+  readonly mac_address?: string
+  readonly priority?: number
   readonly ipv4_address?: string
   readonly ipv6_address?: string
   readonly aliases?: readonly string[]
@@ -194,6 +196,7 @@ export interface ComposeService {
   readonly extra_hosts?: readonly string[]
   readonly group_add?: readonly string[]
   readonly hostname?: string
+  readonly mac_address?: string
   readonly healthcheck?: HealthCheck
   readonly image?: string
   readonly init?: boolean

@@ -7,6 +7,7 @@ import { parseConstraints, whyUnsatisfiable } from '../spec/constraint.ts'
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { runsOnEachNode } from './each-node.ts'
 import { type DocumentPath, type Finding, formatPlace } from './place.ts'
+import { mayBeLan } from './service/lan.ts'
 import { stackNetworks } from './stack.ts'
 
 export function* findEachNodeProblems(file: ComposeFile): Generator<Finding> {
@@ -19,7 +20,7 @@ export function* findEachNodeProblems(file: ComposeFile): Generator<Finding> {
     yield finding([eachNodeKey, index], message)
   }
   for (const [key, service] of Object.entries(file.services))
-    yield* findServiceProblems(service, ['services', key])
+    yield* findServiceProblems(file, service, ['services', key])
 }
 
 function constraintFault(text: string): string | undefined {
@@ -31,7 +32,11 @@ function constraintFault(text: string): string | undefined {
   }
 }
 
-function* findServiceProblems(service: ComposeService, place: DocumentPath): Generator<Finding> {
+function* findServiceProblems(
+  file: ComposeFile,
+  service: ComposeService,
+  place: DocumentPath,
+): Generator<Finding> {
   const { deploy = {}, scale, networks = {} } = service
   const { replicas = scale ?? 1, labels = {} } = deploy
   if (replicas !== 1) {
@@ -51,7 +56,7 @@ function* findServiceProblems(service: ComposeService, place: DocumentPath): Gen
   }
   for (const [network, options] of Object.entries(networks)) {
     for (const field of ['ipv4_address', 'ipv6_address'] as const) {
-      if (!options?.[field]) continue
+      if (!options?.[field] || mayBeLan(file, network)) continue
       yield finding(
         [...place, 'networks', network, field],
         `${options[field]} can belong to only one task, but ${eachNodeKey} runs a task on each node: remove the address, and connect to the service by its name`,

@@ -2,13 +2,18 @@
 // warning that uses Docker's wording. Under Compose's rules, an option is rejected instead if the
 // application might not work without it. service/key-handling.ts says which keys these are.
 
+import { equal } from '../base/equal.ts'
 import { readPortRange } from '../object/container-labels.ts'
-import type { ComposeFile, ComposeService } from './compose-file.ts'
+import type { Labels } from '../object/meta.ts'
+import { pickLabels } from '../object/meta.ts'
+import { encryptedOption, mtuOption, vniOption } from '../object/network.ts'
+import type { ComposeFile, ComposeNetwork, ComposeService } from './compose-file.ts'
 import { isAwaitedToComplete } from './depends-on.ts'
 import { runsOnEachNode } from './each-node.ts'
 import { type DocumentPath, type Finding, formatPlace } from './place.ts'
 import { parseSecurityOption } from './security-opt.ts'
 import { type Handling, keyHandling } from './service/key-handling.ts'
+import { modeNetworkOf } from './service/namespaces.ts'
 import { coveredTmpfs } from './service-mounts.ts'
 import { normalizeProjectName } from './stack-json.ts'
 
@@ -31,7 +36,10 @@ export function ignoredOptions(file: ComposeFile, stack = ''): string {
   const bridges = Object.entries(file.networks ?? {}).filter(
     ([, { driver, external }]) => driver === 'bridge' && external !== true,
   )
-  const hasBridgeOptions = bridges.some(([, network]) => network.driver_opts !== undefined)
+  const hasBridgeOptions = Object.values(file.networks ?? {}).some(
+    (network) =>
+      !network.external && !equal(appliedOptions(network, file), network.driver_opts ?? {}),
+  )
   const isNameUsed =
     file.name === undefined || [file.name, normalizeProjectName(file.name)].includes(stack)
   const names = [
@@ -110,6 +118,19 @@ const bridgeOptions: Readonly<Record<string, readonly [usual: RegExp, remedy: st
   gateway_mode_ipv6: [/^nat$/, 'remove it, and publish the ports that other machines need'],
 }
 
+/**
+ * Returns the driver options without those of a bridge, which is Compose's default driver. Releases applied
+ * an overlay's own options if the file named no driver.
+ */
+export function appliedOptions(
+  { driver, driver_opts: options = {} }: ComposeNetwork,
+  { rules }: ComposeFile,
+): Labels {
+  if (driver === 'bridge') return {}
+  if (driver !== undefined || rules !== 'compose') return options
+  return pickLabels(options, [mtuOption, encryptedOption, vniOption])
+}
+
 function findBridgeOptions({ networks = {} }: ComposeFile): readonly Finding[] {
   return Object.entries(networks).flatMap(([key, { driver_opts: options = {} }]) =>
     Object.entries(bridgeOptions).flatMap(([short, [usual, remedy]]) => {
@@ -143,6 +164,7 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
     ...(period !== undefined && quota === undefined ? ['cpu_period'] : []),
     ...(service.memswap_limit !== undefined && memory === undefined ? ['memswap_limit'] : []),
     ...exposed.filter((text) => !readPortRange(text)).map((text) => `expose ${text}`),
+    ...(!isSwarm && service.mac_address && modeNetworkOf(file, key) ? ['mac_address'] : []),
     ...(isOtherPull ? [`pull_policy ${pull}`] : []),
     ...(service.security_opt ?? [])
       .filter((option) => isSwarm && parseSecurityOption(option).type === 'unknown')

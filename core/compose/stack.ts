@@ -28,10 +28,12 @@ import type {
 } from './compose-file.ts'
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { constraintsOf, eachNodeLabels, eachNodeParallelism, runsOnEachNode } from './each-node.ts'
+import { appliedOptions } from './ignored.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
 import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
 import { hardwareLabels } from './service/hardware.ts'
+import { macOptions } from './service/lan.ts'
 import { entrypointOf, isRunOnce, lifecycleLabels } from './service/lifecycle.ts'
 import { withLiteralBraces } from './service/literal-braces.ts'
 import { nameLabels, projectLabels, serviceAliases } from './service/names.ts'
@@ -84,21 +86,20 @@ export function stackNetworks(
     own: own.map(({ key, network }) => {
       const name = scopedName(stack, key, network)
       const { driver: ipam = '', config: pools = [] } = network.ipam ?? {}
-      // An overlay network is the cluster-wide equivalent of a bridge network. The bridge's driver
-      // options do not apply to an overlay, so they are dropped.
+      // An overlay network is the cluster-wide equivalent of a bridge network.
       const isBridge = network.driver === 'bridge'
       const usual = runsOnEachNode(file) ? 'bridge' : 'overlay'
       const driver = isBridge ? usual : (network.driver ?? usual)
       const body = {
         Name: name,
         Driver: driver,
-        ...(driver === 'bridge' && { Scope: 'swarm' }),
+        ...(driver !== 'overlay' && { Scope: 'swarm' }),
         Labels: stackLabels(stack, network.labels),
         ...prune({
           Internal: network.internal,
           Attachable: network.attachable ?? file.edition !== undefined,
           EnableIPv6: network.enable_ipv6,
-          Options: isBridge ? undefined : network.driver_opts,
+          Options: appliedOptions(network, file),
           IPAM: prune({
             Driver: ipam,
             Config: pools.map((pool) =>
@@ -560,7 +561,11 @@ function attachments(
       ...(options?.aliases ?? []),
       ...(predefinedNetworks.includes(target) ? [] : serviceAliases(key, file)),
     ]
-    return prune({ Target: target, Aliases: aliases, DriverOpts: options?.driver_opts })
+    return prune({
+      Target: target,
+      Aliases: aliases,
+      DriverOpts: { ...options?.driver_opts, ...macOptions(file, key, name) },
+    })
   })
   return all.toSorted((one, other) => (String(one['Target']) < String(other['Target']) ? -1 : 1))
 }

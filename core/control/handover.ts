@@ -20,6 +20,7 @@ import { displacedTasks, sharesAddress } from '../allocate/slot-addresses.ts'
 import { defined } from '../base/defined.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
+import { lanWait } from '../schedule/lan.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
@@ -51,6 +52,8 @@ import {
  * predecessor of the waiting task is stopped.
  */
 const otherTasksWaitMsMax = 15_000
+/** Another service's task may have the address, and its end starts no pass for this service. */
+const lanRecheckMs = 2_000
 
 /** One slot (a replica of a service), with its newest active task. */
 interface Handover {
@@ -110,6 +113,13 @@ function startWhenAllowed(
     other !== undefined && !isEnded(other.status.state) && !isAhead(service, slot, other, task)
   const others = slot.tasks.filter(({ id }) => id !== task.id)
   if (others.some(({ id }) => isInTheWay(pass.draft.get('task', id)))) return
+  // The predecessor's node may have been lost after this task was scheduled.
+  const error = task.status.state === 'pending' ? undefined : lanWait(pass.draft, task)
+  if (error !== undefined) {
+    if (task.status.error !== error)
+      pass.draft.put<Task>({ ...task, status: { ...task.status, error } })
+    return pass.wake(pass.draft.nowMs + lanRecheckMs)
+  }
   if (task.startAtMs !== undefined && task.startAtMs > pass.draft.nowMs) {
     pass.wake(task.startAtMs)
     return

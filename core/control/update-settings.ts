@@ -3,6 +3,7 @@
 import { minuteMs, nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
+import { hasChosenMac } from '../object/lan.ts'
 import { isLeased } from '../object/lease.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service, UpdateConfig } from '../object/service.ts'
@@ -87,7 +88,7 @@ export function servingOf(
 export function nextStateOf(service: Service): 'running' | 'ready' {
   const { labels: serviceLabels, task: spec } = service.spec
   if (isLeased({ serviceLabels }) || isSoleWriter({ serviceLabels, spec })) return 'ready'
-  if (fixedAddressesOf(serviceLabels).length > 0) return 'ready'
+  if (fixedAddressesOf(serviceLabels).length > 0 || hasChosenMac(spec)) return 'ready'
   return updateConfigOf(service).order === 'start-first' ? 'running' : 'ready'
 }
 

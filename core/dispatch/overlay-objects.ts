@@ -1,13 +1,17 @@
 // Converts cluster objects to the form in which nodes receive them for overlay networking. This
 // covers networks, nodes, services and endpoints (tasks and attached containers).
 
+import { contains } from '../allocate/addresses.ts'
 import { endpointMac } from '../allocate/mac.ts'
-import { formatIp, isRemoteUnicast, parseIp, plainAddress } from '../base/address.ts'
+import { lastAddressed } from '../allocate/slot-addresses.ts'
+import { formatIp, isRemoteUnicast, parseCidr, parseIp, plainAddress } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import type { Attachment } from '../object/attachment.ts'
 import { dependsOnLabel } from '../object/dependency.ts'
+import { fixedAddressesOf } from '../object/fixed-address.ts'
+import { chosenMacOf, isLanNetwork, lanAddressesOf, lanSettingsOf } from '../object/lan.ts'
 import {
   linksOf,
   namespaceLabel,
@@ -36,6 +40,9 @@ export function overlayNetworkOf({ id, spec, ipam, vni = 0 }: Network): OverlayN
     isInternal: spec.internal,
     isAttachable: spec.attachable,
     ...(isLocalNetwork(spec) ? { isLocal: true } : {}),
+    ...(isLanNetwork(spec) && {
+      lan: spec.configFrom ? { configFrom: spec.configFrom } : lanSettingsOf(spec),
+    }),
     ...(mtu > 0 ? { mtu } : {}),
   }
 }
@@ -107,12 +114,15 @@ function taskEndpoint(
   if (isEnded(status.state) && !mayReturn) return undefined
   const addresses = place.addresses.map(plainAddress)
   const reported = status.endpoints?.find((each) => each.networkId === networkId)
+  const chosen = isLocal
+    ? undefined
+    : chosenMacOf(task.spec.networks.find(({ target }) => target === networkId))
   const isWanted = (desiredState !== 'shutdown' && desiredState !== 'remove') || 'linger' in task
   const location = {
     id: task.id,
     nodeId: node.id,
     addresses,
-    mac: endpointMac({ addresses, subnets: place.addresses }, reported?.mac),
+    mac: endpointMac({ addresses, subnets: place.addresses }, reported?.mac ?? chosen),
     slot: String(shownSlot(task) || nodeId),
   }
   if (mayReturn && !isLocal)
@@ -122,6 +132,7 @@ function taskEndpoint(
     serviceId: task.serviceId,
     names: [taskName(task)],
     ...hostnameOf(task, node),
+    ...defined({ lanAddresses: expectedLanAddresses(view, networkId, task) }),
     isServing:
       status.state === 'running' && isWanted && (isLocal || getsConnections(view, node, task)),
   }
@@ -183,6 +194,7 @@ export function serviceOn(
     aliases: place?.aliases ?? [],
     ...defined({ stack: labels[namespaceLabel] }),
     vips,
+    ...defined({ lanAddresses: replicaLanAddresses(view, networkId, id) }),
     ...(resolvesToAllTasks(labels) ? { isNamingAll: true } : {}),
     ...(resolvesToContainers(labels) ? { isNamingTasks: true } : {}),
     ...(links.length === 0 ? {} : { links }),
@@ -211,4 +223,32 @@ function removedService(
     spec: { name: task.serviceName, labels: task.serviceLabels, task: task.spec },
     endpoint: { virtualIps: task.linger?.virtualIps ?? [] },
   }
+}
+
+/** A fixed address is known before the task starts, so a client can resolve the name that early. */
+function expectedLanAddresses(
+  view: View,
+  id: NetworkId,
+  task: Task,
+): readonly string[] | undefined {
+  const spec = view.get('network', id)?.spec
+  if (spec === undefined || !isLanNetwork(spec)) return undefined
+  const subnets = spec.ipam.configs.flatMap(({ subnet = '' }) => parseCidr(subnet) ?? [])
+  const fixed = fixedAddressesOf(task.serviceLabels).filter((each) =>
+    subnets.some((subnet) => contains(subnet, each)),
+  )
+  return lanAddressesOf(task, id) ?? (fixed.length > 0 ? fixed : undefined)
+}
+
+function replicaLanAddresses(
+  view: View,
+  id: NetworkId,
+  serviceId: ServiceId,
+): readonly string[] | undefined {
+  if (!isLanNetwork(view.get('network', id)?.spec)) return undefined
+  if (view.get('service', serviceId)?.spec.mode.type !== 'replicated') return undefined
+  const task = lastAddressed(
+    view.tasksOfService(serviceId).filter(({ status }) => !isEnded(status.state)),
+  )
+  return task && expectedLanAddresses(view, id, task)
 }

@@ -180,6 +180,7 @@ export class OverlayTable {
           delta.endpoints.add(object.id)
           // The tasks of a removed service may keep its names alive.
           if (object.desiredState === 'remove') delta.services.add(object.serviceId)
+          if (this.#networks.get(networkId)?.network?.lan) delta.services.add(object.serviceId)
         }
         return
       case 'attachment':

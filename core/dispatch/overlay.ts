@@ -11,6 +11,7 @@
 
 import { endpointMac } from '../allocate/mac.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
+import type { LanSource } from '../object/lan.ts'
 import type { Link } from '../object/name-scope.ts'
 
 /** The configuration of a network. */
@@ -25,6 +26,8 @@ export interface OverlayNetwork {
   readonly isAttachable: boolean
   /** Set if the network connects only the containers of one node, and so needs no data plane. */
   readonly isLocal?: true
+  /** Present for a macvlan network, whose other fields describe its node side (core/object/lan.ts). */
+  readonly lan?: LanSource
   /** The option com.docker.network.driver.mtu. If it is absent, the node uses its default. */
   readonly mtu?: number
 }
@@ -49,6 +52,8 @@ export interface OverlayEndpoint {
    * node has reported a different one.
    */
   readonly mac: string
+  /** On a macvlan network, the endpoint's names resolve to these addresses once they are known. */
+  readonly lanAddresses?: readonly string[]
   readonly serviceId?: ServiceId
   /**
    * Replaces `serviceId` for an orphaned task, which may still be running. Its endpoint has no names
@@ -74,6 +79,8 @@ export interface OverlayEndpoint {
 }
 
 export interface OverlayService {
+  /** The addresses of the only replica on a macvlan network, which the LAN's other nodes can reach too. */
+  readonly lanAddresses?: readonly string[]
   readonly id: ServiceId
   readonly name: string
   readonly aliases: readonly string[]

@@ -93,7 +93,7 @@ const spec: Rules<TaskSpec> = {
   networks: {
     target: clear,
     aliases: clear,
-    driverOptions: clearKeys(/^$/, 'options of networks'),
+    driverOptions: clearKeys(/^com\.docker\.network\.endpoint\.macaddress$/, 'options of networks'),
   },
   logDriver: { name: clear, options: clearKeys(logSizes, 'log driver options') },
   forceUpdate: clear,

@@ -9,7 +9,6 @@ import { shellWord } from '../base/shell-word.ts'
 import type { Annotations } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isNodeNetwork, mtuOption, type NetworkSpec } from '../object/network.ts'
-import { isLocalNetwork } from '../object/node-scope.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { builtinPool, validateConfig, validateNetwork, validateSecret } from '../spec/validate.ts'
@@ -64,10 +63,7 @@ export function planObjects(context: PlanContext, services: readonly ServiceSpec
   }
 }
 
-function planNetwork(
-  context: PlanContext,
-  { spec, configFrom }: SeenNetwork,
-): NetworkSpec | undefined {
+function planNetwork(context: PlanContext, { spec }: SeenNetwork): NetworkSpec | undefined {
   const { swarm, cluster, obstacles } = context
   // Skep also lists the networks of its engine, which include those of the Swarm.
   const own = cluster.networks.filter(({ id }) => !swarm.networks.some((each) => each.id === id))
@@ -83,11 +79,6 @@ function planNetwork(
     return undefined
   }
   check(context, `network ${spec.name}`, () => validateNetwork(spec))
-  if (configFrom !== '' && isLocalNetwork(spec)) {
-    obstacles.push(
-      `The network ${spec.name} takes its settings from the configuration-only network ${configFrom}, which Skep does not support. Move its services to a network without --config-from.`,
-    )
-  }
   for (const other of own) {
     if (!cidrs(other.subnets).some((a) => cidrs(subnets).some((b) => overlaps(a, b)))) continue
     obstacles.push(
@@ -106,8 +97,8 @@ function withSubnets(
   { swarm, cluster }: PlanContext,
   specs: readonly NetworkSpec[],
 ): readonly NetworkSpec[] {
-  const hasSubnet = ({ ipam }: NetworkSpec): boolean =>
-    ipam.configs.some(({ subnet }) => subnet?.includes('.'))
+  const hasSubnet = ({ ipam, configFrom }: NetworkSpec): boolean =>
+    configFrom !== undefined || ipam.configs.some(({ subnet }) => subnet?.includes('.'))
   const pool = cluster.pools.find((own) => swarm.pools.some((each) => overlaps(each, own)))
   // The API does not show the routes of a node, so the /16 around its address is avoided instead.
   const obstacles = cidrs([

@@ -83,8 +83,6 @@ export interface SecretFile {
 
 /** The spec has only the subnets that a user chose, and `subnets` has all of them. */
 export interface SeenNetwork extends Seen<NetworkSpec> {
-  /** The configuration-only network from which each node takes its own settings, or ''. */
-  readonly configFrom: string
   readonly subnets: readonly string[]
 }
 
@@ -242,6 +240,7 @@ function readNetwork(json: JsonRecord, isChosen: (subnet: string) => boolean): S
   const { [vniOption]: _, ...Options } = texts(json['Options'])
   const pools = list(at(json, 'IPAM')['Config']).map(record)
   const IPAM = { ...at(json, 'IPAM'), Config: pools.filter(({ Subnet }) => isChosen(text(Subnet))) }
+  const ConfigFrom = at(json, 'ConfigFrom')
   const { Name, Driver, Labels, Internal, Attachable, EnableIPv6 } = json
   return {
     id: text(json['Id']),
@@ -251,11 +250,11 @@ function readNetwork(json: JsonRecord, isChosen: (subnet: string) => boolean): S
       Labels,
       Internal,
       Attachable,
-      EnableIPv6,
-      IPAM,
-      Options,
+      // A node that runs the network shows the settings of its own configuration-only network.
+      ...(ConfigFrom['Network'] && Driver !== 'overlay'
+        ? { ConfigFrom }
+        : { EnableIPv6, IPAM, Options }),
     }),
-    configFrom: text(at(json, 'ConfigFrom')['Network']),
     subnets: pools.map(({ Subnet }) => text(Subnet)),
   }
 }

@@ -90,6 +90,7 @@ export const agentCapabilities = {
   links: plugin,
   /** The node keeps the traffic of local networks and ports to itself. */
   'local-traffic': plugin,
+  'mac-addresses': plugin,
   'namespace-modes': plugin,
   /** The node knows the field `nodeEnv` of a task. */
   'node-env': plugin,

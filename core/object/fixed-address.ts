@@ -1,11 +1,12 @@
-// Parses the label that gives the only task of a service fixed addresses on its overlay networks.
-// Each address applies to the network whose subnet contains it.
+// Parses the label that gives the only task of a service fixed addresses on its networks. Each
+// address applies to the network whose subnet contains it. A global service can have one on a LAN.
 //
 //   skep.address  172.22.1.254,fd00::fe
 
 import { formatIp, parseIp } from '../base/address.ts'
 import type { Labels } from './meta.ts'
 import type { ServiceMode } from './service.ts'
+import { isGlobal } from './service.ts'
 
 export const addressLabel = 'skep.address'
 
@@ -29,12 +30,18 @@ export function addressLabelFault(value: string, mode: ServiceMode): string | un
   if (invalid !== undefined) {
     return `"${invalid}" is not an IP address: write addresses such as 10.0.1.5, separated by commas`
   }
-  const isSingle =
+  return hasOneTask(mode) || isGlobal(mode) ? undefined : sharedAddressText(value)
+}
+
+export function sharedAddressText(address: string): string {
+  return `only one task can have the address ${address}: run one replica, or remove the fixed address`
+}
+
+export function hasOneTask(mode: ServiceMode): boolean {
+  return (
     (mode.type === 'replicated' && mode.replicas <= 1) ||
     (mode.type === 'replicated-job' && mode.maxConcurrent <= 1)
-  return isSingle
-    ? undefined
-    : `only one task can have the address ${value}: run one replica, or remove the fixed address`
+  )
 }
 
 function itemsOf(value: string): readonly string[] {

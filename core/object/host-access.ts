@@ -9,6 +9,7 @@
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
+import type { LanPlace } from './lan.ts'
 import { isDnsName, type Labels } from './meta.ts'
 import type { ContainerStatus, Task } from './task.ts'
 
@@ -73,6 +74,8 @@ export function networkOwnerOf(labels: Labels): string | undefined {
 export interface LocalTask extends Task {
   /** The container whose network the task's container joins. */
   readonly owner?: ContainerStatus
+  /** The task's places on the LANs of its macvlan networks, once the node has chosen them. */
+  readonly lans?: readonly LanPlace[]
 }
 
 /** Identifies one run of a container. A restarted container has a new network namespace. */

@@ -51,6 +51,8 @@ export interface NetworkSpec extends Annotations {
   readonly internal: boolean
   readonly attachable: boolean
   readonly ingress: boolean
+  /** The configuration-only network from which each node takes the settings of a macvlan network. */
+  readonly configFrom?: string
   readonly ipam: { readonly driver: SecretDriver; readonly configs: readonly IpamConfig[] }
 }
 

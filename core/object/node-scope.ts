@@ -2,6 +2,7 @@
 // x-skep-each-node consists of such parts, but each part also works alone.
 
 import { supports } from './agent-capability.ts'
+import { lanDriver } from './lan.ts'
 import type { Labels } from './meta.ts'
 import type { Network, NetworkSpec } from './network.ts'
 import { type Node, nodeName } from './node.ts'
@@ -14,7 +15,7 @@ export const eachNodeLabel = 'io.skep.stack.each-node'
 
 /** Reports whether a cluster network connects only the containers of the same node. */
 export function isLocalNetwork({ driver }: Pick<NetworkSpec, 'driver'>): boolean {
-  return driver.name === 'bridge'
+  return driver.name === 'bridge' || driver.name === lanDriver
 }
 
 /** An older agent would resolve the names of a local network on the shared networks too. */

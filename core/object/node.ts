@@ -98,6 +98,8 @@ export interface NetworkDescription {
   readonly resolvers?: readonly string[]
   /** The routes of other tables that apply to all packets, such as those of Tailscale. */
   readonly policyRoutes?: readonly NodeRoute[]
+  /** The interfaces that can be the parent of a macvlan network. */
+  readonly interfaces?: readonly string[]
   /** The port for overlay traffic, for both UDP and TCP. */
   readonly port: number
   /** True if the node's CPU has AES instructions. */

@@ -7,6 +7,7 @@
 
 import { type CapabilityOf, supports } from '../object/agent-capability.ts'
 import { namespacesLabel, networkOwnerOf } from '../object/host-access.ts'
+import { hasChosenMac } from '../object/lan.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
 import { nodeEnvLabel } from '../object/node-env.ts'
@@ -173,6 +174,14 @@ const features: readonly Feature[] = [
     label: 'networks and ports that stay on one node',
     key: 'ports',
     isUsed: ({ serviceLabels }) => hasNodeScope(serviceLabels) || isOnEachNode(serviceLabels),
+    runtimes: both,
+    released: [],
+  },
+  {
+    name: 'mac-addresses',
+    label: 'a chosen MAC address',
+    key: 'mac_address',
+    isUsed: ({ spec }) => hasChosenMac(spec),
     runtimes: both,
     released: [],
   },

@@ -7,6 +7,7 @@ import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { cutOffFault, routeFault } from '../store/collisions.ts'
 import type { View } from '../store/view.ts'
+import { lanFault } from './lan.ts'
 
 type NetworkUser = Pick<Task, 'spec'>
 
@@ -14,7 +15,10 @@ type NetworkUser = Pick<Task, 'spec'>
 export function networkFault(view: View, node: Node, task: NetworkUser): string | undefined {
   return firstFault(
     { view, node, task },
-    (network) => oldAgentFault(node, network) ?? cutOffFault(view, node, network),
+    (network) =>
+      oldAgentFault(node, network) ??
+      lanFault(view, node, network) ??
+      cutOffFault(view, node, network),
   )
 }
 

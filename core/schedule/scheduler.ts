@@ -21,6 +21,7 @@ import type { Draft } from '../store/draft.ts'
 import { claim } from './generic-resources.ts'
 import { guestsOf } from './guests.ts'
 import { hasPathTemplates, usesHostPaths } from './host-paths.ts'
+import { lanWait } from './lan.ts'
 import { forTask, type NodeUsage, tasksOf, usageOf, without, withTask } from './node-usage.ts'
 import { explainObstacles } from './obstacle.ts'
 import {
@@ -73,7 +74,7 @@ export function scheduleTasks(
   let isAsBefore = true
   let ranking: Ranking | undefined
   for (const task of waiting.filter(isOpen).sort(byAge)) {
-    const wait = writerWait(task) ?? subnetWait(task)
+    const wait = writerWait(task) ?? subnetWait(task) ?? lanWait(draft, task)
     if (wait !== undefined) {
       explain(draft, task, wait)
       continue

@@ -1,6 +1,7 @@
 // Converts networks to and from the Docker Engine API's JSON: the body of POST /networks/create,
 // the response to GET /networks, and the older format used in a task's attachments.
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import {
   always,
@@ -14,7 +15,9 @@ import {
   string,
   unlessZero,
 } from '../base/schema.ts'
+import { shellWord } from '../base/shell-word.ts'
 import { formatTime } from '../base/time.ts'
+import { lanDriver, lanSettingsOf, parentOption, visiblePools } from '../object/lan.ts'
 import { type IpamConfig, type Network, type NetworkSpec, vniOption } from '../object/network.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
 import { compact, driverJson, formatMeta } from './common-json.ts'
@@ -86,10 +89,10 @@ export function isClusterNetwork(body: unknown): boolean {
  */
 export function parseNetworkSpec(body: unknown): NetworkSpec {
   const request = parseAs(createJson, body)
-  if (request.configOnly || request.configFrom !== undefined) {
+  if (request.configOnly) {
     throw new CodedError(
       'not-supported',
-      'ConfigOnly, ConfigFrom: configuration-only networks are local to one node; set the options on the overlay network itself',
+      'ConfigOnly: configuration-only networks are local to one node; remove --scope and --driver',
       { detail: { path: 'ConfigOnly' } },
     )
   }
@@ -108,6 +111,7 @@ export function parseNetworkSpec(body: unknown): NetworkSpec {
     internal: request.internal,
     attachable: request.attachable,
     ingress: request.ingress,
+    ...defined({ configFrom: request.configFrom?.network || undefined }),
     ipam: {
       driver: {
         name:
@@ -122,12 +126,13 @@ export function parseNetworkSpec(body: unknown): NetworkSpec {
 }
 
 /** Formats the body of POST /networks/create. */
-export function formatNetworkSpec({ driver, ipam, ...spec }: NetworkSpec): unknown {
+export function formatNetworkSpec({ driver, ipam, configFrom, ...spec }: NetworkSpec): unknown {
   const body = createJson.format({
     ...spec,
     driver: driver.name,
     options: driver.options,
     configOnly: false,
+    ...(configFrom !== undefined && { configFrom: { network: configFrom } }),
     ipv4: true,
     ipam: { driver: ipam.driver.name, options: ipam.driver.options, configs: ipam.configs },
   })
@@ -158,7 +163,7 @@ export function formatNetwork(network: Network): unknown {
     IPAM: {
       Driver: spec.ipam.driver.name,
       Options: Object.keys(ipamOptions).length === 0 ? null : labels.format(ipamOptions),
-      Config: network.ipam.map(({ subnet, range, gateway, reserved }) =>
+      Config: visiblePools(network).map(({ subnet, range, gateway, reserved }) =>
         compact({
           Subnet: subnet,
           IPRange: range,
@@ -170,7 +175,7 @@ export function formatNetwork(network: Network): unknown {
     Internal: spec.internal,
     Attachable: spec.attachable,
     Ingress: spec.ingress,
-    ConfigFrom: { Network: '' },
+    ConfigFrom: { Network: spec.configFrom ?? '' },
     ConfigOnly: false,
     Containers: null,
     Options: labels.format(driverState(network)),
@@ -195,7 +200,7 @@ export function formatTaskNetwork(network: Network): unknown {
       Scope: 'swarm',
     }),
     DriverState: driverJson.format({ name: spec.driver.name, options: driverState(network) }),
-    IPAMOptions: formatIpam(spec.ipam.driver, network.ipam),
+    IPAMOptions: formatIpam(spec.ipam.driver, visiblePools(network)),
   })
 }
 
@@ -212,4 +217,30 @@ function formatIpam(
             compact({ Subnet: subnet, Range: range, Gateway: gateway }),
           ),
   })
+}
+
+/** Returns the flags of `network create` for a cluster network like an engine's macvlan network. */
+export function lanCreateFlags(json: object): string | undefined {
+  const { Driver, Options, IPAM } = json as Readonly<Record<string, unknown>>
+  if (Driver !== lanDriver) return undefined
+  const { parent, pools } = lanSettingsOf(parseNetworkSpec({ Options, IPAM }))
+  const ofPools = pools.flatMap(({ subnet, gateway, range, reserved = {} }) => [
+    ...['--subnet', subnet, '--gateway', gateway],
+    ...(range === undefined ? [] : ['--ip-range', range]),
+    ...Object.entries(reserved).flatMap(([name, address]) => [
+      '--aux-address',
+      `${name}=${address}`,
+    ]),
+  ])
+  return [
+    '--driver',
+    lanDriver,
+    '--scope',
+    'swarm',
+    '--opt',
+    `${parentOption}=${parent}`,
+    ...ofPools,
+  ]
+    .map(shellWord)
+    .join(' ')
 }

@@ -4,6 +4,7 @@
 import type { NetworkId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import type { ImageDownload } from '../object/image-download.ts'
+import { isLanNetwork, lanAddressesOf, visiblePools } from '../object/lan.ts'
 import type { Network } from '../object/network.ts'
 import { shownSlot, type Task } from '../object/task.ts'
 import { shownState } from '../object/volume/reservation.ts'
@@ -36,7 +37,8 @@ export function formatTask(
   const attachments = task.networks.flatMap(({ networkId, addresses }) => {
     const network = networkOf(networkId)
     if (network === undefined) return []
-    const list = addresses.length === 0 ? undefined : addresses
+    const shown = isLanNetwork(network.spec) ? formatLanAddresses(task, network) : addresses
+    const list = shown.length === 0 ? undefined : shown
     return [compact({ Network: formatTaskNetwork(network), Addresses: list })]
   })
   const generic = task.genericResources ?? []
@@ -52,6 +54,14 @@ export function formatTask(
     NetworksAttachments: attachments.length === 0 ? undefined : attachments,
     GenericResources: generic.length === 0 ? undefined : generic.map(genericResourceJson.format),
     JobIteration: task.jobIteration === undefined ? undefined : formatVersion(task.jobIteration),
+  })
+}
+
+/** With --config-from, only the node knows the length of the prefix. */
+function formatLanAddresses(task: Task, network: Network): readonly string[] {
+  return (lanAddressesOf(task, network.id) ?? []).map((address, at) => {
+    const prefix = visiblePools(network)[at]?.subnet?.split('/')[1]
+    return `${address}/${prefix ?? (address.includes(':') ? 128 : 32)}`
   })
 }
 

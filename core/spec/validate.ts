@@ -4,8 +4,10 @@
 
 import { type Cidr, containsIp, formatCidr, overlaps, parseCidr, parseIp } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
+import { lookUp } from '../base/look-up.ts'
 import { formatDuration } from '../base/time.ts'
 import type { ClusterSpec } from '../object/cluster.ts'
+import { isLanNetwork } from '../object/lan.ts'
 import { type Annotations, isDnsName, type Labels } from '../object/meta.ts'
 import {
   encryptedOption,
@@ -22,6 +24,7 @@ import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import { checkAlertTarget } from './alert-target.ts'
 import { checkOwnLabels } from './own-labels.ts'
 import { invalid, type Problem, throwFirst } from './problem.ts'
+import { checkLanNetwork, lanOptionRules } from './validate-lan.ts'
 
 type Problems = Generator<Problem, void, undefined>
 
@@ -271,11 +274,16 @@ function* checkNetwork(spec: NetworkSpec): Problems {
     )
   }
   if (spec.driver.name !== 'overlay' && !isLocalNetwork(spec)) {
-    const message = `--driver ${spec.driver.name}: cluster networks support only the drivers overlay and bridge; use --driver overlay`
+    const message = `the driver ${spec.driver.name} is not supported in a cluster: use macvlan for an address on the LAN, and otherwise overlay or bridge`
     yield { code: 'not-supported', path: 'Driver', message }
   }
   if (spec.ipam.driver.name !== 'default') {
     yield invalid('IPAM.Driver', `error during lookup of plugin ${spec.ipam.driver.name}`)
+  }
+  if (isLanNetwork(spec)) yield* checkLanNetwork(spec)
+  else if (spec.configFrom !== undefined) {
+    const message = `--config-from ${spec.configFrom}: only a macvlan network can use a configuration-only network; set the options on the network itself`
+    yield { code: 'not-supported', path: 'ConfigFrom', message }
   }
   yield* checkOptions(spec)
   for (const name of Object.keys(spec.ipam.driver.options)) {
@@ -326,9 +334,10 @@ const optionRules: Readonly<
 }
 
 function* checkOptions(spec: NetworkSpec): Problems {
+  const rules = isLanNetwork(spec) ? lanOptionRules : optionRules
   for (const [name, value] of Object.entries(spec.driver.options)) {
-    const rule = Object.hasOwn(optionRules, name) ? optionRules[name] : undefined
-    const known = Object.keys(optionRules).join(', ')
+    const rule = lookUp(rules, name)
+    const known = Object.keys(rules).join(', ')
     if (rule === undefined) {
       const message = `--opt ${name}: unknown option of driver ${spec.driver.name}; the options are ${known}`
       yield { code: 'not-supported', path: `Options.${name}`, message }

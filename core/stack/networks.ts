@@ -2,6 +2,7 @@
 // changed network is replaced, and its tasks are restarted.
 
 import { equal } from '../base/equal.ts'
+import { parentOption } from '../object/lan.ts'
 import { type IpamConfig, mtuOption, type NetworkSpec } from '../object/network.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
 import { belongsTo } from '../object/stack.ts'
@@ -45,6 +46,7 @@ function fixedSettings(
     Internal: internal,
     EnableIPv6: ipv6,
     MTU: driver.options[mtuOption],
+    Parent: driver.options[parentOption],
     IPAM: pools,
   }
 }

@@ -6,6 +6,7 @@ import type { NetworkId, ServiceId } from '../base/id.ts'
 import { lookUp } from '../base/look-up.ts'
 import { isSlotAbsent } from '../control/absence.ts'
 import { isActive, slotsOf } from '../control/slots.ts'
+import { visiblePools } from '../object/lan.ts'
 import type { Annotations } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { IpamConfig, NetworkSpec } from '../object/network.ts'
@@ -70,7 +71,12 @@ export function stackStateOf(view: View, stack: string, isConfined: boolean): St
     networks: view
       .all('network')
       .filter(isOwn)
-      .map(({ id, spec, ipam }) => ({ id, spec, ipam, ...(shared.has(id) && { obstacle }) })),
+      .map((network) => ({
+        id: network.id,
+        spec: network.spec,
+        ipam: visiblePools(network),
+        ...(shared.has(network.id) && { obstacle }),
+      })),
     files: [...view.all('secret'), ...view.all('config')]
       .sort((a, b) => a.version - b.version)
       .map(({ kind, id, spec: { name, labels } }) => ({ kind, id, name, labels })),

@@ -251,6 +251,7 @@ function serviceTargets({ view, network, name }: Search): readonly Target[] {
     service,
   })
   const tasksOf = (service: OverlayService): Target => {
+    if (service.lanAddresses) return { ips: parseIps(service.lanAddresses), isVip: false, service }
     if (service.isNamingAll === true) return allOf(service)
     const ips = addressesOf(network.endpoints).serving.get(service.id) ?? []
     return { ips, isVip: false, service }
@@ -283,7 +284,7 @@ function ownAddresses(
   const asker = endpoints.get(askerId)
   if (asker?.serviceId !== service.id) return []
   const isOnlyReplica = slotsByService(endpoints).get(service.id)?.size === 1
-  return !asker.isServing || isOnlyReplica ? parseIps(asker.addresses) : []
+  return !asker.isServing || isOnlyReplica ? ipsOf(asker) : []
 }
 
 function containerTargets(
@@ -292,7 +293,7 @@ function containerTargets(
 ): readonly Target[] {
   return (endpointsByName(network.endpoints).get(name) ?? [])
     .filter(({ serviceId }) => (serviceId !== undefined) === isTask)
-    .map(({ addresses }) => ({ ips: parseIps(addresses), isVip: false }))
+    .map((endpoint) => ({ ips: ipsOf(endpoint), isVip: false }))
 }
 
 /** Finds a task by a name of its service in `index`, followed by the separator and its slot. */
@@ -337,11 +338,11 @@ function hostnameTargets(
 function taskTargets({ view, network }: Search, tasks: readonly OverlayEndpoint[]): Target[] {
   const asker = tasks.find(({ id }) => id === view.askerId)
   if (asker !== undefined) {
-    const ownIps = parseIps(asker.addresses)
+    const ownIps = ipsOf(asker)
     return [{ ips: [], isVip: false, ownIps, service: ownerOf(network, asker) }]
   }
   return preferring(tasks, ({ isServing }) => isServing).map((task) => ({
-    ips: parseIps(task.addresses),
+    ips: ipsOf(task),
     isVip: false,
     service: ownerOf(network, task),
   }))
@@ -423,9 +424,10 @@ function byNames<Item>(
  */
 const addressesOf = memoized((endpoints: NetworkState['endpoints']) => {
   const [serving, present] = [new Map<ServiceId, Ip[]>(), new Map<ServiceId, Ip[]>()]
-  for (const { serviceId, addresses, isServing } of endpoints.values()) {
+  for (const endpoint of endpoints.values()) {
+    const { serviceId, isServing } = endpoint
     if (serviceId === undefined) continue
-    for (const ip of parseIps(addresses)) {
+    for (const ip of ipsOf(endpoint)) {
       append(present, serviceId, ip)
       if (isServing) append(serving, serviceId, ip)
     }
@@ -461,6 +463,10 @@ function append<Key, Item>(map: Map<Key, Item[]>, key: Key, item: Item): void {
   const items = map.get(key)
   if (items === undefined) map.set(key, [item])
   else items.push(item)
+}
+
+function ipsOf({ lanAddresses, addresses }: OverlayEndpoint): readonly Ip[] {
+  return parseIps(lanAddresses ?? addresses)
 }
 
 const parseIps = memoized((texts: readonly string[]): readonly Ip[] =>

@@ -344,6 +344,7 @@ const nodeNetwork = struct<NetworkDescription>('network', {
   moreAddresses: optional(ipAddresses(surroundingsMax)),
   gateways: optional(ipAddresses(surroundingsMax)),
   resolvers: optional(ipAddresses(surroundingsMax)),
+  interfaces: optional(list(text(textMax), surroundingsMax)),
   policyRoutes: optional(list(route, surroundingsMax)),
   port: portNumber,
   hasAes: flag,

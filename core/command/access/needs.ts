@@ -5,6 +5,7 @@ import { isId } from '../../base/id.ts'
 import { memoized } from '../../base/maps.ts'
 import { networkOwnerOf } from '../../object/host-access.ts'
 import { initialRootsOf } from '../../object/initial-files.ts'
+import { isLanNetwork, lanDriver, lanModeOption, parentOption } from '../../object/lan.ts'
 import {
   encryptedOption,
   isNodeNetwork,
@@ -226,8 +227,10 @@ const networkRules: Rules<NetworkSpec, undefined> = {
   labels: plainLabelNeeds,
   driver: ({ name, options }) =>
     [...(name === 'overlay' || name === 'bridge' ? [] : [name]), ...Object.keys(options)]
-      .filter((key) => key !== mtuOption && key !== encryptedOption)
+      .filter((key) => key !== mtuOption && key !== encryptedOption && key !== lanModeOption)
+      .map((key) => (key === parentOption ? `${key}=${options[key]}` : key))
       .map((key) => `network-option:${key}` as const),
+  configFrom: (name) => [`network:${name}`],
   ipv6: free,
   internal: free,
   attachable: free,
@@ -248,7 +251,11 @@ const dataRules: Rules<SecretSpec, undefined> = {
 /** `target` is a network's ID or name. No task can use the ID of a network that was removed. */
 function attachmentNeeds(target: string, scope: Scope): readonly Grant[] {
   if (isNodeNetwork(target)) return when(target === 'host', 'network:host')
-  const name = scope.view.get('network', target)?.spec.name ?? (isId(target) ? undefined : target)
+  const spec = (scope.view.get('network', target) ?? scope.view.named('network', target))?.spec
+  const name = spec?.name ?? (isId(target) ? undefined : target)
+  // A container on the LAN can pose as any device, even if an administrator has created the stack's network.
+  if (spec && isLanNetwork(spec) && isOwnName(scope, 'network', spec.name))
+    return [`network-option:${lanDriver}`]
   return when(name !== undefined && !isOwnName(scope, 'network', name), `network:${name}`)
 }
 
@@ -273,7 +280,9 @@ const isOnSharedNetwork = memoized((scope: ServiceScope): boolean => {
   const used = lookupsOf(scope).sharedNetworks()
   return scope.spec.task.networks.some(
     ({ target }) =>
-      !isNodeNetwork(target) && (used.has(target) || attachmentNeeds(target, scope).length > 0),
+      !isNodeNetwork(target) &&
+      (used.has(target) ||
+        attachmentNeeds(target, scope).some((grant) => grant.startsWith('network:'))),
   )
 })
 

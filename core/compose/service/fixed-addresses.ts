@@ -14,6 +14,7 @@ import { memoized } from '../../base/maps.ts'
 import { reservedForLabel } from '../../object/fixed-address.ts'
 import type { ComposeFile, ComposeNetwork } from '../compose-file.ts'
 import { type DocumentPath, errorAt } from '../place.ts'
+import { mayBeLan } from './lan.ts'
 
 interface FixedAddress {
   readonly service: string
@@ -32,7 +33,10 @@ export function addressLabelOf(file: ComposeFile, key: string): string {
     if (parseIp(address)?.version !== version) {
       throw errorAt(place, `must be an IPv${version} address, not ${JSON.stringify(address)}`)
     }
-    if ((deploy.replicas ?? scale) > 1 || deploy.mode?.startsWith('global') === true) {
+    if (
+      (deploy.replicas ?? scale) > 1 ||
+      (deploy.mode?.startsWith('global') && !mayBeLan(file, network))
+    ) {
       throw errorAt(place, 'can belong to only one task: run one replica, or remove the address')
     }
     const { external, ipam } = file.networks?.[network] ?? {}

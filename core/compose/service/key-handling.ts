@@ -17,7 +17,6 @@ export type Handling =
   /** The key is rejected under Compose's rules, and is ignored with a warning under Swarm's. */
   | { readonly remedy: string }
 
-const useHostNetwork = 'remove it, or use "network_mode: host" to share the interfaces of the node'
 const realTime = {
   remedy: 'remove it, and give the service "cap_add: [SYS_NICE]" and an rtprio ulimit',
 }
@@ -73,7 +72,7 @@ const serviceKeys: Readonly<Record<ServiceKey, Handling>> = {
   labels: 'applied',
   links: 'compose',
   logging: 'applied',
-  mac_address: { remedy: useHostNetwork },
+  mac_address: 'compose',
   mem_limit: 'applied',
   mem_reservation: 'applied',
   mem_swappiness: 'applied',
@@ -122,7 +121,7 @@ const nestedKeys: Readonly<Record<string, Handling>> = {
   'networks.*.ipv4_address': 'compose',
   'networks.*.ipv6_address': 'compose',
   'networks.*.link_local_ips': { remedy: 'remove it, and connect to the service by its name' },
-  'networks.*.mac_address': { remedy: useHostNetwork },
+  'networks.*.mac_address': 'compose',
   'networks.*.priority': 'ignored',
   'ports.*.app_protocol': 'ignored',
   'volumes.*.bind.selinux': 'ignored',

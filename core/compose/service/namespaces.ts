@@ -12,6 +12,7 @@ import type { PerNodeNetwork } from '../../object/network.ts'
 import type { ComposeFile, ComposeService } from '../compose-file.ts'
 import { errorAt, type Finding, formatPlace } from '../place.ts'
 import { scopedName } from '../stack-json.ts'
+import { isOnlyOnLans } from './lan.ts'
 
 /** For each key, its name in the label, the values that the label holds, and the default values. */
 const namespaceKeys = {
@@ -41,7 +42,7 @@ export function modeNetworkOf(file: ComposeFile, key: string): PerNodeNetwork | 
 
 /** Reports whether the service's `ports` have an effect. As in Docker, some modes discard them. */
 export function canPublishPorts(file: ComposeFile, key: string): boolean {
-  return (modeNetworkOf(file, key) ?? 'bridge') === 'bridge'
+  return (modeNetworkOf(file, key) ?? 'bridge') === 'bridge' && !isOnlyOnLans(file, key)
 }
 
 /** Returns the service's namespace labels. Throws `invalid-argument` with the path of a bad value. */

@@ -291,8 +291,8 @@ t.test('an invalid network is rejected with the reason', async (t) => {
       '501 --ingress: the routing mesh does not need a network, because every node serves published ports directly; remove --ingress',
     ],
     [
-      { Name: 'x', Driver: 'macvlan', Scope: 'swarm' },
-      '501 --driver macvlan: cluster networks support only the drivers overlay and bridge; use --driver overlay',
+      { Name: 'x', Driver: 'ipvlan', Scope: 'swarm' },
+      '501 the driver ipvlan is not supported in a cluster: use macvlan for an address on the LAN, and otherwise overlay or bridge',
     ],
   ]
   for (const [body, want] of rows) {

@@ -105,7 +105,7 @@ t.test(
       resources: {limits: {memory: 1k}}
       placement: {constraints: [node.role == manager, oops]}
 networks:
-  default: {driver: macvlan}
+  default: {driver: ipvlan}
   back: {driver_opts: {encrypted: "yes"}}
 configs:
   empty: {file: ./empty}
@@ -121,7 +121,7 @@ configs:
       'a.yml:8: services.web.deploy.resources.limits: invalid memory value 1024: Must be at least 4MiB',
       'a.yml:9: services.web.deploy.placement.constraints[1] "oops": constraint expected one operator from ==, !=',
       'a.yml:6: services.web.volumes[0]: invalid mount target, must be an absolute path: data',
-      'a.yml:11: networks.default: driver macvlan creates a single-node network, which services cannot use: remove the driver option',
+      'a.yml:11: networks.default: the driver ipvlan is not supported in a cluster: use macvlan for an address on the LAN, and otherwise overlay or bridge',
       'a.yml:15: configs.page: template: expansion:1: unclosed action',
       '',
     ])

@@ -262,14 +262,14 @@ const refusals: readonly (readonly [string, Site, string, string[]?])[] = [
     "overlaps Skep's network own",
   ],
   [
-    'a macvlan network',
+    'an ipvlan network',
     {
       swarm: {
         services: [service('a', {}, on('lan'))],
-        networks: [network('lan', '192.0.2.0/24', { Driver: 'macvlan' })],
+        networks: [network('lan', '192.0.2.0/24', { Driver: 'ipvlan' })],
       },
     },
-    'cannot accept the network lan: --driver macvlan',
+    'cannot accept the network lan: the driver ipvlan',
   ],
   [
     'a bridge network whose settings differ between the nodes',

@@ -1,0 +1,203 @@
+// Tests where and when the tasks of macvlan networks may have their addresses, in virtual time.
+
+import t from 'tap'
+import { lanCandidates } from '../../../core/allocate/lan-addresses.ts'
+import { networkNeeds } from '../../../core/command/access/needs.ts'
+import { contestMark, mustYield } from '../../../core/machine/lan-contest.ts'
+import { lanSideOf, macOption } from '../../../core/object/lan.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
+import {
+  checkTold,
+  living,
+  makeNetwork,
+  makeService,
+  networkSpec,
+  serviceSpec,
+  subnets,
+} from './support/network-story.ts'
+import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
+
+const macvlan = (options: Record<string, string> = { parent: 'eth0' }) => ({
+  driver: { name: 'macvlan', options },
+})
+const lan = { ...macvlan(), ...subnets('192.168.0.0/24') }
+const fixed = { 'skep.address': '192.168.0.53' }
+const boxes = { cloud: '172.31.0.0/20', a: '192.168.0.0/24', b: '192.168.0.0/24' }
+
+function openSite() {
+  const cluster = new SmallCluster()
+  cluster.plugins = reportedFeatures('docker')
+  for (const [box, destination] of Object.entries(boxes)) {
+    const routes = [{ destination, interface: 'eth0' }]
+    cluster.startWorker(box, { network: { ...plainNetwork, routes, interfaces: ['eth0'] } })
+  }
+  const holders = () =>
+    Object.keys(boxes).filter((box) =>
+      cluster
+        .worker(box)
+        .containers.values()
+        .some(({ state }) => state === 'running'),
+    )
+  return { cluster, holders, net: makeNetwork(cluster, 'lan', lan) }
+}
+
+for (const [labels, isMoved] of [
+  [fixed, false],
+  [{}, false],
+  [{ ...fixed, 'skep.on-disconnect': 'stop' }, true],
+] as const) {
+  t.test(`a partition never duplicates a replica with ${JSON.stringify(labels)}`, async (t) => {
+    const { cluster, holders, net } = openSite()
+    const id = makeService(cluster, serviceSpec('dns', [net], { labels }))
+    cluster.advance(5_000)
+    const [first = ''] = holders()
+    let most = 0
+    const run = (seconds: number): void => {
+      for (let step = 0; step < 4 * seconds; step++) {
+        cluster.advance(250)
+        most = Math.max(most, holders().length)
+      }
+    }
+    cluster.cut(first)
+    run(200)
+    const expected = isMoved ? ['a', 'b'].filter((box) => box !== first) : [first]
+    t.same(holders(), expected)
+    const status = JSON.stringify(conditionsOf(cluster.view, cluster.nowMs))
+    t.equal(status.includes('may still have the LAN address'), !isMoved)
+    cluster.repair(first)
+    run(60)
+    t.same([holders(), most, living(cluster, id).length], [expected, 1, 1])
+    checkTold(t, cluster, Object.keys(boxes))
+  })
+}
+
+t.test('a lost node keeps the address of a removed service until it is removed too', async (t) => {
+  const { cluster, holders, net } = openSite()
+  const id = makeService(cluster, serviceSpec('old', [net], { labels: fixed }))
+  cluster.advance(5_000)
+  const [first = ''] = holders()
+  cluster.cut(first)
+  cluster.submit({ type: 'service.remove', id })
+  makeService(cluster, serviceSpec('new', [net], { labels: fixed }))
+  cluster.advance(300_000)
+  t.same(holders(), [first])
+  cluster.submit({ type: 'node.remove', id: cluster.worker(first).id, force: true })
+  cluster.advance(30_000)
+  t.ok(holders().some((box) => box !== first))
+})
+
+t.test('a drain that a partition interrupts starts no second task', async (t) => {
+  const { cluster, holders, net } = openSite()
+  makeService(cluster, serviceSpec('dns', [net], { labels: fixed }))
+  cluster.advance(5_000)
+  const [first = ''] = holders()
+  const { id, version, spec } = cluster.view.get('node', cluster.worker(first).id)
+  cluster.cut(first)
+  cluster.submit({ type: 'node.update', id, version, spec: { ...spec, availability: 'drain' } })
+  cluster.advance(200_000)
+  t.same(holders(), [first])
+  cluster.repair(first)
+  cluster.advance(30_000)
+  t.same(holders(), [first === 'a' ? 'b' : 'a'])
+})
+
+t.test('a global service has its address on every node of the subnet', async (t) => {
+  const { cluster, holders, net } = openSite()
+  const id = makeService(
+    cluster,
+    serviceSpec('dns', [net], { labels: fixed, mode: { type: 'global' } }),
+  )
+  cluster.advance(5_000)
+  t.same(holders(), ['a', 'b'])
+  t.match(
+    living(cluster, id)
+      .map(({ status }) => status.error)
+      .join(),
+    /eth0 of node cloud is in 172.31.0.0/,
+  )
+  const other = makeNetwork(cluster, 'iot', { ...lan, ...macvlan({ parent: 'eth0.20' }) })
+  const lost = makeService(cluster, serviceSpec('hub', [other]))
+  t.match(living(cluster, lost)[0]?.status.error, /needs the wired interface eth0.20/)
+})
+
+t.test('what cannot work is refused', async (t) => {
+  const { cluster, net } = openSite()
+  for (const [more, message] of [
+    [{ driver: { name: 'ipvlan', options: {} } }, /ipvlan: .*use macvlan/],
+    [macvlan({}), /needs the driver option parent/],
+    [macvlan({ parent: 'eth0', macvlan_mode: 'vepa' }), /"vepa" is not supported/],
+    [macvlan({ parent: '../eth0' }), /name of an interface/],
+    [subnets(), /needs the IPv4 subnet/],
+    [{ internal: true }, /cannot be internal/],
+    [{ ipv6: true }, /needs the IPv6 subnet/],
+    [{ configFrom: 'site' }, /takes all its settings from site/],
+  ] as const)
+    t.throws(() => makeNetwork(cluster, 'bad', { ...lan, ...more }), { message })
+  const withMac = (mac: string) => ({
+    task: {
+      ...serviceSpec('', []).task,
+      networks: [{ target: net, driverOptions: { [macOption]: mac } }],
+    },
+  })
+  makeService(
+    cluster,
+    serviceSpec('dns', [net], { labels: fixed, ...withMac('02:00:00:00:00:0a') }),
+  )
+  for (const [more, message] of [
+    [{ replicas: 2 }, /one replica or one task on each node/],
+    [{ labels: fixed }, /in use by service dns/],
+    [{ labels: { 'skep.address': '192.168.0.1' } }, /in use by the gateway/],
+    [{ labels: { 'skep.address': '192.168.9.9' } }, /use an address in 192.168.0.0\/24/],
+    [withMac('02:00:00:00:00:0A'), /in use by service dns/],
+    [withMac('03:00:00:00:00:01'), /not a unicast MAC/],
+  ] as const)
+    t.throws(() => makeService(cluster, serviceSpec('bad', [net], more)), { message })
+})
+
+t.test('a deploy key needs grants for the driver, the parent and the subnet', async (t) => {
+  t.same(networkNeeds(networkSpec('lan', lan)), [
+    'network-option:macvlan',
+    'network-option:parent=eth0',
+    'subnet:192.168.0.0/24',
+  ])
+})
+
+t.test('a service prefers its last address, and avoids those of others', async (t) => {
+  const networkId = 'n'.repeat(25)
+  const task = (serviceId: string, addresses: string[], serviceLabels = {}) => ({
+    serviceId,
+    serviceLabels,
+    status: { endpoints: [{ networkId: lanSideOf(networkId), addresses }] },
+  })
+  const pool = {
+    subnet: '10.0.0.0/24',
+    range: '10.0.0.0/29',
+    gateway: '10.0.0.1',
+    reserved: { nas: '10.0.0.3' },
+  }
+  const local = [
+    task('own', ['10.0.0.6']),
+    task('other', ['10.0.0.2']),
+    task('dns', [], { 'skep.address': '10.0.0.4' }),
+  ]
+  t.same(lanCandidates(task('own', []), { networkId, pool }, local), [
+    '10.0.0.6',
+    '10.0.0.5',
+    '10.0.0.7',
+    '10.0.0.2',
+  ])
+})
+
+t.test('of two contenders exactly one yields, and never the one that is further on', async (t) => {
+  const marks = (['probing', 'starting', 'running'] as const).flatMap((stage) =>
+    [Uint8Array.of(0, 9, 9, 9), Uint8Array.of(1, 0, 0, 0)].map((rank) => contestMark(stage, rank)),
+  )
+  for (const [at, own] of marks.entries()) {
+    t.same(
+      marks.map((other) => mustYield(own, other)),
+      marks.map((_, other) => other > at),
+    )
+    t.notOk(mustYield(own, new Uint8Array(6).fill(255)), "another program's probe is no mark")
+  }
+})
