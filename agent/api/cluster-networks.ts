@@ -5,6 +5,7 @@ import { type CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
+import { lanDriver, parentOption } from '../../core/object/lan.ts'
 import type { Network } from '../../core/object/network.ts'
 import { specsInUse } from '../../core/object/service.ts'
 import { formatNetwork } from '../../core/spec/network-json.ts'
@@ -115,7 +116,8 @@ function shownNetwork(network: Network, isUsed: boolean): ClusterNetwork {
  * in use, because the worker is attached to it.
  */
 function fromOverlay({ network }: NetworkState): ClusterNetwork {
-  const { id, name, vni, subnets, isInternal, isAttachable, isLocal } = network
+  const { id, name, vni, subnets, isInternal, isAttachable, isLocal, lan } = network
+  const settings = lan && 'parent' in lan ? lan : undefined
   return shownNetwork(
     {
       kind: 'network',
@@ -128,12 +130,16 @@ function fromOverlay({ network }: NetworkState): ClusterNetwork {
       spec: {
         name,
         labels: {},
-        driver: { name: isLocal ? 'bridge' : 'overlay', options: {} },
+        driver: {
+          name: lan ? lanDriver : isLocal ? 'bridge' : 'overlay',
+          options: settings ? { [parentOption]: settings.parent } : {},
+        },
+        ...(lan && 'configFrom' in lan && lan),
         ingress: false,
         ipv6: subnets.some(({ subnet }) => subnet.includes(':')),
         internal: isInternal,
         attachable: isAttachable,
-        ipam: { driver: { name: 'default', options: {} }, configs: [] },
+        ipam: { driver: { name: 'default', options: {} }, configs: settings?.pools ?? [] },
       },
     },
     true,

@@ -14,9 +14,10 @@ import { number, record, text, texts } from '../../core/base/loose-json.ts'
 import { shellWord } from '../../core/base/shell-word.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import { composeProjectLabel } from '../../core/object/container-labels.ts'
+import { isLanNetwork, lanSideOf } from '../../core/object/lan.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import { objectLabelWarnings } from '../../core/spec/ignored-labels.ts'
-import { isClusterNetwork, parseNetworkSpec } from '../../core/spec/network-json.ts'
+import { isClusterNetwork, lanCreateFlags, parseNetworkSpec } from '../../core/spec/network-json.ts'
 import { formatNetworkStatus, networkStatusVersion } from '../../core/spec/network-status-json.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { isOlder } from '../base/api-version.ts'
@@ -64,7 +65,9 @@ export async function inspectNetwork(call: ClusterRequestContext): Promise<void>
   const document = { ...found.network.json, ...statusOf(call, found.network.id) }
   if (local === undefined) return sendJson(call, 200, document)
   const { list } = await reachableNetworks(call, '')
-  const helper = list.find(({ helps }) => helps === found.network.id)
+  const helper =
+    list.find(({ helps }) => helps === lanSideOf(found.network.id)) ??
+    list.find(({ helps }) => helps === found.network.id)
   sendJson(call, 200, {
     ...document,
     Containers: helper === undefined ? {} : await containersOf(call, helper),
@@ -79,6 +82,7 @@ function statusOf(call: ClusterRequestContext, id: NetworkId): object {
   const { backend } = call.api
   if (isOlder(call.version, networkStatusVersion) || !backend.state().isManager) return {}
   const { view } = backend.stale()
+  if (isLanNetwork(view.get('network', id)?.spec)) return {}
   const tasks = view.tasksOfNetwork(id).filter((task) => holdsAddresses(view, task))
   const vips = view.all('service').flatMap(({ endpoint }) => endpoint.virtualIps)
   const attachments = view.all('attachment').filter(({ networkId }) => networkId === id)
@@ -324,9 +328,11 @@ async function findNetwork(call: ClusterRequestContext, scope: string): Promise<
 /** Clients look up the networks of a service in the scope `swarm`, which has no local networks. */
 async function refuseLocalNetwork(call: ClusterRequestContext, term: string): Promise<void> {
   const { list } = await reachableNetworks(call, '')
-  if (!list.some(({ name, helps }) => name === term && helps === undefined)) return
+  const found = list.find(({ name, helps }) => name === term && helps === undefined)
+  if (found === undefined) return
+  const flags = lanCreateFlags(found.json) ?? '--driver overlay'
   const word = shellWord(term)
-  const problem = `network ${term} not found in the cluster: it exists only on this node, so services cannot use it; run "agent network rm ${word}" and "agent network create --driver overlay ${word}"`
+  const problem = `network ${term} not found in the cluster: it exists only on this node, so services cannot use it; run "agent network rm ${word}" and "agent network create ${flags} ${word}"`
   throw new CodedError('not-found', problem)
 }
 

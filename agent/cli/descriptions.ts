@@ -57,7 +57,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Stores the credentials in the cluster, so that every node can pull private images from the registry. Run this command on a manager.',
   logs: "With an argument, prints the logs of a service or task from all nodes. A worker shows only its own tasks. Without an argument, prints the log of this node's agent.",
   'network create':
-    'Use --driver overlay for a network that connects services across nodes. The default driver, bridge, creates a network on this node only. With --scope swarm, services can use a bridge network, and their tasks reach only the containers on the same node.',
+    'Use --driver overlay for a network that connects services across nodes. The default driver, bridge, creates a network on this node only. With --scope swarm, services can use a bridge network, and their tasks reach only the containers on the same node. With --scope swarm, the driver macvlan gives a service its own address on the LAN.',
   'network rm': 'A network can be removed only if no service, task or container uses it.',
   'node demote':
     'Turns managers into workers. The last manager of a cluster cannot be demoted. Demote a manager before you remove it.',

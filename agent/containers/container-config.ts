@@ -10,6 +10,7 @@
 
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Namespaces } from '../../core/object/host-access.ts'
+import type { LanPlace } from '../../core/object/lan.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import type { SecretDriver } from '../../core/object/secret.ts'
 import type { ContainerSpec, PortConfig } from '../../core/object/service.ts'
@@ -105,6 +106,8 @@ export interface ContainerEndpoint {
   readonly addresses: readonly string[]
   /** The MAC address, or '' to let the runtime choose. */
   readonly mac: string
+  /** Present if the endpoint is a macvlan interface, for which the runtime needs no network beforehand. */
+  readonly lan?: LanPlace
   /** Additional DNS names of the container on this network. */
   readonly aliases?: readonly string[]
 }

@@ -7,6 +7,7 @@
 // documents what a failure leaves behind.
 
 import type { NetworkId, TaskId } from '../../core/base/id.ts'
+import type { JsonRecord } from '../../core/base/loose-json.ts'
 import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
 import type { FailedCheck } from '../../core/object/failed-check.ts'
 import type { LocalTask } from '../../core/object/host-access.ts'
@@ -112,6 +113,8 @@ export interface Executor {
    * process.
    */
   readonly networks: (signal: AbortSignal) => Promise<readonly NetworkId[]>
+  /** Returns a configuration-only network of this node in the form of the API, if it exists. */
+  readonly networkConfig: (name: string, signal: AbortSignal) => Promise<JsonRecord | undefined>
   /** Connects standalone containers to overlay networks. */
   readonly standalone: StandaloneRuntime
   /** The named volumes on this node's disks. */

@@ -7,6 +7,7 @@ import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { composeServiceLabel, exposedPortsOf } from '../../core/object/container-labels.ts'
 import { type DockerPath, dockerPathOf } from '../../core/object/docker-socket.ts'
 import { hostAccessOf, joinKeyOf, type LocalTask } from '../../core/object/host-access.ts'
+import { chosenMacOf, lanSideOf } from '../../core/object/lan.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import { domainNameLabel } from '../../core/object/name-scope.ts'
 import { nodeNetworkOf } from '../../core/object/network.ts'
@@ -15,7 +16,12 @@ import { type Task, taskName } from '../../core/object/task.ts'
 import { cleanPath } from '../../core/object/volume/task-storage.ts'
 import { deviceRulesLabel, labelItems } from '../../core/spec/hardware.ts'
 import { parseImage } from '../../core/spec/image.ts'
-import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-config.ts'
+import type {
+  ContainerConfig,
+  ContainerEndpoint,
+  ContainerLimits,
+  PlacedFile,
+} from './container-config.ts'
 import { joinedLabel, nodeLabel, serviceLabel, taskLabel } from './labels.ts'
 
 /**
@@ -96,14 +102,25 @@ export function configOfTask(
     limits: limitsOf(resources),
     network: network === 'bridge' ? 'own' : network,
     ...defined({ namespaces, networkContainer: task.owner?.id }),
-    endpoints: (isGuest ? [] : task.networks).map(({ networkId, addresses: cidrs }) => {
-      const addresses = cidrs.map(plainAddress)
-      return { networkId, addresses, mac: derivedMac(addresses) ?? '' }
-    }),
+    endpoints: isGuest ? [] : endpointsOf(task),
     ports: task.ports.filter(({ publishMode }) => publishMode === 'host'),
     // Docker refuses exposed ports for a container that joins the network of another container.
     ...defined({ logDriver, exposedPorts: isGuest ? undefined : exposedBy(task) }),
   }
+}
+
+/** A LAN takes its network's place in the order of the interfaces, and the node side comes last. */
+function endpointsOf({ networks, spec, lans = [] }: LocalTask): readonly ContainerEndpoint[] {
+  const pairs = networks.map(({ networkId, addresses: cidrs }): readonly ContainerEndpoint[] => {
+    const addresses = cidrs.map(plainAddress)
+    const usual = { networkId, addresses, mac: derivedMac(addresses) ?? '' }
+    const chosen = chosenMacOf(spec.networks.find(({ target }) => target === networkId))
+    const lan = lans.find((each) => each.networkId === networkId)
+    if (lan === undefined) return [{ ...usual, mac: chosen ?? usual.mac }]
+    const mac = chosen ?? derivedMac(lan.addresses) ?? ''
+    return [{ networkId: lanSideOf(networkId), addresses: lan.addresses, mac, lan }, usual]
+  })
+  return [0, 1].flatMap((side) => pairs.flatMap((pair) => pair[side] ?? []))
 }
 
 /** As under Docker Compose, a container of a project also exposes the targets of its published ports. */

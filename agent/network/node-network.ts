@@ -8,6 +8,8 @@ import { isRemoteUnicast, parseIp } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { type NetworkDescription, type NodeRoute, surroundingsMax } from '../../core/object/node.ts'
 import { widestRoutes } from '../../core/object/node-routes.ts'
+import { readTextIfAny } from '../../net/linux/kernel-files.ts'
+import type { Link } from '../../net/linux/netlink/link.ts'
 import { Netlink } from '../../net/linux/netlink/netlink.ts'
 import { type Route, RT_TABLE_MAIN } from '../../net/linux/netlink/route.ts'
 import { hasErrno } from '../../net/native/ffi.ts'
@@ -30,6 +32,14 @@ export function isContainerLink(name: string): boolean {
   return isOverlayLink(name) || engineLinks.test(name)
 }
 
+/** An access point drops the frames of a second MAC address, and a bridge or bond takes those of its ports. */
+export function canBeParent({ name, mac, master, isLoopback }: Link): boolean {
+  if (mac === undefined || isLoopback || master !== undefined) return false
+  // A container's link has no bridge for a moment, which must not change the node's description.
+  if (isContainerLink(name) || /^(veth[0-9a-f]{7}$|sv[0-9a-f]{8}|st-)/.test(name)) return false
+  return !readTextIfAny(`/sys/class/net/${name}/uevent`).includes('DEVTYPE=wlan')
+}
+
 /**
  * Reads the node's current addresses and routes. Throws `unavailable` if the kernel does not
  * support netlink.
@@ -42,7 +52,8 @@ export function readNodeNetwork(
 ): NetworkDescription {
   const netlink = new Netlink()
   try {
-    const names = new Map(netlink.links().map((link) => [link.index, link.name]))
+    const links = netlink.links()
+    const names = new Map(links.map((link) => [link.index, link.name]))
     const { advertised, ...rest } = facts
     const reachable = netlink
       .addresses()
@@ -61,6 +72,11 @@ export function readNodeNetwork(
     return {
       ...rest,
       addresses: addresses.slice(0, addressesMax),
+      interfaces: links
+        .filter(canBeParent)
+        .map(({ name }) => name)
+        .sort()
+        .slice(0, surroundingsMax),
       routes: routesOf((table) => table === RT_TABLE_MAIN),
       ...defined({
         moreAddresses: reported(addresses.slice(addressesMax)),

@@ -23,6 +23,7 @@ import {
   type OverlayNode,
   type OverlayState,
 } from '../../core/dispatch/overlay.ts'
+import { nodeSideName } from '../../core/object/lan.ts'
 import type { Task } from '../../core/object/task.ts'
 import { takeDescriptor } from '../../net/linux/sockets/socket.ts'
 import { hasErrno } from '../../net/native/ffi.ts'
@@ -468,7 +469,8 @@ class Keeper {
         `network ${network.name}: ${fault ?? 'it has not been created on this node'}`,
       )
     }
-    const plan = { ...network, bridge: bridgeName(id), mtu: network.mtu ?? defaultMtu }
+    const name = network.lan ? nodeSideName(network.name) : network.name
+    const plan = { ...network, name, bridge: bridgeName(id), mtu: network.mtu ?? defaultMtu }
     await this.#options.executor.ensureNetwork(plan, signal)
   }
 

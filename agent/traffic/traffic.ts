@@ -5,12 +5,15 @@
 //
 //   waiting --the containers are listed--> claiming --all inherited DNS sockets have a user--> complete
 
+import { contains } from '../../core/allocate/addresses.ts'
+import { parseCidr } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
 import { noTaskFailures, type TaskFailures } from '../../core/object/port-check.ts'
+import type { ReturnPaths } from '../../net/balance/client-address.ts'
 import { type IngressRow, type IngressStatus, keyOf } from '../../net/balance/ingress.ts'
 import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { within } from '../../net/base/abort.ts'
@@ -273,7 +276,11 @@ export class Traffic {
 
   #tables(): Tables {
     this.#dns ??= this.#node?.dnsTable() ?? emptyDnsTable
-    return { ...this.#ingress, dns: this.#dns, returnPaths: this.#routes.paths }
+    return {
+      ...this.#ingress,
+      dns: this.#dns,
+      returnPaths: withoutLanTasks(this.#routes.paths, this.#dns),
+    }
   }
 
   #complete(): void {
@@ -354,4 +361,16 @@ function withConnections(
     }))
     return { ...port, connections: sum([port, ...same]), backends }
   })
+}
+
+/** A task with its own address on the LAN would reply to a client directly, past the proxy. */
+function withoutLanTasks(paths: ReturnPaths, { networks }: DnsTable): ReturnPaths {
+  const subnets = [...networks.values()]
+    .flatMap(({ network }) => (network.lan ? network.subnets : []))
+    .flatMap(({ subnet }) => parseCidr(subnet) ?? [])
+  if (subnets.length === 0) return paths
+  return {
+    ...paths,
+    ready: paths.ready.filter((each) => !subnets.some((subnet) => contains(subnet, each))),
+  }
 }

@@ -8,6 +8,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { nsPerMs } from '../../core/base/time.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
 import type { MeshNode } from '../../core/dispatch/mesh.ts'
+import { emptyOverlay } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { OperationName, OperationResult } from '../../core/machine/task-driver.ts'
 import type {
@@ -19,6 +20,7 @@ import type {
   WorkerMemory,
 } from '../../core/machine/worker.ts'
 import type { LocalTask } from '../../core/object/host-access.ts'
+import { isLanSide } from '../../core/object/lan.ts'
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
 import type { RefusingTask } from '../../core/object/port-check.ts'
 import { hasNewVolumes } from '../../core/object/prior-health.ts'
@@ -40,6 +42,7 @@ import type {
   StartOptions,
 } from '../containers/executor.ts'
 import type { StopContainer, TaskControl } from '../containers/task-control.ts'
+import { LanWatch } from '../network/lan/lan-watch.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
 import { DownloadWatch } from './download-watch.ts'
@@ -127,6 +130,8 @@ export class WorkerHost implements TaskControl {
   readonly #writers: WriterWatch
   readonly #gate: WriterGate
   readonly #downloads: DownloadWatch
+  readonly #lans: LanWatch
+  #overlay = emptyOverlay
   /** Tasks whose client connections are being drained. */
   readonly #draining = new Set<TaskId>()
   /** The complete list of volumes, if it still has to be reported to the managers. */
@@ -192,6 +197,12 @@ export class WorkerHost implements TaskControl {
       onBug: options.onFatal,
     })
     this.#gate = new WriterGate({ machine, executor, clock, watch: this.#writers })
+    this.#lans = new LanWatch({
+      clock,
+      log,
+      runtime: executor.kind,
+      onLost: (taskId, reason) => void this.#rejoinLan(taskId, reason),
+    })
     this.#turn = createTurnLimiter(options.clock, 1)
     this.#networkTurn = createTurnLimiter(options.clock, 1)
   }
@@ -315,6 +326,7 @@ export class WorkerHost implements TaskControl {
     this.#ends.close()
     this.#listeners.close()
     this.#ports.close()
+    this.#lans.close()
     this.#cancelReport?.()
     this.#cancelTimer?.()
     for (const controller of this.#running.values()) controller.abort()
@@ -377,6 +389,7 @@ export class WorkerHost implements TaskControl {
         this.#listeners.set(effect.containers)
         return
       case 'overlay':
+        this.#overlay = effect.state
         this.#options.overlay.setState(effect.state)
         return
       case 'storage':
@@ -423,6 +436,7 @@ export class WorkerHost implements TaskControl {
         // A client may already have started the container again.
         this.#writers.examineSoon()
         this.#options.overlay.ended(event.taskId)
+        this.#lans.ended(event.taskId)
         if (this.#restarts.get(event.taskId)?.claimExit())
           this.#dispatch({ type: 'stoppedForRestart', nowMs, taskId: event.taskId })
         else this.#dispatch({ type: 'exited', nowMs, taskId: event.taskId, exit: event.exit })
@@ -464,6 +478,7 @@ export class WorkerHost implements TaskControl {
         await this.#turn()
         this.#follow(taskId, started)
       }
+      if (this.#overlay.networks.values().some(({ network }) => network.lan)) this.#lans.sweep()
       this.#dispatch({ type: 'listed', nowMs: this.#nowMs(), containers })
       this.#options.onListed?.()
       this.#writers.examineSoon()
@@ -585,24 +600,58 @@ export class WorkerHost implements TaskControl {
     await this.#options.ingress.whenServing?.()
     const { executor, clock } = this.#options
     const expanded = this.#expanded(task)
-    await this.#gate.enter(expanded, signal, (reason) => {
+    const onWait = (reason: string): void => {
       // A task that counts as running cannot wait, so its replacement does.
       if (options.isAgain) throw new CodedError('conflict', `the task ${reason}`)
       this.#dispatch({ type: 'waitSeen', nowMs: this.#nowMs(), taskId: task.id, reason })
-    })
-    const isFirst = await isFirstStart(expanded, executor.volumes, clock)
+    }
+    const start = async (): Promise<OperationResult> => {
+      await this.#gate.enter(expanded, signal, onWait)
+      return this.#startContainer(expanded, signal, options)
+    }
+    const networks = networksOf(task)
+      .flatMap((id) => this.#overlay.networks.get(id)?.network ?? [])
+      .filter(({ lan }) => lan)
+    if (networks.length === 0 || task.owner !== undefined) return start()
+    const { withLanAddresses } = await import('../network/lan/lan-start.ts')
+    const local = (): readonly Task[] => this.#options.machine.tasks()
+    return withLanAddresses(
+      { ...options, task: expanded, networks, local, executor, clock, signal, onWait },
+      start,
+    )
+  }
+
+  /** Starts the container of a task whose templates are expanded. */
+  async #startContainer(
+    task: LocalTask,
+    signal: AbortSignal,
+    options: StartOptions,
+  ): Promise<OperationResult> {
+    const { executor, clock } = this.#options
+    const isFirst = await isFirstStart(task, executor.volumes, clock)
     await this.#turn()
     signal.throwIfAborted()
     // The engine would complete a canceled start, and the container would then run unnoticed.
-    const started = await executor.start(expanded, this.#closing.signal, options)
+    const started = await executor.start(task, this.#closing.signal, options)
     // Network setup has its own queue. This container is already running and needs DNS, so it
     // must not wait behind containers that have yet to start.
     await this.#networkTurn()
     this.#follow(task.id, started)
     if (started.hasHealthCheck) this.#health.follow(task.id)
-    const wasHealthy = !isFirst && !hasNewVolumes(expanded, started.storage)
+    const wasHealthy = !isFirst && !hasNewVolumes(task, started.storage)
     if (wasHealthy && started.hasHealthCheck) executor.checkEarly(task.id, started.container)
     return { type: 'started', started, wasHealthy }
+  }
+
+  /** Restarts the container. If its address is not free then, a replacement waits and reports the cause. */
+  async #rejoinLan(taskId: TaskId, reason: string): Promise<void> {
+    const { machine, executor, log } = this.#options
+    const task = machine.drivers.get(taskId)?.task
+    if (task === undefined || this.#running.has(taskId)) return
+    log('warn', 'lan.address-lost', { task: taskId, reason })
+    const stop = (): Promise<void> =>
+      executor.stop(task, stopGraceMsOf(task) * nsPerMs, this.#closing.signal)
+    await this.restart(taskId, stop).catch(() => undefined)
   }
 
   /** Creates the task's networks, and waits while Docker Swarm has one of their subnets. */
@@ -647,7 +696,10 @@ export class WorkerHost implements TaskControl {
     // only after it has seen the container exit.
     if (this.#options.executor.kind === 'docker') this.#ends.watch(id, started.container)
     if (started.endpoints.length === 0) return
-    const networks = started.endpoints.map(({ networkId }) => networkId)
+    this.#lans.follow(id, started)
+    const networks = started.endpoints
+      .map(({ networkId }) => networkId)
+      .filter((id) => !isLanSide(id))
     const { container, resolvers } = started
     this.#options.overlay.started({ id, pid: container.pid, networks, resolvers })
   }

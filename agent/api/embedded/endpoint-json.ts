@@ -9,6 +9,7 @@ import type { ResolvedConfig } from '../../containers/runtime/container.ts'
 import type { Container } from '../../containers/runtime/containers.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import type { RuntimeNetwork } from '../../containers/runtime/network/network.ts'
+import { networkOfLan } from '../../containers/runtime/network/network.ts'
 import type { EngineParts, EngineView } from './request-context.ts'
 
 /** A network as the API names it. The ID of a predefined network is its name. */
@@ -90,7 +91,9 @@ export function formatEndpoints(
   const asked = record(networking['EndpointsConfig'])
   const requested = Object.values(asked).map(requestedAddress)
   const entries = networksOf(parts, config).map(({ id, name, driver, endpoint }) => {
-    const network = endpoint && parts.runtime.networks.find(endpoint.networkId)
+    const network = endpoint?.lan
+      ? networkOfLan(endpoint.lan)
+      : endpoint && parts.runtime.networks.find(endpoint.networkId)
     const [ip4, ip6] = [addressOn(network, endpoint, 4), addressOn(network, endpoint, 6)]
     const aliases = endpoint?.aliases ?? []
     const dnsNames = [config.name, ...aliases, config.id.slice(0, 12)]

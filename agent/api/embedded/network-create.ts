@@ -12,6 +12,8 @@ import {
 import { CodedError } from '../../../core/base/error.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, record, text, texts } from '../../../core/base/loose-json.ts'
+import { lanDriver } from '../../../core/object/lan.ts'
+import { formatNetworkSpec, parseNetworkSpec } from '../../../core/spec/network-json.ts'
 import {
   chooseSubnet,
   mtuOption,
@@ -43,9 +45,17 @@ export function readNetwork(
     readonly nowMs: number
   },
 ): LocalRuntimeNetwork {
-  checkSupported(body)
   const { id, name, others, nowMs } = given
   const options = texts(body['Options'])
+  if (body['ConfigOnly'] === true) {
+    const { IPAM, EnableIPv6 } = record(
+      formatNetworkSpec(parseNetworkSpec({ ...body, ConfigOnly: false })),
+    )
+    const config = { IPAM, EnableIPv6, Options: options }
+    const local = { createdAtMs: nowMs, labels: texts(body['Labels']), options, config }
+    return { id, name, bridge: '', mtu: 0, isInternal: false, subnets: [], local }
+  }
+  checkSupported(body)
   return {
     id,
     name,
@@ -66,10 +76,13 @@ export function readNetwork(
 function checkSupported(body: JsonRecord): void {
   const driver = text(body['Driver'])
   if (!['', 'bridge'].includes(driver)) {
-    throw unsupported(`network driver ${driver}`, 'use bridge, or overlay in a cluster')
+    const remedy =
+      driver === lanDriver
+        ? 'add --scope swarm, so that services can use the network'
+        : 'use bridge, or overlay or macvlan in a cluster'
+    throw unsupported(`network driver ${driver}`, remedy)
   }
   const remedy = 'give the options to the network that the containers use'
-  if (body['ConfigOnly'] === true) throw unsupported('--config-only', remedy)
   if (text(record(body['ConfigFrom'])['Network']) !== '') throw unsupported('--config-from', remedy)
   if (body['EnableIPv4'] === false) throw unsupported('--ipv4=false', 'omit the option')
   if (body['EnableIPv6'] === true) {

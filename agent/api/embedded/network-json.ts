@@ -32,7 +32,8 @@ export function formatNetworks(call: EngineRequestContext) {
     Options: {},
     Labels: {} as Readonly<Record<string, string>>,
   }))
-  const made = networks.all().flatMap((network) => {
+  const configs = networks.locals().filter(({ local }) => local.config !== undefined)
+  const made = [...networks.all(), ...configs].flatMap((network) => {
     const { id, local } = network
     if (id === undefined) return []
     return {
@@ -46,6 +47,7 @@ export function formatNetworks(call: EngineRequestContext) {
       IPAM: formatIpam(network),
       ...rest,
       Options: local?.options ?? {},
+      ...(local?.config && { ...local.config, Driver: 'null', ConfigOnly: true }),
       // The label makes an overlay look like a helper network in Docker, which the agent hides.
       Labels: local?.labels ?? { [networkLabel]: id },
     }

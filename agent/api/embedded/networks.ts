@@ -107,7 +107,7 @@ export async function pruneNetworks(call: EngineRequestContext): Promise<void> {
   const isOld = matchesPrune(filters, clock.nowMs())
   const going = runtime.networks
     .locals()
-    .filter(({ id, local }) => isOld(local) && usersOf(call, id).length === 0)
+    .filter(({ id, local }) => isOld(local) && !local.config && usersOf(call, id).length === 0)
   for (const network of going) await remove(call, network)
   call.parts.events.addPrune('network', 0)
   const names = going.map(({ name }) => name)

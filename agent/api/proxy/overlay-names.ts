@@ -7,6 +7,7 @@
 import { hasCode } from '../../../core/base/error.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, parseJson, record, text } from '../../../core/base/loose-json.ts'
+import { lanSideOf, nodeSideName } from '../../../core/object/lan.ts'
 import { isLocalNetwork } from '../../../core/object/node-scope.ts'
 import { matchesPrefix, parseFilters, type QueryFilters } from '../../../core/store/query.ts'
 import { helperNames } from '../../containers/docker/docker-network.ts'
@@ -50,8 +51,10 @@ function findOverlay(
   formerName = '',
 ): Overlay | undefined {
   const found = networks.find(({ id, name }) => id === term || name === term)
-  if (found !== undefined) return overlays.find(({ id }) => id === found.helps)
-  return overlays.find((each) => each.id === term || helperNames(each).includes(formerName))
+  const hasId = ({ id }: Overlay, wanted?: string): boolean =>
+    id === wanted || lanSideOf(id) === wanted
+  if (found !== undefined) return overlays.find((each) => hasId(each, found.helps))
+  return overlays.find((each) => hasId(each, term) || helperNames(each).includes(formerName))
 }
 
 /** Returns the values of a `network` filter, and the IDs of the helper networks that they mean. */
@@ -75,23 +78,26 @@ export function translateContainer(
   const isTask = nodeLabel in record(container['Labels'] ?? record(container['Config'])['Labels'])
   const mode = text(host['NetworkMode'])
   const changed = { ...host }
-  const endpoints = Object.entries(record(settings['Networks'])).map(([key, value]) => {
-    const endpoint = record(value)
-    // Docker reports no NetworkID before the first start.
-    const engineId = text(endpoint['NetworkID']) || key
-    const overlay = findOverlay(names, engineId, isTask ? key : '')
-    if (overlay === undefined) return [key, value]
-    if (mode === key || mode === engineId) {
-      changed['NetworkMode'] = helperNames(overlay).includes(mode) ? overlay.name : overlay.id
-    }
-    // The agent has added the gateway as the DNS server, so a copy of the container must not keep it.
-    const subnets = call.api.backend.overlay().networks.get(overlay.id)?.network.subnets ?? []
-    if (subnets.some(({ gateway }) => list(host['Dns']).join() === gateway)) changed['Dns'] = null
-    // Docker's list omits the aliases. Only an inspected container has the field Name.
-    const name = text(container['Name']).slice(1)
-    const more = isTask || name === '' ? {} : aliasesOf(call, { overlay, endpoint, name })
-    return [overlay.name, { ...endpoint, NetworkID: overlay.id, ...more }]
-  })
+  const endpoints = Object.entries(record(settings['Networks']))
+    // A macvlan network is shown with its address on the LAN.
+    .filter(([key]) => !isTask || !names.overlays.some(({ name }) => key === nodeSideName(name)))
+    .map(([key, value]) => {
+      const endpoint = record(value)
+      // Docker reports no NetworkID before the first start.
+      const engineId = text(endpoint['NetworkID']) || key
+      const overlay = findOverlay(names, engineId, isTask ? key : '')
+      if (overlay === undefined) return [key, value]
+      if (mode === key || mode === engineId) {
+        changed['NetworkMode'] = helperNames(overlay).includes(mode) ? overlay.name : overlay.id
+      }
+      // The agent has added the gateway as the DNS server, so a copy of the container must not keep it.
+      const subnets = call.api.backend.overlay().networks.get(overlay.id)?.network.subnets ?? []
+      if (subnets.some(({ gateway }) => list(host['Dns']).join() === gateway)) changed['Dns'] = null
+      // Docker's list omits the aliases. Only an inspected container has the field Name.
+      const name = text(container['Name']).slice(1)
+      const more = isTask || name === '' ? {} : aliasesOf(call, { overlay, endpoint, name })
+      return [overlay.name, { ...endpoint, NetworkID: overlay.id, ...more }]
+    })
   if (endpoints.length === 0) return container
   return {
     ...container,

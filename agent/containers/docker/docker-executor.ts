@@ -10,6 +10,7 @@ import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { list as array, record, text } from '../../../core/base/loose-json.ts'
 import { hostAccessOf } from '../../../core/object/host-access.ts'
+import { isLanSide } from '../../../core/object/lan.ts'
 import { type Task, taskName } from '../../../core/object/task.ts'
 import { formatTaskFailure } from '../../../core/object/task-failure.ts'
 import type { Verdict } from '../../../core/object/volume/destruction.ts'
@@ -65,7 +66,12 @@ import {
   startedOf,
 } from './docker-inspect.ts'
 import { logQuery, parseFrames, parseLines } from './docker-logs.ts'
-import { type EndpointPlan, endpointsAtCreation, HelperNetworks } from './docker-network.ts'
+import {
+  type EndpointPlan,
+  endpointsAtCreation,
+  HelperNetworks,
+  withChosenMacFirst,
+} from './docker-network.ts'
 import { createDockerReclaimer, isNoSpaceMessage } from './docker-space.ts'
 import { createDockerStandaloneRuntime } from './docker-standalone.ts'
 import {
@@ -210,7 +216,12 @@ class DockerExecutor {
       ensureNetwork: async (plan, signal) =>
         void (await this.#attempt(() => this.#networks.ensure(plan, signal), signal)),
       removeNetwork: (id, signal) => this.#networks.remove(id, signal),
-      networks: async (signal) => (await this.#networks.list(signal)).map(({ id }) => id),
+      networks: async (signal) =>
+        (await this.#networks.list(signal)).map(({ id }) => id).filter((id) => !isLanSide(id)),
+      networkConfig: async (name, signal) =>
+        array(await this.#client.call({ method: 'GET', path: '/networks' }, signal))
+          .map(record)
+          .find(({ Name, ConfigOnly }) => Name === name && ConfigOnly === true),
       repair: () => this.#networks.repair(),
       standalone: createDockerStandaloneRuntime(this.#client, this.#networks),
       volumes: this.#volumes,
@@ -267,7 +278,7 @@ class DockerExecutor {
     const { nodeId, ownPaths } = this.#options
     const config = configOfTask(task, { nodeId, files, ownPaths })
     const engineVersion = await this.#client.engineVersion(signal)
-    const endpoints = await this.#endpointsOf(config, signal)
+    const endpoints = withChosenMacFirst(await this.#endpointsOf(config, signal), engineVersion)
     const requestOf = await requestBuilderFor(task.serviceLabels, () => this.#client.setup(signal))
     const request = requestOf(config, { engineVersion, endpoints })
     const pulled = await this.#images.ensure(task, signal)
@@ -343,8 +354,10 @@ class DockerExecutor {
     signal: AbortSignal,
   ): Promise<readonly EndpointPlan[]> {
     const places = await Promise.all(
-      endpoints.map(async ({ networkId, addresses, mac }) => {
-        const helper = networkId && (await this.#networks.find(networkId, signal))
+      endpoints.map(async ({ networkId, addresses, mac, lan }) => {
+        const helper = lan
+          ? await this.#networks.ensureLan(lan, signal)
+          : networkId && (await this.#networks.find(networkId, signal))
         if (helper === undefined) {
           throw new CodedError('not-found', `network ${networkId} does not exist on this node`)
         }

@@ -5,6 +5,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { asId, type NetworkId, type TaskId } from '../../../core/base/id.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import { type FailedCheck, failedCheckOf } from '../../../core/object/failed-check.ts'
+import { nodeSideOf } from '../../../core/object/lan.ts'
 import type { PortConfig, PortProtocol } from '../../../core/object/service.ts'
 import type { ContainerHealth, ExistingContainer, Exit, Started } from '../executor.ts'
 import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
@@ -95,12 +96,14 @@ export function startedOf(
   { started, endpoints }: InspectedContainer,
   overlayOf: OverlayOf,
 ): Started {
+  const known = endpoints.flatMap(({ engineId, mac, addresses }) => {
+    const networkId = overlayOf(engineId)
+    return networkId === undefined ? [] : [{ networkId, mac, addresses }]
+  })
   return {
     ...started,
-    endpoints: endpoints.flatMap(({ engineId, mac, addresses }) => {
-      const networkId = overlayOf(engineId)
-      return networkId === undefined ? [] : [{ networkId, mac, addresses }]
-    }),
+    addresses: nodeSideOf(known)?.addresses ?? started.addresses,
+    endpoints: known,
   }
 }
 

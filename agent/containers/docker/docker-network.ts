@@ -10,10 +10,14 @@
 // has the overlay's name if that name is free. Each helper network has two labels, which the agent
 // uses to find the network and to hide it from listings.
 
+import { derivedMac } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { asId, type NetworkId, type NodeId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, record, text, texts } from '../../../core/base/loose-json.ts'
+import type { LanPlace, LanSettings } from '../../../core/object/lan.ts'
+import { lanDriver, lanSideOf, parentOption } from '../../../core/object/lan.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
 import { Netlink } from '../../../net/linux/netlink/netlink.ts'
 import { compareVersions } from '../../base/api-version.ts'
 import type { Forwarding } from '../../firewall/forwarding.ts'
@@ -37,6 +41,8 @@ export interface HelperNetwork {
   readonly gateway?: string
   /** The bridge's addresses in CIDR notation. */
   readonly addresses: readonly string[]
+  /** For the LAN side of a macvlan network, which has no bridge, the result of `lanKeyOf`. */
+  readonly lanKey?: string
 }
 
 /** The requested endpoint of a container on an overlay network. */
@@ -51,6 +57,8 @@ export interface EndpointPlan {
   /** The address at which the agent serves DNS on this network. */
   readonly gateway?: string
   readonly containerName?: string
+  /** The name of the Docker network. */
+  readonly name?: string
 }
 
 /**
@@ -93,6 +101,40 @@ export function helperRequest(plan: NetworkPlan, options: HelperName): JsonRecor
     },
     Labels: { [networkLabel]: id, [nodeLabel]: options.nodeId },
   }
+}
+
+function lanRequest({ networkId, parent, pools }: LanPlace, options: HelperName): JsonRecord {
+  const plan = {
+    id: lanSideOf(networkId),
+    name: options.name,
+    subnets: pools,
+    isInternal: false,
+    bridge: '',
+    mtu: 0,
+  }
+  return { ...helperRequest(plan, options), Driver: lanDriver, Options: { [parentOption]: parent } }
+}
+
+function lanKeyOf({ parent, pools }: LanSettings): string {
+  return [parent, ...pools.map(addressOf).sort()].join(' ')
+}
+
+/**
+ * Puts an endpoint with a chosen MAC address first, because an older engine accepts one only for the network
+ * on which it creates the container, and only if the request names it. Throws `not-supported` if there are several.
+ */
+export function withChosenMacFirst(
+  endpoints: readonly EndpointPlan[],
+  engineVersion: string,
+): readonly EndpointPlan[] {
+  if (takesAllEndpoints(engineVersion)) return endpoints
+  const chosen = endpoints.filter(({ mac, addresses }) => mac && mac !== derivedMac(addresses))
+  const named = chosen.map((each) => ({ ...each, engineId: each.name ?? each.engineId }))
+  if (chosen.length < 2) return [...named, ...endpoints.filter((each) => !chosen.includes(each))]
+  throw new CodedError(
+    'not-supported',
+    `this engine can set 1 MAC address for a container, not ${chosen.length}: upgrade Docker to 25.0 or newer`,
+  )
 }
 
 /** Returns the names that the helper network of an overlay can have, in order of preference. */
@@ -162,6 +204,7 @@ export class HelperNetworks {
   readonly #client: DockerClient
   readonly #nodeId: NodeId
   readonly #forwarding: Forwarding | undefined
+  readonly #lanTurn = createSemaphore(1)
   readonly #known = new Map<NetworkId, HelperNetwork>()
 
   /**
@@ -224,7 +267,8 @@ export class HelperNetworks {
     const { engineId, name } = await besideSwarmNetworks(
       plan,
       { client: this.#client, signal },
-      () => this.#create(plan, signal),
+      () =>
+        this.#create(plan, (name) => helperRequest(plan, { name, nodeId: this.#nodeId }), signal),
     )
     const { id, bridge, isInternal } = plan
     const common = { id, engineId, name, bridge, isInternal, hasIp6: hasIp6(plan) }
@@ -234,14 +278,33 @@ export class HelperNetworks {
     return helper
   }
 
+  /** Creates Docker's macvlan network for a LAN side, or replaces one that has other settings. */
+  async ensureLan(lan: LanPlace, signal: AbortSignal): Promise<HelperNetwork | undefined> {
+    const id = lanSideOf(lan.networkId)
+    return this.#lanTurn.run(async () => {
+      const found = (await this.list(signal)).find((helper) => helper.id === id)
+      if (found?.lanKey === lanKeyOf(lan)) return found
+      if (found !== undefined) await this.#delete(found.engineId, signal)
+      await this.#create(
+        { id, name: lan.name },
+        (name) => lanRequest(lan, { name, nodeId: this.#nodeId }),
+        signal,
+      )
+      return (await this.list(signal)).find((helper) => helper.id === id)
+    }, signal)
+  }
+
   /**
    * Removes the Docker network that represents an overlay, if it exists. Throws `conflict` while
    * containers use the network.
    */
   async remove(id: NetworkId, signal: AbortSignal): Promise<void> {
     const found = (await this.list(signal)).find((helper) => helper.id === id)
-    if (found !== undefined) await this.#delete(found.engineId, signal)
-    this.#known.delete(id)
+    for (const side of [this.#known.get(lanSideOf(id)), found]) {
+      if (side === undefined) continue
+      await this.#delete(side.engineId, signal)
+      this.#known.delete(side.id)
+    }
     if (found?.hasIp6 !== true) return
     const left = (await this.list(signal)).filter((helper) => helper.hasIp6)
     if (left.length === 0) this.#forwarding?.close()
@@ -256,7 +319,7 @@ export class HelperNetworks {
     // Missing bridge addresses are restored here, because Docker assigns the addresses only once
     // and does not notice when they are removed.
     const bridges = [...this.#known.values()]
-      .filter(({ bridge, addresses }) => addAddresses(bridge, addresses))
+      .filter(({ bridge, addresses }) => bridge !== '' && addAddresses(bridge, addresses))
       .map(({ bridge }) => `addresses of ${bridge}`)
     return [...bridges, ...(this.#forwarding?.repair() ?? [])]
   }
@@ -288,12 +351,13 @@ export class HelperNetworks {
    * taken, part of the overlay's ID is appended.
    */
   async #create(
-    plan: NetworkPlan,
+    plan: Pick<NetworkPlan, 'id' | 'name'>,
+    requestOf: (name: string) => JsonRecord,
     signal: AbortSignal,
   ): Promise<Pick<HelperNetwork, 'engineId' | 'name'>> {
     const names = helperNames(plan)
     for (const name of names) {
-      const body = helperRequest(plan, { name, nodeId: this.#nodeId })
+      const body = requestOf(name)
       try {
         const answer = await this.#client.slowCall(
           { method: 'POST', path: '/networks/create', body },
@@ -360,8 +424,16 @@ function parseHelper(value: unknown): HelperNetwork | undefined {
     engineId: text(network['Id']),
     name: text(network['Name']),
     isInternal: network['Internal'] === true,
-    hasIp6: network['EnableIPv6'] === true,
-    ...gatewayOf(subnets),
+    // The gateway of a LAN is its router, and the node forwards none of its packets.
+    ...(network['Driver'] === lanDriver
+      ? {
+          hasIp6: false,
+          lanKey: lanKeyOf({
+            parent: texts(network['Options'])[parentOption] ?? '',
+            pools: subnets,
+          }),
+        }
+      : { hasIp6: network['EnableIPv6'] === true, ...gatewayOf(subnets) }),
     addresses: subnets.filter(({ gateway }) => gateway !== '').map(addressOf),
     bridge: texts(network['Options'])['com.docker.network.bridge.name'] ?? '',
   }

@@ -17,6 +17,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { record } from '../../../core/base/loose-json.ts'
 import { seededRandom } from '../../../core/base/random.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
+import { nodeSideOf } from '../../../core/object/lan.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
 import type { Task } from '../../../core/object/task.ts'
 import { formatTaskFailure } from '../../../core/object/task-failure.ts'
@@ -154,6 +155,7 @@ class EmbeddedExecutor {
         await networks.remove(id, configs)
       },
       networks: async () => networks.overlays(),
+      networkConfig: async (name) => networks.findLocal(name)?.local.config,
       standalone: createStandaloneRuntime(runtime, this.#options.log),
       volumes: this.#volumes,
       volumeHost: () => ({
@@ -313,14 +315,16 @@ class EmbeddedExecutor {
     // scheduler has already taken the reservation into account.
     const { memoryReservationBytes: _reservation, ...limits } = config.limits
     const discarded = this.#options.runtime.cgroups.discarded(limits)
+    const endpoints = config.endpoints.flatMap(({ networkId, addresses, mac }) =>
+      networkId === undefined ? [] : [{ networkId, addresses, mac }],
+    )
     return {
       ...(discarded.length === 0 ? {} : { warning: discarded.join('; ') }),
       container: { id: config.id, pid: state.pid, exitCode: state.exitCode },
       ports: this.#options.runtime.networks.portsOf(config.id).map(({ port }) => port),
-      addresses: config.endpoints.flatMap(({ addresses }) => addresses),
-      endpoints: config.endpoints.flatMap(({ networkId, addresses, mac }) =>
-        networkId === undefined ? [] : [{ networkId, addresses, mac }],
-      ),
+      addresses:
+        nodeSideOf(endpoints)?.addresses ?? config.endpoints.flatMap(({ addresses }) => addresses),
+      endpoints,
       resolvers: config.dns.nameservers,
       ...defined({ storage: await storageOf(config, this.#options.ownPaths?.volumes) }),
       hasHealthCheck: config.health !== undefined,

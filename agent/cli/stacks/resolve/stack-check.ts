@@ -22,6 +22,7 @@ import { namespaceLabel, scopedName } from '../../../../core/compose/stack-json.
 import { withStandIns } from '../../../../core/compose/stand-ins.ts'
 import { parseScope } from '../../../../core/object/ingress-scope.ts'
 import { addressesOverlap } from '../../../../core/object/service.ts'
+import { lanCreateFlags } from '../../../../core/spec/network-json.ts'
 import { areDisjoint, sharedPortAdvice } from '../../../../core/spec/serving-nodes.ts'
 import type { NetworkJson, ServiceJson } from '../../api-json.ts'
 import type { CliIo } from '../../cli-io.ts'
@@ -165,8 +166,13 @@ async function checkExternal(
   if (isOnEachNode && Driver === 'overlay')
     writeWarning(io, sharedNetworkText(name, `replace it with "${create}"`))
   if (scope === 'swarm') return
+  const lanFlags = lanCreateFlags(network)
+  const replacement =
+    lanFlags === undefined
+      ? `("${create}"), which containers outside the cluster can join too`
+      : `("agent network rm ${name}", then "agent network create ${lanFlags} ${name}")`
   throw exitError(
-    `network "${name}" is declared as external, but it is not in the right scope: "${scope}" instead of "swarm". Replace it with a swarm-scoped network ("${create}"), which containers outside the cluster can join too`,
+    `network "${name}" is declared as external, but it is not in the right scope: "${scope}" instead of "swarm". Replace it with a swarm-scoped network ${replacement}`,
     1,
   )
 }

@@ -14,7 +14,7 @@ import {
   openOwnNamespace,
 } from '../../../../net/linux/namespace.ts'
 import type { Link } from '../../../../net/linux/netlink/link.ts'
-import { Netlink } from '../../../../net/linux/netlink/netlink.ts'
+import { Netlink, withNetlink } from '../../../../net/linux/netlink/netlink.ts'
 import { setSysctl } from '../../../../net/linux/sysctl.ts'
 import { highestGroup } from '../../../../net/linux/user-namespace.ts'
 import { closeFd } from '../../../../net/native/ffi.ts'
@@ -45,7 +45,14 @@ export function openNetwork({ id, endpoints }: NamespacePlan): number {
   })
   try {
     endpoints.forEach((endpoint, number) => {
-      addVethPair({ id, endpoint, number, fd })
+      const { parent, mac } = endpoint
+      if (parent === undefined) addVethPair({ id, endpoint, number, fd })
+      else {
+        withNetlink((netlink) =>
+          netlink.addMacvlan({ name: `eth${number}`, parent, mac, namespaceFd: fd }),
+        )
+        inNamespace(fd, () => setUp(endpoint, number))
+      }
     })
     return fd
   } catch (error) {

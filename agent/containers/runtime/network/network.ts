@@ -8,6 +8,9 @@
 import { formatIp, overlaps, parseCidr, parseIp } from '../../../../core/base/address.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import type { NetworkId } from '../../../../core/base/id.ts'
+import type { JsonRecord } from '../../../../core/base/loose-json.ts'
+import type { LanPlace } from '../../../../core/object/lan.ts'
+import { lanSideOf } from '../../../../core/object/lan.ts'
 import { connectedPeers } from '../../../../net/linux/netlink/listening-sockets.ts'
 import { Netlink } from '../../../../net/linux/netlink/netlink.ts'
 import { RT_TABLE_MAIN } from '../../../../net/linux/netlink/route.ts'
@@ -37,6 +40,8 @@ export interface LocalNetwork {
   readonly range?: string
   /** This setting is only shown, because containers can attach to every local network. */
   readonly isAttachable?: boolean
+  /** The API's fields of a configuration-only network, which has neither a bridge nor subnets of its own. */
+  readonly config?: JsonRecord
 }
 
 /** A container's connection to a network. */
@@ -45,6 +50,13 @@ export interface RuntimeEndpoint {
   /** The addresses without prefix length, IPv4 first. */
   readonly addresses: readonly string[]
   readonly mac: string
+  /** The parent of a macvlan interface, which takes the place of a veth pair. */
+  readonly parent?: string
+}
+
+/** Describes a LAN as a network. The runtime neither stores nor configures such a network. */
+export function networkOfLan({ networkId, name, pools }: LanPlace): RuntimeNetwork {
+  return { id: lanSideOf(networkId), name, bridge: '', mtu: 0, isInternal: false, subnets: pools }
 }
 
 /** The option of `docker network create --opt` that sets the MTU. */

@@ -28,6 +28,7 @@ import {
   createBridgeNetwork,
   isOverlay,
   type LocalNetwork,
+  networkOfLan,
   nextAddress,
   type RuntimeEndpoint,
   type RuntimeNetwork,
@@ -100,7 +101,7 @@ export class Networks {
 
   /** Returns the node-local networks that users created. */
   locals(): readonly LocalRuntimeNetwork[] {
-    return this.all().flatMap((network) => {
+    return this.#list.all().flatMap((network) => {
       const { id, local } = network
       return id === undefined || local === undefined ? [] : [{ ...network, id, local }]
     })
@@ -124,8 +125,9 @@ export class Networks {
     return this.#list.get(id)
   }
 
+  /** Returns the networks that have a bridge. */
   all(): readonly RuntimeNetwork[] {
-    return this.#list.all()
+    return this.#list.all().filter(({ local }) => local?.config === undefined)
   }
 
   /**
@@ -134,6 +136,7 @@ export class Networks {
    * if a removed overlay still has the subnet. A failure leaves nothing behind.
    */
   async ensure(network: RuntimeNetwork): Promise<void> {
+    if (network.local?.config !== undefined) return this.#list.put(network)
     const before = this.find(network.id)
     if (isSame(before, network) && this.#configured.has(network.id)) return
     if (before === undefined) checkSubnetsFree(network, this.all().filter(isOverlay))
@@ -181,6 +184,7 @@ export class Networks {
   async remove(id: NetworkId, containers: readonly ResolvedConfig[]): Promise<void> {
     const network = this.find(id)
     if (network === undefined) return
+    if (network.local?.config !== undefined) return this.#list.remove(id)
     const user = containers.find((config) => isOn(config, id))
     if (user !== undefined) {
       const text = `network ${network.name} has active endpoints: container ${user.name}`
@@ -261,7 +265,8 @@ export class Networks {
     }
   }
 
-  #endpointOf({ networkId, addresses, mac }: ContainerEndpoint): RuntimeEndpoint {
+  #endpointOf({ networkId, addresses, mac, lan }: ContainerEndpoint): RuntimeEndpoint {
+    if (lan !== undefined) return { network: networkOfLan(lan), addresses, mac, parent: lan.parent }
     const network = networkId === undefined ? this.#own() : this.#present(networkId)
     return { network, addresses, mac }
   }
@@ -271,6 +276,10 @@ export class Networks {
     const network = this.find(id)
     if (network === undefined) {
       throw new CodedError('not-found', `network ${id} does not exist on this node`)
+    }
+    if (network.local?.config !== undefined) {
+      const text = `cannot create an endpoint on the configuration-only network ${network.name}: use a network that has --config-from`
+      throw new CodedError('forbidden', text)
     }
     // After a reboot, a node-local network is set up on first use.
     if (network.local !== undefined) this.#setUpAndSaveSoon(network)
