@@ -37,6 +37,7 @@ import {
 } from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { isNodeKey } from '../spec/constraint.ts'
+import { withInheritedHostname } from '../spec/default-hostname.ts'
 import { serviceLabelWarnings } from '../spec/ignored-labels.ts'
 import { imagePolicyObstacle } from '../spec/image-policy.ts'
 import { labelRowAt } from '../spec/label-table.ts'
@@ -182,7 +183,8 @@ export function changeService(
   checkVersion(service, command.version)
   if (command.rollback) return rollBack(draft, service)
   const paths = replicaPaths(service.spec.name, service.spec.task)
-  const asked = withImpliedMounts(withShmSize(withoutHoldLabel(command.spec), service.spec), paths)
+  const sent = withInheritedHostname(withoutHoldLabel(command.spec), service.spec)
+  const asked = withImpliedMounts(withShmSize(sent, service.spec), paths)
   const { spec, warnings: ofLabels } = withLiftedLabels(draft, asked)
   validateServiceChange(service.spec, spec)
   checkSupported(spec)

@@ -2,6 +2,7 @@
 // empty fields.
 
 import { limits } from '../base/limits.ts'
+import { hashName } from '../base/name-hash.ts'
 import { parseDuration } from '../base/time.ts'
 import { isDnsName } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
@@ -76,10 +77,7 @@ export function secretName(stack: string, key: string, object?: Named): string {
  *   shop_search.main  -->  shop_search-main-cf9a92f9
  */
 function validName(name: string): string {
-  // FNV-1a. The function must never change, because deployed objects have these names.
-  let hash = 0x811c9dc5
-  for (let at = 0; at < name.length; at++) hash = Math.imul(hash ^ name.charCodeAt(at), 0x01000193)
-  const suffix = (hash >>> 0).toString(16).padStart(8, '0')
+  const suffix = hashName(name)
   const start = name.replace(/\W/g, '-').slice(0, limits.nameCharactersMax - suffix.length - 1)
   return `${start}-${suffix}`.replace(/^[-_]+/, '')
 }

@@ -36,6 +36,8 @@ export const agentCapabilities = {
   'acme-options': level(4, 'these ACME options'),
   'age-keys': level(levelOfKind.stack, 'encrypted secrets'),
   'audit-trail': level(levelOfKind.audit, 'the audit trail'),
+  /** An older leader would demand grants for default hostnames and `restart` in `depends_on`. */
+  'compose-lifecycle': level(5, 'default hostnames and the restart of dependent services'),
   /** An older leader would not understand the label, and would stop serving the service's routes. */
   'dns-challenge': level(4, 'the DNS challenge'),
   /** Managers distribute floating addresses. Nodes need `floating-holder`. */

@@ -12,6 +12,7 @@ import { oneOffLabel } from '../object/one-off.ts'
 import type { ContainerSpec, Mount, ServiceSpec } from '../object/service.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
 import { expandMounts } from '../template/expand.ts'
+import { hasDefaultHostname } from './default-hostname.ts'
 import { homeConstraint } from './project-home.ts'
 
 export interface OneOffOptions {
@@ -41,6 +42,7 @@ const copiedLabels = [
 export function oneOffSpec(spec: ServiceSpec, options: OneOffOptions): ServiceSpec {
   const { nodeId, container: changes } = options
   const { container, resources, placement, networks } = spec.task
+  const { hostname: _hostname, ...unnamed } = container
   const { constraints = [], platforms } = placement ?? {}
   const ending = `-run-${options.suffix}`
   const labels = [
@@ -63,7 +65,7 @@ export function oneOffSpec(spec: ServiceSpec, options: OneOffOptions): ServiceSp
     // The task has the default log driver, because the client reads the output from the log.
     task: {
       container: {
-        ...container,
+        ...(hasDefaultHostname(spec) ? unnamed : container),
         // As in Docker, another entrypoint also drops the arguments of the service.
         ...(changes.command !== undefined && { args: [] }),
         ...changes,

@@ -18,6 +18,11 @@ import type { RevisionOrigin, RevisionService, StackContent } from '../object/st
 import { isWithin } from '../object/volume/task-storage.ts'
 import { describeVolume } from '../object/volume/volume.ts'
 import { portsOf } from '../spec/bound-ports.ts'
+import {
+  lostHostnameWarnings,
+  withDefaultHostname,
+  withInheritedHostname,
+} from '../spec/default-hostname.ts'
 import { objectLabelWarnings, predictLabelWarnings } from '../spec/ignored-labels.ts'
 import { withoutProtections, withProtections } from '../spec/protections.ts'
 import {
@@ -73,7 +78,8 @@ export function planDeployment(
   const declaredOf = declarations(options.earlier)
   const staying = unlisted.map(({ spec }) => [spec.name, spec] as const)
   const findPredecessors = predecessorsIn(state, new Map([...listed, ...staying]))
-  const services = request.services.map((service) => {
+  const services = request.services.map((sent) => {
+    const service = { ...sent, spec: completeSpec(state, sent.spec) }
     const spec = findPredecessors(service.spec).reduce(
       (target, [kind, running]) =>
         withProtections(target, running, { kinds: [kind], declared: declaredOf(running) }),
@@ -100,6 +106,9 @@ export function planDeployment(
     warnings: [
       ...orphanWarnings(names),
       ...services.flatMap(keptWarnings),
+      ...services.flatMap(({ spec }) =>
+        lostHostnameWarnings(spec, state.services.get(spec.name)?.spec),
+      ),
       ...plan.warnings,
       // These do not depend on a step, so that they last for as long as the files have the label.
       ...services.flatMap(({ spec }) => predictLabelWarnings(spec)),
@@ -112,6 +121,13 @@ export function planDeployment(
         ? plan.refusals
         : services.flatMap(({ spec }) => refusalsOf(spec, around)),
   }
+}
+
+/** Adapts the spec from a file to the running service and to the versions of the managers. */
+function completeSpec(state: StackState, spec: ServiceSpec): ServiceSpec {
+  const running = state.services.get(spec.name)?.spec
+  if (state.hasComposeLifecycle) return withDefaultHostname(spec, running)
+  return withInheritedHostname(spec, running)
 }
 
 /** Returns a function that removes the protections that no earlier file has mentioned from a spec. */

@@ -18,6 +18,7 @@ import type { RevisionFile, RevisionService } from '../object/stack-revision.ts'
 import { isLongDelayed } from '../schedule/restart-policy.ts'
 import { writtenSpec } from '../spec/same-service.ts'
 import { withoutStop } from '../spec/stopped.ts'
+import { allManagersSupport } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 
 export interface RunningService extends RevisionService {
@@ -51,6 +52,8 @@ export interface StackState {
   readonly others: readonly ServiceSpec[]
   /** True for the role `deploy`, which does not reach objects without the stack's prefix. */
   readonly isConfined: boolean
+  /** True if all managers have the capability `compose-lifecycle`. */
+  readonly hasComposeLifecycle?: boolean
 }
 
 export function stackStateOf(view: View, stack: string, isConfined: boolean): StackState {
@@ -82,6 +85,7 @@ export function stackStateOf(view: View, stack: string, isConfined: boolean): St
       .map(({ kind, id, spec: { name, labels } }) => ({ kind, id, name, labels })),
     others: isConfined ? [] : others,
     isConfined,
+    hasComposeLifecycle: allManagersSupport(view, 'compose-lifecycle'),
   }
 }
 

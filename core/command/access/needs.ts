@@ -28,6 +28,7 @@ import type {
 } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
 import { wantsGroup } from '../../object/volume/storage-labels.ts'
+import { hasDefaultHostname } from '../../spec/default-hostname.ts'
 import { capabilityName, type Grant, plainPath } from './grants.ts'
 import {
   containerLabelNeeds,
@@ -130,7 +131,7 @@ const containerRules: Rules<ContainerSpec> = {
   labels: containerLabelNeeds,
   command: free,
   args: free,
-  hostname: aliasNeeds,
+  hostname: (name, scope) => (hasDefaultHostname(scope.spec) ? [] : aliasNeeds(name, scope)),
   env: free,
   dir: free,
   user: free,
