@@ -100,7 +100,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'stack recipient':
     'Encrypt a file with "age -r RECIPIENT", and give its secret the label skep.encrypted=age. A manager then decrypts the file when the stack is deployed. The keys are part of the cluster state, so make a backup after the first use and after --rotate.',
   'stack restart':
-    "Replaces the tasks of each service in a rolling update, after the service's dependencies are ready again. Stopped services are started, and finished jobs do not run again. Changes to the Compose files are not applied.",
+    "Replaces the tasks of each service in a rolling update, after the service's dependencies are ready again. Services that depend on it with restart: true are restarted too. Stopped services are started, and finished jobs do not run again. Changes to the Compose files are not applied.",
   'stack rm':
     "Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Their revisions are removed too. Named volumes are kept. --volumes DELETES THE DATA in the stack's own volumes and their copies after a confirmation, and keeps external volumes, volumes that other services use, directories and backups.",
   'stack rollback':

@@ -11,7 +11,12 @@
 
 import { CodedError } from '../base/error.ts'
 import { memoized } from '../base/maps.ts'
-import type { Dependency, DependencyCondition } from '../object/dependency.ts'
+import {
+  type Dependency,
+  type DependencyCondition,
+  restartAfterLabel,
+} from '../object/dependency.ts'
+import type { Labels } from '../object/meta.ts'
 import type { ComposeDependency, ComposeFile, ComposeService } from './compose-file.ts'
 import { errorAt } from './place.ts'
 import {
@@ -27,6 +32,7 @@ import {
 } from './reader.ts'
 import { linkedServices } from './service/names.ts'
 import { volumeSources } from './service/volumes-from.ts'
+import { scopedName } from './stack-json.ts'
 
 const conditions: Readonly<Record<string, DependencyCondition>> = {
   service_started: 'started',
@@ -62,6 +68,14 @@ export function mergeDependsOn(old: unknown, later: unknown): unknown {
 function entriesOf(dependencies: DependsOn = []): Readonly<Record<string, ComposeDependency>> {
   if (isMapping(dependencies)) return dependencies
   return Object.fromEntries((dependencies as readonly string[]).map((name) => [name, {}]))
+}
+
+/** Returns the label for the dependencies that have `restart: true`, if there are any. */
+export function restartLabels(stack: string, service: ComposeService = {}): Labels {
+  const names = Object.entries(entriesOf(service.depends_on)).flatMap(([key, { restart }]) =>
+    restart === true ? scopedName(stack, key) : [],
+  )
+  return names.length === 0 ? {} : { [restartAfterLabel]: names.sort().join(',') }
 }
 
 /** A dependency of the service `from` on another service in the file. */
@@ -121,7 +135,6 @@ function computeOrder(file: OrderedFile): StartOrder {
       const { condition: word = 'service_started', required: isRequired = true } = said
       const condition = conditions[word] ?? 'started'
       const isOptional = condition === 'started' || !isRequired
-      if (said.restart === true) notes.push(`the restart option of ${service} in ${from}`)
       if (Object.hasOwn(services, service)) {
         return [{ from, service, condition, isOptional }]
       }

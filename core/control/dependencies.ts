@@ -9,6 +9,8 @@
 // depends_on list in a Compose file produces that condition. The wait is limited because a service
 // that has run before must not stay down just because another service is down.
 //
+// With `restart: true`, a new version first waits until all tasks of the dependency have been replaced.
+//
 // Between global services and jobs, each node is judged alone, because each has its own data.
 
 import { defined } from '../base/defined.ts'
@@ -19,6 +21,7 @@ import {
   type DependencyCondition,
   dependsOnLabel,
   knownDependencies,
+  restartCausesOf,
   restartDependencies,
 } from '../object/dependency.ts'
 import type { Labels } from '../object/meta.ts'
@@ -43,6 +46,7 @@ import { isSlotAbsent } from './absence.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { isAwaitingLabel } from './label-waits.ts'
 import { fallbackOn, serviceOn } from './node-version.ts'
+import { isDirty } from './task-change.ts'
 
 /** Describes what a task is waiting for. */
 export interface Wait {
@@ -107,11 +111,19 @@ export function findWait(
     // its work. However, a node may have missed the version to which a rollback returns.
     const isReturning = node !== undefined && updateStatus?.state === 'rollback_started'
     if (isAgain && condition === 'completed' && !isReturning) return []
-    const isOrder = isAgain || isOptional
-    const key = `${dependency.service} ${condition} ${isOrder} ${node?.id}`
-    const dependencyState = dependencyStateOnce(pass, key, () =>
-      dependencyStateOf(pass, dependency, isOrder, node),
-    )
+    const key = `${dependency.service} ${condition} ${node?.id}`
+    const isFollowing =
+      (!isAgain || updateStatus?.state === 'rollback_started') &&
+      restartCausesOf(spec.labels).includes(dependency.service)
+    const replacement = isFollowing
+      ? dependencyStateOnce(pass, key, () => replacementStateOf(pass, dependency, node))
+      : undefined
+    const isOrder = isAgain || (isOptional && replacement === undefined)
+    const dependencyState =
+      replacement ??
+      dependencyStateOnce(pass, `${key} ${isOrder}`, () =>
+        dependencyStateOf(pass, dependency, isOrder, node),
+      )
     if (dependencyState === undefined || closesCycle(pass, spec, dependency)) return []
     if (isOrder && !dependencyState.isComing) return []
     const text = formatTaskWait(waitOn(dependency, dependencyState))
@@ -254,6 +266,41 @@ function dependencyStateOf(
     isDue ? [] : tasks,
     Math.max(service.updatedAtMs, node.updatedAtMs),
   )
+}
+
+/**
+ * Returns the state of a dependency whose update has not yet reached all its present slots. A dependent
+ * that restarted now would connect to a task that is about to stop.
+ */
+function replacementStateOf(
+  pass: ControlPass,
+  { service: name, condition }: Dependency,
+  node: Node | undefined,
+): DependencyState | undefined {
+  const { draft } = pass
+  const stored = draft.named('service', name)
+  if (stored === undefined || stored.job !== undefined) return undefined
+  const { state = '' } = stored.updateStatus ?? {}
+  // Only a node that returns still takes a completed update.
+  if (node === undefined && state.endsWith('completed')) return undefined
+  const tasks = tasksOfCurrentRun(pass, stored, node).toSorted(compareInSlot)
+  const isOld = (task: Task): boolean => isDirty(serviceOn(draft, stored, task.nodeId), task)
+  const isLive = (task: Task): boolean => isWanted(task) && !isEnded(task.status.state)
+  const isOpen = (slot: readonly Task[]): boolean => {
+    if (!slot.some(isOld) || isSlotAbsent(draft, { tasks: slot })) return false
+    if (slot.some((task) => isOld(task) && (isLive(task) || isUndecided(task)))) return true
+    // Once a new task has failed, the ordinary rules for a failing dependency apply.
+    const fresh = slot.slice(slot.findLastIndex(isOld) + 1)
+    const isStarting = (task: Task): boolean =>
+      isLive(task) && !isUnhealthy(task) && !hasReached(stored, task, condition)
+    return fresh.length > 0 && fresh.every(isStarting)
+  }
+  if (![...Map.groupBy(tasks, slotKey).values()].some(isOpen)) return undefined
+  if (state.endsWith('paused'))
+    return { isComing: false, isFailing: true, reason: 'which has a paused update' }
+  const untilMs = Math.max(stored.updatedAtMs, node?.updatedAtMs ?? 0) + longPatienceMs
+  if (untilMs > draft.nowMs) pass.wake(untilMs)
+  return { isComing: untilMs > draft.nowMs, isFailing: false }
 }
 
 /** Reports whether a node has no task of the service, although the current spec has not ended there. */

@@ -3,7 +3,7 @@
 // no other node.
 
 import { supports } from '../object/agent-capability.ts'
-import { knownDependencies } from '../object/dependency.ts'
+import { blockingDependencies } from '../object/dependency.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
 import { nodeEnvLabel } from '../object/node-env.ts'
@@ -22,7 +22,7 @@ export function isAwaitingLabel(view: View, task: Task | undefined): boolean {
     if (slot !== 0 || !isWanted(each) || isEnded(status.state)) continue
     if (status.state === 'pending' && isUnprepared(node, serviceLabels)) return true
     if (!isHeldNewVersion(each)) continue
-    const required = knownDependencies(serviceLabels).filter(({ isOptional }) => !isOptional)
+    const required = blockingDependencies(serviceLabels)
     for (const other of view.tasksOfNode(node.id))
       if (required.some(({ service }) => service === other.serviceName)) awaited.add(other)
   }

@@ -3,7 +3,7 @@
 
 import type { NodeId } from '../base/id.ts'
 import { fullUpdate } from '../object/defaults.ts'
-import { knownDependencies } from '../object/dependency.ts'
+import { blockingDependencies } from '../object/dependency.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
@@ -89,8 +89,8 @@ export function isSidelined(view: View, task: Task | undefined): boolean {
   const waiting = new Set([task])
   for (const each of waiting) {
     if (!isHeldNewVersion(each)) continue
-    for (const { service: name, isOptional } of knownDependencies(each.serviceLabels)) {
-      const service = isOptional ? undefined : view.named('service', name)
+    for (const { service: name } of blockingDependencies(each.serviceLabels)) {
+      const service = view.named('service', name)
       const slot = service && currentSlotOn(view, service, task.nodeId)
       if (service === undefined || slot === undefined) continue
       const next = slot.active.at(-1)

@@ -14,6 +14,12 @@ import { isDnsName, type Labels } from './meta.ts'
 export const dependsOnLabel = 'skep.depends-on'
 
 /**
+ * Lists the dependencies that have `restart: true`. It is a separate label, because released agents
+ * reject or skip an item of `dependsOnLabel` that has another option.
+ */
+export const restartAfterLabel = 'io.skep.stack.restart-after'
+
+/**
  * `started` means that a task has started. `healthy` means that a task is running and passes its
  * health check, if it has one. `completed` means that the job's latest run has completed.
  */
@@ -85,6 +91,23 @@ export function dependsOn(labels: Labels, name: string): boolean {
   return knownDependencies(labels).some(
     ({ service, condition }) => service === name && condition !== 'completed',
   )
+}
+
+/** Returns the names of the dependencies whose replacement restarts a service with these labels. */
+export const restartCausesOf = memoized((labels: Labels): readonly string[] => {
+  const listed = new Set(labels[restartAfterLabel]?.split(','))
+  return knownDependencies(labels).flatMap(({ service }) => (listed.has(service) ? service : []))
+})
+
+/** Returns the dependencies for which a new version may wait without a time limit. */
+export function blockingDependencies(labels: Labels): readonly Dependency[] {
+  return knownDependencies(labels).filter(
+    ({ service, isOptional }) => !isOptional || restartCausesOf(labels).includes(service),
+  )
+}
+
+export function ignoredRestartText(name: string): string {
+  return `The option restart in the depends_on of service ${name} is ignored, because a manager runs an older version of Skep. Upgrade all managers, and deploy again.`
 }
 
 /** Formats dependencies as a value for the label. */

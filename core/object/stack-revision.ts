@@ -88,6 +88,8 @@ export interface Rollout {
   readonly hadDrifted?: true
   /** The number of the revision's services that have been applied. It is absent when all have. */
   readonly cursor?: number
+  /** The replaced services whose dependents a later batch must restart. */
+  readonly restartCauses?: readonly string[]
   /** True if unscheduled jobs run again although they are unchanged. */
   readonly isRepeating: boolean
   /** Maps the ID of each service that has yet to prove itself to its spec version. */

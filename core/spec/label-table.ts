@@ -327,6 +327,8 @@ const rows: Readonly<Record<string, LabelRow>> = {
     isInternal: true,
   }),
   'io.skep.stack.container-dns': service({ grant: 'free', quoted: 'never', isInternal: true }),
+  // A capability would refuse files that releases accept. The planner omits this label for older managers.
+  'io.skep.stack.restart-after': service({ grant: 'free', quoted: 'never', isInternal: true }),
   'io.skep.container.name': {
     places: ['container'],
     grant: 'free',

@@ -3,6 +3,7 @@
 
 import { defined } from '../base/defined.ts'
 import { indexBy, setOf } from '../base/maps.ts'
+import { ignoredRestartText, restartAfterLabel } from '../object/dependency.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isOneOff } from '../object/one-off.ts'
@@ -109,6 +110,11 @@ export function planDeployment(
       ...services.flatMap(({ spec }) =>
         lostHostnameWarnings(spec, state.services.get(spec.name)?.spec),
       ),
+      ...request.services.flatMap(({ spec }) =>
+        spec.labels[restartAfterLabel] && !state.hasComposeLifecycle
+          ? ignoredRestartText(spec.name)
+          : [],
+      ),
       ...plan.warnings,
       // These do not depend on a step, so that they last for as long as the files have the label.
       ...services.flatMap(({ spec }) => predictLabelWarnings(spec)),
@@ -127,7 +133,8 @@ export function planDeployment(
 function completeSpec(state: StackState, spec: ServiceSpec): ServiceSpec {
   const running = state.services.get(spec.name)?.spec
   if (state.hasComposeLifecycle) return withDefaultHostname(spec, running)
-  return withInheritedHostname(spec, running)
+  const { [restartAfterLabel]: _ignored, ...labels } = spec.labels
+  return withInheritedHostname({ ...spec, labels }, running)
 }
 
 /** Returns a function that removes the protections that no earlier file has mentioned from a spec. */

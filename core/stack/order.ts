@@ -1,6 +1,7 @@
 // Orders the deployed services of a stack by their dependencies, for starting and stopping them.
 
-import { knownDependencies } from '../object/dependency.ts'
+import { indexBy } from '../base/maps.ts'
+import { knownDependencies, restartCausesOf } from '../object/dependency.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Annotations } from '../object/meta.ts'
 
@@ -46,6 +47,18 @@ export function withDependencies<T extends Member>(
   for (const service of found)
     for (const other of requiredNames(service).flatMap((name) => byName.get(name) ?? []))
       found.add(other)
+  return [...found]
+}
+
+/** Returns the chosen services together with those that restart after them, directly or indirectly. */
+export function withRestartedDependents<T extends Member>(
+  chosen: readonly T[],
+  all: readonly T[],
+): readonly T[] {
+  const dependents = indexBy(all, ({ spec }) => restartCausesOf(spec.labels))
+  const found = new Set(chosen)
+  for (const { spec } of found)
+    for (const other of dependents.get(spec.name) ?? []) found.add(other)
   return [...found]
 }
 

@@ -10,7 +10,7 @@ import { slotsOf } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
 import { agentCapabilities } from '../object/agent-capability.ts'
 import { alertLabel } from '../object/alert.ts'
-import { knownDependencies } from '../object/dependency.ts'
+import { knownDependencies, restartAfterLabel } from '../object/dependency.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import type { Node } from '../object/node.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
@@ -26,10 +26,16 @@ import { historyOf, servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { familyOf } from './files.ts'
 import { isChangingStep } from './plan.ts'
+import { skippedRestartText } from './restarts.ts'
 import type { PlanRefusal, PlanStep, ServiceStep, StackPlan } from './steps.ts'
 
-/** These labels only describe the task's image and mounts. */
-const descriptiveLabels = ['com.docker.stack.image', 'io.skep.stack.image-id', hostPathsLabel]
+/** These labels only describe the task's image and mounts, or guide the planner. */
+const descriptiveLabels = [
+  'com.docker.stack.image',
+  'io.skep.stack.image-id',
+  hostPathsLabel,
+  restartAfterLabel,
+]
 
 /** Returns the reasons why the plan cannot be applied to the nodes that satisfy `only`, or to all nodes. */
 export function pilotRefusals(
@@ -64,13 +70,16 @@ export function withinPilot<Plan extends StackPlan>(
   only: readonly string[],
 ): Plan {
   if (only.length === 0) return plan
-  const steps = plan.steps.map(
-    (step): PlanStep =>
-      step.type === 'service' && step.action === 'repeat' && !hasPilotNode(view, step, only)
-        ? { ...step, action: 'keep', isForced: false }
-        : step,
-  )
-  return { ...plan, steps }
+  const warnings = [...plan.warnings]
+  const steps = plan.steps.map((step): PlanStep => {
+    if (step.type !== 'service' || step.action !== 'repeat') return step
+    const { restartCauses, ...plain } = step
+    const isUnheldRestart = restartCauses !== undefined && !isGlobal(step.wanted.spec.mode)
+    if (!isUnheldRestart && hasPilotNode(view, step, only)) return step
+    if (restartCauses !== undefined) warnings.push(skippedRestartText(step, 'pilot'))
+    return { ...plain, action: 'keep', isForced: false }
+  })
+  return { ...plan, steps, warnings }
 }
 
 function hasPilotNode(

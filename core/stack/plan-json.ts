@@ -176,10 +176,14 @@ export function formatStep(step: PlanStep): StepJson {
     }
     case 'service':
       return {
-        Action: step.action,
+        // Clients take a repeated service for an unchanged one, and do not show it.
+        Action: step.restartCauses ? 'update' : step.action,
         Kind: 'service',
         Name: step.wanted.spec.name,
-        Details: detailsOf(step),
+        Details: [
+          ...detailsOf(step),
+          ...(step.restartCauses ?? []).map((name) => `restarts after ${name}`),
+        ],
       }
   }
 }

@@ -31,11 +31,12 @@ import { projectSources } from '../spec/writers.ts'
 import { eachNodeRefusals } from './each-node.ts'
 import { lostFiles, passwordWarnings, planFiles, secretWarnings } from './files.ts'
 import { planNetworks } from './networks.ts'
+import { planRestarts } from './restarts.ts'
 import type { RunningService, StackState } from './state.ts'
 import type { PlanStep, ServiceStep, StackPlan } from './steps.ts'
 import { dataWarnings, planReleases, predecessorsIn } from './succession.ts'
 
-export interface PlanOptions extends Pick<Rollout, 'intent' | 'isRepeating'> {
+export interface PlanOptions extends Pick<Rollout, 'intent' | 'isRepeating' | 'restartCauses'> {
   /** The specs of a failed revision. Their protections count even if a service has rolled itself back. */
   readonly undone?: readonly ServiceSpec[]
 }
@@ -88,6 +89,7 @@ export function planStack(
       ...secretWarnings(state, services),
       ...services.flatMap(rollbackWarnings),
     )
+  const restarts = planRestarts(services, options)
   const networks = planNetworks(state, content.networks)
   return {
     steps: [
@@ -95,9 +97,14 @@ export function planStack(
       ...planReleases(services),
       ...networks.steps,
       ...planFiles(state, content, intent),
-      ...services,
+      ...restarts.steps,
     ],
-    warnings: [...warnings, ...networks.warnings, ...dataWarnings(state, wanted)],
+    warnings: [
+      ...warnings,
+      ...restarts.warnings,
+      ...networks.warnings,
+      ...dataWarnings(state, wanted),
+    ],
     refusals: [
       ...eachNodeRefusals(state, content),
       ...networks.refusals,
@@ -155,12 +162,12 @@ function actionOf(
   wanted: RevisionService,
   before: RunningService | undefined,
   { intent, isRepeating }: PlanOptions,
-): Pick<ServiceStep, 'action' | 'isForced'> {
+): Pick<ServiceStep, 'action' | 'isForced' | 'hasNewImage'> {
   if (before === undefined) return { action: 'create', isForced: false }
   const { spec, registryAuth = before.registryAuth } = wanted
   const { stored, updateState = '', ending } = before
   if (wanted.isUnlisted && !isBackward(intent)) return { action: 'keep', isForced: false }
-  if (hasOtherImage(wanted, before)) return { action: 'update', isForced: true }
+  if (hasOtherImage(wanted, before)) return { action: 'update', isForced: true, hasNewImage: true }
   const isFinished = ending === 'complete' && intent === 'deploy' && keepsImageVolumes(spec)
   const isForced = isRepeating && (ending === 'failed' || isFinished)
   // No user has asked a return to start a service that the failed deployment has left stopped.

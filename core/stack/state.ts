@@ -28,6 +28,8 @@ export interface RunningService extends RevisionService {
   readonly updateState?: string
   /** True if a node has fallen back to an older version. */
   readonly hasFallbacks?: true
+  /** True if only the nodes of a pilot get the spec. */
+  readonly hasPilot?: true
   /** Present if all replicas have ended, and are not restarted or only after a long delay. */
   readonly ending?: 'complete' | 'failed'
 }
@@ -95,6 +97,7 @@ export function runningService(view: View, service: Service): RunningService {
     id,
     stored: spec,
     spec: writtenOnce(view, spec),
+    ...(service.pilot && { hasPilot: true }),
     ...(service.fallbacks && { hasFallbacks: true }),
     ...defined({
       imageId: lookUp(imageIds, spec.task.container.image),

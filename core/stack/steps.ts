@@ -19,6 +19,10 @@ export interface ServiceStep {
   readonly predecessors: readonly ServiceSpec[]
   /** True if the tasks are replaced although their spec stays the same. */
   readonly isForced: boolean
+  /** True if the name of the image has come to mean another image. */
+  readonly hasNewImage?: true
+  /** The dependencies whose replacement is the only reason to replace the tasks. */
+  readonly restartCauses?: readonly string[]
 }
 
 export type PlanStep =

@@ -7,7 +7,11 @@ import { isJob, type ServiceSpec } from '../../../core/object/service.ts'
 import { backupCommandLabel } from '../../../core/object/volume/storage-labels.ts'
 import { parseServiceSpec, serviceSpecJson } from '../../../core/spec/service-json.ts'
 import { isStopped, stoppedLabel, withoutStop, withStop } from '../../../core/spec/stopped.ts'
-import { startGroups, withDependencies } from '../../../core/stack/order.ts'
+import {
+  startGroups,
+  withDependencies,
+  withRestartedDependents,
+} from '../../../core/stack/order.ts'
 import { formatFilters } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { attempt, type CommandContext, exitError } from '../command.ts'
@@ -110,7 +114,9 @@ export async function startMembers(
  */
 export async function restartStack(context: CommandContext): Promise<undefined> {
   const selection = await selectMembers(context)
-  const { stack, chosen } = selection
+  const { stack } = selection
+  const started = selection.all.filter(({ spec }) => !isStopped(spec))
+  const chosen = withRestartedDependents(selection.chosen, started)
   const stopped = withDependencies(chosen, selection.all).find(
     (member) => isStopped(member.spec) && !chosen.includes(member),
   )?.spec.name
@@ -121,7 +127,7 @@ export async function restartStack(context: CommandContext): Promise<undefined> 
       1,
     )
   }
-  for (const all of chosenGroups(selection)) {
+  for (const all of chosenGroups({ ...selection, chosen })) {
     const group = all.filter(({ spec }) => !isJob(spec.mode) || isStopped(spec))
     const change = (spec: ServiceSpec): ServiceSpec =>
       withoutStop(isStopped(spec) ? spec : forced(spec))

@@ -66,6 +66,7 @@ import { withinPilot } from '../../stack/pilot.ts'
 import { hasOtherImage, planStack } from '../../stack/plan.ts'
 import { refusalText } from '../../stack/plan-json.ts'
 import { storedWarnings } from '../../stack/proposal.ts'
+import { remainingRestartCauses } from '../../stack/restarts.ts'
 import { runningService, type StackState, stackStateOf } from '../../stack/state.ts'
 import type { StackPlan } from '../../stack/steps.ts'
 import { watchRollout } from '../../stack/watch.ts'
@@ -199,7 +200,7 @@ function taskFailure(draft: Draft, { awaited, sinceIndex }: Rollout): string | u
  */
 function applyBatch(scope: RolloutScope, history: StackHistory, done: number): readonly string[] {
   const { draft, stack } = scope
-  const { cursor: _cursor, ...rollout } = history.rollout
+  const { cursor: _cursor, restartCauses: _causes, ...rollout } = history.rollout
   const actor = actorOf(scope, rollout)
   const context = { ...scope.context, stack, intent: rollout.intent, actor }
   // Each batch is planned again, because the services and the author's grants may have changed.
@@ -226,7 +227,8 @@ function applyBatch(scope: RolloutScope, history: StackHistory, done: number): r
   const awaited = awaitedAfterBatch(draft, history, { before, after, unlisted })
   changeSource(draft, stack, (source) => withChanged(source, rollout, Object.keys(awaited)))
   const past = hasLeft ? withCurrent(unpiloted, history.current) : history
-  const next = { ...past, rollout: { ...rollout, awaited, ...defined({ cursor }) } }
+  const remaining = { ...defined({ cursor }), ...remainingRestartCauses(plan.steps, cursor) }
+  const next = { ...past, rollout: { ...rollout, awaited, ...remaining } }
   storeProgress(scope, withWarnings(next, { plan, warnings, notes: after.flatMap(scheduleNotes) }))
   // One cleanup is enough. It follows the storing of the history, which may drop old revisions.
   if (cursor === undefined) removeOldFiles(draft, state, content, context)
@@ -238,14 +240,14 @@ function planRollout(
   history: StackHistory,
   state: StackState,
 ): { readonly plan: StackPlan; readonly content: StackContent } {
-  const { intent, isRepeating, replaced } = history.rollout
+  const { intent, isRepeating, replaced, restartCauses = [] } = history.rollout
   const revision = currentRevision(history)
   const { content, warnings } = isBackward(intent)
     ? restorableOf(revision, { view: draft, stack: state.stack, isConfined: state.isConfined })
     : { content: contentOf(draft, revision), warnings: [] }
   // No user reviews a return, so it must not drop a protection that the failed revision has added.
   const undone = intent === 'return' ? specsIn(draft, history, replaced) : []
-  const whole = planStack(state, content, { intent, isRepeating, undone })
+  const whole = planStack(state, content, { intent, isRepeating, undone, restartCauses })
   const plan = withinPilot(draft, whole, history.pilot?.constraints ?? [])
   // No manager has checked the plan of a return, and a secret may have been removed since any other check.
   if (plan.refusals.length > 0) throw new CodedError('conflict', refusalText(plan))

@@ -76,12 +76,12 @@ const rows = [
     },
   },
   {
-    name: 'the restart option causes a warning, and an optional dependency may be missing',
+    name: 'the restart option causes no warning, and an optional dependency may be missing',
     given: { api: { db: { restart: true }, gone: { ...healthy, required: false } }, db: null },
     want: {
       keys: 'db api',
       label: 'shop_db',
-      warning: 'depends_on is ignored for the restart option of db in api',
+      warning: '',
     },
   },
 ] as const

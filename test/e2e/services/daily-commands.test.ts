@@ -35,7 +35,7 @@ const project = {
     web: {
       ...common,
       command: server('web', 0.5),
-      depends_on: ['db'],
+      depends_on: { db: { condition: 'service_started', restart: true } },
       secrets: ['key'],
       environment: ['WORD=file'],
     },
@@ -224,7 +224,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.equal(await must('service', 'run', 'db', 'cat', '/data/log'), 'stop web\nstop db\n')
       t.match(await cli('stack', 'restart', 'web'), { code: 1, stderr: 'shop_db is stopped' })
       await must('stack', 'start', '-q', 'web')
-      await must('stack', 'restart', '-q')
+      await must('stack', 'restart', '-q', 'db')
       await awaitLog('stop db\nstart db\nstop web\nstart web\n')
       t.equal(await must('stack', 'services', '--format={{.Replicas}}'), '1/1\n1/1\n')
       t.equal(await must('stack', 'history', '--format={{.Revision}}'), '1\n2\n')

@@ -6,15 +6,18 @@ import { hostname } from 'node:os'
 import { present } from '../../../../core/base/assert.ts'
 import { limits } from '../../../../core/base/limits.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
-import { startOrder } from '../../../../core/compose/depends-on.ts'
+import { restartLabels, startOrder } from '../../../../core/compose/depends-on.ts'
 import { withOwnersLast } from '../../../../core/compose/service/namespaces.ts'
 import { type NamedId, stackNetworks, stackService } from '../../../../core/compose/stack.ts'
 import { type Json, normalizeProjectName, scopedName } from '../../../../core/compose/stack-json.ts'
+import { ignoredRestartText } from '../../../../core/object/dependency.ts'
+import type { Labels } from '../../../../core/object/meta.ts'
 import type { InfoJson, ServiceJson, ServiceSpecJson } from '../../api-json.ts'
 import type { CliIo } from '../../cli-io.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import { keyHost } from '../../daemon-host.ts'
 import { registryAuth } from '../../images/registry-auth.ts'
+import { writeWarning } from '../../messages.ts'
 import type { DataObjectKind } from '../../secrets/secrets-and-configs.ts'
 import { checkStackName, servicesByName } from '../stack-list.ts'
 import { withPullPolicy } from '../up-flags.ts'
@@ -83,6 +86,7 @@ export async function resolveStack(
   const question = { specOf, logins, isPreview, isDeploying }
   const { supplied, pendingImages, services } = await supplyImages(context, loaded, question)
   const images = await pinImages(context, { ...question, stack, file, supplied })
+  const restarts = await supportedRestarts(context, loaded)
   const request = (files: readonly StackFile[]): Json => {
     const named = (kind: DataObjectKind): ReadonlyMap<string, NamedId> =>
       new Map([
@@ -106,7 +110,7 @@ export async function resolveStack(
         hasReplicas,
       })
       return {
-        Spec: withLabels(spec, labels),
+        Spec: withLabels(spec, { ...labels, ...restarts.get(key) }),
         RegistryAuth: supplied.has(key) ? '' : (logins.get(file.services[key]?.image ?? '') ?? ''),
       }
     }
@@ -134,6 +138,19 @@ export async function resolveStack(
     }
   }
   return { loaded, deployed, files, pendingImages, request }
+}
+
+/** Returns each service's label for `restart` in `depends_on`. An older manager would refuse it to a key. */
+async function supportedRestarts(
+  { api, io }: CommandContext,
+  { stack, file }: LoadedFiles,
+): Promise<ReadonlyMap<string, Labels>> {
+  const all = Object.entries(file.services)
+    .map(([key, service]) => [key, restartLabels(stack, service)] as const)
+    .filter(([, labels]) => Object.keys(labels).length > 0)
+  if (all.length === 0 || !(await api.isOlderThan('0.4.0'))) return new Map(all)
+  for (const [key] of all) writeWarning(io, ignoredRestartText(scopedName(stack, key)))
+  return new Map()
 }
 
 async function checkManager({ api }: CommandContext): Promise<void> {
