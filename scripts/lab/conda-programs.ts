@@ -1,6 +1,6 @@
 // Provides the programs of which Debian has no package: SeaweedFS, the real S3 server of the backup
-// tests, Traefik, PostgreSQL 18, and the newest Docker CLI and Compose. They are installed from
-// conda-forge into the cache directory, which `make clean` removes.
+// tests, Traefik, PostgreSQL 18, RabbitMQ 4, and the newest Docker CLI and Compose. They are installed
+// from conda-forge into the cache directory, which `make clean` removes.
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
@@ -20,6 +20,10 @@ export function traefikProgram(): Promise<string> {
 
 export function postgres18Program(): Promise<string> {
   return condaProgram('postgresql', '18.6', 'postgres')
+}
+
+export function rabbitmqProgram(): Promise<string> {
+  return condaProgram('rabbitmq-server', '4.2.5', 'rabbitmq-server')
 }
 
 export function newestDockerProgram(): Promise<string> {

@@ -6,8 +6,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { applicationLayers } from '../../../scripts/lab/application-layers.ts'
 import type { Engine } from '../engine.ts'
+import { postgres18Layer, rabbitmqLayer } from './conda-layers.ts'
 import { configOf } from './image-store.ts'
-import { postgres18Layer } from './postgres-18.ts'
 import { tarOf } from './tar.ts'
 
 export interface Applications {
@@ -50,6 +50,21 @@ const images: Readonly<Record<string, Image>> = {
       Volumes: { '/var/lib/postgresql': {} },
       ExposedPorts: { '5432/tcp': {} },
       StopSignal: 'SIGINT',
+    },
+  },
+  rabbitmq: {
+    layer: 'rabbitmq',
+    build: rabbitmqLayer,
+    config: {
+      Cmd: ['rabbitmq-server'],
+      Env: [
+        path,
+        'LANG=C.UTF-8',
+        'HOME=/var/lib/rabbitmq',
+        'RABBITMQ_MNESIA_BASE=/var/lib/rabbitmq/mnesia',
+        'RABBITMQ_LOGS=-',
+      ],
+      Volumes: { '/var/lib/rabbitmq': {} },
     },
   },
   'quay.io/coreos/etcd': {
