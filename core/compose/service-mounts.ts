@@ -5,6 +5,7 @@ import { parseMemoryBytes } from '../base/quantity.ts'
 import { replicaPrefix, slotSuffix } from '../object/volume/replica-volumes.ts'
 import { cleanPath } from '../object/volume/task-storage.ts'
 import { labelRowAt } from '../spec/label-table.ts'
+import { tmpfsDefaults } from '../spec/mount-options.ts'
 import type { ComposeService, ServiceVolume } from './compose-file.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import {
@@ -68,12 +69,6 @@ function directoryOf(text: string): string {
   return text.replace(/\/?(:.*)?$/s, '')
 }
 
-/**
- * The default options of every tmpfs. These options are left out of the request, so that older
- * agents and engines still accept the mount.
- */
-const usualOptions = ['rw', 'nosuid', 'nodev', 'noexec']
-
 /** Converts an entry such as "/run:size=64m,mode=755,uid=1000" to a mount. */
 function tmpfsMount(text: string, place: DocumentPath): Json {
   const [, target = text, words = ''] = /^([^:]*):([\s\S]*)$/.exec(text) ?? []
@@ -86,8 +81,9 @@ function tmpfsMount(text: string, place: DocumentPath): Json {
   if (mode !== undefined && !/^[0-7]{1,5}$/.test(mode)) {
     throw errorAt(place, `mode must be octal digits such as 1777, not ${JSON.stringify(mode)}`)
   }
+  // The defaults are left out, so that older agents and engines still accept the mount.
   const others = options.filter(
-    (word) => !/^(size=(.*[^%]|)|mode=.*)$/.test(word) && !usualOptions.includes(word),
+    (word) => !/^(size=(.*[^%]|)|mode=.*)$/.test(word) && !tmpfsDefaults.includes(word),
   )
   return {
     Type: 'tmpfs',

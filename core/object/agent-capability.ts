@@ -102,6 +102,7 @@ export const agentCapabilities = {
   'selective-restore': plugin,
   'sent-files': plugin,
   'shared-network': plugin,
+  'tmpfs-flags': plugin,
   'volume-copies': plugin,
   /** Only the built-in runtime announces this, because Docker has always had volume options. */
   'volume-options': plugin,

@@ -18,6 +18,7 @@ import { wantsGroup } from '../object/volume/storage-labels.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
 import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
 import { isHealthEnforced } from '../spec/lifecycle-labels.ts'
+import { type TmpfsOption, tmpfsOptionsOf } from '../spec/mount-options.ts'
 import type { Obstacle } from './obstacle.ts'
 
 type Runtime = NodeDescription['runtime']
@@ -46,6 +47,8 @@ interface Setting {
 }
 
 const both: readonly Runtime[] = ['docker', 'embedded']
+/** The flags of a tmpfs that work on the built-in runtime of every release. */
+const releasedFlags = /^(ro|rw|(no)?(suid|dev|exec|mand)|(no|rel)atime|(a|dir)?sync)$/
 
 const features: readonly Feature[] = [
   {
@@ -144,6 +147,16 @@ const features: readonly Feature[] = [
       ({ volume }) =>
         isLocalDriver(volume?.driver?.name) &&
         Object.keys(volume?.driver?.options ?? {}).length > 0,
+    ),
+    runtimes: both,
+    released: ['docker'],
+  },
+  {
+    name: 'tmpfs-flags',
+    label: 'these tmpfs options',
+    key: 'tmpfs',
+    isUsed: hasMount((mount) =>
+      tmpfsOptionsOf(mount).some(({ type, text }) => type === 'flag' && !releasedFlags.test(text)),
     ),
     runtimes: both,
     released: ['docker'],
@@ -366,22 +379,24 @@ export function reportedFeatures(runtime: Runtime): readonly EnginePlugin[] {
 
 /** Reports whether the task uses a setting that some nodes do not support. */
 export function usesFeatures(task: FeatureUser): boolean {
-  const { used, drivers } = needsOf(task)
-  return used.length + drivers.length > 0
+  const { used, drivers, tmpfs } = needsOf(task)
+  return used.length + drivers.length + tmpfs.length > 0
 }
 
 /** Returns the settings of the task that the node does not support, or might not support. */
 export function featureObstacles(task: FeatureUser, node: NodeDescription): readonly Obstacle[] {
-  const { used, drivers } = needsOf(task)
+  const { used, drivers, tmpfs } = needsOf(task)
   return [
     ...used.flatMap((feature) => featureObstacle(feature, node) ?? []),
     ...drivers.flatMap((driver) => driverObstacle(driver, node) ?? []),
+    ...tmpfs.flatMap((option) => tmpfsObstacle(option, node) ?? []),
   ]
 }
 
 interface Needs {
   readonly used: readonly Feature[]
   readonly drivers: readonly EnginePlugin[]
+  readonly tmpfs: readonly TmpfsOption[]
 }
 
 /** Caches the needs of each task, because they are compared with every node. */
@@ -391,6 +406,9 @@ function needsOf(task: FeatureUser): Needs {
   const needs = known.get(task) ?? {
     used: features.filter(({ isUsed }) => isUsed(task)),
     drivers: driversOf(task),
+    tmpfs: (task.spec.container.mounts ?? [])
+      .flatMap(tmpfsOptionsOf)
+      .filter(({ type }) => type === 'invalid' || type === 'kernel'),
   }
   known.set(task, needs)
   return needs
@@ -450,6 +468,20 @@ function driverObstacle(driver: EnginePlugin, node: NodeDescription): Obstacle |
     remedy: isDocker
       ? 'make sure that its Docker plugin is installed'
       : 'use a node that has the driver',
+  }
+}
+
+/** An option that Docker rejects is only doubtful there, because Podman accepts some of them. */
+function tmpfsObstacle(option: TmpfsOption, { runtime }: NodeDescription): Obstacle | undefined {
+  const isInvalid = option.type === 'invalid'
+  if (!isInvalid && runtime !== 'docker') return undefined
+  return {
+    type: 'feature',
+    isCertain: isInvalid,
+    requirement: `the tmpfs option ${JSON.stringify(option.text.slice(0, 80))}`,
+    key: 'tmpfs',
+    reason: isInvalid ? 'not valid for a tmpfs' : 'not supported with Docker',
+    remedy: isInvalid ? option.remedy : 'use a node with the built-in runtime',
   }
 }
 

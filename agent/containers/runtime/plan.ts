@@ -7,6 +7,7 @@ import { join, posix } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { lookUp } from '../../../core/base/look-up.ts'
+import { splitMountOptions, tmpfsDefaults } from '../../../core/spec/mount-options.ts'
 import type { DeviceRule } from '../../../net/linux/device-filter.ts'
 import { existsSync, readdirSync } from '../../../net/linux/kernel-files.ts'
 import { isInUserNamespace } from '../../../net/linux/user-namespace.ts'
@@ -419,31 +420,8 @@ async function isFileInside(directory: string, subpath: string): Promise<boolean
   throw new CodedError('invalid-argument', `volume subpath ${subpath}: ${why}`)
 }
 
-/**
- * Maps each mount(8) option to its mount(2) flag and to a boolean that says whether the option sets
- * or clears the flag.
- */
-const optionFlags: Readonly<Record<string, readonly [number, boolean]>> = {
-  ro: [mountFlags.readOnly, true],
-  rw: [mountFlags.readOnly, false],
-  nosuid: [mountFlags.noSuid, true],
-  suid: [mountFlags.noSuid, false],
-  nodev: [mountFlags.noDev, true],
-  dev: [mountFlags.noDev, false],
-  noexec: [mountFlags.noExec, true],
-  exec: [mountFlags.noExec, false],
-  noatime: [mountFlags.noAccessTimes, true],
-  relatime: [mountFlags.relativeTimes, true],
-}
-
 function tmpfsOf(target: string, options: readonly string[], isReadOnly: boolean): MountPlan {
-  let flags: number = mountFlags.noSuid | mountFlags.noDev | mountFlags.noExec
-  const data: string[] = []
-  for (const option of isReadOnly ? [...options, 'ro'] : options) {
-    const found = lookUp(optionFlags, option)
-    if (found === undefined) data.push(option)
-    else flags = found[1] ? flags | found[0] : flags & ~found[0]
-  }
+  const { flags, data } = splitMountOptions([...tmpfsDefaults, ...options, isReadOnly ? 'ro' : ''])
   const kind = 'tmpfs'
   return { type: 'file-system', kind, source: kind, target, flags, options: data.join() }
 }

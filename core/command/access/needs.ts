@@ -183,7 +183,8 @@ const privilegeRules: Rules<Privileges> = {
 
 type MountScope = ServiceScope & { readonly mount: Mount }
 
-const plainTmpfsOptions = /^(no)?exec$|^(ro|rw|nosuid|nodev|noatime|size|mode|uid|gid|nr_inodes)$/
+const plainTmpfsOptions =
+  /^(no)?(exec|(dir|rel|strict)?atime)$|^(defaults|ro|rw|nosuid|nodev|(a|dir)?sync|size|mode|uid|gid|nr_inodes|nr_blocks)$/
 
 const mountRules: Rules<Mount, MountScope> = {
   type: (type) => when(!['bind', 'volume', 'tmpfs'].includes(type), `security:mount-${type}`),

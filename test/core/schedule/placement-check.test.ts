@@ -183,3 +183,45 @@ t.test('a global service is checked on every node', async (t) => {
   t.match(check(global, nodes), /^warning: Global service web cannot run on a: .*constraint\.$/)
   t.equal(check(global, [present(nodes[1], 'b')]), '')
 })
+
+t.test('a tmpfs option keeps a task off the nodes that cannot mount it', async (t) => {
+  const nodes = [
+    node('a', 'docker'),
+    node('b', 'embedded'),
+    node('c', 'embedded', { isReleased: true }),
+  ]
+  const having = (text: string): ServiceSpec =>
+    spec({
+      type: 'tmpfs',
+      target: '/x',
+      tmpfs: { options: text.split(',').map((word) => word.split('=')) },
+    })
+  const cases = [
+    [
+      ['exec,noatime,sync', 'uid=1,size=50%,nr_inodes=1k', 'mpol=bind:0,1'],
+      ['', '', ''],
+    ],
+    [
+      ['nodiratime', 'defaults', 'rshared'],
+      ['', '', 'error'],
+    ],
+    [
+      ['noswap', 'context="a:b:c:s0:c1,c2"'],
+      ['warning', '', ''],
+    ],
+    [
+      ['nope', 'bind', 'remount', 'uid=www', 'gid=', 'exec=1', 'constructor'],
+      ['error', 'error', 'error'],
+    ],
+  ] as const
+  for (const [texts, wanted] of cases) {
+    for (const text of texts) {
+      t.same(
+        nodes.map((each) => check(having(text), [each]).split(':')[0]),
+        wanted,
+        text,
+      )
+    }
+  }
+  t.match(check(having('uid=www'), nodes), /"uid=www" .*not valid for a tmpfs.*such as uid=1000/)
+})

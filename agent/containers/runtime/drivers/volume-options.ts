@@ -7,7 +7,8 @@
 // The value of `o` may contain a password, so no message includes it.
 
 import { CodedError } from '../../../../core/base/error.ts'
-import { MS_BIND, MS_REC } from '../../../../net/linux/constants.ts'
+import { splitMountOptions } from '../../../../core/spec/mount-options.ts'
+import { MS_BIND } from '../../../../net/linux/constants.ts'
 
 export type VolumeOptions = Readonly<Record<string, string>>
 
@@ -21,24 +22,6 @@ export interface MountRequest {
 
 export const MS_RDONLY = 1
 
-/** Each row has a mount(2) flag, the option that sets it, and the option that clears it. */
-const flagOptions: readonly (readonly [number, string, string?])[] = [
-  [MS_RDONLY, 'ro', 'rw'],
-  [2, 'nosuid', 'suid'],
-  [4, 'nodev', 'dev'],
-  [8, 'noexec', 'exec'],
-  [16, 'sync', 'async'],
-  [64, 'mand', 'nomand'],
-  [128, 'dirsync'],
-  [1 << 10, 'noatime', 'atime'],
-  [1 << 11, 'nodiratime', 'diratime'],
-  [MS_BIND, 'bind'],
-  [MS_BIND | MS_REC, 'rbind'],
-  [1 << 21, 'relatime', 'norelatime'],
-  [1 << 24, 'strictatime', 'nostrictatime'],
-]
-/** Propagation options have no effect, because a container's mount of a volume is always private. */
-const ignoredOptions = /^(defaults|r?(private|slave|shared)|)$/
 /** The kernel reads at most one page of options. */
 const dataBytesMax = 4_095
 
@@ -73,15 +56,8 @@ export function parseVolumeOptions(options: VolumeOptions): MountRequest {
 }
 
 function splitOptions(text: string): Pick<MountRequest, 'flags' | 'data'> {
-  let flags = 0
-  const data: string[] = []
   // In a CIFS password, two commas stand for one literal comma.
-  for (const [option] of text.matchAll(/pass(?:word2?)?=(?:[^,]|,,)*|[^,]+/g)) {
-    const [flag, setter] = flagOptions.find((row) => row.includes(option)) ?? []
-    if (flag !== undefined) flags = option === setter ? flags | flag : flags & ~flag
-    else if (!ignoredOptions.test(option)) data.push(option)
-  }
-  return { flags, data }
+  return splitMountOptions(text.match(/pass(?:word2?)?=(?:[^,]|,,)*|[^,]+/g) ?? [])
 }
 
 function checkDevice(request: MountRequest): void {

@@ -86,10 +86,8 @@ export const mountFlags = {
   noDev: 4,
   noExec: 8,
   remount: 32,
-  noAccessTimes: 1024,
   private: 1 << 18,
   slave: 1 << 19,
-  relativeTimes: 1 << 21,
   strictTimes: 1 << 24,
 } as const
 
