@@ -17,6 +17,7 @@ import type { UnansweredTask } from '../../core/object/port-check.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { reportedFeatures } from '../../core/schedule/features.ts'
 import type { TemplateHost } from '../../core/template/expand.ts'
+import { hasSelinux } from '../../net/linux/selinux.ts'
 import type { Clock } from '../base/clock.ts'
 import { commit, stateLevel, version } from '../base/version.ts'
 import { cdiSupportOf } from '../containers/cdi/edits.ts'
@@ -258,7 +259,8 @@ export class DescriptionKeeper {
       try {
         const answer = await executor.describe(signal)
         const port = listenPort()
-        const plugins = [...answer.engine.plugins, ...reportedFeatures(executor.kind)]
+        const features = reportedFeatures(executor.kind, { 'selinux-labels': !hasSelinux() })
+        const plugins = [...answer.engine.plugins, ...features]
         const next = {
           ...answer,
           engine: { ...answer.engine, plugins },

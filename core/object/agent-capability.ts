@@ -100,6 +100,8 @@ export const agentCapabilities = {
   'reported-health': plugin,
   /** The node lists and restores single paths, restores from other volumes, and undoes restores. */
   'selective-restore': plugin,
+  /** The built-in runtime ignores SELinux labels, because its machine has no SELinux. */
+  'selinux-labels': plugin,
   'sent-files': plugin,
   'shared-network': plugin,
   'tmpfs-flags': plugin,

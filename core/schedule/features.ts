@@ -44,6 +44,8 @@ interface Setting {
   readonly runtimes: readonly Runtime[]
   /** The oldest Docker Engine with the feature (agent/containers/docker/field-versions.ts). */
   readonly dockerMin?: string
+  /** Replaces the advice to upgrade, if the feature also depends on the machine. */
+  readonly unreported?: Pick<Obstacle, 'reason' | 'remedy'>
 }
 
 const both: readonly Runtime[] = ['docker', 'embedded']
@@ -231,7 +233,12 @@ const features: readonly Feature[] = [
       const { seLinux = {} } = spec.container.privileges ?? {}
       return seLinux.disable !== true && Object.keys(seLinux).length > 0
     },
-    runtimes: ['docker'],
+    runtimes: both,
+    released: ['docker'],
+    unreported: {
+      reason: 'the built-in runtime cannot apply them',
+      remedy: 'use a node with Docker, or a current agent on a machine without SELinux',
+    },
   },
   {
     name: 'device-cgroup-rules',
@@ -367,9 +374,16 @@ const features: readonly Feature[] = [
   },
 ]
 
-/** Returns the entries that this agent adds to the plugins in its node's description. */
-export function reportedFeatures(runtime: Runtime): readonly EnginePlugin[] {
+/**
+ * Returns the entries that this agent adds to the plugins in its node's description. `machine` is false
+ * for each feature that the machine rules out.
+ */
+export function reportedFeatures(
+  runtime: Runtime,
+  machine: Partial<Record<CapabilityOf<'plugin'>, boolean>> = {},
+): readonly EnginePlugin[] {
   return features
+    .filter((feature) => feature.released === undefined || machine[feature.name] !== false)
     .filter(
       ({ runtimes, released = runtimes }) =>
         runtimes.includes(runtime) && !released.includes(runtime),
@@ -427,7 +441,7 @@ function driversOf({ spec: { logDriver, container } }: FeatureUser): readonly En
 }
 
 function featureObstacle(feature: Feature, node: NodeDescription): Obstacle | undefined {
-  const { label, key, runtimes, released = runtimes, dockerMin } = feature
+  const { label, key, runtimes, released = runtimes, dockerMin, unreported } = feature
   const { runtime, engine } = node
   const lacking = (reason: string, remedy: string): Obstacle => ({
     type: 'feature',
@@ -439,6 +453,7 @@ function featureObstacle(feature: Feature, node: NodeDescription): Obstacle | un
   })
   const isReported = feature.released !== undefined && supports({ description: node }, feature.name)
   if (!released.includes(runtime) && !isReported) {
+    if (unreported !== undefined) return lacking(unreported.reason, unreported.remedy)
     if (runtimes.includes(runtime)) return lacking('the agent is too old', 'upgrade the agent')
     return runtime === 'embedded'
       ? lacking('not supported by the built-in runtime', 'use a node with Docker')

@@ -23,6 +23,7 @@ import { nsPerSecond } from '../../../core/base/time.ts'
 import type { Mount, Privileges, TaskSpec } from '../../../core/object/service.ts'
 import { healthJson, mountJson, ulimitJson } from '../../../core/spec/container-json.ts'
 import { parseCgroupRule } from '../../../core/spec/hardware.ts'
+import { hasSelinux } from '../../../net/linux/selinux.ts'
 import type {
   ContainerConfig,
   ContainerDevice,
@@ -218,7 +219,8 @@ function privilegesOf(options: readonly string[]): Privileges {
   const seccomp = options.find((each) => each.startsWith('seccomp'))?.slice('seccomp='.length)
   const isPlain = /^no-new-privileges([:=]true)?$/
   const offered = /^(seccomp|no-new-privileges|label[:=]disable$|apparmor[:=])/
-  const other = options.find((each) => !offered.test(each))
+  const isIgnored = (option: string): boolean => /^label[:=]/.test(option) && !hasSelinux()
+  const other = options.find((each) => !offered.test(each) && !isIgnored(each))
   if (other !== undefined) throw unsupported(`--security-opt ${other}`)
   return {
     noNewPrivileges: options.some((each) => isPlain.test(each)),

@@ -9,6 +9,7 @@ import type { ContainerId } from '../../../core/base/id.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { defaultStopGraceNs } from '../../../core/object/defaults.ts'
 import type { HealthConfig, Mount } from '../../../core/object/service.ts'
+import { hasSelinux } from '../../../net/linux/selinux.ts'
 import type { ContainerConfig, ContainerEndpoint, PlacedFile } from '../container-config.ts'
 import type { ContainerMount, ResolvedConfig } from './container.ts'
 import { parseSignal } from './signals.ts'
@@ -256,11 +257,11 @@ function seccompOf(seccomp: { mode?: string; profile?: string } | undefined): st
 
 /** Throws `not-supported` for settings that only Docker's engine implements. */
 function checkSupported({ privileges = {}, isolation }: ContainerConfig): void {
-  const { credentialSpec = {}, seLinux } = privileges
+  const { credentialSpec = {}, seLinux = {} } = privileges
   if (Object.keys(credentialSpec).length > 0) throw notSupported('credential specs')
-  if (seLinux !== undefined && seLinux.disable !== true && Object.keys(seLinux).length > 0) {
-    throw notSupported('SELinux labels')
-  }
+  // As in Docker, labels have no effect on a machine without SELinux.
+  const hasLabels = seLinux.disable !== true && Object.keys(seLinux).length > 0
+  if (hasLabels && hasSelinux()) throw notSupported('SELinux labels')
   if (isolation === 'hyperv' || isolation === 'process')
     throw notSupported(`isolation ${isolation}`)
 }

@@ -15,10 +15,16 @@ import { makeTask, testNode } from '../../agent/containers/task.ts'
 function node(
   id: string,
   runtime: NodeDescription['runtime'],
-  { version = '28.0.1', isReleased = false, isDown = false, srv = 'missing' as PathKind } = {},
+  {
+    version = '28.0.1',
+    isReleased = false,
+    isDown = false,
+    srv = 'missing' as PathKind,
+    machine = {},
+  } = {},
 ): Node {
   const logs = ['json-file', 'local'].map((name) => ({ type: 'Log', name }))
-  const plugins = [...logs, ...(isReleased ? [] : reportedFeatures(runtime))]
+  const plugins = [...logs, ...(isReleased ? [] : reportedFeatures(runtime, machine))]
   return {
     kind: 'node',
     id: asId<NodeId>(id),
@@ -224,4 +230,15 @@ t.test('a tmpfs option keeps a task off the nodes that cannot mount it', async (
     }
   }
   t.match(check(having('uid=www'), nodes), /"uid=www" .*not valid for a tmpfs.*such as uid=1000/)
+})
+
+t.test('the built-in runtime accepts SELinux labels only without SELinux', async (t) => {
+  const labelled = spec(undefined, {
+    container: { image: 'i', privileges: { seLinux: { type: 'spc_t' } } },
+  })
+  const machine = { 'selinux-labels': false }
+  t.equal(check(labelled, [node('a', 'embedded')]), '')
+  t.equal(check(labelled, [node('a', 'docker', { machine })]), '')
+  t.match(check(labelled, [node('a', 'embedded', { machine })]), /^error: .*cannot apply them/)
+  t.match(check(labelled, [node('a', 'embedded', { isReleased: true })]), /^error: /)
 })

@@ -526,10 +526,6 @@ await t.test('containers are restarted according to their restart policy', async
 await t.test('the error for an unsupported feature names the feature', async (t) => {
   const cases: readonly (readonly [readonly string[], RegExp])[] = [
     [['run', '--pid', 'host', 'shell:1'], /HostConfig.PidMode "host" is not supported/],
-    [
-      ['run', '--rm', '--security-opt', 'apparmor=mine', 'shell:1'],
-      /mine cannot be applied because this host has no AppArmor/,
-    ],
     [['push', 'shell:1'], /pushing images is not supported/],
     [['commit', 'none'], /creating an image from a container is not supported/],
     [['network', 'create', '-d', 'macvlan', 'own'], /network driver macvlan is not supported/],

@@ -9,7 +9,7 @@
 // See apparmor.d(5), apparmor_parser(8) and linux/security/apparmor.
 
 import { spawn } from 'node:child_process'
-import { CodedError, reasonOf } from '../../../../core/base/error.ts'
+import { reasonOf } from '../../../../core/base/error.ts'
 import type { Log } from '../../../../core/base/log-record.ts'
 import { readTextIfAny } from '../../../../net/linux/kernel-files.ts'
 import { exists } from '../../../base/async-files.ts'
@@ -26,8 +26,8 @@ export interface AppArmor {
   /** Resolves when the default profile is loaded or has failed to load. Call it before `profileOf`. */
   readonly prepare: () => Promise<void>
   /**
-   * Returns the AppArmor profile for a container's process, or undefined if there is none. Throws
-   * `failed-precondition` if a named profile is requested on a host without AppArmor. For a running
+   * Returns the AppArmor profile for a container's process, or undefined if there is none. As in
+   * Docker, a named profile has no effect on a host without AppArmor. For a running
    * container, `processFd` is the /proc directory of its main process. If an older agent started
    * the main process without a profile, exec processes get no profile either. This allows them to
    * send signals to the main process.
@@ -130,7 +130,6 @@ export function openAppArmor(
       const named = asked === dockersProfile ? defaultProfile : asked
       const name = named ?? (isPrivileged ? 'unconfined' : defaultProfile)
       const isOurs = name === defaultProfile
-      if (!isOn && !isOurs && name !== 'unconfined') throw notHere(name)
       if (!isOn || (isOurs && !isFresh)) return undefined
       const isFree = isOurs && processFd !== undefined && isUnconfined(processFd)
       return { name: isFree ? 'unconfined' : name, directory: `/proc/self/${attributes}` }
@@ -138,11 +137,6 @@ export function openAppArmor(
     lack: () =>
       isOn && failure !== undefined ? `not confined by an AppArmor profile: ${failure}` : undefined,
   }
-}
-
-function notHere(name: string): CodedError {
-  const text = `AppArmor profile ${name} cannot be applied because this host has no AppArmor; omit the profile, or run the container on a host with AppArmor`
-  return new CodedError('failed-precondition', text)
 }
 
 function failureOf(status: number | null, words: string): string | undefined {

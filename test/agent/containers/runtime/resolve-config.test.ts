@@ -123,7 +123,6 @@ t.test('label=disable is kept with the container', async (t) => {
 
 t.test('settings that only Docker supports are rejected and named', async (t) => {
   const refused: readonly (readonly [string, Partial<ContainerSpec>])[] = [
-    ['SELinux labels', { privileges: { seLinux: { user: 'u' } } }],
     ['credential specs', { privileges: { credentialSpec: { config: 'x' } } }],
     ['mounts of type image', { mounts: [{ type: 'image', target: '/i' }] }],
   ]
