@@ -44,7 +44,10 @@ export function parseBoundPorts(value: string): readonly BoundPort[] {
       )
     }
     if (ports.length + range.length > limits.portsMax) {
-      throw invalid(`a service can publish at most ${limits.portsMax} ports: use shorter ranges`)
+      checkPortCount([
+        ...ports.map(({ publishedPort, targetPort }) => publishedPort ?? targetPort),
+        ...range.map(({ published, target }) => published || target),
+      ])
     }
     const hostAddress = parseHostAddress(ip)
     for (const { protocol, target, published } of range) {
@@ -93,11 +96,28 @@ export function splitPorts<Port extends PortFields>(
   ports: readonly Port[],
   labels: Labels,
 ): { readonly open: readonly Port[]; readonly labels: Labels } {
+  checkPortCount(ports.map(({ PublishedPort, TargetPort }) => PublishedPort || TargetPort || 0))
   const open = ports.filter(({ HostIp }) => HostIp === undefined)
   if (open.length === ports.length) return { open, labels }
   const bound = ports.filter(({ HostIp }) => HostIp !== undefined).map(formatBoundPort)
   const items = [labels[portsLabel] ?? '', ...bound.sort()].filter((item) => item !== '')
   return { open, labels: { ...labels, [portsLabel]: items.join(',') } }
+}
+
+/** Throws `invalid-argument` if a service has too many ports, and names their longest range. */
+export function checkPortCount(numbers: readonly number[]): void {
+  if (numbers.length <= limits.portsMax) return
+  const all = new Set(numbers.filter((port) => port >= 0 && port <= limits.portMax))
+  let longest = { first: 0, last: 0 }
+  for (const first of all) {
+    if (all.has(first - 1)) continue
+    let last = first
+    while (all.has(last + 1)) last += 1
+    if (last - first > longest.last - longest.first) longest = { first, last }
+  }
+  const range = longest.last === 0 ? '' : `, including the range ${longest.first}-${longest.last}`
+  const text = `the service publishes ${numbers.length} ports${range}, but the limit is ${limits.portsMax}: publish fewer ports, or use the host network instead ("network_mode: host" or --network host)`
+  throw new CodedError('invalid-argument', text, { detail: { path: 'Spec.EndpointSpec.Ports' } })
 }
 
 /** Returns the spec with exactly these ports, whether they are open or bound to an address. */

@@ -5,6 +5,7 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
+import { list, number as looseNumber, record as looseRecord } from '../base/loose-json.ts'
 import {
   always,
   array,
@@ -35,6 +36,7 @@ import type {
   UpdateConfig,
   UpdateStatus,
 } from '../object/service.ts'
+import { checkPortCount } from './bound-ports.ts'
 import { compact, formatMeta, formatPort, formatVersion, portJson } from './common-json.ts'
 import { currentRollback } from './image-policy.ts'
 import { withReleasedSpelling } from './released-spelling.ts'
@@ -99,6 +101,19 @@ const updateJson = object<UpdateConfig>({
   ),
 })
 
+const portListJson = array(portJson, 'portsMax')
+/** Clients expand a range into single ports, so the length of the list alone would not explain a refusal. */
+const portsJson: typeof portListJson = {
+  format: portListJson.format,
+  parse: (value, path) => {
+    const ports = list(value).map(looseRecord)
+    checkPortCount(
+      ports.map((port) => looseNumber(port['PublishedPort']) || looseNumber(port['TargetPort'])),
+    )
+    return portListJson.parse(value, path)
+  },
+}
+
 const endpointSpecJson: Codec<EndpointSpec> = object<EndpointSpec>({
   mode: always(
     'Mode',
@@ -108,7 +123,7 @@ const endpointSpecJson: Codec<EndpointSpec> = object<EndpointSpec>({
     }),
     'vip',
   ),
-  ports: omitZero('Ports', array(portJson, 'portsMax'), []),
+  ports: omitZero('Ports', portsJson, []),
 })
 
 interface Wire extends Omit<ServiceSpec, 'hasOwnNetworks'> {

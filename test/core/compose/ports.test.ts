@@ -5,6 +5,7 @@ import { findStackProblems } from '../../../core/compose/check.ts'
 import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
 import { servicePorts } from '../../../core/compose/service/ports.ts'
 import { splitPorts } from '../../../core/spec/bound-ports.ts'
+import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 
 function read(ports: readonly unknown[], more = {}, rules: 'compose' | 'swarm' = 'compose') {
   const document = { services: { web: { image: 'a', ports, ...more } } }
@@ -73,4 +74,23 @@ t.test('an address that cannot be honoured is rejected', async (t) => {
     [...findStackProblems({ stack: 's', file: read(ports).file, data: () => '' })][0]?.message
   t.match(problemOf('127.0.0.1:80:80/sctp'), /80\/sctp cannot be bound to an address/)
   t.match(problemOf('80:80', '127.0.0.1:80:81'), /\*:80\/tcp and 127.0.0.1:80\/tcp overlap/)
+})
+
+t.test('a huge range is refused with the range, the limit and the host network', async (t) => {
+  const problemsOf = (port: string, more = {}): string[] => {
+    const { file } = read(['80:80', port], more)
+    return [...findStackProblems({ stack: 's', file, data: () => '' })].map(
+      ({ message }) => message,
+    )
+  }
+  for (const prefix of ['', '10000-20000:', '127.0.0.1:10000-20000:']) {
+    t.match(problemsOf(`${prefix}10000-20000/udp`), [
+      /^services.web.ports: .* 10002 ports, including the range 10000-20000, but the limit is 1000: .*network_mode: host/,
+    ])
+  }
+  t.same(problemsOf('1001-1999'), [])
+  t.same(problemsOf('10000-20000', { network_mode: 'host' }), [])
+  const Ports = Array.from({ length: 1_001 }, (_, at) => ({ TargetPort: at + 1 }))
+  const TaskTemplate = { ContainerSpec: { Image: 'a' } }
+  t.throws(() => parseServiceSpec({ TaskTemplate, EndpointSpec: { Ports } }), /the range 1-1001/)
 })
