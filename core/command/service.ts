@@ -36,7 +36,7 @@ import {
   backupVerifyLabel,
 } from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
-import { isNodeKey } from '../spec/constraint.ts'
+import { findContradiction, isNodeKey, parseConstraints } from '../spec/constraint.ts'
 import { withInheritedHostname } from '../spec/default-hostname.ts'
 import { serviceLabelWarnings } from '../spec/ignored-labels.ts'
 import { imagePolicyObstacle } from '../spec/image-policy.ts'
@@ -144,6 +144,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
         ? []
         : [`These driver options of network ${network} have no effect: ${names.join(', ')}.`]
     }),
+    ...constraintWarnings(spec),
     ...localNetworkWarnings(view, spec),
     ...lanWarnings(view, spec),
     ...volumeWarnings(view, spec),
@@ -151,6 +152,15 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     ...serviceLabelWarnings(spec),
     ...hostWarnings(view, spec),
     ...scopeWarnings(view, spec),
+  ]
+}
+
+function constraintWarnings({ name, task }: ServiceSpec): readonly string[] {
+  const pair = findContradiction(parseConstraints(task.placement?.constraints ?? []))
+  if (pair === undefined) return []
+  const both = pair.map(({ key, operator, value }) => `${key}${operator}${value}`).join(' and ')
+  return [
+    `Service ${name} cannot run, because no node can satisfy both ${both}. Remove one of these constraints. To allow several nodes, give them the same label, and require that label.`,
   ]
 }
 

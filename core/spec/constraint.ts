@@ -92,6 +92,44 @@ export function whyUnsatisfiable({ key, value }: Constraint): string | undefined
   return `'${key}' is not a node attribute; the attributes are ${known.sort().join(', ')}`
 }
 
+/** Returns two constraints that no node can satisfy together, whatever its name and labels are. */
+export function findContradiction(
+  constraints: readonly Constraint[],
+): readonly [Constraint, Constraint] | undefined {
+  const byAttribute = Map.groupBy(constraints, ({ key }) => {
+    const folded = labelPrefix(key) ?? key.toLowerCase()
+    return folded + key.slice(folded.length)
+  })
+  for (const [attribute, all] of byAttribute) {
+    const same = all.slice(0, comparedMax)
+    for (const one of same) {
+      const other = same.find((each) => excludes(attribute, one, each))
+      if (other !== undefined) return [one, other]
+    }
+  }
+  return undefined
+}
+
+/** Limits the work for one attribute, whose constraints are compared in pairs. */
+const comparedMax = 64
+
+function excludes(attribute: string, one: Constraint, other: Constraint): boolean {
+  const [a, b] = [one.value.toLowerCase(), other.value.toLowerCase()]
+  if (one.operator === '!=') {
+    return attribute === 'node.role' && other.operator === '!=' && a === 'manager' && b === 'worker'
+  }
+  const covers = (outer: string, inner: string): boolean =>
+    attribute === 'node.ip' ? isSubnetIn(outer, inner) : outer === inner
+  return other.operator === '!=' ? covers(b, a) : !covers(a, b) && !covers(b, a)
+}
+
+/** Reports whether `outer` includes all of `inner`. Each is an IP address or a subnet. */
+function isSubnetIn(outer: string, inner: string): boolean {
+  const bitsOf = (text: string): number =>
+    Number(text.split('/')[1] ?? (text.includes(':') ? 128 : 32))
+  return bitsOf(outer) <= bitsOf(inner) && isAddressIn(outer, inner.split('/')[0] ?? '') === true
+}
+
 /** Reports whether the node satisfies all of the constraints. */
 export function matchesNode(constraints: readonly Constraint[], node: ConstrainedNode): boolean {
   return constraints.every((constraint) => holds(constraint, node))
