@@ -50,6 +50,7 @@ import { makeServiceName } from '../spec/service-name.ts'
 import { withoutStop } from '../spec/stopped.ts'
 import { retentionNotes } from '../spec/storage-rules.ts'
 import { checkSupported } from '../spec/supported.ts'
+import { updaterWarnings } from '../spec/updaters.ts'
 import { validateService, validateServiceChange } from '../spec/validate-service.ts'
 import { openPilotText } from '../stack/pilot.ts'
 import type { Draft } from '../store/draft.ts'
@@ -149,6 +150,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     ...lanWarnings(view, spec),
     ...volumeWarnings(view, spec),
     ...dockerPathWarnings(view, spec),
+    ...updaterWarnings(spec),
     ...serviceLabelWarnings(spec),
     ...hostWarnings(view, spec),
     ...scopeWarnings(view, spec),

@@ -28,3 +28,23 @@ t.test('constraints that can never hold together cause a warning', async (t) => 
     t.same(warningsOf(text), [], text)
   }
 })
+
+t.test("an image updater causes a warning that names Skep's own updates", async (t) => {
+  const socket = '/var/run/docker.sock'
+  const mounts = [{ type: 'bind', source: socket, target: socket }]
+  const warningsOf = (image: string, more: object): readonly string[] =>
+    serviceWarnings(view, spec(image, { container: { image, ...more } }))
+  for (const image of [
+    'containrrr/watchtower',
+    'ghcr.io/nicholas-fedor/watchtower:1',
+    'pyouroboros/ouroboros',
+    'containrrr/shepherd',
+    'shizunge/gantry',
+    'getwud/wud',
+  ]) {
+    t.match(warningsOf(image, { mounts }), ['add the label skep.update=tag'], image)
+  }
+  t.equal(warningsOf('a/rpi-watchtower', { env: ['DOCKER_HOST=tcp://proxy:80'] }).length, 1)
+  t.same(warningsOf('owasp/security-shepherd', {}), [])
+  t.same(warningsOf('watchtower/web:watchtower', { mounts }), [])
+})
