@@ -18,15 +18,21 @@ export function connectProgram(
   words: readonly [string, ...string[]],
   explain: (reason: number | null | Error) => Error = (reason) =>
     reason instanceof Error ? reason : new Error(`${words[0]} exited with code ${reason}`),
-  observer?: { readonly onErrorOutput: (text: string) => void; readonly onExit: () => void },
+  observer: {
+    readonly onErrorOutput?: (text: string) => void
+    readonly onExit?: () => void
+    /** Returns the error that ends the stream if the program's first output is wrong. */
+    readonly checkStart?: (bytes: Buffer) => Error | undefined
+  } = {},
 ): Duplex {
+  const { onErrorOutput, onExit, checkStart } = observer
   const [program, ...args] = words
   const child =
-    observer === undefined
+    onErrorOutput === undefined
       ? spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] })
       : spawn(program, args)
-  child.stderr?.on('data', (bytes: Buffer) => observer?.onErrorOutput(bytes.toString()))
-  if (observer !== undefined) child.once('exit', observer.onExit).once('error', observer.onExit)
+  child.stderr?.on('data', (bytes: Buffer) => onErrorOutput?.(bytes.toString()))
+  if (onExit !== undefined) child.once('exit', onExit).once('error', onExit)
   const stream = new Duplex({
     read: () => void child.stdout.resume(),
     write: (bytes, _, done) => {
@@ -39,8 +45,12 @@ export function connectProgram(
       done(error)
     },
   })
+  child.stdout.once('data', (bytes) => {
+    const error = checkStart?.(bytes)
+    if (error !== undefined) stream.destroy(error)
+  })
   child.stdout.on('data', (bytes) => {
-    if (!stream.push(bytes)) child.stdout.pause()
+    if (!stream.destroyed && !stream.push(bytes)) child.stdout.pause()
   })
   // Ignore a broken pipe. It means that the child process is exiting, and the exit status explains
   // the failure better.
@@ -51,6 +61,14 @@ export function connectProgram(
     else stream.destroy(explain(code))
   })
   return stream
+}
+
+/** Returns the error for text that ssh has delivered before the output of the remote program. */
+export function loginScriptError(bytes: Buffer): Error {
+  const text = JSON.stringify(bytes.toString('utf8', 0, 80).trim().split('\n')[0])
+  return new Error(
+    `the remote machine sent the unexpected text ${text}, probably from a login script such as ~/.bashrc: make the script print only in interactive shells`,
+  )
 }
 
 /**

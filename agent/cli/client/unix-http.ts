@@ -121,8 +121,12 @@ export async function openTarget(
 ): Promise<Duplex> {
   const { allowHalfOpen = false, signal } = options
   if (target.type === 'stream') return target.open()
-  if (target.type === 'program')
-    return (await import('../../base/child.ts')).connectProgram(target.words)
+  if (target.type === 'program') {
+    const { connectProgram, loginScriptError } = await import('../../base/child.ts')
+    const checkStart = (bytes: Buffer): Error | undefined =>
+      'HTTP/'.startsWith(bytes.toString('latin1', 0, 5)) ? undefined : loginScriptError(bytes)
+    return connectProgram(target.words, undefined, { checkStart })
+  }
   const { dial, dialServer } = await import('../../base/sockets.ts')
   if (target.type === 'unix') return dial({ path: target.path, allowHalfOpen })
   return await dialServer(target, { allowHalfOpen, signal })

@@ -2,6 +2,7 @@
 
 import { spawnSync } from 'node:child_process'
 import t from 'tap'
+import { openUpgradedConnection } from '../../../agent/cli/client/http-upgrade.ts'
 import { parseHost } from '../../../agent/cli/daemon-host.ts'
 import { isRecentClient } from '../../../scripts/lab/engines.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
@@ -64,4 +65,11 @@ t.test('an ssh:// address cannot inject ssh options', async (t) => {
   ]) {
     t.throws(() => parseHost(host), { message: /^unable to parse host/ }, host)
   }
+})
+
+t.test('text from a login script is named as the likely cause', { skip }, async (t) => {
+  const { url } = prepareSsh(t, 'echo Welcome; cat')
+  const message = /unexpected text "Welcome", probably from a login script/
+  t.match(await run(['-H', url, 'secret', 'ls']), { err: message, exitCode: 1 })
+  await t.rejects(openUpgradedConnection(parseHost(url), { path: '/exec/a/start' }), { message })
 })
