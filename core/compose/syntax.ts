@@ -66,6 +66,10 @@ export const cpus = parsed((string) => {
 export const textOrList: Reader<readonly string[]> = (value, spot) =>
   typeof value === 'string' ? [value] : list(text)(value, spot)
 
+/** Reads `dns`, the only list from which Compose drops empty items. They come from unset variables. */
+export const nameServers: Reader<readonly string[]> = (value, spot) =>
+  textOrList(value, spot)?.filter((server) => server !== '')
+
 /**
  * Reads a command, which is either a list of arguments or a string that is split into arguments.
  */

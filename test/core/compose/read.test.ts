@@ -247,3 +247,10 @@ t.test('the reader never throws, and reading its output again changes nothing', 
     { numRuns: 500 },
   )
 })
+
+t.test('an unset variable in dns adds no name server', async (t) => {
+  const serversOf = (dns: unknown): readonly string[] =>
+    readComposeFile({ services: { a: { image: 'a', dns } } }, {}).file.services['a']?.dns ?? []
+  t.same(serversOf(['$FIRST', '9.9.9.9', '']), ['9.9.9.9'])
+  t.same(serversOf('$FIRST'), [])
+})
