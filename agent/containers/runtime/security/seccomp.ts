@@ -5,7 +5,7 @@
 // Calls that are newer than the known calls return ENOSYS, so that libraries fall back to older
 // calls. A profile in Docker's JSON format replaces the default.
 //
-//   32-bit call?      -> the same policy with 32-bit numbers; with a custom profile, ENOSYS
+//   32-bit call?      -> the same policy with 32-bit numbers, or ENOSYS (see `profileFilter`)
 //   number in [a, b)? -> a binary search of about seven comparisons -> an action, or a check of the arguments
 //
 // See linux/seccomp.h and linux/bpf_common.h.
@@ -196,9 +196,32 @@ export function profileFilter(
   json: string,
   options: { readonly processor: Processor; readonly capabilities: ReadonlySet<Capability> },
 ): Buffer {
-  const { processor, capabilities } = options
+  const { processor } = options
   if (json.length > profileBytesMax) throw badProfile(`more than ${profileBytesMax} bytes`)
   const profile = fieldsOf(parsed(json), 'the profile')
+  const policy = profilePolicy(profile, processor, options)
+  const processor32 = processor32Of[processor]
+  const listed = [
+    ...listOf(profile['architectures'] ?? []),
+    ...listOf(profile['archMap'] ?? []).flatMap((row) =>
+      listOf(fieldsOf(row, 'an entry of archMap')['subArchitectures'] ?? []),
+    ),
+  ]
+  // Skep's table of 32-bit call numbers is incomplete, so a 32-bit filter could miss calls that the
+  // profile denies, unless it denies them by default.
+  const isOpen = [allowed, actions['SCMP_ACT_LOG']].includes(policy.defaultAction)
+  return isOpen || !listed.includes(`SCMP_ARCH_${processor32.toUpperCase()}`)
+    ? compile(policy, { processor })
+    : compile(policy, { processor, narrow: profilePolicy(profile, processor32, options) })
+}
+
+/** Returns the rules of a profile with the call numbers of `caller`. */
+function profilePolicy(
+  profile: Fields,
+  caller: Processor | Processor32,
+  options: Parameters<typeof profileFilter>[1],
+): Policy {
+  const { processor, capabilities } = options
   const rules = new Map<number, CallRule[]>()
   const has = (value: unknown): boolean => {
     const { caps, arches } = fieldsOf(value ?? {}, 'includes')
@@ -221,14 +244,13 @@ export function profileFilter(
     }
     const names = call['names'] ?? [call['name']]
     for (const name of listOf(names)) {
-      const number = syscallNumbers(processor).get(text(name))
+      const number = syscallNumbers(caller).get(text(name))
       if (number !== undefined) rules.set(number, [...(rules.get(number) ?? []), rule])
     }
   }
   const defaultAction = actionOf(profile['defaultAction'], profile['defaultErrnoRet'])
-  // With a custom profile, no 32-bit system calls are allowed. Skep's table of 32-bit call numbers
-  // is incomplete, so a 32-bit filter could miss calls that the profile denies.
-  return compile({ defaultAction, rules, last: Math.max(...rules.keys()) }, { processor })
+  const last = Math.max(...rules.keys().filter((number) => number < armPrivate))
+  return { defaultAction, rules, last }
 }
 
 /**

@@ -159,3 +159,18 @@ t.test("a profile in Docker's JSON format is compiled and validated", async (t) 
     t.throws(() => profileFilter(text, options), { code: 'invalid-argument', message })
   }
 })
+
+t.test('a custom allow list applies to the 32-bit architecture that it names', async (t) => {
+  const verdictsOf = (more: object): readonly unknown[] => {
+    const syscalls = [{ names: ['execve'], action: 'SCMP_ACT_ALLOW' }]
+    const json = JSON.stringify({ defaultAction: 'SCMP_ACT_ERRNO', syscalls, ...more })
+    const filter = profileFilter(json, { processor: 'x64', capabilities: capabilitiesOf({}) })
+    // These are execve and unlink on x86.
+    return [11, 10].map((number) => verdict(filter, number, [], 0x4000_0003))
+  }
+  const architectures = ['SCMP_ARCH_X86']
+  t.same(verdictsOf({ architectures }), [allow, 'errno 1'])
+  t.same(verdictsOf({ archMap: [{ subArchitectures: architectures }] }), [allow, 'errno 1'])
+  t.same(verdictsOf({}), ['errno 38', 'errno 38'])
+  t.same(verdictsOf({ architectures, defaultAction: 'SCMP_ACT_ALLOW' }), ['errno 38', 'errno 38'])
+})
