@@ -11,6 +11,7 @@ import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { parseArchitecture } from '../../core/object/architecture.ts'
 import type { DownloadCount } from '../../core/object/image-download.ts'
 import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { pullPolicyLabel, pullPolicyOf } from '../../core/object/pull-policy.ts'
@@ -21,6 +22,8 @@ import { parseRegistryAuth, type RegistryLogin } from '../../core/spec/registry-
 import { untilAborted } from '../../net/base/abort.ts'
 import { Backoff } from '../../net/base/backoff.ts'
 import type { Clock } from '../base/clock.ts'
+import { digestInIndex } from './images/manifest-chain.ts'
+import { type ImagePlatform, platformOfTask } from './images/platform.ts'
 import type { Neighbors } from './neighbor-images.ts'
 import type { FoundImage, PullResult, PullSource } from './pull-source.ts'
 import { RegistryPulls } from './registry-pulls.ts'
@@ -124,17 +127,35 @@ export function createImagePulls(options: {
   const ensure: ImagePulls['ensure'] = async (task, signal) => {
     const image = parseImage(task.spec.container.image)
     if (image === undefined) return {}
+    const platform = platformOfTask(task)
+    if (platform === undefined || image.digest === undefined)
+      return await obtain(image, task, signal)
+    // A store keeps one image under the digest of an index, and other services may expect the native
+    // image there. A 32-bit image is therefore pulled and copied by the digest of its own manifest.
+    const digest = digestInIndex(await neighbors?.findManifest?.(image, task, signal), platform)
+    if (digest === undefined) return await obtain(image, task, signal)
+    const exact = { domain: image.domain, path: image.path, digest }
+    const result = await obtain(exact, task, signal)
+    return { ...defined({ name: (await source.find(exact, signal))?.name }), ...result }
+  }
+
+  const obtain = async (
+    image: ImageReference,
+    task: Task,
+    signal: AbortSignal,
+  ): Promise<Ensured> => {
+    const platform = platformOfTask(task)
     const obstacles: CodedError[] = []
     const fetch = (other: ImageReference): Promise<FoundImage | undefined> => {
       waiting.set(task.id, () => transfers.get(JSON.stringify(other)))
       return findOrFetch(other, { task, signal, obstacles })
     }
-    const found = await source.find(image, signal)
+    const found = ifForPlatform(await source.find(image, signal), platform)
     // No registry has confirmed that the tag belongs to a pinned digest. A copy with the tag would
     // let one service choose the image that others later run under that name.
     const { tag: _, ...untagged } = image
     if (image.digest !== undefined) {
-      const present = found ?? (await fetch(untagged))
+      const present = found ?? ifForPlatform(await fetch(untagged), platform)
       if (present !== undefined) return { name: present.name }
     }
     if (isPushed(task, image)) {
@@ -144,7 +165,7 @@ export function createImagePulls(options: {
     }
     const policy = pullPolicyOf(task.serviceLabels)
     const isAsking = policy === 'always' || (policy === 'missing' && found === undefined)
-    const wanted = { image, auth: task.registryAuth }
+    const wanted = { image, auth: task.registryAuth, ...defined({ platform }) }
     const byId =
       image.digest === undefined && task.imageId !== undefined
         ? { ...image, digest: task.imageId }
@@ -201,6 +222,16 @@ function needsOwnBuild(
   if (!isOnEachNode(task.serviceLabels) || image.digest !== undefined) return false
   const canWait = task.desiredState !== 'running' && findObstacle(task, obstacles) !== undefined
   return canWait || obstacles.length === 0 || isPushed(task, image)
+}
+
+function ifForPlatform(
+  found: FoundImage | undefined,
+  platform: ImagePlatform | undefined,
+): FoundImage | undefined {
+  if (platform === undefined || !found?.architecture) return found
+  return parseArchitecture(found.architecture).architecture === platform.architecture
+    ? found
+    : undefined
 }
 
 function isBusy({ detail }: CodedError): boolean {

@@ -3,6 +3,7 @@
 // agent/peers/node-images.ts transfers the images.
 
 import type { OnDownload } from '../../core/object/image-download.ts'
+import type { Task } from '../../core/object/task.ts'
 import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 import type { DiskReclaimer } from './disk-reclaimer.ts'
 import type { SavedLayer } from './images/image-save.ts'
@@ -22,6 +23,15 @@ export interface Neighbors {
     signal: AbortSignal,
     options?: BringOptions,
   ) => Promise<boolean>
+  /**
+   * Returns the document with the digest of a task's image from this node, another node or the registry.
+   * Returns undefined if none of them supplies it.
+   */
+  readonly findManifest?: (
+    image: ImageReference,
+    task: Task,
+    signal: AbortSignal,
+  ) => Promise<Uint8Array | undefined>
 }
 
 export interface BringOptions {

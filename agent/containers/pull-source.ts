@@ -4,6 +4,7 @@
 import type { CodedError } from '../../core/base/error.ts'
 import type { LayerReport } from '../../core/object/image-download.ts'
 import type { ImageReference } from '../../core/spec/image.ts'
+import type { ImagePlatform } from './images/platform.ts'
 
 /** The result of a pull. `failure` is the reason for a failed pull, and is absent on success. */
 export interface PullResult {
@@ -23,6 +24,8 @@ export interface WantedImage {
   readonly image: ImageReference
   /** X-Registry-Auth as the client sent it. */
   readonly auth: string | undefined
+  /** The default is the best platform for this machine. */
+  readonly platform?: ImagePlatform
 }
 
 export interface PullSource {
@@ -46,4 +49,5 @@ export interface FoundImage {
   /** The image's local name. */
   readonly name: string
   readonly id: string
+  readonly architecture?: string
 }

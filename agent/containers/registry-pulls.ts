@@ -204,6 +204,6 @@ function leave(pull: Pull): void {
   pull.controller.abort(new CodedError('timeout', 'no task is waiting for this pull'))
 }
 
-function keyOf({ image, auth }: WantedImage): string {
-  return `${JSON.stringify(image)} ${auth ?? ''}`
+function keyOf({ image, auth, platform }: WantedImage): string {
+  return `${JSON.stringify([image, platform])} ${auth ?? ''}`
 }

@@ -10,6 +10,7 @@ import { findReadOnly } from '../base/read-only-disk.ts'
 import type { SpaceSource } from '../containers/disk-reclaimer.ts'
 import { createImagePulls, missingImage } from '../containers/image-pulls.ts'
 import { openImageStore } from '../containers/images/image-store.ts'
+import { checkPlatform, platformOf, platformOfTask } from '../containers/images/platform.ts'
 import { storeImages } from '../containers/images/store-images.ts'
 import { storePulls } from '../containers/images/store-pulls.ts'
 import type { Neighbors } from '../containers/neighbor-images.ts'
@@ -72,8 +73,10 @@ export async function openEmbedded({
   // Images can be fetched from other nodes only while this machine is in a cluster.
   let neighbors: Neighbors = { bring: async () => false }
   const bring: Neighbors['bring'] = (...request) => neighbors.bring(...request)
+  const findManifest: Neighbors['findManifest'] = async (...request) =>
+    neighbors.findManifest?.(...request)
   const source = storePulls(images)
-  const pulls = createImagePulls({ source, neighbors: { bring }, clock, log })
+  const pulls = createImagePulls({ source, neighbors: { bring, findManifest }, clock, log })
   const runtime = openRuntime({
     directory,
     memoryDirectory: `${config.socketPath}.kept`,
@@ -92,6 +95,10 @@ export async function openEmbedded({
         const result = await pulls.ensure(task, signal)
         const found = images.find(result.name ?? imageOf(task.spec.container))
         if (found === undefined) throw missingImage(task, result)
+        const platform = platformOfTask(task)
+        const built = platformOf({ platform: found.document.json })
+        if (platform && built.architecture)
+          checkPlatform(task.spec.container.image, built, platform)
         images.spare(found.id)
         return found
       },

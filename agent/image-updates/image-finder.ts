@@ -24,7 +24,7 @@ import type { View } from '../../core/store/view.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import type { Clock } from '../base/clock.ts'
 import { describeRemoteImage, findBuildDate } from '../containers/images/image-pull.ts'
-import { platformOf } from '../containers/images/platform.ts'
+import { platformOf, platformOfTask } from '../containers/images/platform.ts'
 import {
   RegistryClient,
   type RegistryClientOptions,
@@ -187,7 +187,9 @@ export class ImageFinder {
       .all('node')
       .filter((node) => matchesNode(rules, node))
       .map(({ description }) => platformOf({ platform: description?.platform }))
+      .map((own) => platformOfTask({ spec: service.spec.task }, own.architecture) ?? own)
     const missing = had
+      .map((platform) => platformOf({ platform }))
       .filter((needed) => present.some((each) => isCovered(needed, each)))
       .filter((needed) => !offered.some((each) => isCovered(needed, each)))
     return [...new Set(missing.map(({ os, architecture }) => `${os}/${architecture || 'arm'}`))]

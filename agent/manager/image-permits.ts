@@ -11,7 +11,8 @@
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
-import { parseImage } from '../../core/spec/image.ts'
+import { type ImageReference, parseImage } from '../../core/spec/image.ts'
+import type { View } from '../../core/store/view.ts'
 import { field, flag, id, struct, text } from '../../net/wire/check.ts'
 import { askManagers, type ManagerRequestOptions } from '../peers/ask-managers.ts'
 import type { ImagePermits } from '../peers/node-images.ts'
@@ -32,6 +33,12 @@ export function createImagePermits(
   options: Omit<ManagerRequestOptions, 'timeoutMs'> & {
     /** Returns this node's leader client, or undefined if this node is not a manager. */
     readonly leaderClient: () => Pick<LeaderClient, 'read' | 'stale'> | undefined
+    /** Returns the pinned indexes that list the image as the 32-bit platform of a task on the node. */
+    readonly indexesOf?: (
+      view: View,
+      nodeId: NodeId,
+      image: ImageReference,
+    ) => Promise<readonly ImageReference[]>
   },
 ): ImagePermits {
   const mayHave = async (nodeId: NodeId, image: string): Promise<boolean> => {
@@ -41,9 +48,13 @@ export function createImagePermits(
     try {
       if (leaderClient !== undefined) {
         const { needsImage } = await import('./image-needs.ts')
+        const isNeeded = async (view: View): Promise<boolean> => {
+          if (needsImage(view, nodeId, asked)) return true
+          const indexes = (await options.indexesOf?.(view, nodeId, asked)) ?? []
+          return indexes.some((index) => needsImage(view, nodeId, index))
+        }
         return (
-          needsImage(leaderClient.stale().view, nodeId, asked) ||
-          needsImage(await leaderClient.read(), nodeId, asked)
+          (await isNeeded(leaderClient.stale().view)) || (await isNeeded(await leaderClient.read()))
         )
       }
       const ask = { ...options, timeoutMs: askMsMax }

@@ -17,6 +17,7 @@ import type { UnansweredTask } from '../../core/object/port-check.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { reportedFeatures } from '../../core/schedule/features.ts'
 import type { TemplateHost } from '../../core/template/expand.ts'
+import { canRun32BitPrograms } from '../../net/linux/programs-32.ts'
 import { hasSelinux } from '../../net/linux/selinux.ts'
 import type { Clock } from '../base/clock.ts'
 import { commit, stateLevel, version } from '../base/version.ts'
@@ -259,7 +260,10 @@ export class DescriptionKeeper {
       try {
         const answer = await executor.describe(signal)
         const port = listenPort()
-        const features = reportedFeatures(executor.kind, { 'selinux-labels': !hasSelinux() })
+        const features = reportedFeatures(executor.kind, {
+          '32-bit-images': canRun32BitPrograms(),
+          'selinux-labels': !hasSelinux(),
+        })
         const plugins = [...answer.engine.plugins, ...features]
         const next = {
           ...answer,

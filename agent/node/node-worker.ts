@@ -133,6 +133,7 @@ export class NodeWorker {
     })
     this.executor = options.makeExecutor(ownId, this.#files, {
       bring: (...request) => services.images.bring(...request),
+      findManifest: async (...request) => services.images.findManifest?.(...request),
     })
     const { executor } = this
     this.storage = new NodeStorage(options, {

@@ -37,6 +37,7 @@ import { Tunnels } from '../traffic/tunnels.ts'
 import { usageKind } from '../usage/stream-kind.ts'
 import { backupKind, checkDirectoryUser, directoryKind } from '../volume/backups/stream-kinds.ts'
 import { checkKind, checkRoundSender, roundKind } from '../volume/copies/round-header.ts'
+import { findIndexes } from './service-manifests.ts'
 
 export interface PeerServicesOptions {
   readonly ownId: NodeId
@@ -82,7 +83,14 @@ export class PeerServices {
       { ownId, peers, managers, isManager: options.isManager, clock },
       this.#relayedStreams(),
     )
-    this.#permits = createImagePermits({ ownId, peers, managers, leaderClient })
+    this.#permits = createImagePermits({
+      ownId,
+      peers,
+      managers,
+      leaderClient,
+      indexesOf: (view, nodeId, image) =>
+        findIndexes(view, options.images.manifests, { nodeId, image }),
+    })
     this.images = createNodeImages({
       ownId,
       streams: this.streams,

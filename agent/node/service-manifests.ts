@@ -4,6 +4,7 @@
 // requests each manifest from its registry only once.
 
 import { hasCode, reasonOf } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { dayMs, minuteMs } from '../../core/base/time.ts'
 import { withLogin } from '../../core/dispatch/logins.ts'
@@ -13,8 +14,8 @@ import { formatImage, type ImageReference, parseImage } from '../../core/spec/im
 import { parseRegistryAuth } from '../../core/spec/registry-login.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Clock } from '../base/clock.ts'
-import { followManifests } from '../containers/images/manifest-chain.ts'
-import { platformOf } from '../containers/images/platform.ts'
+import { digestInIndex, followManifests } from '../containers/images/manifest-chain.ts'
+import { platformOf, platformOfTask } from '../containers/images/platform.ts'
 import type { LocalImages, ManifestSource } from '../containers/neighbor-images.ts'
 
 export interface ServiceManifestsOptions {
@@ -89,13 +90,36 @@ export class ServiceManifests {
   }
 }
 
+/** Returns the pinned indexes of tasks that would use this 32-bit image on the node. */
+export async function findIndexes(
+  view: View,
+  manifests: LocalImages['manifests'],
+  { nodeId, image }: { readonly nodeId: NodeId; readonly image: ImageReference },
+): Promise<readonly ImageReference[]> {
+  if (image.digest === undefined) return []
+  const architecture = view.get('node', nodeId)?.description?.platform.architecture ?? ''
+  const bySpec = new Map(
+    view.all('task').map((task) => [`${task.serviceId} ${task.specVersion}`, task]),
+  )
+  const found: ImageReference[] = []
+  for (const task of bySpec.values()) {
+    const platform = platformOfTask(task, architecture)
+    const digest = parseImage(task.spec.container.image)?.digest
+    if (platform === undefined || digest === undefined) continue
+    if (digestInIndex(await manifests.read(digest), platform) === image.digest)
+      found.push({ ...image, digest })
+  }
+  return found
+}
+
 function wantedManifests(view: View): ReadonlyMap<string, Wanted> {
   const wanted = new Map<string, Wanted>()
   const seen = new Set<string>()
   for (const task of view.all('task')) {
     if (task.status.state !== 'running' || task.nodeId === undefined) continue
     const platform = view.get('node', task.nodeId)?.description?.platform
-    const { architecture } = platformOf({ platform })
+    const own = platformOf({ platform })
+    const { architecture } = platformOfTask(task, own.architecture) ?? own
     const key = `${task.spec.container.image} ${architecture}`
     if (seen.has(key)) continue
     seen.add(key)

@@ -35,7 +35,11 @@
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { isOnEachNode } from '../../core/object/node-scope.ts'
+import { pullPolicyOf } from '../../core/object/pull-policy.ts'
+import type { Task } from '../../core/object/task.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
+import { parseRegistryAuth } from '../../core/spec/registry-login.ts'
 import { untilAborted, withDeadline } from '../../net/base/abort.ts'
 import { AdaptiveTimeout } from '../../net/base/adaptive-timeout.ts'
 import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
@@ -119,6 +123,7 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
   return {
     bring: (image, signal, request) => fetcher.bring(image, { ...request, signal }),
     bringManifests: (image, request) => fetcher.bringManifests(image, request),
+    findManifest: (...request) => fetcher.findManifest(...request),
     check: (peer, header) => sender.check(peer, header),
     handlers: {
       streams: {
@@ -236,6 +241,28 @@ class ImageFetcher {
     if (lost === undefined) return undefined
     const detail = { isBusy: busy !== undefined }
     return new CodedError('unavailable', `manager ${busy ?? lost} is unreachable`, { detail })
+  }
+
+  async findManifest(
+    image: ImageReference,
+    { serviceLabels, registryAuth }: Task,
+    signal: AbortSignal,
+  ): Promise<Uint8Array | undefined> {
+    const { images } = this.#options
+    const { digest = '' } = image
+    const isHere =
+      (await images.manifests.read(digest)) !== undefined ||
+      (await this.bringManifests(image, { signal }, isOnEachNode(serviceLabels)))
+    if (isHere || pullPolicyOf(serviceLabels) === 'never')
+      return await images.manifests.read(digest)
+    try {
+      const access = { credentials: parseRegistryAuth(registryAuth), signal }
+      return (await (await images.registry(signal)).manifest(image, digest, access)).bytes
+    } catch (error) {
+      // The pull that follows reports the registry's error.
+      if (error instanceof CodedError && !signal.aborted) return undefined
+      throw error
+    }
   }
 
   async bringManifests(

@@ -356,8 +356,10 @@ function pullPolicy({ pull_policy: policy = '' }: ComposeService): string {
 
 /** Converts a platform such as "linux/arm64/v8" to the OS and architecture that nodes report. */
 function platform(text: string): Json {
-  const [system, architecture] = text.split('/')
-  return prune({ OS: system, Architecture: architecture })
+  const [system, architecture, variant = ''] = text.split('/')
+  // The API has no field for the variant, but the kernel's name includes it.
+  const isOlderArm = architecture === 'arm' && /^v[56]$/.test(variant)
+  return prune({ OS: system, Architecture: isOlderArm ? `arm${variant}l` : architecture })
 }
 
 /** Converts `host:ip` to Swarm's format, `ip host`. */

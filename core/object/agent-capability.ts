@@ -76,6 +76,8 @@ export const agentCapabilities = {
   'update-label': level(4, 'automatic image updates'),
 
   // core/schedule/features.ts says which tasks need these settings, and which runtimes have them.
+  /** The machine runs 32-bit programs, and the agent pulls the platform that a task names. */
+  '32-bit-images': plugin,
   /** As the leader, the node can change the pool, and has the fallback of the default pool. */
   'address-pool': plugin,
   'cdi-devices': plugin,

@@ -142,6 +142,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: '32-bit-images',
+    label: '32-bit images',
+    key: 'platform',
+    // The need depends on the node's architecture, so `hasPlatform` asks for it.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'volume-options',
     label: 'volume driver options',
     key: 'volumes',

@@ -3,7 +3,8 @@
 
 import { supports } from '../object/agent-capability.ts'
 import { shownStateOf } from '../object/agent-restart.ts'
-import { type Node, nodeName, type Platform } from '../object/node.ts'
+import { matchPlatforms, parseArchitecture } from '../object/architecture.ts'
+import { type Node, nodeName } from '../object/node.ts'
 import { isHostMode, portKey, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -115,8 +116,7 @@ export const filters: readonly Filter[] = [
     name: 'platform',
     passes: ({ node }, task) => hasPlatform(node, task),
     explain: (count) => `unsupported platform on ${nodes(count)}`,
-    advise: (_out, task) =>
-      `the image is available only for ${(task.spec.placement?.platforms ?? []).map((each) => `${each.os ?? ''}/${each.architecture ?? ''}`).join(', ')}`,
+    advise: explainPlatforms,
   },
   {
     name: 'labels',
@@ -206,25 +206,36 @@ export function unavailableState(node: Node): string {
 }
 
 /** Reports whether the task's image is available for the node's platform. */
-export function hasPlatform(node: Node, task: Task): boolean {
-  const wanted = task.spec.placement?.platforms ?? []
-  const has = node.description?.platform
-  return wanted.length === 0 || (has !== undefined && wanted.some((each) => matches(each, has)))
+export function hasPlatform(node: Node, { spec: { placement } }: Task): boolean {
+  if (node.description === undefined) return (placement?.platforms ?? []).length === 0
+  const { type } = matchPlatforms(placement, node.description.platform)
+  return type === '32-bit' ? supports(node, '32-bit-images') : type !== 'none'
 }
 
-/** Maps Docker's architecture names to the kernel's names. */
-const sameArchitecture: Readonly<Record<string, string>> = {
-  amd64: 'x86_64',
-  arm64: 'aarch64',
-  'x86-64': 'x86_64',
+/** Reports whether the node should get the task only if no node with a better platform can take it. */
+export function isFallbackPlatform(node: Node, { spec }: Task): boolean {
+  if (node.description === undefined) return false
+  const { platform } = node.description
+  const { type } = matchPlatforms(spec.placement, platform)
+  if (type !== 'any') return type !== 'native'
+  // For an image from a registry, the entry means 32-bit ARM. Other nodes would need an emulator.
+  const isArm = parseArchitecture(platform.architecture).architecture === 'arm64'
+  return spec.container.image.includes('@') && !(isArm && supports(node, '32-bit-images'))
 }
 
-function matches(wanted: Partial<Platform>, has: Platform): boolean {
-  const plain = (text: string): string => sameArchitecture[text] ?? text
-  return (
-    (!wanted.os || wanted.os === has.os) &&
-    (!wanted.architecture || plain(wanted.architecture) === plain(has.architecture))
+function explainPlatforms(out: readonly NodeUsage[], { spec: { placement } }: Task): string {
+  const names = (placement?.platforms ?? []).map(
+    ({ os = '', architecture = '' }) => `${os}/${architecture}`,
   )
+  const text = `the image is available only for ${names.join(', ')}`
+  const related = out
+    .map(({ node }) => node)
+    .filter(
+      ({ description }) =>
+        description && matchPlatforms(placement, description.platform).type === '32-bit',
+    )
+  if (related.length === 0) return text
+  return `${text}, and ${listNodes(related)} cannot run 32-bit images: upgrade the agent, or use a processor and a kernel that support 32-bit programs`
 }
 
 /**

@@ -13,7 +13,7 @@ import { staysWithData } from '../object/volume/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import { roundsOn } from './failed-nodes.ts'
-import { filters } from './filters.ts'
+import { filters, isFallbackPlatform } from './filters.ts'
 import {
   type GuestServices,
   guestServicesOf,
@@ -61,7 +61,7 @@ interface Candidate {
   readonly isTroubled: boolean
   /** The number of times that the slot has used up its attempts on the node. */
   readonly rounds: number
-  /** True if the node is not known to meet all requirements of the task. */
+  /** True if the node is not known to meet all requirements of the task, or lacks its native platform. */
   readonly isDoubtful: boolean
 }
 
@@ -139,7 +139,7 @@ function candidateOf(usage: NodeUsage, task: Task, troubled: ReadonlySet<NodeId>
     own: tasksOf(usage, task.serviceId),
     isTroubled: troubled.has(node.id),
     rounds: roundsOn(task, node.id),
-    isDoubtful: obstaclesOn(node, task).length > 0,
+    isDoubtful: obstaclesOn(node, task).length > 0 || isFallbackPlatform(node, task),
   }
 }
 

@@ -78,6 +78,7 @@ const signatures = {
   posix_spawn_file_actions_destroy: { arguments: ['pointer'], return: 'int32' },
   fsetxattr: { arguments: ['int32', 'pointer', 'pointer', 'uint64', 'int32'], return: 'int32' },
   syncfs: { arguments: ['int32'], return: 'int32' },
+  personality: { arguments: ['uint64'], return: 'int32' },
   prctl: { arguments: ['int32', 'uint64', 'uint64', 'uint64', 'uint64'], return: 'int32' },
   prlimit: { arguments: ['int32', 'int32', 'pointer', 'pointer'], return: 'int32' },
   // Used for the system calls that older versions of libc do not wrap. Pass pointers with

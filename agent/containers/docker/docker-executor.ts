@@ -31,6 +31,7 @@ import type {
   StartOptions,
 } from '../executor.ts'
 import { createImagePulls, type ImagePulls, missingImage } from '../image-pulls.ts'
+import { platformOfTask } from '../images/platform.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 import type { Neighbors } from '../neighbor-images.ts'
 import { makeNestedDirectories, moveEarlierData, type NestedVolume } from '../nested-volumes.ts'
@@ -57,7 +58,7 @@ import type { ContainerRequest } from './docker-container.ts'
 import { containerRootOf, parseDescription } from './docker-describe.ts'
 import { EngineEvents } from './docker-events.ts'
 import { DockerHealth } from './docker-health.ts'
-import { dockerImages } from './docker-images.ts'
+import { dockerImages, platformQuery } from './docker-images.ts'
 import {
   existing,
   type InspectedContainer,
@@ -378,7 +379,7 @@ class DockerExecutor {
         {
           method: 'POST',
           path: '/containers/create',
-          query: { name: request.name },
+          query: { name: request.name, ...platformQuery(platformOfTask(task)) },
           body: request.body,
           ...defined({ version: request.version }),
         },

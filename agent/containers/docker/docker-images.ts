@@ -6,8 +6,9 @@ import { parseLayerReport } from '../../../core/object/image-download.ts'
 import { explainEngine, isBriefRefusal } from '../../../core/spec/pull-faults.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
 import type { Clock } from '../../base/clock.ts'
+import { formatPlatform, type ImagePlatform } from '../images/platform.ts'
 import { parseJsonLines } from '../json-lines.ts'
-import type { PullSource, WantedImage } from '../pull-source.ts'
+import type { FoundImage, PullSource, WantedImage } from '../pull-source.ts'
 import { imageOf } from '../task-container.ts'
 import type { DockerClient } from './docker-client.ts'
 import { isNoSpaceMessage } from './docker-space.ts'
@@ -16,10 +17,11 @@ import { isNoSpaceMessage } from './docker-space.ts'
 const retryPausesMs = [500, 1_500, 4_000]
 
 export function dockerImages(client: DockerClient, clock: Pick<Clock, 'sleep'>): PullSource {
-  async function idOf(name: string, signal: AbortSignal): Promise<string | undefined> {
+  async function inspect(name: string, signal: AbortSignal): Promise<FoundImage | undefined> {
     try {
       const path = `/images/${encodeURIComponent(name)}/json`
-      return text(record(await client.call({ method: 'GET', path }, signal))['Id'])
+      const json = record(await client.call({ method: 'GET', path }, signal))
+      return { name, id: text(json['Id']), architecture: text(json['Architecture']) }
     } catch (error) {
       if (hasCode(error, 'not-found')) return undefined
       throw error
@@ -49,7 +51,7 @@ export function dockerImages(client: DockerClient, clock: Pick<Clock, 'sleep'>):
   }
 
   async function request(
-    { image, auth }: WantedImage,
+    { image, auth, platform }: WantedImage,
     signal: AbortSignal,
   ): Promise<AsyncIterable<JsonRecord>> {
     const { domain, path, tag, digest } = image
@@ -57,7 +59,11 @@ export function dockerImages(client: DockerClient, clock: Pick<Clock, 'sleep'>):
       {
         method: 'POST',
         path: '/images/create',
-        query: { fromImage: `${domain}/${path}`, tag: digest ?? tag ?? 'latest' },
+        query: {
+          fromImage: `${domain}/${path}`,
+          tag: digest ?? tag ?? 'latest',
+          ...platformQuery(platform),
+        },
         headers: auth === undefined ? {} : { 'x-registry-auth': padAuth(auth) },
       },
       signal,
@@ -70,22 +76,19 @@ export function dockerImages(client: DockerClient, clock: Pick<Clock, 'sleep'>):
       const { domain, path, tag, digest } = image
       const tagged = `${domain}/${path}${tag === undefined ? '' : `:${tag}`}`
       const name = imageOf({ image: digest === undefined ? tagged : `${tagged}@${digest}` })
-      const id = await idOf(name, signal)
-      if (id !== undefined) return { name, id }
-      if (digest === undefined) return undefined
+      const found = await inspect(name, signal)
+      if (found !== undefined || digest === undefined) return found
       // An image that has never been in a registry is referenced by its image ID. If the image's
       // tag refers to the same image on this node, the tag is used instead, because it is more
       // readable.
-      const byTag = imageOf({ image: tagged })
-      const idByTag = await idOf(byTag, signal)
-      if (idByTag === digest) return { name: byTag, id: digest }
-      if ((await idOf(digest, signal)) === digest) return { name: digest, id: digest }
+      const byTag = await inspect(imageOf({ image: tagged }), signal)
+      if (byTag?.id === digest) return byTag
+      const byId = await inspect(digest, signal)
+      if (byId?.id === digest) return byId
       // An image that was copied from another node has a special name that contains its digest, so
       // that name is tried too (see docker-image-exchange.ts).
-      const brought = digestName(digest)
-      const idBrought = await idOf(brought, signal)
-      if (idBrought === undefined) return undefined
-      return { name: idBrought === idByTag ? byTag : brought, id: idBrought }
+      const brought = await inspect(digestName(digest), signal)
+      return brought?.id === byTag?.id ? byTag : brought
     },
     pull: async (wanted, options) => {
       let failure = await pullFailure(wanted, options)
@@ -101,6 +104,10 @@ export function dockerImages(client: DockerClient, clock: Pick<Clock, 'sleep'>):
       return { failure: words, isUnreachable }
     },
   }
+}
+
+export function platformQuery(platform: ImagePlatform | undefined): Record<string, string> {
+  return platform === undefined ? {} : { platform: formatPlatform(platform) }
 }
 
 /** Returns the local name of an image that was fetched from another node by digest. */

@@ -45,7 +45,13 @@ import { layerArchive, type SavedLayer, writeArchive } from './image-save.ts'
 import type { IncomingImage, ProgressOptions } from './incoming-image.ts'
 import { type LayerLimits, LayerStore } from './layer-store.ts'
 import { ManifestStore } from './manifest-store.ts'
-import { architectureName, type ImagePlatform, isOwnPlatform, platformOf } from './platform.ts'
+import {
+  architectureName,
+  type ImagePlatform,
+  isOwnPlatform,
+  isSamePlatform,
+  platformOf,
+} from './platform.ts'
 import { RegistryClient } from './registry/registry-client.ts'
 import { diskFullRemedy, spool } from './spool.ts'
 import type { FileRange } from './unpack.ts'
@@ -186,16 +192,18 @@ export class ImageStore {
   ): Promise<StoredImage> {
     const image = parseImage(reference)
     if (image === undefined) throw badReference(reference)
-    if (options.platform === undefined) {
-      const known =
-        image.digest === undefined
-          ? await this.#findIfTagUnchanged(image, options)
-          : this.#findRow(reference)
+    const known =
+      image.digest === undefined
+        ? await this.#findIfTagUnchanged(image, options)
+        : this.#findRow(reference)
+    if (known !== undefined) {
       // The platform of the local image must be checked too. The variants of a multi-platform image
       // share one digest, so an image with the right digest can be for another platform.
-      const isOwn =
-        known !== undefined && isOwnPlatform(platformOf({ platform: known.document.json }))
-      if (isOwn) return this.#describe(known)
+      const built = platformOf({ platform: known.document.json })
+      const isRight = options.platform
+        ? isSamePlatform(built, options.platform)
+        : isOwnPlatform(built)
+      if (isRight) return this.#describe(known)
     }
     const partial = `${this.#options.directory}/partial`
     return await this.#withDiskCleanup(async () => {

@@ -9,7 +9,7 @@
 import { hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { digestOf } from '../../base/sha256.ts'
-import { choosePlatform, isIndex } from './platform.ts'
+import { choosePlatform, type ImagePlatform, isIndex } from './platform.ts'
 
 /** `documents` are the verified documents, starting with the one that has the pinned digest. */
 export type ManifestChain = { readonly documents: readonly Uint8Array[] } & (
@@ -49,6 +49,22 @@ export async function followManifests(
     }
   }
   return { type: 'other-platform', documents }
+}
+
+/** Returns the digest that an index lists for a platform, or undefined if the document lists none. */
+export function digestInIndex(
+  document: Uint8Array | undefined,
+  platform: ImagePlatform,
+): string | undefined {
+  try {
+    return (
+      document &&
+      choosePlatform(record(parseJson(Buffer.from(document).toString())), platform).digest
+    )
+  } catch (error) {
+    if (hasCode(error, 'not-found')) return undefined
+    throw error
+  }
 }
 
 /** Reports whether the chain ends at this image. */

@@ -2,13 +2,18 @@
 // manifest for each platform.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { lookUp } from '../../../core/base/look-up.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
+import {
+  type Architecture,
+  isSameArchitecture,
+  matchPlatforms,
+  parseArchitecture,
+  runnableOn,
+} from '../../../core/object/architecture.ts'
+import type { Task } from '../../../core/object/task.ts'
 
-export interface ImagePlatform {
+export interface ImagePlatform extends Architecture {
   readonly os: string
-  readonly architecture: string
-  readonly variant: string
 }
 
 /** Returns this machine's architecture as the Go language names it. Images use the same names. */
@@ -38,7 +43,9 @@ export function checkPlatform(
   image: ImagePlatform,
   wanted: ImagePlatform,
 ): void {
-  if (isSame(image, wanted)) return
+  // Many ARM images name their variant only in the index.
+  const variant = image.variant || (image.architecture === 'arm' ? wanted.variant : '')
+  if (variantsFor(wanted).some((each) => isSamePlatform({ ...image, variant }, each))) return
   const text = `wanted ${formatPlatform(wanted)}, actual: ${formatPlatform(image)}`
   throw new CodedError(
     'not-found',
@@ -49,7 +56,7 @@ export function checkPlatform(
 /** Reports whether this machine can run the platform natively, including 32-bit variants. */
 export function isOwnPlatform(image: ImagePlatform): boolean {
   // Hand-built images may omit the architecture.
-  return image.architecture === '' || ownPlatforms().some((wanted) => isSame(image, wanted))
+  return image.architecture === '' || ownPlatforms().some((wanted) => isSamePlatform(image, wanted))
 }
 
 /**
@@ -67,8 +74,8 @@ export function choosePlatform(
   const rows = list(index['manifests']).map(record)
   // If the index has only one entry and that entry has no platform, the entry is used.
   const found =
-    (typeof asked === 'string' ? ownPlatforms(asked) : [asked])
-      .map((wanted) => rows.find((row) => isSame(platformOf(row), wanted)))
+    (typeof asked === 'string' ? ownPlatforms(asked) : variantsFor(asked))
+      .map((wanted) => rows.find((row) => isSamePlatform(platformOf(row), wanted)))
       .find((row) => row !== undefined) ??
     (rows.length === 1 && text(record(rows[0]?.['platform'])['os']) === '' ? rows[0] : undefined)
   if (found === undefined) {
@@ -86,46 +93,33 @@ export function choosePlatform(
   return { digest: text(found['digest']), size: typeof size === 'number' ? size : 0 }
 }
 
-/** Alternative architecture names that image builders use. containerd recognizes the same names. */
-const otherNames: Readonly<Record<string, readonly [architecture: string, variant?: string]>> = {
-  x86_64: ['amd64'],
-  'x86-64': ['amd64'],
-  i386: ['386'],
-  i686: ['386'],
-  aarch64: ['arm64'],
-  armhf: ['arm', 'v7'],
-  armel: ['arm', 'v6'],
-}
-
 export function platformOf(row: JsonRecord): ImagePlatform {
   const platform = record(row['platform'])
-  const named = text(platform['architecture'])
-  const [architecture, ownVariant = ''] = lookUp(otherNames, named.toLowerCase()) ?? [named]
+  const { architecture, variant: ownVariant } = parseArchitecture(text(platform['architecture']))
   const variant = text(platform['variant']).replace(/^(?=\d)/, 'v') || ownVariant
   return { os: text(platform['os']), architecture, variant }
 }
 
-/**
- * Returns the platforms that an architecture can run, in containerd's order of preference. A 64-bit
- * kernel can also run 32-bit programs if it was built with that support.
- */
-function ownPlatforms(
-  architecture = architectureName(),
-): readonly Pick<ImagePlatform, 'architecture' | 'variant'>[] {
-  if (architecture === 'amd64')
-    return ['amd64', '386'].map((name) => ({ architecture: name, variant: '' }))
-  const narrow = ['v8', 'v7', 'v6', 'v5'].map((variant) => ({ architecture: 'arm', variant }))
-  return [{ architecture, variant: 'v8' }, ...narrow]
+/** Returns the 32-bit platform that a task needs on a node, or undefined if the node may choose. */
+export function platformOfTask(
+  { spec }: Pick<Task, 'spec'>,
+  architecture: string = architectureName(),
+): ImagePlatform | undefined {
+  const match = matchPlatforms(spec.placement, { architecture })
+  return match.type === '32-bit' ? { os: 'linux', ...match.image } : undefined
 }
 
-function isSame(
-  { os, architecture, variant }: ImagePlatform,
-  wanted: Pick<ImagePlatform, 'architecture' | 'variant'>,
-): boolean {
-  // A missing variant means the architecture's default variant.
-  const usual = { amd64: 'v1', arm64: 'v8', arm: 'v7' }[architecture] ?? ''
-  const isVariant = (variant || usual) === (wanted.variant || usual)
-  return os === 'linux' && architecture === wanted.architecture && isVariant
+function ownPlatforms(architecture = architectureName()): readonly Architecture[] {
+  return runnableOn(parseArchitecture(architecture))
+}
+
+/** As in Docker, an older variant can stand in for the requested one. */
+function variantsFor(wanted: Architecture): readonly Architecture[] {
+  return runnableOn(wanted).filter(({ architecture }) => architecture === wanted.architecture)
+}
+
+export function isSamePlatform(image: ImagePlatform, wanted: Architecture): boolean {
+  return image.os === 'linux' && isSameArchitecture(image, wanted)
 }
 
 export function formatPlatform({ os, architecture, variant }: ImagePlatform): string {

@@ -1,6 +1,7 @@
 // Finds and pulls images through the agent's own store, on behalf of
 // agent/containers/image-pulls.ts.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { formatImage } from '../../../core/spec/image.ts'
 import type { PullSource } from '../pull-source.ts'
@@ -10,11 +11,13 @@ export function storePulls(images: ImageStore): PullSource {
   return {
     find: async (image) => {
       const found = images.find(formatImage(image))
-      return found === undefined ? undefined : { name: found.id, id: found.id }
+      return found === undefined
+        ? undefined
+        : { name: found.id, id: found.id, architecture: found.document.architecture }
     },
-    pull: async ({ image, auth }, { signal, onAnswer }) => {
+    pull: async ({ image, auth, platform }, { signal, onAnswer }) => {
       try {
-        const given = auth === undefined ? {} : { auth }
+        const given = defined({ auth, platform })
         await images.pull(formatImage(image), { ...given, signal, onProgress: onAnswer })
         return {}
       } catch (error) {

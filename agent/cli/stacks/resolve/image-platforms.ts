@@ -2,6 +2,7 @@
 // have: the platform in the file, or that of the service's home, or that of all nodes that may run it.
 
 import { constraintsOf } from '../../../../core/compose/each-node.ts'
+import { parseArchitecture } from '../../../../core/object/architecture.ts'
 import { hostPathsLabel } from '../../../../core/object/volume/volume.ts'
 import { parseHostPaths } from '../../../../core/spec/project-home.ts'
 import type { ApiClient } from '../../api.ts'
@@ -14,9 +15,6 @@ import type { PinnedImage } from './stack-images.ts'
 
 /** Returns a platform such as "linux/arm64" for the key of a service. */
 export type PlatformOf = (key: string) => Promise<string>
-
-/** Maps the kernel's names, which nodes report, to the names in images. */
-const imageArchitectures: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
 
 export function nodePlatforms(
   api: ApiClient,
@@ -45,7 +43,7 @@ export function nodePlatforms(
 
 function platformsOf(nodes: readonly NodeJson[]): readonly string[] {
   const names = nodes.map(({ Description }) => Description?.Platform?.Architecture ?? '')
-  return [...new Set(names.map((name) => `linux/${imageArchitectures[name] ?? name}`))].sort()
+  return [...new Set(names.map((name) => `linux/${parseArchitecture(name).architecture}`))].sort()
 }
 
 /** Returns the value of --platform. */
@@ -61,7 +59,7 @@ export function askedPlatform(flags: FlagValues): string | undefined {
 /** Reports whether an image is for the platform. An imported image may name no architecture. */
 export function isForPlatform(architecture: string, platform: string): boolean {
   const wanted = platform.split('/')[1] ?? platform
-  return architecture === '' || architecture === (imageArchitectures[wanted] ?? wanted)
+  return architecture === '' || architecture === parseArchitecture(wanted).architecture
 }
 
 /** Returns an image that only the nodes of this platform run. */

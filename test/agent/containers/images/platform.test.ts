@@ -7,6 +7,7 @@ import {
   choosePlatform,
   isOwnPlatform,
   parsePlatform,
+  platformOfTask,
 } from '../../../../agent/containers/images/platform.ts'
 
 type Row = readonly [architecture: string, variant?: string]
@@ -55,4 +56,21 @@ t.test('an explicit platform is parsed, selected and checked', async (t) => {
   })
   t.notOk(isOwnPlatform(parsePlatform('s390x')))
   t.ok(isOwnPlatform(parsePlatform(architectureName())))
+})
+
+t.test('a task gets the ARM variant that it names, or else an older one', async (t) => {
+  const choose = (architecture: string, ...variants: readonly string[]): string => {
+    const manifests = ['arm64', ...variants].map((digest) => ({
+      digest,
+      platform: parsePlatform(`linux/${digest}`),
+    }))
+    const placement = { platforms: [{ architecture }] }
+    const spec = { container: { image: 'a' }, networks: [], forceUpdate: 0, placement }
+    return choosePlatform({ manifests }, platformOfTask({ spec }, 'aarch64') ?? 'arm64').digest
+  }
+  t.equal(choose('arm', 'arm/v6', 'arm/v7'), 'arm/v7')
+  t.equal(choose('arm', 'arm/v5', 'arm/v6'), 'arm/v6')
+  t.equal(choose('armv6l', 'arm/v7', 'arm/v6'), 'arm/v6')
+  t.equal(choose('', 'arm/v7'), 'arm64')
+  t.throws(() => choose('armv5l', 'arm/v7'), { code: 'not-found' })
 })
