@@ -97,8 +97,11 @@ export async function openEmbedded({
         if (found === undefined) throw missingImage(task, result)
         const platform = platformOfTask(task)
         const built = platformOf({ platform: found.document.json })
-        if (platform && built.architecture)
+        if (platform !== undefined && built.architecture !== '') {
+          const isOther = built.architecture !== platform.architecture
+          if (isOther && result.failure !== undefined) throw missingImage(task, result)
           checkPlatform(task.spec.container.image, built, platform)
+        }
         images.spare(found.id)
         return found
       },

@@ -69,6 +69,7 @@ export const soakTests: readonly string[] = [
   'test/e2e/hosts/no-loss.test.ts', // services/updates and restart/kept-sockets
   'test/e2e/monitoring/service-metrics.test.ts', // monitoring/container-metrics and monitoring/scrape
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
+  'test/e2e/services/platforms.test.ts', // core/machine/platforms and containers/runtime
   'test/e2e/services/stacks.test.ts', // services/stack-revisions and services/docker-compose
   'test/e2e/services/volumes.test.ts', // volumes/identity and volumes/removals
   'test/e2e/storage/managers-on-bad-disks.test.ts', // storage/read-only-disk and storage/wal

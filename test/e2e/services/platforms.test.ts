@@ -86,7 +86,10 @@ await t.test('each node runs the platform that a service needs', { skip }, async
     )
   }
   const flags = ['--rm', '--security-opt', 'apparmor=mine', '--security-opt', 'label=level:s0']
-  t.equal(await n1.mustCli('run', ...flags, `${registryHost}/both:1`, '/bits'), '64 bits')
+  t.equal(
+    await n1.mustCli('container', 'run', ...flags, `${registryHost}/both:1`, '/bits'),
+    '64 bits',
+  )
 
   await registry.stop()
   for (const agent of later) await agent.mustCli('join', token)
