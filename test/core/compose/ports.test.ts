@@ -78,7 +78,7 @@ t.test('an address that cannot be honoured is rejected', async (t) => {
 
 t.test('a huge range is refused with the range, the limit and the host network', async (t) => {
   const problemsOf = (port: string, more = {}): string[] => {
-    const { file } = read(['80:80', port], more)
+    const file = { ...read(['80:80', port], more).file, rules: 'compose' } as const
     return [...findStackProblems({ stack: 's', file, data: () => '' })].map(
       ({ message }) => message,
     )
