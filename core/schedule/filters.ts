@@ -220,7 +220,9 @@ export function isFallbackPlatform(node: Node, { spec }: Task): boolean {
   if (type !== 'any') return type !== 'native'
   // For an image from a registry, the entry means 32-bit ARM. Other nodes would need an emulator.
   const isArm = parseArchitecture(platform.architecture).architecture === 'arm64'
-  return spec.container.image.includes('@') && !(isArm && supports(node, '32-bit-images'))
+  // An agent from before `node-env` does not report whether its processor has a 32-bit mode.
+  const mayRun = supports(node, '32-bit-images') || !supports(node, 'node-env')
+  return spec.container.image.includes('@') && !(isArm && mayRun)
 }
 
 function explainPlatforms(out: readonly NodeUsage[], { spec: { placement } }: Task): string {

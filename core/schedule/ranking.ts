@@ -1,7 +1,7 @@
 // Ranks the nodes that are eligible for a task, using these criteria in order:
 //
-//   fewest failed attempts of the slot, no recent failures of the service, fewest tasks of the service,
-//   known to meet the task's requirements, fewest tasks in total
+//   fewest failed attempts of the slot, no recent failures of the service, the image's own platform,
+//   fewest tasks of the service, known to meet the task's requirements, fewest tasks in total
 //
 // If the service has placement preferences, spread.ts chooses among the ranked nodes. Equivalent
 // tasks share one ranking.
@@ -61,8 +61,10 @@ interface Candidate {
   readonly isTroubled: boolean
   /** The number of times that the slot has used up its attempts on the node. */
   readonly rounds: number
-  /** True if the node is not known to meet all requirements of the task, or lacks its native platform. */
+  /** True if the node is not known to meet all requirements of the task. */
   readonly isDoubtful: boolean
+  /** True if the image is not made for the node's processor. */
+  readonly isFallback: boolean
 }
 
 /**
@@ -139,7 +141,8 @@ function candidateOf(usage: NodeUsage, task: Task, troubled: ReadonlySet<NodeId>
     own: tasksOf(usage, task.serviceId),
     isTroubled: troubled.has(node.id),
     rounds: roundsOn(task, node.id),
-    isDoubtful: obstaclesOn(node, task).length > 0 || isFallbackPlatform(node, task),
+    isDoubtful: obstaclesOn(node, task).length > 0,
+    isFallback: isFallbackPlatform(node, task),
   }
 }
 
@@ -248,6 +251,7 @@ function compare(a: Candidate, b: Candidate): number {
   return (
     a.rounds - b.rounds ||
     Number(a.isTroubled) - Number(b.isTroubled) ||
+    Number(a.isFallback) - Number(b.isFallback) ||
     a.own - b.own ||
     Number(a.isDoubtful) - Number(b.isDoubtful) ||
     a.usage.tasks.length - b.usage.tasks.length ||
