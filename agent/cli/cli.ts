@@ -274,7 +274,7 @@ async function parseOrExplain(
 }
 
 function checkCount(resolved: CommandInvocation['resolved'], args: readonly string[]): void {
-  const { min, max } = resolved.command.arguments
+  const { min, max, advice } = resolved.command.arguments
   if (args.length >= min && (max === undefined || args.length <= max)) return
   const plural = (count: number): string => `${count} argument${count === 1 ? '' : 's'}`
   let rule: string
@@ -286,6 +286,7 @@ function checkCount(resolved: CommandInvocation['resolved'], args: readonly stri
   } else if (max === min) rule = `requires ${plural(min)}`
   else if (min === 0) rule = `requires at most ${plural(max)}`
   else rule = `requires at least ${min} and at most ${plural(max)}`
+  if (advice !== undefined) rule += `\n${advice}`
   throw exitError(
     `${programName}: '${resolved.path}' ${rule}\n\nUsage:  ${usageLine(resolved)}\n\n${seeHelp} '${resolved.path} --help' for more information`,
     1,

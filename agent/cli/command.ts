@@ -21,6 +21,8 @@ export interface CommandContext {
 export interface ArgumentRule {
   readonly min: number
   readonly max?: number
+  /** A line that follows the error about a wrong number of arguments. */
+  readonly advice?: string
 }
 
 export interface CliCommand {

@@ -107,7 +107,7 @@ function withLaterLabels(spec: ServiceSpec, { rules }: ComposeFile): ServiceSpec
   return liftLabels({ ...spec, labels }, serviceLabelFault).spec
 }
 
-function* checkService(key: string, { stack, file, data }: Stack): Findings {
+export function* checkService(key: string, { stack, file, data }: Stack): Findings {
   const place = ['services', key]
   const image = file.services[key]?.image ?? ''
   if (parseImage(image) === undefined) {

@@ -291,6 +291,8 @@ export interface ComposeFile {
   readonly rules?: StackRules
   /** The edition of Compose's rules (`editionLabel`). It is absent for a stack that a release deployed. */
   readonly edition?: 2
+  /** The file before --service narrowed it. Read it with `wholeFile`. It is not a key of the format. */
+  readonly whole?: ComposeFile
   /** The project name. It is used as the stack name if the command line gives none. */
   readonly name?: string
   readonly 'x-skep-each-node'?: boolean | readonly string[]

@@ -116,7 +116,7 @@ const orderOrError = memoized((file: OrderedFile): StartOrder | CodedError => {
 })
 
 /** Returns `depends_on` together with the dependencies that other keys imply. */
-function dependenciesIn(
+export function dependenciesIn(
   service: ComposeService,
   { rules }: OrderedFile,
 ): Readonly<Record<string, ComposeDependency>> {
@@ -208,10 +208,10 @@ function inOrder(
  * job, even if the Compose file sets no mode.
  */
 export function isAwaitedToComplete(
-  { services }: Pick<ComposeFile, 'services'>,
+  { services, whole }: Pick<ComposeFile, 'services' | 'whole'>,
   key: string,
 ): boolean {
-  return awaitedToComplete(services).has(key)
+  return awaitedToComplete(whole?.services ?? services).has(key)
 }
 
 const awaitedToComplete = memoized((services: ComposeFile['services']): ReadonlySet<string> => {

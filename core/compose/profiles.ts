@@ -13,15 +13,21 @@ export interface ProfiledFile {
 
 /**
  * Removes the services whose profiles are not enabled, and removes the `profiles` key from the
- * remaining services.
+ * remaining services. The services in `selected` always remain.
  */
-export function applyProfiles(file: ComposeFile, asked: readonly string[]): ProfiledFile {
-  const isAsked = (profiles: readonly string[]): boolean =>
-    profiles.length === 0 || asked.some((name) => name === '*' || profiles.includes(name))
+export function applyProfiles(
+  file: ComposeFile,
+  asked: readonly string[],
+  selected?: ReadonlySet<string>,
+): ProfiledFile {
+  const isAsked = (key: string, profiles: readonly string[]): boolean =>
+    selected?.has(key) === true ||
+    profiles.length === 0 ||
+    asked.some((name) => name === '*' || profiles.includes(name))
   const all = Object.entries(file.services)
-  const left = all.filter(([, { profiles = [] }]) => !isAsked(profiles))
+  const left = all.filter(([key, { profiles = [] }]) => !isAsked(key, profiles))
   const services = all
-    .filter(([, { profiles = [] }]) => isAsked(profiles))
+    .filter(([key, { profiles = [] }]) => isAsked(key, profiles))
     .map(([name, { profiles: _, ...service }]) => [name, service] as const)
   return {
     file: { ...file, services: Object.fromEntries(services) },

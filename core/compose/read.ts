@@ -83,11 +83,14 @@ function readWith(
 
 /**
  * Merges resolved files in command-line order, and puts the fields of the result in canonical
- * order.
+ * order. With `selected`, only these services need a valid `volumes_from`.
  */
-export function mergeResolved(files: readonly [ComposeFile, ...ComposeFile[]]): ComposeFile {
+export function mergeResolved(
+  files: readonly [ComposeFile, ...ComposeFile[]],
+  selected?: ReadonlySet<string>,
+): ComposeFile {
   const { file, problems } = readComposeFile(mergeFiles(files), undefined)
   const [problem] = problems
-  if (problem === undefined) return withInheritedVolumes(file)
+  if (problem === undefined) return withInheritedVolumes(file, selected)
   throw new CodedError('invalid-argument', problem.message, { detail: { place: problem.place } })
 }

@@ -1,6 +1,6 @@
 // Defines the `agent stack` commands that turn the files of a project into a stack.
 
-import { atLeast, between, type CliCommand } from '../command.ts'
+import { type ArgumentRule, atLeast, between, type CliCommand } from '../command.ts'
 import {
   listFormatFlag,
   quietProgressFlag,
@@ -30,6 +30,19 @@ const fileFlags: readonly Flag[] = [
   projectNameFlag,
   rulesFlag,
 ]
+
+const serviceFlag: Flag = {
+  name: 'service',
+  kind: 'list',
+  help: 'Select only this service and its dependencies',
+}
+
+/** Compose takes the names of services in this place. */
+const stackArgument: ArgumentRule = {
+  min: 0,
+  max: 1,
+  advice: 'The argument is the name of the stack. To select services, repeat --service NAME.',
+}
 
 const platformFlag = (usual: string): Flag => ({
   name: 'platform',
@@ -99,9 +112,10 @@ export const deployCommands: readonly CliCommand[] = [
     name: 'config',
     usage: '[OPTIONS] [STACK]',
     short: 'Outputs the final config file, after doing merges and interpolations',
-    arguments: between(0, 1),
+    arguments: stackArgument,
     flags: [
       ...fileFlags,
+      serviceFlag,
       {
         name: 'escape-dollars',
         kind: 'bool',
@@ -135,9 +149,10 @@ export const deployCommands: readonly CliCommand[] = [
     aliases: ['up'],
     usage: '[OPTIONS] [STACK]',
     short: 'Deploy a new stack or update an existing stack',
-    arguments: between(0, 1),
+    arguments: stackArgument,
     flags: [
       ...fileFlags,
+      serviceFlag,
       { name: 'build', kind: 'bool', help: 'Build the images of all services that have "build"' },
       { name: 'no-build', kind: 'bool', help: 'Fail instead of building a missing image' },
       {
@@ -164,9 +179,10 @@ export const deployCommands: readonly CliCommand[] = [
     name: 'diff',
     usage: '[OPTIONS] [STACK]',
     short: 'Show what deploying the Compose files would change',
-    arguments: between(0, 1),
+    arguments: stackArgument,
     flags: [
       ...fileFlags,
+      serviceFlag,
       ...planFlags,
       {
         name: 'exit-code',

@@ -51,7 +51,7 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
  * this is printed as Docker prints it.
  */
 function printedFile({ file, isDiscovered, stack }: LoadedFiles): object {
-  const { rules, edition: _edition, version, name, ...rest } = file
+  const { rules, edition: _edition, whole: _whole, version, name, ...rest } = file
   const data = {
     version,
     ...defined({ name: isDiscovered && stack !== '' ? stack : name }),

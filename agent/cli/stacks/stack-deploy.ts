@@ -8,7 +8,6 @@ import type { PlanJson } from '../../../core/stack/plan-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
-import { warnOfServiceName } from './project-names.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
 import { copyToNodes } from './resolve/copied-files.ts'
 import { forgetPendingImages } from './resolve/manager-images.ts'
@@ -24,14 +23,15 @@ import {
   writePlanWarnings,
 } from './stack-plan.ts'
 import { changesOf, followDeployment, guardFields } from './stack-wait.ts'
-import { withOwnFlags } from './up-flags.ts'
+import { spareUnselected } from './unselected-services.ts'
+import { warnOfServiceArgument, withOwnFlags } from './up-flags.ts'
 
 export async function deployStack(typed: CommandContext): Promise<undefined> {
   const context = withOwnFlags(typed)
-  const { api, flags, io } = context
-  const [name] = typed.args
-  if (name !== undefined && !flags.isSet('compose-file')) await warnOfServiceName(context, name)
-  const { resolved, applied } = await submitStack(context)
+  const { api, io } = context
+  const { resolved, applied } = await submitStack(context, (loaded) =>
+    warnOfServiceArgument(typed, loaded),
+  )
   const {
     loaded: { stack },
     deployed,
@@ -56,9 +56,13 @@ export async function deployStack(typed: CommandContext): Promise<undefined> {
 /** Resolves the stack's files, and returns when the cluster has applied them. */
 export async function submitStack(
   context: CommandContext,
+  onLoaded?: (loaded: LoadedFiles) => void,
 ): Promise<{ readonly resolved: ResolvedStack; readonly applied: AppliedJson }> {
   const { api, flags, io } = context
-  const resolved = await resolveStack(context, { isPreview: false, isDeploying: true })
+  const resolved = await spareUnselected(
+    context,
+    await resolveStack(context, { isPreview: false, isDeploying: true, onLoaded }),
+  )
   const { loaded } = resolved
   const { stack } = loaded
   const { plan, isOlder } = await fetchPlan(context, resolved)

@@ -5,6 +5,7 @@ import { writeLine, writeWarning } from '../messages.ts'
 import { type ListForm, writeFormatted } from '../output/list.ts'
 import { resolveStack } from './resolve/stack-resolve.ts'
 import { changesOf, fetchPlan, refusalOf, writeChanges, writePlanWarnings } from './stack-plan.ts'
+import { spareUnselected } from './unselected-services.ts'
 import { withOwnFlags } from './up-flags.ts'
 
 const changeForm: ListForm = {
@@ -16,7 +17,7 @@ const changeForm: ListForm = {
 export async function diffStack(typed: CommandContext): Promise<number> {
   const context = withOwnFlags(typed)
   const { flags, io } = context
-  const resolved = await resolveStack(context, { isPreview: true })
+  const resolved = await spareUnselected(context, await resolveStack(context, { isPreview: true }))
   const { plan } = await fetchPlan(context, resolved)
   const format = flags.text('format')
   const rows = changesOf(plan).map((change) => ({ fields: { ...change } }))

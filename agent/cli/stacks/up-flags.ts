@@ -3,6 +3,7 @@
 import { type CommandContext, exitError } from '../command.ts'
 import { type FlagValues, flagValues } from '../flags/flags.ts'
 import { readSeconds } from '../flags/number.ts'
+import { writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
 
 const conflicts = [
@@ -23,7 +24,7 @@ export function withOwnFlags(context: CommandContext): CommandContext {
   const name = flags.text('project-name')
   if (name !== '' && args.some((each) => each !== name)) {
     throw exitError(
-      `the stack is named both ${name} and ${args[0]}: the argument is the name of the stack, not of a service`,
+      `the stack is named both ${name} and ${args[0]}: the argument is the name of the stack, not of a service; "agent stack deploy --service NAME" deploys one service`,
       1,
     )
   }
@@ -51,6 +52,22 @@ export function withOwnFlags(context: CommandContext): CommandContext {
       given: flags.given,
     },
   }
+}
+
+/** Warns if the argument, which Compose takes for a service, is about to name a new stack. */
+export function warnOfServiceArgument(
+  { args: [name], flags, io }: CommandContext,
+  { file, leftOut, deployed }: LoadedFiles,
+): void {
+  if (name === undefined || flags.isSet('project-name') || deployed.stored || deployed.failure)
+    return
+  const keys = [...Object.keys(file.services), ...leftOut]
+  // A stack file with one service is commonly deployed under the name of that service.
+  if (!keys.includes(name) || (keys.length === 1 && flags.isSet('compose-file'))) return
+  writeWarning(
+    io,
+    `${name} is a service of the project, but the argument names the stack, so this command creates a new stack ${name}. To deploy only that service and its dependencies, use --service ${name} instead.`,
+  )
 }
 
 /** Returns the files with the value of --pull as the `pull_policy` of every service. */

@@ -30,6 +30,7 @@ import type { ComposeFile, ComposeObject, ComposeService, ServiceVolume } from '
 import { isGlobalIn, runsOnEachNode } from '../each-node.ts'
 import { type Finding, formatPlace } from '../place.ts'
 import { overriddenVolumes } from '../service-mounts.ts'
+import { isSelected, wholeFile } from '../whole-file.ts'
 import {
   chooseHome,
   type DeliveryContext,
@@ -104,7 +105,8 @@ interface Notes {
 export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
   const notes: Notes = { warnings: [], problems: [] }
   const { placed, homes, stackHomes, summary } = placeGroups(file, around, notes)
-  for (const each of placed) {
+  const own = placed.filter(({ use }) => isSelected(file, use.key))
+  for (const each of own) {
     const { warnings, problems } = deliveryFindings(each, around)
     notes.warnings.push(...warnings)
     notes.problems.push(...problems)
@@ -130,9 +132,11 @@ export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
   }
   const files = rewritten.flatMap((each) => each.files)
   const objects = (kind: SentFile['kind']): Record<string, ComposeObject> | undefined => {
-    const own = files.filter((each) => each.kind === kind)
-    const added = Object.fromEntries(own.map(({ reference, object }) => [reference.source, object]))
-    return own.length === 0 ? file[kind] : { ...file[kind], ...added }
+    const ofKind = files.filter((each) => each.kind === kind)
+    const added = Object.fromEntries(
+      ofKind.map(({ reference, object }) => [reference.source, object]),
+    )
+    return ofKind.length === 0 ? file[kind] : { ...file[kind], ...added }
   }
   const planned: ComposeFile = {
     ...file,
@@ -143,12 +147,17 @@ export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
       volumes: withDevices(file, placed),
     }),
   }
-  const [copies, compared] = [nodeCopies(placed, 'make'), nodeCopies(placed, 'compare')]
-  return { file: planned, summary, copies, compared, ...notes }
+  // A node never replaces a path, so a directory must be copied before a path inside it is created.
+  const copies = nodeCopies(placed, 'make').filter(
+    ({ use: { key, path } }) =>
+      isSelected(file, key) || own.some(({ use }) => isWithin(use.path, path)),
+  )
+  return { file: planned, summary, copies, compared: nodeCopies(own, 'compare'), ...notes }
 }
 
+/** Places each group that has a selected service as a deployment of the whole project would. */
 function placeGroups(
-  file: ComposeFile,
+  selection: ComposeFile,
   around: BindContext,
   { warnings }: Notes,
 ): {
@@ -157,9 +166,13 @@ function placeGroups(
   readonly stackHomes: ReadonlyMap<string, HostNode>
   readonly summary: string
 } {
+  const file = wholeFile(selection)
+  const isShown = (key: string): boolean => isSelected(selection, key)
+  const summarize = (all: readonly Placed[]): string =>
+    summaryOf(all.filter(({ use }) => isShown(use.key)))
   if (runsOnEachNode(file)) {
     const placed = placeOnEachNode(around)
-    return { placed, homes: new Map(), stackHomes: new Map(), summary: summaryOf(placed) }
+    return { placed, homes: new Map(), stackHomes: new Map(), summary: summarize(placed) }
   }
   const usesOf = Map.groupBy(around.uses, ({ key }) => key)
   const allowedFor = (keys: readonly string[]): readonly HostNode[] =>
@@ -169,7 +182,7 @@ function placeGroups(
   const groups = sharingGroups(file, around.uses).flatMap((keys) => {
     if (keys.length === 1 || allowedFor(keys).length > 0) return [keys]
     const text = `No node meets the constraints of all of ${keys.join(', ')}, so these services do not see each other's files in the paths that they share, unless the paths are on a network file system.`
-    warnings.push(finding(keys[0] ?? '', undefined, text))
+    if (keys.some(isShown)) warnings.push(finding(keys[0] ?? '', undefined, text))
     return keys.map((key) => [key])
   })
   const homes = new Map<string, HostNode>()
@@ -200,13 +213,14 @@ function placeGroups(
   const stackHome = common?.[0] ?? chooseHome(around.nodes, groupOf(members.flat()), around)
   const stackHomes = new Map<string, HostNode>()
   const placed = groups.flatMap((keys) => {
+    if (!keys.some(isShown)) return []
     const isMember = members.includes(keys)
     const preferred = isMember ? (presentOf(keys) ?? stackHome)?.id : undefined
     const { uses, ...rest } = groupOf(keys)
     const home = chooseHome(allowedFor(keys), { ...rest, uses, preferred }, around)
     // A service that no node can run yet may start on whichever node gets its device.
     if (isMember && keys.every((key) => home?.suitable.has(key)))
-      for (const key of keys) if (home !== undefined) stackHomes.set(key, home)
+      for (const key of keys.filter(isShown)) if (home !== undefined) stackHomes.set(key, home)
     const hasCopies = keys
       .flatMap((key) => storageLabelsOf(file, key))
       .some((labels) => Number(labels[copiesLabel]) > 1)
@@ -225,7 +239,7 @@ function placeGroups(
     if (hasCopies) warnings.push(...uncopiedWarnings(group))
     return group
   })
-  const texts = [homesText(stackHomes, stackHome, around), summaryOf(placed), ...together]
+  const texts = [homesText(stackHomes, stackHome, around), summarize(placed), ...together]
   return { placed, homes, stackHomes, summary: texts.filter(Boolean).join(' ') }
 }
 

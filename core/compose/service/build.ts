@@ -9,6 +9,7 @@ import type { Environment } from '../interpolate.ts'
 import { mergeMappings } from '../merge.ts'
 import { isMapping } from '../reader.ts'
 import { absolutePath } from '../resolve.ts'
+import { wholeFile } from '../whole-file.ts'
 
 type Mapping = Readonly<Record<string, unknown>>
 
@@ -31,13 +32,14 @@ export function isContentImageName(stack: string, image: string): boolean {
 /**
  * Maps each service that runs a built image to the service that builds it. As in Compose, a service
  * without `build` can name the image of another service, whose default name there is STACK-SERVICE.
+ * That other service need not be selected.
  */
-export function buildOwners({ services }: ComposeFile, stack: string): ReadonlyMap<string, string> {
+export function buildOwners(file: ComposeFile, stack: string): ReadonlyMap<string, string> {
   const normalized = (image = ''): string => {
     const parsed = parseImage(image)
     return parsed === undefined ? image : formatImage(parsed)
   }
-  const all = Object.entries(services)
+  const all = Object.entries(wholeFile(file).services)
   const byImage = new Map<string, string>()
   for (const [key, { build, image }] of all.toReversed()) {
     if (build === undefined) continue
@@ -45,7 +47,7 @@ export function buildOwners({ services }: ComposeFile, stack: string): ReadonlyM
     if (image === builtImageName(stack, key)) byImage.set(normalized(`${stack}-${key}`), key)
   }
   return new Map(
-    all.flatMap(([key, { build, image }]) => {
+    Object.entries(file.services).flatMap(([key, { build, image }]) => {
       const owner = build === undefined ? byImage.get(normalized(image)) : key
       return owner === undefined ? [] : [[key, owner] as const]
     }),

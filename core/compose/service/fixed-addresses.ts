@@ -14,6 +14,7 @@ import { memoized } from '../../base/maps.ts'
 import { reservedForLabel } from '../../object/fixed-address.ts'
 import type { ComposeFile, ComposeNetwork } from '../compose-file.ts'
 import { type DocumentPath, errorAt } from '../place.ts'
+import { wholeFile } from '../whole-file.ts'
 import { mayBeLan } from './lan.ts'
 
 interface FixedAddress {
@@ -63,7 +64,7 @@ export function reservedAddresses(
   network: string,
   subnet: string | undefined,
 ): Readonly<Record<string, string>> {
-  const inside = (addressesByNetwork(file).get(network) ?? []).filter(({ address }) =>
+  const inside = (addressesByNetwork(wholeFile(file)).get(network) ?? []).filter(({ address }) =>
     isInSubnet(subnet, address),
   )
   return Object.fromEntries(inside.map((one) => [reservedForLabel + one.service, one.address]))

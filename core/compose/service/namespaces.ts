@@ -141,7 +141,7 @@ const keysByContainerName = memoized(
 )
 
 /** Returns the key of the service that `network_mode` names, if the file has that service. */
-function ownerOf(file: ComposeFile, key: string): string | undefined {
+export function ownerOf(file: ComposeFile, key: string): string | undefined {
   const [, kind, name = ''] = /^(service|container):(.+)$/.exec(modeOf(file, key)) ?? []
   if (kind === 'container') return keysByContainerName(file).get(name)
   return kind === 'service' && Object.hasOwn(file.services, name) ? name : undefined

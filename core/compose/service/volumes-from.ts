@@ -4,6 +4,7 @@
 //
 // An anonymous volume belongs to one task, so it cannot be shared in this way.
 
+import { hasCode } from '../../base/error.ts'
 import { limits } from '../../base/limits.ts'
 import type { ComposeFile, ComposeService, ServiceVolume } from '../compose-file.ts'
 import { errorAt } from '../place.ts'
@@ -11,8 +12,14 @@ import { errorAt } from '../place.ts'
 const useVolume =
   'define a volume in the top-level volumes section, and mount it in each service that needs it'
 
-/** Adds the inherited mounts to each service. Throws `invalid-argument` if one cannot be shared. */
-export function withInheritedVolumes(file: ComposeFile): ComposeFile {
+/**
+ * Adds the inherited mounts to each service. Throws `invalid-argument` if one cannot be shared, unless
+ * `selected` leaves its service out.
+ */
+export function withInheritedVolumes(
+  file: ComposeFile,
+  selected?: ReadonlySet<string>,
+): ComposeFile {
   const known = new Map<string, readonly ServiceVolume[]>()
   const volumesOf = (key: string, depth: number): readonly ServiceVolume[] => {
     const { volumes = [], volumes_from: sources = [] } = file.services[key] ?? {}
@@ -46,10 +53,15 @@ export function withInheritedVolumes(file: ComposeFile): ComposeFile {
     known.set(key, all)
     return all
   }
-  const services = Object.entries(file.services).map(([key, service]) => [
-    key,
-    service.volumes_from === undefined ? service : { ...service, volumes: volumesOf(key, 0) },
-  ])
+  const services = Object.entries(file.services).map(([key, service]) => {
+    if (service.volumes_from === undefined) return [key, service]
+    try {
+      return [key, { ...service, volumes: volumesOf(key, 0) }]
+    } catch (error) {
+      if (selected?.has(key) === false && hasCode(error, 'invalid-argument')) return [key, service]
+      throw error
+    }
+  })
   return { ...file, services: Object.fromEntries(services) }
 }
 

@@ -100,6 +100,41 @@ await t.test(
   },
 )
 
+await t.test(
+  '--service plans for the whole project, and leaves other services alone',
+  async (t) => {
+    const deploy = (flags: string, { internal = false, image = 'plain:1' } = {}) => {
+      const command = ['sh', '-c', "trap 'exit 0' TERM; sleep 1000 & wait"]
+      const app = { image: 'plain:1', command, volumes: ['./data:/data'] }
+      const far = { ...app, image, deploy: { placement: { constraints: ['node.role==worker'] } } }
+      const file = { services: { app, far }, networks: { default: { internal } } }
+      write(join(lab.host(0).directory, 'disk/part'), { 'compose.yaml': JSON.stringify(file) })
+      return cluster.cli(0, ...deployWords('part'), ...flags.split(' '))
+    }
+    const tasks = () => cluster.must(0, 'stack', 'ps', '-q', 'part')
+    t.match(await deploy('--service app --wait'), { code: 0, stdout: /^(?!.*part_far)/s })
+    t.match(await deploy('-d'), {
+      stdout: /Creating service part_far\nUnchanged services: part_app/,
+    })
+    const before = await tasks()
+    t.match(await deploy('--service app --prune', { internal: true }), {
+      code: 0,
+      stderr: /Network part_default is not changed .* would restart far/,
+    })
+    t.equal(await tasks(), before)
+    await waitFor({ what: 'a good revision', timeoutMs: 60_000 }, async () =>
+      (await cluster.must(0, 'stack', 'history', 'part')).includes('good'),
+    )
+    await deploy('--pull never --service far', { image: 'localhost/none:1' })
+    t.match(await deploy('--service app --wait'), { code: 0 })
+    t.match(await deploy('--service app --rollback-on-failure'), {
+      code: 1,
+      stderr: 'would also return far',
+    })
+    await cluster.must(0, 'stack', 'rm', 'part')
+  },
+)
+
 await t.test('a project on a laptop is sent over SSH', { skip: !hasSsh }, async (t) => {
   const host = cluster.agent(0).url.replace('unix://', prepareSsh(t).url)
   const [program = '', ...rest] = agentCommand()

@@ -71,7 +71,8 @@ export async function buildStack(typed: CommandContext): Promise<undefined> {
       platformOf,
       isPulling: flags.isOn('pull'),
     })
-    if (obstacle === undefined) await pushBuilt(context, { builder, stack, built, isPending: true })
+    if (obstacle === undefined)
+      await pushBuilt(context, { builder, stack, built, isPending: () => true })
     for (const { id, keys: same } of built) {
       for (const key of same) writeLine(io.stdout, `Built ${contentImageName(stack, key, id)}`)
     }
@@ -179,7 +180,7 @@ export async function pushBuilt(
     readonly builder: Builder
     readonly stack: string
     readonly built: readonly BuiltImage[]
-    readonly isPending: boolean
+    readonly isPending: (key: string) => boolean
   },
 ): Promise<void> {
   const { builder, stack, built, isPending } = how
@@ -187,7 +188,7 @@ export async function pushBuilt(
   for (const image of built) {
     const references = image.keys.flatMap((key) => [
       contentImageName(stack, key, image.id),
-      ...(isPending ? [pendingImageName(stack, key)] : []),
+      ...(isPending(key) ? [pendingImageName(stack, key)] : []),
     ])
     if (!(await nameOnNode(target, image.id, references)))
       await transfer(target, builder, { image, references })

@@ -10,6 +10,11 @@ import type { DocumentPath, Finding } from '../../../../core/compose/place.ts'
 import { applyProfiles } from '../../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../../core/compose/read.ts'
 import { absolutePath, resolveFile } from '../../../../core/compose/resolve.ts'
+import {
+  narrowFile,
+  selectServices,
+  withoutOtherEnvFiles,
+} from '../../../../core/compose/selection.ts'
 import type { NodeCopy } from '../../../../core/compose/service/bind-home.ts'
 import {
   hasRelabelling,
@@ -20,12 +25,13 @@ import { withBuiltImages, withResolvedBuilds } from '../../../../core/compose/se
 import { namespaceWarnings } from '../../../../core/compose/service/namespaces.ts'
 import { mergeAsCompose } from '../../../../core/compose/service/overrides.ts'
 import { unsentLabelWarnings } from '../../../../core/compose/unsent-labels.ts'
+import { isSelected } from '../../../../core/compose/whole-file.ts'
 import type { CliIo } from '../../cli-io.ts'
 import type { CommandContext } from '../../command.ts'
 import { writeWarning } from '../../messages.ts'
 import { findProject } from '../find-project.ts'
 import { watchSettingsFiles } from './file-checks.ts'
-import { ProjectFiles } from './project-files.ts'
+import { type ProjectFile, ProjectFiles } from './project-files.ts'
 import { warnOfFileVariables, withServiceVariables } from './project-variables.ts'
 import { combineProblems, hasUnsetVariable, locate, withSourceLine } from './source-file.ts'
 import { askedRules, type DeployedRules, decideRules, readDeployed } from './stack-rules.ts'
@@ -42,7 +48,7 @@ export interface LoadedFiles {
   readonly deployed: DeployedRules
   readonly file: ComposeFile
   /**
-   * The services that were skipped because their profiles are not enabled. If they are already
+   * The services that --service or a disabled profile leaves out. If they are already
    * deployed, they stay unchanged.
    */
   readonly leftOut: readonly string[]
@@ -91,30 +97,37 @@ export async function loadFiles(
   for (const path of paths) await project.add(path, { directory, env, rules })
   const explain = (error: unknown): unknown => withSourceLine(error, project.sources)
   try {
-    const resolved: ComposeFile[] = []
-    const values = new Map<string, string>()
-    for (const { file, ...part } of await withServiceVariables(io, project.files, { env, rules })) {
-      const whole = resolveFile(file, part)
-      const isResolvingBuilds = rules === 'compose' && options.isInterpolating
-      resolved.push(isResolvingBuilds ? withResolvedBuilds(whole, part, resolved) : whole)
-      takeValues(values, file, part.env)
-    }
-    // A file is listed once for each service that is extended from it.
-    const distinct = [...new Set(project.sources.map(({ source }) => source))]
-    const [base, ...others] = resolved
-    if (base === undefined) throw new Error('no file was read')
-    const merged = mergeResolved(
-      rules === 'compose' ? [others.reduce(mergeAsCompose, base)] : [base, ...others],
-    )
     const listed = (): readonly string[] =>
       (env['COMPOSE_PROFILES'] ?? '').split(',').map((name) => name.trim())
     const profiles = flags.isSet('profile') ? flags.all('profile') : listed()
-    const { file: enabled, leftOut } = applyProfiles(merged, profiles)
+    // The selection decides which env files are read, so it needs a merge without them.
+    const selected = flags.isSet('service')
+      ? selectServices(
+          mergeParts(project.files, options, new Set()),
+          flags.all('service'),
+          profiles,
+        )
+      : undefined
+    const parts = project.files.map((part) =>
+      selected ? { ...part, file: withoutOtherEnvFiles(part.file, selected) } : part,
+    )
+    const merged = mergeParts(
+      await withServiceVariables(io, parts, { env, rules }),
+      options,
+      selected,
+    )
+    const values = new Map<string, string>()
+    for (const part of parts) takeValues(values, part.file, part.env)
+    // A file is listed once for each service that is extended from it.
+    const distinct = [...new Set(project.sources.map(({ source }) => source))]
+    const { file: enabled, leftOut } = applyProfiles(merged, profiles, selected)
     const isPruning = rules === 'compose' && options.isInterpolating
-    const file = isPruning ? await withoutNeedlessObjects(io, enabled, merged) : enabled
+    const pruned = isPruning ? await withoutNeedlessObjects(io, enabled, merged) : enabled
+    const whole = options.isInterpolating ? withBuiltImages(pruned, stack) : pruned
+    const file = selected ? narrowFile(whole, selected, stack) : whole
     refuseCiphertext(file, values)
     if (rules === 'swarm') warnOfFileVariables(io, new Map([...found, ...project.found]))
-    warnOfSkippedServices(io, leftOut)
+    if (selected === undefined) warnOfSkippedServices(io, leftOut)
     const refuse = (problems: readonly Finding[]): CodedError =>
       combineProblems(problems.map((problem) => locate(problem, project.sources)))
     return {
@@ -123,11 +136,11 @@ export async function loadFiles(
       isDiscovered,
       deployed,
       file: {
-        ...(options.isInterpolating ? withBuiltImages(file, stack) : file),
+        ...file,
         rules,
         ...(rules === 'compose' && deployed.hasEdition !== false && { edition: 2 }),
       },
-      leftOut: Object.keys(leftOut),
+      leftOut: Object.keys(merged.services).filter((key) => !isSelected(file, key)),
       values,
       projectPaths: projectPathsOf(project.files, {
         directory,
@@ -143,6 +156,25 @@ export async function loadFiles(
   } catch (error) {
     throw explain(error)
   }
+}
+
+function mergeParts(
+  parts: readonly ProjectFile[],
+  { isInterpolating }: { readonly isInterpolating: boolean },
+  selected: ReadonlySet<string> | undefined,
+): ComposeFile {
+  const isCompose = parts[0]?.rules === 'compose'
+  const resolved: ComposeFile[] = []
+  for (const part of parts) {
+    const file = resolveFile(part.file, part)
+    resolved.push(isCompose && isInterpolating ? withResolvedBuilds(file, part, resolved) : file)
+  }
+  const [base, ...others] = resolved
+  if (base === undefined) throw new Error('no file was read')
+  return mergeResolved(
+    isCompose ? [others.reduce(mergeAsCompose, base)] : [base, ...others],
+    selected,
+  )
 }
 
 /**

@@ -3,7 +3,7 @@
 
 import { present } from '../../../../core/base/assert.ts'
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
-import { findStackProblems, trialService } from '../../../../core/compose/check.ts'
+import { checkService, findStackProblems, trialService } from '../../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { runsOnEachNode } from '../../../../core/compose/each-node.ts'
 import { absolutePath } from '../../../../core/compose/resolve.ts'
@@ -19,9 +19,11 @@ import {
   bridgingServices,
   hasContent,
   homeServices,
+  sharingGroups,
 } from '../../../../core/compose/service/bind-uses.ts'
 import type { LocalTree } from '../../../../core/compose/service/sent-files.ts'
 import { scopedName } from '../../../../core/compose/stack-json.ts'
+import { isSelected, wholeFile } from '../../../../core/compose/whole-file.ts'
 import { toWindows, windowsRootOf } from '../../../../core/compose/windows-paths.ts'
 import type { PathKind } from '../../../../core/object/node.ts'
 import { isOnEachNode } from '../../../../core/object/node-scope.ts'
@@ -55,9 +57,10 @@ export async function withPlannedBinds(
 ): Promise<{ readonly loaded: LoadedFiles; readonly contents: Contents }> {
   const { api, io } = context
   const { stack, file, refuse, projectPaths } = loaded
-  const volumes = Object.values(file.services).flatMap((service) => service.volumes ?? [])
+  const whole = wholeFile(file)
+  const volumes = Object.values(whole.services).flatMap((service) => service.volumes ?? [])
   const hasPaths = projectPaths.devices.size > 0 || volumes.some(({ type }) => type === 'bind')
-  const isPlanned = hasPaths || bridgingServices(file).length + homeServices(file).length > 0
+  const isPlanned = hasPaths || bridgingServices(whole).length + homeServices(whole).length > 0
   if (file.rules !== 'compose' || !isPlanned) {
     refuseWindowsSources(loaded)
     checkContents(io, file, contents)
@@ -79,8 +82,7 @@ export async function withPlannedBinds(
     ...uses.flatMap((use) => possibleSources(use, known)),
     ...(sockets.length === 0 ? [] : [...sockets, ...agentSockets]),
   ]
-  const data = (key: string): string => contents.get(key) ?? ''
-  const found = await findNodes(context, { stack, file: trialFile(file), data, paths })
+  const found = await findNodes(context, trialServices(loaded, contents), paths)
   const nodes = found.nodes.map((node) => (isRepository ? { ...node, takesFiles: false } : node))
   const isLocal =
     !isRepository &&
@@ -149,10 +151,21 @@ async function examineMounts(
   { file, projectPaths }: LoadedFiles,
 ): Promise<Pick<BindContext, 'uses' | 'readTree' | 'isRepository'>> {
   const uses = await Promise.all(
-    bindUses(file, projectPaths).map(async (use) => ({ ...use, local: await kindAt(use.path) })),
+    bindUses(wholeFile(file), projectPaths).map(async (use) => ({
+      ...use,
+      local: await kindAt(use.path),
+    })),
   )
   const trees = new Map<string, LocalTree | string>()
-  for (const { name, path } of uses.filter((use) => hasContent(use) || use.local === 'empty')) {
+  const unrelated = new Set(
+    (runsOnEachNode(file) ? [] : sharingGroups(wholeFile(file), uses))
+      .filter((keys) => !keys.some((key) => isSelected(file, key)))
+      .flat(),
+  )
+  for (const { key, name, path } of uses.filter(
+    (use) => hasContent(use) || use.local === 'empty',
+  )) {
+    if (unrelated.has(key)) continue
     if (name !== undefined && !trees.has(path)) trees.set(path, await readTree(path))
   }
   return { uses, isRepository, readTree: (path) => present(trees.get(path), `the tree ${path}`) }
@@ -211,6 +224,20 @@ function deployedBinds(
   return new Map(entries)
 }
 
+/** Returns the specs for the choice of the nodes. An invalid service that is not selected fits any node. */
+function trialServices({ stack, file }: LoadedFiles, contents: Contents): readonly TrialService[] {
+  // The seccomp profiles of unselected services have not been read.
+  const data = (key: string): string => contents.get(key) ?? btoa('{}')
+  const own = { stack, data, file: trialFile(file) }
+  const whole = { stack, data, file: trialFile(wholeFile(file)) }
+  return Object.keys(whole.file.services).map((key) => {
+    if (isSelected(file, key)) return { key, spec: trialService(key, own) }
+    const [problem] = checkService(key, whole)
+    const plain = { version: file.version, services: { [key]: { image: 'scratch' } } }
+    return { key, spec: trialService(key, problem ? { stack, data, file: plain } : whole) }
+  })
+}
+
 /** Removes the bind mounts that the plan can provide on any node, and the labels that need them. */
 function trialFile(file: ComposeFile): ComposeFile {
   const services = Object.entries(file.services).map(([key, service]) => {
@@ -250,14 +277,13 @@ type FoundNodes = Pick<BindContext, 'nodes' | 'canPin' | 'hasStackHomes'>
 
 async function findNodes(
   context: CommandContext,
-  question: Parameters<typeof trialService>[1] & { readonly paths: readonly string[] },
+  services: readonly TrialService[],
+  paths: readonly string[],
 ): Promise<FoundNodes> {
-  const keys = Object.keys(question.file.services)
-  const services = keys.map((key) => ({ key, spec: trialService(key, question) }))
   const nodes = new Map<string, HostNode>()
   let [canPin, hasStackHomes] = [true, true]
   for (const batch of inBatches(services)) {
-    const found = await askForNodes(context, batch, question.paths)
+    const found = await askForNodes(context, batch, paths)
     canPin &&= found.canPin
     hasStackHomes &&= found.hasStackHomes
     for (const node of found.nodes) {

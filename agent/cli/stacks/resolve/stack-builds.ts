@@ -15,6 +15,7 @@ import {
   isBuildHandled,
 } from '../../../../core/compose/service/build.ts'
 import { imageLabel } from '../../../../core/compose/stack-json.ts'
+import { isSelected, wholeFile } from '../../../../core/compose/whole-file.ts'
 import type { ApiClient } from '../../api.ts'
 import type { ServiceSpecJson } from '../../api-json.ts'
 import type { CommandContext } from '../../command.ts'
@@ -69,13 +70,17 @@ type Source =
 /** Builds or loads what the flags and the files ask for. All images are on the manager afterwards. */
 export async function supplyImages(
   context: CommandContext,
-  loaded: LoadedFiles,
+  selection: LoadedFiles,
   question: Question,
 ): Promise<SuppliedImages> {
   const { api, flags, io } = context
-  const { stack, file } = loaded
+  const { stack, file } = selection
+  // A selected service may run, or build on, the image of a service that is not selected.
+  const loaded = { ...selection, file: wholeFile(file) }
   const platformOf = nodePlatforms(api, loaded, question.specOf)
   const owners = buildOwners(file, stack)
+  /** A build waits on the manager until its own service is deployed. */
+  const isPending = (key: string): boolean => !question.isDeploying || !isSelected(file, key)
   const keys = [...new Set(owners.values())]
   const handled = keys.filter((key) => isBuildHandled(loaded, key, flags.isOn('build')))
   const pending = new Map<string, InspectedJson>()
@@ -83,11 +88,13 @@ export async function supplyImages(
     const found = await findImage(api, pendingImageName(stack, key))
     if (found !== undefined) pending.set(key, found)
   }
-  const pendingImages = [...pending.keys()].map((key) => pendingImageName(stack, key))
+  const pendingImages = [...pending.keys()]
+    .filter((key) => isSelected(file, key))
+    .map((key) => pendingImageName(stack, key))
   if (flags.isSet('images')) {
     await checkMayPush(context, 'nothing was deployed from the archive')
     const { pushArchive } = await import('../stack-archive.ts')
-    const supplied = await pushArchive(context, loaded, platformOf)
+    const supplied = await pushArchive(context, selection, platformOf)
     return { supplied, pendingImages, services: file.services }
   }
   const services = { ...file.services }
@@ -98,7 +105,7 @@ export async function supplyImages(
     if (source.type === 'missing') missing.push(key)
     else if (source.type === 'file' || source.isNew !== true) reused.push(key)
     if (source.type === 'built') images.set(key, source.image)
-    if (source.type === 'file' && source.pushedId !== undefined) {
+    if (source.type === 'file' && source.pushedId !== undefined && isSelected(file, key)) {
       const labels = { ...services[key]?.labels, [imageIdLabel]: source.pushedId }
       services[key] = { ...services[key], labels }
     }
@@ -106,7 +113,7 @@ export async function supplyImages(
   if (!question.isPreview) {
     for (const key of keys.filter((each) => !handled.includes(each))) {
       if ((await findFileImage(context, loaded, { ...question, key })).type !== 'missing') continue
-      const text = `The image ${services[key]?.image} of ${key} was not found. Under Swarm's rules, only --build builds it.`
+      const text = `The image ${loaded.file.services[key]?.image} of ${key} was not found. Under Swarm's rules, only --build builds it.`
       writeWarning(io, text)
     }
     if (reused.length > 0) {
@@ -114,7 +121,12 @@ export async function supplyImages(
       writeLine(io.stderr, text)
     }
   }
-  const built = await buildMissing(context, loaded, { ...question, keys: missing, platformOf })
+  const built = await buildMissing(context, loaded, {
+    ...question,
+    keys: missing,
+    platformOf,
+    isPending,
+  })
   const supplied = [...owners].flatMap(([key, owner]) => {
     const image = built.get(owner) ?? images.get(owner)
     return image === undefined ? [] : [[key, image] as const]
@@ -216,7 +228,11 @@ async function isInRegistry(
 async function buildMissing(
   context: CommandContext,
   loaded: LoadedFiles,
-  how: Question & { readonly keys: readonly string[]; readonly platformOf: PlatformOf },
+  how: Question & {
+    readonly keys: readonly string[]
+    readonly platformOf: PlatformOf
+    readonly isPending: (key: string) => boolean
+  },
 ): Promise<ReadonlyMap<string, PinnedImage>> {
   const { flags, io } = context
   const { stack, refuse } = loaded
@@ -243,7 +259,7 @@ async function buildMissing(
   const { buildServices, pushBuilt } = await import('./build-images.ts')
   return await withBuilder(context, async (builder) => {
     const built = await buildServices(context, loaded, { builder, keys, platformOf })
-    await pushBuilt(context, { builder, stack, built, isPending: !how.isDeploying })
+    await pushBuilt(context, { builder, stack, built, isPending: how.isPending })
     return new Map(
       built.flatMap(({ id, platform, keys: same }) =>
         same.map((key) => [key, restrictedImage(contentImageName(stack, key, id), platform)]),

@@ -47,7 +47,12 @@ export async function resolveStack(
   {
     isPreview,
     isDeploying = false,
-  }: { readonly isPreview: boolean; readonly isDeploying?: boolean },
+    onLoaded,
+  }: {
+    readonly isPreview: boolean
+    readonly isDeploying?: boolean
+    readonly onLoaded?: ((loaded: LoadedFiles) => void) | undefined
+  },
 ): Promise<ResolvedStack> {
   const { io, warnings } = recordingWarnings(outer.io)
   const context = { ...outer, io }
@@ -59,6 +64,7 @@ export async function resolveStack(
     await loadFiles(context, { isInterpolating: true, isForCluster: true }),
   )
   checkStackName(written.stack)
+  onLoaded?.(written)
   const read = await checkStack(io, withoutHandledBuilds(flags, written))
   await checkManager(context)
   const labels = labelsOfRules(written)

@@ -293,3 +293,13 @@ t.test("the flags of Compose's up command work", async (t) => {
     t.match(await stack(`up -f c.yml ${flags}`, files), { out: /^$/, err }, flags)
   }
 })
+
+t.test('--service builds only the images that its services run', async (t) => {
+  const { stack, builds, imageOf } = await open(t)
+  const text = 'services: {web: {build: .}, worker: {image: me-web}, other: {build: other}}'
+  const contexts = () => builds.map(({ words }) => words.at(-1))
+  await stack('deploy --service worker', text)
+  t.same([contexts(), imageOf('web')], [['/home/me'], undefined])
+  t.match(await stack('deploy', text), { out: 'Unchanged services: me_worker' })
+  t.same([contexts(), imageOf('web')], [['/home/me/other'], imageOf('worker')])
+})
