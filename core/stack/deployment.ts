@@ -35,6 +35,7 @@ import {
   sharingAdvice,
   writtenData,
 } from '../spec/writers.ts'
+import { familyOf, hostSecrets } from './files.ts'
 import { keptText, type PlanOptions, planStack, withLogin } from './plan.ts'
 import type { RunningService, StackState } from './state.ts'
 import type { PlanRefusal, StackPlan } from './steps.ts'
@@ -94,8 +95,8 @@ export function planDeployment(
   )
   const content = {
     services: [...services, ...others],
-    networks: request.networks,
-    files: request.files,
+    // The content of a commit is compared with that of earlier commits, which lack these objects.
+    ...withObjectsOf(options.intent === 'commit' ? [] : absent.filter(isSpared), state, request),
   }
   const plan = planStack(state, content, options)
   const names = orphans.map(({ spec }) => spec.name)
@@ -135,6 +136,27 @@ function completeSpec(state: StackState, spec: ServiceSpec): ServiceSpec {
   if (state.hasComposeLifecycle) return withDefaultHostname(spec, running)
   const { [restartAfterLabel]: _ignored, ...labels } = spec.labels
   return withInheritedHostname({ ...spec, labels }, running)
+}
+
+/** Adds the present networks and domain secrets of the spared services, which a rollback must restore. */
+function withObjectsOf(
+  spared: readonly RunningService[],
+  state: StackState,
+  { networks, files }: StackRequest,
+): Pick<StackContent, 'networks' | 'files'> {
+  const used = new Set(spared.flatMap(({ spec }) => spec.task.networks.map(({ target }) => target)))
+  for (const { name } of networks) used.delete(name)
+  const families = new Set(files.map(familyOf))
+  return {
+    networks: [
+      ...networks,
+      ...state.networks.flatMap(({ spec }) => (used.has(spec.name) ? spec : [])),
+    ],
+    files: [
+      ...files,
+      ...hostSecrets(state, spared).filter((file) => !families.has(familyOf(file))),
+    ],
+  }
 }
 
 /** Returns a function that removes the protections that no earlier file has mentioned from a spec. */

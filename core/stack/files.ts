@@ -7,6 +7,7 @@ import { hostAuthLabel } from '../object/domains/host-middleware.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { versionLabel } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import { belongsTo } from '../object/stack.ts'
 import {
   type Intent,
   isBackward,
@@ -15,7 +16,7 @@ import {
 } from '../object/stack-revision.ts'
 import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import { effectiveLabels } from '../spec/protections.ts'
-import type { StackState } from './state.ts'
+import type { RunningService, StackState } from './state.ts'
 import type { PlanRefusal, PlanStep, ServiceStep } from './steps.ts'
 
 /** Returns the name under which the versions of a secret or config are found. */
@@ -155,4 +156,16 @@ function targetsOf(
 ): readonly RevisionFile[] {
   const names = new Set(specs.map((spec) => effectiveLabels(spec)[backupTargetLabel]))
   return files.filter(({ kind, name }) => kind === 'secret' && names.has(name))
+}
+
+/** Returns the versions of the stack's secrets that the services' host names use. */
+export function hostSecrets(
+  { stack, files }: StackState,
+  services: readonly RunningService[],
+): readonly RevisionFile[] {
+  const newest = new Map(files.map((file) => [familyOf(file), file]))
+  const names = services.flatMap(({ spec }) => Object.values(hostSecretsOf(spec.labels)))
+  return [...new Set(names)]
+    .flatMap((name) => newest.get(`secret ${name}`) ?? [])
+    .filter((file) => belongsTo(file, stack))
 }

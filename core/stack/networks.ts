@@ -2,6 +2,7 @@
 // changed network is replaced, and its tasks are restarted.
 
 import { equal } from '../base/equal.ts'
+import { reservedForLabel } from '../object/fixed-address.ts'
 import { parentOption } from '../object/lan.ts'
 import { type IpamConfig, mtuOption, type NetworkSpec } from '../object/network.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
@@ -58,6 +59,15 @@ function otherSettings({ attachable, labels }: NetworkSpec): object {
 /** Reports whether the network has everything that the spec asks of its subnets. */
 function hasPools({ spec, ipam }: RunningNetwork, wanted: NetworkSpec): boolean {
   return wanted.ipam.configs.every((pool) =>
-    [...spec.ipam.configs, ...ipam].some((each) => equal({ ...each, ...pool }, each)),
+    [...spec.ipam.configs, ...ipam].some((each) => hasPool(each, pool)),
   )
+}
+
+/** An address may stay reserved for a service that the deployment leaves out, such as one of a profile. */
+function hasPool(existing: IpamConfig, wanted: IpamConfig): boolean {
+  const needed = Object.entries(existing.reserved ?? {}).filter(
+    ([name]) => !name.startsWith(reservedForLabel) || Object.hasOwn(wanted.reserved ?? {}, name),
+  )
+  const pool = { ...existing, reserved: Object.fromEntries(needed) }
+  return equal({ ...pool, ...wanted }, pool)
 }

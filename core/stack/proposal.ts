@@ -203,7 +203,7 @@ function isSameContent(a: StackContent, b: StackContent): boolean {
   const others = new Map(b.services.map((each) => [each.spec.name, each]))
   const isSame = (one: RevisionService): boolean => {
     const other = others.get(one.spec.name)
-    if (other === undefined || one.isUnlisted || other.isUnlisted) return other?.isUnlisted === true
+    if (other === undefined || one.isUnlisted) return other?.isUnlisted === true
     return (
       isSameService(one.declared ?? one.spec, other.declared ?? other.spec) &&
       !hasOtherImage(one, other)

@@ -4,11 +4,8 @@
 import { defined } from '../base/defined.ts'
 import { forwardConfigOf, monitorMsOf } from '../control/update-settings.ts'
 import { knownDependencies } from '../object/dependency.ts'
-import { hostSecretsOf } from '../object/domains/host-labels.ts'
-import { belongsTo } from '../object/stack.ts'
 import {
   type ProposedRevision,
-  type RevisionFile,
   type RevisionService,
   revisionOf,
   type StackContent,
@@ -18,7 +15,7 @@ import { isSameService } from '../spec/same-service.ts'
 import { contentOf, historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { declarations, type EarlierFiles, recorded } from './deployment.ts'
-import { familyOf } from './files.ts'
+import { hostSecrets } from './files.ts'
 import { hasOtherImage } from './plan.ts'
 import type { RunningService, StackState } from './state.ts'
 import { judgeService } from './verdict.ts'
@@ -73,7 +70,7 @@ export function runningRevision(
     content: {
       services: inStartOrder(state).map((each) => recorded(each, declaredOf)),
       networks: state.networks.map(({ spec }) => spec),
-      files: hostSecrets(state),
+      files: hostSecrets(state, running),
     },
   }
 }
@@ -82,17 +79,6 @@ export function runningRevision(
 function unfinishedCommit(source: StackSource | undefined): string | undefined {
   const changed = [...Object.keys(source?.leftovers ?? {}), ...(source?.deployment?.changed ?? [])]
   return changed.length === 0 ? undefined : 'the deployment of a commit had not finished'
-}
-
-/** Returns the versions of the stack's secrets that its host names use. */
-function hostSecrets({ stack, services, files }: StackState): readonly RevisionFile[] {
-  const newest = new Map(files.map((file) => [familyOf(file), file]))
-  const names = [...services.values()].flatMap(({ spec }) =>
-    Object.values(hostSecretsOf(spec.labels)),
-  )
-  return [...new Set(names)]
-    .flatMap((name) => newest.get(`secret ${name}`) ?? [])
-    .filter((file) => belongsTo(file, stack))
 }
 
 /** The search is iterative, because a chain of dependencies may have thousands of services. */

@@ -53,7 +53,7 @@ export interface Entry extends Parts {
 export type Services = Readonly<Record<string, Entry | string>>
 
 export interface Options
-  extends Partial<Pick<StackRequest, 'isPruning' | 'warnings' | 'networks' | 'files'>> {
+  extends Partial<Pick<StackRequest, 'isPruning' | 'spared' | 'warnings' | 'networks' | 'files'>> {
   readonly author?: Author
   readonly isGuarded?: boolean
   readonly timeoutMs?: number
@@ -129,7 +129,7 @@ export class Site {
       networks: [...networks, ...(options.networks ?? [])],
       files: [...files, ...(options.files ?? [])],
       isPruning: options.isPruning ?? true,
-      spared: [],
+      spared: options.spared ?? [],
       machine: 'laptop',
       directory: '/srv/shop',
       isNameImplied: false,
