@@ -109,9 +109,12 @@ function warnOfSwitch(io: CliIo, { stack, deployed, file }: LoadedFiles, plan: P
   writeChanges(io, io.stderr, redactPlan(plan))
 }
 
-/** Prints Docker's lines. As in Docker, "Updating service" also appears for an unchanged service. */
+/** Prints Docker's lines. Unlike Docker, it lists unchanged services separately. */
 function writeSteps(io: CliIo, { Steps }: PlanJson, deployed: ResolvedStack['deployed']): void {
+  // A replaced network also restarts the services whose specs stay the same.
+  const isRestarting = Steps.some(({ Action }) => Action === 'replace')
   const lines = Steps.flatMap(({ Action, Kind, Name, Details }) => {
+    if (Action === 'keep' && !isRestarting) return []
     if (Action === 'create') return `Creating ${Kind} ${Name}`
     if (Action === 'remove') return `Removing ${Kind} ${Name}`
     if (Action === 'move') return Details.map((detail) => `Moving ${detail}`)
@@ -120,8 +123,8 @@ function writeSteps(io: CliIo, { Steps }: PlanJson, deployed: ResolvedStack['dep
     if (Kind === 'service') return `Updating service ${Name} (id: ${deployed.get(Name)?.ID})`
     return Kind === 'network' ? `Updating network ${Name}` : []
   })
-  const unchanged = Steps.filter(({ Action }) => Action === 'keep' || Action === 'repeat')
-  if (unchanged.length > 0 && Steps.every(({ Action }) => Action !== 'replace')) {
+  const unchanged = Steps.filter(({ Action }) => Action === 'keep')
+  if (unchanged.length > 0 && !isRestarting) {
     lines.push(`Unchanged services: ${unchanged.map(({ Name }) => Name).join(', ')}`)
   }
   for (const line of lines) writeLine(io.stdout, line)

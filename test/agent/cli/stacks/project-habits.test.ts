@@ -252,3 +252,15 @@ t.test('a new stack gets no edition from a released manager', async (t) => {
     t.equal(JSON.stringify(server.requests).includes('io.skep.stack.edition'), hasEdition, version)
   }
 })
+
+t.test('a service is reported either as updated or as unchanged', async (t) => {
+  const { stack } = await open(t)
+  const files = {
+    'a.yml': 'services: {web: {image: a}, job: {image: a, deploy: {mode: replicated-job}}}',
+  }
+  await stack('deploy -c a.yml shop', files)
+  t.equal(
+    (await stack('deploy -c a.yml shop', files)).out,
+    'Updating service shop_job (id: shop_job-id)\nUnchanged services: shop_web\n',
+  )
+})
