@@ -6,7 +6,7 @@
 //   3. Version 3.x together with `deploy.replicas` or `deploy.restart_policy`       Swarm
 //   4. A setting that Compose honours, and that `docker stack` ignores or rejects   Compose
 //   5. One of the settings of sign 3, or "stack" anywhere in a file's name          Swarm
-//   6. No version 3.x, or a bind mount with a relative path                         Compose
+//   6. No version 3.x, a bind mount with a relative path, or Compose's flag -f      Compose
 //   7. Anything else                                                                Swarm
 //
 // Sign 1 comes first because stack files often keep keys such as `restart` from their past as
@@ -107,7 +107,7 @@ const projectFileName = /^(?:docker-)?compose\.ya?ml$/
 /** Chooses the rules for the files on the command line, or for those that were found without it. */
 export function chooseRules(
   documents: readonly Document[],
-  { isDiscovered }: { readonly isDiscovered: boolean },
+  { isDiscovered, hasFileFlag }: { readonly isDiscovered: boolean; readonly hasFileFlag?: boolean },
 ): RulesChoice {
   const swarm = (reason: string): RulesChoice => ({ rules: 'swarm', reason })
   const compose = (reason: string): RulesChoice => ({ rules: 'compose', reason })
@@ -133,6 +133,7 @@ export function chooseRules(
   if (versioned === undefined) return compose(`${first} does not declare version 3`)
   const projectSign = findSign(documents, projectSigns)
   if (projectSign !== undefined) return compose(projectSign)
+  if (hasFileFlag) return compose(`${first} was named with Compose's flag -f`)
   return swarm(`${nameOf(versioned)} declares version ${versionOf(versioned.data)}`)
 }
 

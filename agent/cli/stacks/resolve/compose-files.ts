@@ -91,7 +91,13 @@ export async function loadFiles(
     await findProject({ ...context, io })
   const deployed = options.isForCluster ? await readDeployed(context, stack) : {}
   const subject = options.isForCluster && stack !== '' ? `Stack ${stack}` : 'The stack'
-  const rules = decideRules(io, subject, { sources, isDiscovered, asked, stored: deployed.stored })
+  const rules = decideRules(io, subject, {
+    sources,
+    isDiscovered,
+    hasFileFlag: flags.isSet('file'),
+    asked,
+    stored: deployed.stored,
+  })
   const env = await readVariables(rules)
   const project = new ProjectFiles(io, { ...options, sources })
   for (const path of paths) await project.add(path, { directory, env, rules })

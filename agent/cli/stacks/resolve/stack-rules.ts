@@ -61,6 +61,7 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
 interface RulesSources {
   readonly sources: ReadonlyMap<string, Source>
   readonly isDiscovered: boolean
+  readonly hasFileFlag: boolean
   readonly asked: StackRules | undefined
   readonly stored: StoredRules | undefined
 }

@@ -264,3 +264,11 @@ t.test('a service is reported either as updated or as unchanged', async (t) => {
     'Updating service shop_job (id: shop_job-id)\nUnchanged services: shop_web\n',
   )
 })
+
+t.test("-f gives a new stack Compose's rules, unless its file has a sign of Swarm", async (t) => {
+  const { stack } = await open(t)
+  const files = { 'a.yml': `version: "3.6"\n${plain}`, 'b.yml': `version: "3.6"\n${global}` }
+  t.match((await stack('diff -f a.yml shop', files)).rules, "follows Compose's")
+  for (const line of ['diff -f b.yml shop', 'up -c a.yml shop', 'up -f a.yml shop'])
+    t.match((await stack(line, files)).rules, "follows Swarm's", line)
+})
