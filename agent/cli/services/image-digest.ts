@@ -1,14 +1,18 @@
 // Pins the image of a service to the digest in its registry, so that every node runs the same
 // image.
 
-import { CodedError } from '../../../core/base/error.ts'
 import { parseImage } from '../../../core/spec/image.ts'
 import { explainPull } from '../../../core/spec/pull-faults.ts'
 import { parseRegistryAuth } from '../../../core/spec/registry-login.ts'
 import { type ApiClient, daemonPrefix } from '../api.ts'
 import type { PlatformJson, ServiceSpecJson } from '../api-json.ts'
-import { messageOf } from '../command.ts'
+import { messageOf, unlessFailing } from '../command.ts'
 import { withDefaultTag, withDigest } from '../images/image-names.ts'
+
+interface LocalImageJson {
+  /** The list is empty if the image has not come from a registry. */
+  readonly RepoDigests?: readonly string[] | null
+}
 
 interface DistributionJson {
   readonly Descriptor?: { readonly digest?: string }
@@ -20,12 +24,18 @@ interface DistributionJson {
  * image is also looked up in its registry. After a successful lookup, the spec has the image's
  * digest and platforms. After a failed lookup, the function prints a warning with the cause, and
  * then Swarm's standard warning. If `running` is the same image with a digest, that digest is kept.
+ * An image that was loaded or built on the manager causes no warning.
  */
 export async function resolveImage(
   api: ApiClient,
   spec: ServiceSpecJson,
   options: { readonly isResolving: boolean; readonly auth: string; readonly running?: string },
-): Promise<{ readonly spec: ServiceSpecJson; readonly warnings: readonly string[] }> {
+): Promise<{
+  readonly spec: ServiceSpecJson
+  readonly warnings: readonly string[]
+  /** The reason why the registry gave no digest. */
+  readonly cause?: string
+}> {
   const task = spec.TaskTemplate ?? {}
   const image = withDefaultTag(task.ContainerSpec?.Image ?? '')
   const placed = (name: string, platforms: readonly PlatformJson[]): ServiceSpecJson => ({
@@ -45,30 +55,19 @@ export async function resolveImage(
     const pinned = digest === undefined ? image : withDigest(image, digest)
     return { spec: placed(pinned, platformsOf(answer)), warnings: [] }
   } catch (error) {
-    if (await isPushed(api, image)) return { spec: placed(image, []), warnings: [] }
+    const local = await unlessFailing(api.get<LocalImageJson>(`/images/${encodePath(image)}/json`))
+    // All nodes run the manager's copy of an image with a "localhost/" name.
+    if (local !== undefined && parseImage(image)?.domain === 'localhost')
+      return { spec: placed(image, []), warnings: [] }
     const failure = messageOf(error).replace(daemonPrefix, '')
     const login = parseRegistryAuth(options.auth)
     const cause = explainPull(image, { failure, login, owner: 'service' })
     if (options.running?.startsWith(`${image}@`) === true) {
       const kept = `The service keeps the digest of ${image}. To drop it, add --no-resolve-image.`
-      return { spec: placed(options.running, []), warnings: [`${cause}\n${kept}`] }
+      return { spec: placed(options.running, []), warnings: [`${cause}\n${kept}`], cause }
     }
-    return { spec: placed(image, []), warnings: [`${cause}\n${digestWarning(image)}`] }
-  }
-}
-
-/**
- * Reports whether the image has a "localhost/" name and exists on the manager. Such an image needs
- * no registry, because all nodes run the manager's copy.
- */
-async function isPushed(api: ApiClient, image: string): Promise<boolean> {
-  if (parseImage(image)?.domain !== 'localhost') return false
-  try {
-    await api.get(`/images/${encodePath(image)}/json`)
-    return true
-  } catch (error) {
-    if (error instanceof CodedError) return false
-    throw error
+    const warnings = local?.RepoDigests?.length === 0 ? [] : [`${cause}\n${digestWarning(image)}`]
+    return { spec: placed(image, []), warnings, cause }
   }
 }
 

@@ -222,7 +222,7 @@ async function isInRegistry(
   if (image.startsWith('localhost/')) return false
   const spec = { TaskTemplate: { ContainerSpec: { Image: image } } }
   const lookup = { isResolving: true, auth: logins.get(image) ?? '' }
-  return (await resolveImage(api, spec, lookup)).warnings.length === 0
+  return (await resolveImage(api, spec, lookup)).cause === undefined
 }
 
 async function buildMissing(

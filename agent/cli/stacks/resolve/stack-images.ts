@@ -80,14 +80,14 @@ export async function pinImages(
     const answer = isLookedUp ? answers.get(image) : undefined
     if (answer === undefined) return [key, running ?? { image: withDefaultTag(image) }]
     const [warning] = answer.warnings
-    if (warning === undefined) return [key, imageOf(answer.spec)]
+    if (answer.cause === undefined) return [key, imageOf(answer.spec)]
     // A registry that is down must not take the digest from a service, which would restart it.
-    const cause = warning.split('\n')[0]
+    const cause = answer.cause.split('\n')[0]
     if (running?.image.includes('@'))
       printed.add(`${cause}\nThe services with the image ${image} keep their digest.`)
     else if (running !== undefined && isContentImageName(stack, running.image))
       printed.add(`${cause}\nThe services with the image ${image} keep the cluster's copy.`)
-    else {
+    else if (warning !== undefined) {
       warnings.add(
         `The image ${image} has no digest, so nodes may run different versions of it: ${cause}`,
       )

@@ -20,3 +20,16 @@ t.test('an unchanged tag keeps its digest, and another tag gets none', async (t)
   t.equal(await imageFor('reg.test/web:1'), running)
   t.equal(await imageFor('reg.test/web:11'), 'reg.test/web:11')
 })
+
+t.test('only an image that has come from a registry causes the warning', async (t) => {
+  for (const RepoDigests of [[], [running]]) {
+    const get = async (path: string) =>
+      path.startsWith('/images/') ? { RepoDigests } : api.get(path)
+    const asked = { TaskTemplate: { ContainerSpec: { Image: 'reg.test/web:1' } } }
+    const { warnings } = await resolveImage({ get } as ApiClient, asked, {
+      isResolving: true,
+      auth: '',
+    })
+    t.equal(warnings.length, RepoDigests.length)
+  }
+})
