@@ -11,6 +11,7 @@ import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import {
   adviseUnkept,
   describeUnkept,
+  deservesWarning,
   findUnkeptVolumes,
   keepsNested,
 } from '../../core/spec/image-volumes.ts'
@@ -25,7 +26,9 @@ export function imageVolumeWarnings(
   if (keepsImageVolumes(spec)) return []
   const { name, task } = spec
   const paths = Object.keys(record(record(image['Config'])['Volumes']))
-  const unkept = findUnkeptVolumes(task.container, paths)
+  const unkept = findUnkeptVolumes(task.container, paths).filter((each) =>
+    deservesWarning(each, spec),
+  )
   if (unkept.length === 0) return []
   const constraints = parseConstraints(task.placement?.constraints ?? [])
   const nodes = view.all('node').filter((node) => matchesNode(constraints, node))

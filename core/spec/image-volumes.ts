@@ -6,7 +6,7 @@ import { shellWord } from '../base/shell-word.ts'
 import { similarNames } from '../base/similar.ts'
 import { supports } from '../object/agent-capability.ts'
 import type { Node } from '../object/node.ts'
-import type { ContainerSpec, Mount } from '../object/service.ts'
+import { type ContainerSpec, isJob, type Mount, type ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { isImpliedMount, replicaVolumeName } from '../object/volume/replica-volumes.ts'
 import {
@@ -57,6 +57,11 @@ export function findUnkeptVolumes(
     const isUnmounted = databasePaths.test(path) && !dataMounts.some(isConfigured)
     return isUnmounted ? [{ type: 'unmounted', path }] : []
   })
+}
+
+/** A job with a database's image and no mount for its data is a client, such as a migration or a dump. */
+export function deservesWarning({ type }: UnkeptVolume, { mode }: ServiceSpec): boolean {
+  return type !== 'unmounted' || !isJob(mode)
 }
 
 /** Works like `findUnkeptVolumes` for a started task, and adds the names of the anonymous volumes. */

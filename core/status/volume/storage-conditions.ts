@@ -13,6 +13,7 @@ import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import {
   adviseUnkept,
   describeUnkept,
+  deservesWarning,
   isMovedOnRestart,
   type UnkeptVolume,
   unkeptVolumesOf,
@@ -52,7 +53,7 @@ export function storageWarning(view: View, task: Task): string | undefined {
   if (left !== undefined) {
     return `data left on ${namesOf(view, left)}: the task has moved away from the data that it wrote to ${left.sources.join(', ')}. ${adviseMoved(view, service, { task, left })}`
   }
-  const [unkept] = unkeptVolumesOf(task)
+  const unkept = unkeptVolumesOf(task).find((each) => deservesWarning(each, service.spec))
   if (unkept === undefined) return undefined
   const { problem, help } = explainUnkept(view, task, unkept)
   return `data is not kept: ${problem}. ${help}`
