@@ -144,7 +144,9 @@ function withObjectsOf(
   state: StackState,
   { networks, files }: StackRequest,
 ): Pick<StackContent, 'networks' | 'files'> {
-  const used = new Set(spared.flatMap(({ spec }) => spec.task.networks.map(({ target }) => target)))
+  const used = new Set<string>(
+    spared.flatMap(({ spec }) => spec.task.networks.map(({ target }) => target)),
+  )
   for (const { name } of networks) used.delete(name)
   const families = new Set(files.map(familyOf))
   return {
