@@ -171,6 +171,16 @@ t.test('a read key previews a project, and learns nothing about its secrets', as
   await agent.mustCli('stack', 'rm', 'wiki')
 })
 
+t.test('a deploy key needs grants only for the services that it selects', async (t) => {
+  const more = join(lab.directory, 'more.yml')
+  const services = { idle: { image, deploy: { replicas: 0 } }, root: { image, privileged: true } }
+  writeFileSync(more, JSON.stringify({ services }))
+  t.equal(
+    await ci.must('stack', 'up', '-c', file, '-c', more, '--prune', '--service', 'idle', 'shop'),
+    'Creating service shop_idle\n',
+  )
+})
+
 t.test('a deploy key updates, rolls back, scales and removes its services', async (t) => {
   await ci.must('service', 'update', '-d', '--env-add', 'COLOR=red', 'shop_web')
   t.match(await ci.must('service', 'inspect', '--pretty', 'shop_web'), 'COLOR=red')
