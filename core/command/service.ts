@@ -412,8 +412,8 @@ function checkDependencyCycles(draft: Draft, { name, labels }: ServiceSpec): voi
 
 function checkLabelLevels(draft: Draft, { labels }: ServiceSpec): void {
   for (const [label, value] of Object.entries(labels)) {
-    const { capability, gatedValue = value } = labelRowAt(label, 'service') ?? {}
-    if (capability === undefined || value === '' || value !== gatedValue) continue
+    const { capability, isGated } = labelRowAt(label, 'service') ?? {}
+    if (capability === undefined || value === '' || isGated?.(value) === false) continue
     try {
       requireCapability(draft, capability)
     } catch (error) {

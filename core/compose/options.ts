@@ -2,7 +2,7 @@
 // stack` supports are in syntax.ts.
 
 import { withoutCredentials } from '../base/url-credentials.ts'
-import { devicesLabel, hostAccessOf } from '../object/host-access.ts'
+import { devicesLabel, hostAccessOf, quoteDevicePath } from '../object/host-access.ts'
 import { isCdiName } from '../spec/hardware.ts'
 import type { ComposeEnvFile, Extends, Include } from './compose-file.ts'
 import { isRemote } from './include.ts'
@@ -74,10 +74,15 @@ export const device: Reader<string> = (value, spot) => {
   const { source, target, permissions } = isMapping(value) ? (longDevice(value, spot) ?? {}) : {}
   const name = isMapping(value) && (target ?? source) === source ? source : value
   if (typeof name === 'string' && isCdiName(name)) return name
+  const fields = [source, target ?? source, permissions]
+    .filter((part) => part !== undefined)
+    .map(String)
+  // Releases accepted permissions at the end of the target, and such a task must not change.
+  const isPlain = /^[^:,]+:[^:,]+:[rwm]{1,3}$/.test(fields.join(':'))
   const short = isMapping(value)
-    ? [source, target ?? source, permissions].filter((part) => part !== undefined).join(':')
+    ? (isPlain ? fields : fields.map(quoteDevicePath)).join(':')
     : value
-  if (typeof short === 'string' && /^[^/]+\/[^/=]+=/.test(short)) {
+  if (typeof short === 'string' && /^(?!"\/)[^/]+\/[^/=]+=/.test(short)) {
     return spot.reject(
       `${short} is not a valid CDI device: write VENDOR/CLASS=NAME, without a target or permissions`,
     )

@@ -73,6 +73,7 @@ export const agentCapabilities = {
   'node-env-label': level(5, 'variables from node labels'),
   'pin-label': level(4, 'pinned directories'),
   'ports-label': level(4, 'ports that are bound to an address'),
+  'quoted-devices-label': level(5, 'device names with colons or commas'),
   'update-label': level(4, 'automatic image updates'),
 
   // core/schedule/features.ts says which tasks need these settings, and which runtimes have them.
@@ -99,6 +100,7 @@ export const agentCapabilities = {
   /** The node knows the field `nodeEnv` of a task. */
   'node-env': plugin,
   'port-addresses': plugin,
+  'quoted-devices': plugin,
   'reported-health': plugin,
   /** The node lists and restores single paths, restores from other volumes, and undoes restores. */
   'selective-restore': plugin,

@@ -6,6 +6,8 @@
 //   skep.privileged  true                                  all devices and capabilities
 //   skep.namespaces  pid:host,ipc:host                     NAMESPACE:MODE, ...
 //   skep.network-of  vpn                                   the service whose network the tasks join
+//
+// A device's path that contains a colon or a comma is written in double quotes.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -56,7 +58,7 @@ export function hostAccessOf(labels: Labels): HostAccess {
     throw new CodedError('invalid-argument', `"${privileged}" is neither true nor false`)
   }
   return {
-    devices: text === '' ? [] : text.split(',').map((item) => parseDevice(item.trim())),
+    devices: text === '' ? [] : splitUnquoted(text, ',').map((item) => parseDevice(item.trim())),
     isPrivileged: privileged === 'true',
     ...defined({ namespaces: parseNamespaces(labels), networkOwner: parseNetworkOwner(labels) }),
   }
@@ -100,8 +102,32 @@ function parseNamespaces(labels: Labels): Namespaces | undefined {
   }, {})
 }
 
+/** Returns a path as an item of `skep.devices` must contain it. */
+export function quoteDevicePath(path: string): string {
+  return /[:,]/.test(path) ? `"${path}"` : path
+}
+
+/** Reports whether a value of `skep.devices` has a path in quotes, which released agents reject. */
+export function hasQuotedDevice(text: string): boolean {
+  return /(^|,)\s*"|:"/.test(text)
+}
+
+/** Returns the colon-separated fields of an item of `skep.devices`, without their quotes. */
+export function deviceFields(text: string): readonly string[] {
+  return splitUnquoted(text, ':').map((field) => field.replace(/^"([^"]*)"$/, '$1'))
+}
+
+/** A quote counts only at the start of a field. Anywhere else, it is a part of the path. */
+function splitUnquoted(text: string, separator: ',' | ':'): readonly string[] {
+  const parts = ['']
+  for (const [token] of text.matchAll(/\s*"[^"]*"|[^,:]+|[,:]/g)) {
+    parts.push(token === separator ? '' : `${parts.pop()}${token}`)
+  }
+  return parts
+}
+
 function parseDevice(text: string): Device {
-  const [path = '', second, third, ...rest] = text.split(':')
+  const [path = '', second, third, ...rest] = deviceFields(text)
   // As in docker run, the text after the first colon can be the permissions instead of a path.
   const isShort = second !== undefined && third === undefined && /^[rwm]{1,3}$/.test(second)
   const target = (isShort ? undefined : second) ?? path
@@ -114,7 +140,7 @@ function parseDevice(text: string): Device {
   }
   throw new CodedError(
     'invalid-argument',
-    `"${text}" is not a valid device: write /dev/PATH or /dev/PATH:/PATH/IN/CONTAINER, optionally followed by :rwm`,
+    `"${text}" is not a valid device: write /dev/PATH or /dev/PATH:/PATH/IN/CONTAINER, optionally followed by :rwm, and put a path that contains a colon in double quotes`,
   )
 }
 

@@ -6,7 +6,12 @@
 // manager relays and stores the plugins, whereas it would drop a new field of the description.
 
 import { type CapabilityOf, supports } from '../object/agent-capability.ts'
-import { namespacesLabel, networkOwnerOf } from '../object/host-access.ts'
+import {
+  devicesLabel,
+  hasQuotedDevice,
+  namespacesLabel,
+  networkOwnerOf,
+} from '../object/host-access.ts'
 import { hasChosenMac } from '../object/lan.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
@@ -257,6 +262,14 @@ const features: readonly Feature[] = [
     runtimes: both,
     released: [],
     dockerMin: '17.04',
+  },
+  {
+    name: 'quoted-devices',
+    label: 'device names with colons or commas',
+    key: 'devices',
+    isUsed: ({ serviceLabels }) => hasQuotedDevice(serviceLabels[devicesLabel] ?? ''),
+    runtimes: both,
+    released: [],
   },
   {
     name: 'cdi-devices',

@@ -5,6 +5,7 @@
 
 import type { CapabilityOf } from '../object/agent-capability.ts'
 import { addressLabelFault } from '../object/fixed-address.ts'
+import { hasQuotedDevice } from '../object/host-access.ts'
 import { domainNameFault, linksFault, nameScopes } from '../object/name-scope.ts'
 import { nodeEnvFault } from '../object/node-env.ts'
 import { isOneOff } from '../object/one-off.ts'
@@ -104,8 +105,8 @@ export interface LabelRow {
   readonly protection?: 'access' | 'backups' | 'copies' | 'ports' | 'scope'
   /** What all managers must support before a service can have the label. */
   readonly capability?: CapabilityOf<'level'>
-  /** Limits `capability` to this value, if older managers know the label's other values. */
-  readonly gatedValue?: string
+  /** Limits `capability` to some values, if older managers know the label's other values. */
+  readonly isGated?: (value: string) => boolean
   /** True if Skep sets the label, so that users need not know it. */
   readonly isInternal?: true
 }
@@ -140,6 +141,8 @@ const rows: Readonly<Record<string, LabelRow>> = {
     serviceFault: hostAccessFault,
     grant: 'device-paths',
     quoted: 'always',
+    capability: 'quoted-devices-label',
+    isGated: hasQuotedDevice,
   }),
   'skep.privileged': service({
     serviceFault: hostAccessFault,
@@ -259,7 +262,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
     grant: 'certificate',
     quoted: 'always',
     capability: 'acme-mode',
-    gatedValue: 'acme',
+    isGated: (value) => value === 'acme',
   },
   'skep.host.http': { ...hostOption, quoted: 'always' },
   'skep.host.strip': { ...hostOption, quoted: 'always' },

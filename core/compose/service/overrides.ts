@@ -7,6 +7,7 @@
 //   secrets, configs and devices   a later entry replaces the entry with the same target
 //   lists such as `dns`            an item that occurs in both files is kept once
 
+import { deviceFields } from '../../object/host-access.ts'
 import type { ComposeFile, ComposeFileReference, ComposeService } from '../compose-file.ts'
 import { mergeFiles, mergeMappings } from '../merge.ts'
 import type { DocumentPath } from '../place.ts'
@@ -87,7 +88,7 @@ function serviceLists(old: ComposeService, later: ComposeService, merged: Compos
     secrets: lastOfEach(old.secrets, later.secrets, targetIn('/run/secrets')),
     configs: lastOfEach(old.configs, later.configs, targetIn('')),
     devices: lastOfEach(old.devices, later.devices, (device) => {
-      const [source = '', target = ''] = device.split(':')
+      const [source = '', target = ''] = deviceFields(device)
       return target.startsWith('/') ? target : source
     }),
   }

@@ -3,6 +3,7 @@
 import t from 'tap'
 import { readComposeFile } from '../../../core/compose/read.ts'
 import { hardwareLabels } from '../../../core/compose/service/hardware.ts'
+import { hostAccessOf } from '../../../core/object/host-access.ts'
 import { parseCdiRequest, selectCdiDevices } from '../../../core/spec/hardware.ts'
 import { isSameHostAccess } from '../../../core/spec/same-task.ts'
 
@@ -102,4 +103,24 @@ t.test('other hardware needs new tasks, but another order does not', async (t) =
     t.ok(isSameHostAccess({ [label]: 'a,b' }, { [label]: 'b, a' }))
     t.ok(isSameHostAccess({ [label]: '' }, {}))
   }
+})
+
+t.test('the long syntax allows colons and commas in the paths of a device', async (t) => {
+  for (const path of [
+    '/dev/by-id/usb-00:12-if00',
+    '/dev/pci-0:14.0-usb-0:1',
+    '/a=1,b',
+    '/dev/a"b',
+  ]) {
+    for (const more of [{}, { target: '/dev/x' }, { target: '/dev/x:1', permissions: 'r' }]) {
+      const { labels, problems } = read({ devices: [{ source: path, ...more }, '/dev/b'] })
+      t.equal(problems, '')
+      t.strictSame(hostAccessOf(labels).devices, [
+        { path, target: path, permissions: 'rwm', ...more },
+        { path: '/dev/b', target: '/dev/b', permissions: 'rwm' },
+      ])
+    }
+  }
+  const { labels } = read({ devices: [{ source: '/a' }, { source: '/b', target: '/c:r' }] })
+  t.equal(labels['skep.devices'], '/a:/a,/b:/c:r', 'the label of a deployed stack stays the same')
 })

@@ -5,7 +5,7 @@ import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { PathFeed } from '../../../core/machine/path-feed.ts'
-import type { PathKind } from '../../../core/object/node.ts'
+import { featurePluginType, type PathKind } from '../../../core/object/node.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
 import {
@@ -149,3 +149,23 @@ for (const [image, attemptsMax] of [
     })
   }
 }
+
+t.test('a device name with a colon needs current managers and a current node', async (t) => {
+  const wanted = spec('good', {}, { labels: { 'skep.devices': '"/dev/a:1"' } })
+  const cluster = open()
+  const restartManager = (stateLevel: number): void => {
+    cluster.startWorker('n1', { reported: { stateLevel } })
+    cluster.advance(1_000)
+  }
+  cluster.plugins = []
+  restartManager(4)
+  t.throws(() => create(cluster, wanted), /device names with colons/)
+  create(cluster, { ...wanted, name: 'plain', labels: { 'skep.devices': '/dev/a:/dev/b' } })
+  restartManager(5)
+  cluster.plugins = [{ type: featurePluginType, name: 'quoted-devices' }]
+  cluster.startWorker('n2')
+  cluster.advance(1_000)
+  const id = create(cluster, { ...wanted, mode: { type: 'replicated', replicas: 2 } })
+  cluster.advance(5_000)
+  t.same(places(cluster, id), ['good@n2', 'good@n2'])
+})

@@ -107,6 +107,7 @@ const cases: readonly (readonly [Parts, ...string[]])[] = [
   [label('skep.privileged', 'false')],
   [label('skep.privileged', 'true'), 'security:privileged'],
   [label('skep.devices', '/dev/sda:/dev/x:r'), 'device:/dev/sda'],
+  [label('skep.devices', '"/dev/a:1,2":/dev/x, /dev/b'), 'device:/dev/a:1,2', 'device:/dev/b'],
   [label('skep.device-cgroup-rules', 'a *:* rwm'), 'device:a *:* rwm'],
   [label('skep.cdi-devices', 'gpu=all'), 'device:gpu=all'],
   [label('skep.namespaces', 'cgroup:private, pid:host'), 'namespace:pid:host'],
