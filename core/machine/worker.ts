@@ -529,7 +529,9 @@ export class WorkerMachine {
         this.#restartAtMs = Math.min(dueMs, this.#restartAtMs ?? Infinity)
         continue
       }
-      this.#set({ ...driver, isRenewed: true, restarts: decision.restarts })
+      // The reason for which this node has stopped the container must not end the next one.
+      const { fault: _fault, restartError: _error, ...stopped } = driver
+      this.#set({ ...stopped, isRenewed: true, restarts: decision.restarts })
       const fields = { task: driver.task.id, count: decision.restarts.count }
       effects.push({
         type: 'log',

@@ -232,3 +232,14 @@ t.test('a task does not start while a stopping task has the same address', async
   const result = { type: 'stopped' } as const
   t.same(operations({ type: 'operationEnded', nowMs: 12, taskId: old.id, result }), ['start'])
 })
+
+t.test('a task that was stopped as unhealthy is restarted without a manager', async (t) => {
+  const { machine, task } = workerWithTask()
+  const at = { nowMs: 60_000, taskId: task.id }
+  machine.step({ type: 'sessionLost', nowMs: 12 })
+  machine.step({ type: 'healthChanged', ...at, health: 'unhealthy' })
+  const operations = (['stopped', 'removed'] as const)
+    .flatMap((type) => machine.step({ type: 'operationEnded', ...at, result: { type } }))
+    .flatMap((effect) => (effect.type === 'run' ? effect.operation : []))
+  t.same(operations, ['remove', 'prepare'])
+})
