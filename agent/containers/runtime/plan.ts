@@ -33,7 +33,7 @@ import {
   defaultDeviceRules,
   defaultDevices,
   givenDevices,
-  hostDevices,
+  privilegedDevices,
   writtenRules,
 } from './security/devices.ts'
 import { resourceLimits } from './security/resource-limits.ts'
@@ -195,7 +195,7 @@ export function deviceRulesOf(config: ResolvedConfig): readonly DeviceRule[] | u
 function deviceNodesOf(config: ResolvedConfig, user: ProcessPlan): readonly DeviceNode[] {
   const all = [
     ...(config.isPrivileged
-      ? hostDevices()
+      ? privilegedDevices(config.devices)
       : [...defaultDevices, ...givenDevices(config.devices).nodes]),
     ...(config.cdi?.nodes ?? []).map((node) => cdiNodeOf(node, user)),
   ]

@@ -117,8 +117,19 @@ function nodesAt(source: string, target: string): readonly DeviceNode[] {
   }))
 }
 
-/** Returns all devices of this host, for privileged containers. */
-export function hostDevices(directory = '/dev'): readonly DeviceNode[] {
+/**
+ * Returns all devices of this host and, as in Docker, the requested ones that have another path in the
+ * container. A privileged container starts without the requested devices that do not exist.
+ */
+export function privilegedDevices(given: readonly ContainerDevice[]): readonly DeviceNode[] {
+  const renamed = given.filter(({ source, target }) => {
+    const found = source !== target && existsSync(source) ? statSync(source) : undefined
+    return found?.isBlockDevice() || found?.isCharacterDevice() || found?.isDirectory()
+  })
+  return [...hostDevices(), ...givenDevices(renamed).nodes]
+}
+
+function hostDevices(directory = '/dev'): readonly DeviceNode[] {
   return readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
     const path = `${directory}/${entry.name}`
     const isOwn = ['/dev/pts', '/dev/shm', '/dev/mqueue', '/dev/ptmx', '/dev/console'].includes(
