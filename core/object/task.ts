@@ -65,9 +65,11 @@ export interface ContainerStatus {
 /**
  * The failures of a task for which its service is not to blame.
  *
- *   machine     a reboot, a power failure or a restart of Docker ended the task, or the manager
- *               that has the task's image was unreachable
+ *   machine     a reboot, a power failure, a restart of Docker or an unplugged device ended the task,
+ *               or the manager that has the task's image was unreachable
  *   disk-full   the node had no space to prepare or start the task
+ *
+ * A released manager drops any other cause, and then blames the service.
  */
 export const failureCauses = ['machine', 'disk-full'] as const
 

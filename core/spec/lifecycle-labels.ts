@@ -6,6 +6,7 @@
 //   skep.restart   policy (default)   the restart policy decides
 //                  interrupted        `on-failure` replaces a task only if its program was not the cause
 
+import { lacksDevice } from '../object/device-fault.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Task } from '../object/task.ts'
 
@@ -40,5 +41,9 @@ export function isAwaitingHealth(message: string | undefined): boolean {
 
 /** Reports whether a task keeps running although it fails its health check. */
 export function isUnhealthy({ status }: Pick<Task, 'status'>): boolean {
-  return status.state === 'running' && status.message === healthMessages.unhealthy
+  return (
+    status.state === 'running' &&
+    status.message === healthMessages.unhealthy &&
+    !lacksDevice(status)
+  )
 }

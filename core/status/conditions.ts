@@ -15,6 +15,7 @@ import { findAgentConditions } from './agent-conditions.ts'
 import { bugCondition, findBugConditions } from './bug-conditions.ts'
 import { findClockConditions } from './clock-conditions.ts'
 import type { Condition, Consequence, FoundCondition, Status, StatusContext } from './condition.ts'
+import { findDeviceConditions } from './device-conditions.ts'
 import { findAuthorityConditions } from './domains/authority-conditions.ts'
 import { findHostConditions } from './domains/host-conditions.ts'
 import { findFloatingConditions } from './floating-status.ts'
@@ -79,6 +80,7 @@ const finders: readonly Finder[] = [
     kinds: ['task-fails', 'task-waits', 'update', 'service'],
     find: findServiceConditions,
   },
+  { area: 'devices', kinds: ['device'], find: findDeviceConditions },
   { area: 'traffic', kinds: ['traffic', 'host'], find: findTrafficConditions },
   { area: "Docker's socket", kinds: ['service'], find: findSocketConditions },
   { area: 'image updates', kinds: ['image-update'], find: findImageConditions },

@@ -196,6 +196,11 @@ export const conditionKinds = {
       was: 'had failing connections',
     },
   },
+  /** A task's device is absent or keeps disconnecting, or its container has lost it. */
+  device: {
+    summary: 'a task has lost a device',
+    alert: { delayMs: minuteMs, over: 'no longer reports a lost device', was: 'had lost a device' },
+  },
   /** A floating address has no holder or several, or another machine uses it. */
   address: {
     summary: 'a floating address is not working',

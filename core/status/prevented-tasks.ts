@@ -6,6 +6,7 @@ import { sanitizeText } from '../base/text.ts'
 import { serviceOn } from '../control/node-version.ts'
 import { hasCompleted, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
+import { lacksDevice } from '../object/device-fault.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isPrevented, isUp, type Task } from '../object/task.ts'
 import { placeOf } from '../store/task-place.ts'
@@ -50,6 +51,8 @@ export function findPreventedTasks(
 function preventedIn(service: Service, { tasks, active }: TaskSlot): Task | undefined {
   const last = tasks.findLast(({ status }) => isEnded(status.state))
   if (last === undefined || !isPrevented(last.status) || tasks.some(hasCompleted)) return undefined
+  // The next task reports a device that is still absent.
+  if (lacksDevice(last.status)) return undefined
   const isSolved = active.some(
     (task) => isUp(task) && (!isDirty(service, task) || isDirty(service, last)),
   )
