@@ -170,7 +170,8 @@ async function eraseTaskFiles(stateDirectory: string, socketDirectory: string): 
   const directory = join(socketDirectory, 'tasks')
   eraseMemory(`${join(directory, identity.nodeId)}.kept`)
   eraseMemory(join(directory, identity.nodeId))
-  rmSync(`${directory}.${identity.nodeId}.lease`, { force: true })
+  for (const suffix of ['lease', 'devices'])
+    rmSync(`${directory}.${identity.nodeId}.${suffix}`, { force: true })
 }
 
 /**

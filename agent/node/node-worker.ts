@@ -47,6 +47,7 @@ import { UnreachableNodes } from '../network/unreachable-nodes.ts'
 import { AuthClient } from '../outbound/auth-client.ts'
 import { realDisk } from '../storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../storage/locking-store.ts'
+import { createDeviceFile, type DeviceFile } from '../worker/device-file.ts'
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
 import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
 import { type UsagePort, WorkerHost } from '../worker/worker-host.ts'
@@ -54,7 +55,7 @@ import { AccessLogs } from './access-logs.ts'
 import { DescriptionKeeper } from './node-description.ts'
 import type { NodeOptions } from './node-options.ts'
 import { NodeStorage } from './node-volumes.ts'
-import { createPathProbe, type PathProbe } from './path-probe.ts'
+import { createDeviceProbe, createPathProbe, type PathProbe } from './path-probe.ts'
 import { PathWatch } from './path-watch.ts'
 import type { PeerServices } from './peer-services.ts'
 
@@ -108,6 +109,7 @@ export class NodeWorker {
   readonly #parts: NodeWorkerParts
   readonly #files: HostedTaskFiles
   readonly #store: LockingStore
+  readonly #deviceFile: DeviceFile
   readonly #accessLogs: AccessLogs
   readonly #authClient: AuthClient
   readonly #floating: FloatingAddresses
@@ -212,6 +214,11 @@ export class NodeWorker {
       storageKey: nodeKeys.storageKey,
       memoryDirectory: `${join(filesDirectory, ownId)}.kept`,
       isLocking: parts.isLocking,
+    })
+    this.#deviceFile = createDeviceFile({
+      path: `${filesDirectory}.${ownId}.devices`,
+      damages,
+      log,
     })
     this.host = this.#createHost(machine)
     this.lease = createLeaseKeeper({
@@ -386,6 +393,7 @@ export class NodeWorker {
     await this.#floating.erase()
     await this.#accessLogs.erase()
     this.lease.erase()
+    this.#deviceFile.erase()
     this.#store.erase()
     await this.executor.erase?.()
     await this.executor.hide?.(false)
@@ -395,10 +403,16 @@ export class NodeWorker {
    * If Docker reports another hostname, the agent probably runs in a container and does not see the
    * engine's files. All paths then remain unchecked.
    */
+  #isEngineElsewhere(): boolean {
+    // The name is empty until the engine has responded.
+    const name = this.description.templateNode().hostname
+    return this.executor.kind === 'docker' && name !== '' && name !== hostname()
+  }
+
   #createProbe(): PathProbe {
     const probe = createPathProbe({ clock: this.#options.clock })
     return async (paths) =>
-      this.executor.kind === 'docker' && this.description.templateNode().hostname !== hostname()
+      this.#isEngineElsewhere()
         ? paths.map((path) => ({ path, kind: 'unchecked' }))
         : await this.description.hardware.around(probe)(paths)
   }
@@ -407,8 +421,14 @@ export class NodeWorker {
     const { traffic, whenListening, clock, log, onFatal } = this.#options
     const { usage, onReport } = this.#parts
     const { executor, networks, description } = this
+    const probe = createDeviceProbe({ clock })
     return new WorkerHost({
       machine,
+      devices: {
+        probe: async (paths) => (this.#isEngineElsewhere() ? new Map() : await probe(paths)),
+        load: this.#deviceFile.load,
+        save: this.#deviceFile.save,
+      },
       executor,
       usage,
       whenListening,

@@ -45,6 +45,7 @@ import type { StopContainer, TaskControl } from '../containers/task-control.ts'
 import { LanWatch } from '../network/lan/lan-watch.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
+import { type DevicePort, DeviceWatch } from './device-watch.ts'
 import { DownloadWatch } from './download-watch.ts'
 import { isFirstStart } from './first-start.ts'
 import { HealthWatch } from './health-watch.ts'
@@ -79,6 +80,7 @@ export interface WorkerHostOptions {
   readonly executor: Executor
   readonly ingress: IngressPort
   readonly usage?: UsagePort
+  readonly devices?: DevicePort
   /** Containers wait for the agent's socket, because they may mount it and a reboot has removed it. */
   readonly whenListening?: Promise<unknown> | undefined
   readonly overlay: Pick<OverlayKeeper, 'setState' | 'ready' | 'started' | 'ended' | 'engineFound'>
@@ -116,6 +118,7 @@ const reportDelayMs = 1_000
 const subnetRetryMs = 1_000
 const retryMsMin = 500
 const retryMsMax = 15_000
+const noDevices: DevicePort = { probe: async () => new Map(), load: () => [], save: () => {} }
 
 export class WorkerHost implements TaskControl {
   readonly #options: WorkerHostOptions
@@ -132,6 +135,7 @@ export class WorkerHost implements TaskControl {
   readonly #downloads: DownloadWatch
   readonly #lans: LanWatch
   #overlay = emptyOverlay
+  readonly #devices: DeviceWatch
   /** Tasks whose client connections are being drained. */
   readonly #draining = new Set<TaskId>()
   /** The complete list of volumes, if it still has to be reported to the managers. */
@@ -203,8 +207,25 @@ export class WorkerHost implements TaskControl {
       runtime: executor.kind,
       onLost: (taskId, reason) => void this.#rejoinLan(taskId, reason),
     })
+    this.#devices = this.#createDeviceWatch()
     this.#turn = createTurnLimiter(options.clock, 1)
     this.#networkTurn = createTurnLimiter(options.clock, 1)
+  }
+
+  #createDeviceWatch(): DeviceWatch {
+    const { devices = noDevices, machine, clock, onFatal } = this.#options
+    return new DeviceWatch({
+      ...devices,
+      machine,
+      clock,
+      signal: this.#closing.signal,
+      expand: (task) => this.#expanded(task),
+      onChecked: (taskId, verdict) =>
+        this.#dispatch({ type: 'devicesChecked', nowMs: this.#nowMs(), taskId, verdict }),
+      onWait: (taskId, reason) =>
+        this.#dispatch({ type: 'waitSeen', nowMs: this.#nowMs(), taskId, reason }),
+      onBug: onFatal,
+    })
   }
 
   /** Watches the executor's events until `close` is called. */
@@ -264,6 +285,7 @@ export class WorkerHost implements TaskControl {
     // listed before their tasks were known.
     if (assignments.isComplete) this.#options.usage?.started()
     if (assignments.isComplete) this.#writers.examineSoon()
+    if (assignments.isComplete) this.#devices.adopt()
   }
 
   /** Returns the status of all tasks, which is sent when a session opens. */
@@ -439,18 +461,20 @@ export class WorkerHost implements TaskControl {
         this.#lans.ended(event.taskId)
         if (this.#restarts.get(event.taskId)?.claimExit())
           this.#dispatch({ type: 'stoppedForRestart', nowMs, taskId: event.taskId })
-        else this.#dispatch({ type: 'exited', nowMs, taskId: event.taskId, exit: event.exit })
+        else await this.#exited(event)
         return
       case 'restarted':
         this.#options.overlay.ended(event.taskId)
         this.#follow(event.taskId, event.started)
         this.#dispatch({ ...event, nowMs })
+        this.#devices.adopt(event.taskId)
         this.#options.usage?.started(event.taskId)
         return
       case 'health': {
         const { taskId, health } = event
         if (this.#health.excuse(taskId, health)) return
         const found = health === 'unhealthy' ? await this.#health.read(taskId) : undefined
+        if (health === 'unhealthy') await this.#devices.examineFailure(taskId)
         const failedCheck = found?.failedCheck
         this.#dispatch({ type: 'healthChanged', nowMs: this.#nowMs(), taskId, health, failedCheck })
         return
@@ -458,6 +482,18 @@ export class WorkerHost implements TaskControl {
       default:
         event satisfies never
     }
+  }
+
+  async #exited({ taskId, exit }: Extract<ExecutorEvent, { type: 'exited' }>): Promise<void> {
+    if (this.#devices.isWatched(taskId)) {
+      const { drivers } = this.#options.machine
+      const pid = drivers.get(taskId)?.started?.container.pid
+      if (pid !== undefined) this.#processEnded(taskId, pid)
+      await this.#devices.examineFailure(taskId)
+      // The node may have replaced the container in the meantime.
+      if (pid !== undefined && pid !== drivers.get(taskId)?.started?.container.pid) return
+    }
+    this.#dispatch({ type: 'exited', nowMs: this.#nowMs(), taskId, exit })
   }
 
   async #list(): Promise<void> {
@@ -479,7 +515,12 @@ export class WorkerHost implements TaskControl {
         this.#follow(taskId, started)
       }
       if (this.#overlay.networks.values().some(({ network }) => network.lan)) this.#lans.sweep()
+      const failed = found.filter(
+        ({ state, health }) => state === 'ended' || health === 'unhealthy',
+      )
+      await Promise.all(failed.map(({ taskId }) => this.#devices.examineFailure(taskId)))
       this.#dispatch({ type: 'listed', nowMs: this.#nowMs(), containers })
+      this.#devices.adopt()
       this.#options.onListed?.()
       this.#writers.examineSoon()
       this.#options.usage?.started()
@@ -570,14 +611,18 @@ export class WorkerHost implements TaskControl {
           this.#dispatch({ type: 'waitSeen', nowMs: this.#nowMs(), taskId: task.id, reason })
         await this.#awaitNetworks(task, signal, onWait)
         await this.#turn()
-        const preparation = executor.prepare(this.#expanded(task), signal, onWait)
-        return { type: 'prepared', ...(await this.#downloads.during(task.id, preparation)) }
+        const expanded = this.#expanded(task)
+        const prepared = await this.#devices.during(expanded, { operation, signal }, () =>
+          this.#downloads.during(task.id, executor.prepare(expanded, signal, onWait)),
+        )
+        return { type: 'prepared', ...prepared }
       }
       case 'start':
-        return await this.#start(task, signal, { isAgain: false })
       case 'restart':
-        await this.#restarts.get(task.id)?.stop(signal)
-        return await this.#start(task, signal, { isAgain: true })
+        if (operation === 'restart') await this.#restarts.get(task.id)?.stop(signal)
+        return await this.#devices.during(this.#expanded(task), { operation, signal }, () =>
+          this.#start(task, signal, { isAgain: operation === 'restart' }),
+        )
       case 'stop':
         await this.#stop(task, signal)
         return { type: 'stopped' }
@@ -765,6 +810,7 @@ function explainFailure(error: unknown): {
   readonly cause?: FailureCause
 } {
   if (isDiskFull(error)) return { message: nodeDiskFull(error).message, cause: 'disk-full' }
-  const isManagerAway = error instanceof CodedError && error.detail['isManagerAway'] === true
-  return { message: reasonOf(error), ...(isManagerAway ? { cause: 'machine' } : {}) }
+  const detail = error instanceof CodedError ? error.detail : {}
+  const isExcused = detail['isManagerAway'] === true || detail['isDeviceAbsent'] === true
+  return { message: reasonOf(error), ...(isExcused ? { cause: 'machine' } : {}) }
 }

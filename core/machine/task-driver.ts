@@ -40,7 +40,7 @@ import { parseTaskWait } from '../object/task-wait.ts'
 import { clientStopError, suspendedError } from '../object/volume/reservation.ts'
 import type { TaskStorage } from '../object/volume/task-storage.ts'
 import { detachedError } from '../schedule/shared-network.ts'
-import { isHealthEnforced } from '../spec/lifecycle-labels.ts'
+import { isFailureRetried, isHealthEnforced } from '../spec/lifecycle-labels.ts'
 import { taskWithTimes } from '../store/dated-view.ts'
 import { withReportedHealth } from './reported-health.ts'
 
@@ -142,8 +142,10 @@ export interface TaskDriver {
   readonly isStopExpected?: boolean
   /** True if a client of the API has restarted the container. */
   readonly wasRestarted?: boolean
-  /** The reason why the container could not be restarted. The task must then be replaced. */
+  /** The reason why the task must be replaced: its restart has failed, or its device has returned. */
   readonly restartError?: string
+  /** Describes the device that the container lacks, which excuses its exit (device-checks.ts). */
+  readonly deviceLoss?: string | undefined
   /** The time at which this node stops a lingering task (`TaskLinger`), even if no manager says so. */
   readonly lingersUntilMs?: number
 }
@@ -212,14 +214,14 @@ export function isRestartable(driver: TaskDriver): boolean {
   return isRunning(driver) && !mustEnd(driver)
 }
 
-/**
- * Records whether a client is stopping the container. A job, and a program that may start only once,
- * keep the result of their exit.
- */
+/** Returns false for a job and a program that may start only once, which keep the result of their exit. */
+export function isReplaceable({ jobIteration, spec }: Task): boolean {
+  return jobIteration === undefined && spec.restart?.condition !== 'none'
+}
+
+/** Records whether a client is stopping the container. */
 export function expectStop(driver: TaskDriver, isStopExpected: boolean): TaskDriver {
-  const { jobIteration, spec } = driver.task
-  if (jobIteration !== undefined || spec.restart?.condition === 'none') return driver
-  return isRunning(driver) ? { ...driver, isStopExpected } : driver
+  return isReplaceable(driver.task) && isRunning(driver) ? { ...driver, isStopExpected } : driver
 }
 
 /** Reports whether the task's container is running, as far as this node knows. */
@@ -543,6 +545,11 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
   }
   if (driver.isSuspended === true) return move(driver, 'failed', 'started', nowMs, suspended)
   if (driver.isDetached === true) return move(driver, 'failed', 'started', nowMs, detached)
+  // A program that runs once may succeed by resetting its device, as a firmware updater does.
+  const isDone =
+    exit.exitCode === 0 && !mustEnd(driver) && !isFailureRetried(driver.task.serviceLabels)
+  if (driver.deviceLoss !== undefined && !isDone)
+    return move(driver, 'failed', 'started', nowMs, { error: driver.deviceLoss, cause: 'machine' })
   const interruption = driver.restartError ?? (driver.isStopExpected ? clientStopError : undefined)
   if (interruption !== undefined && driver.fault === undefined)
     return move(driver, 'failed', 'started', nowMs, { error: interruption, cause: 'machine' })

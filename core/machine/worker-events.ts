@@ -18,6 +18,7 @@ import type { Listening, Task, TaskReport } from '../object/task.ts'
 import type { ListedVolumes } from '../object/volume/listed-volumes.ts'
 import type { StorageOrders } from '../object/volume/storage-order.ts'
 import type { NodeVolumes } from '../object/volume/volume.ts'
+import type { DeviceVerdict } from './device-checks.ts'
 import type {
   ContainerFacts,
   ExitFacts,
@@ -133,6 +134,12 @@ export type WorkerEvent =
       readonly nowMs: number
       readonly listening: Listening
     } & WatchedContainer)
+  | {
+      readonly type: 'devicesChecked'
+      readonly nowMs: number
+      readonly taskId: TaskId
+      readonly verdict: DeviceVerdict
+    }
   /** The result of port-checks.ts for a container. It is undefined if all ports work. */
   | ({
       readonly type: 'portsChecked'

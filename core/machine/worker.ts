@@ -30,6 +30,7 @@ import type { Reservation } from '../object/volume/reservation.ts'
 import { noOrders, type StorageOrders } from '../object/volume/storage-order.ts'
 import type { NodeVolumes } from '../object/volume/volume.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
+import { devicesChecked } from './device-checks.ts'
 import { OverlayView } from './overlay-view.ts'
 import { type CheckedContainer, checkedContainer } from './port-checks.ts'
 import { PublishedPorts } from './published-ports.ts'
@@ -183,6 +184,10 @@ export class WorkerMachine {
     return this.#isAssigned
   }
 
+  get hasManager(): boolean {
+    return this.#cutOffSinceMs === undefined
+  }
+
   get drivers(): ReadonlyMap<TaskId, TaskDriver> {
     return this.#drivers
   }
@@ -197,9 +202,8 @@ export class WorkerMachine {
    * the container of a task that should be running is the only record of the task's result.
    */
   finished(): readonly Task[] {
-    const isReported = this.#cutOffSinceMs === undefined
     return this.tasks().filter(
-      (task) => isEnded(task.status.state) && (isReported || !isWanted(task)),
+      (task) => isEnded(task.status.state) && (this.hasManager || !isWanted(task)),
     )
   }
 
@@ -345,6 +349,9 @@ export class WorkerMachine {
         return
       case 'listenersSeen':
         this.#update(event.taskId, (driver) => listenersSeen(driver, event, event.nowMs))
+        return
+      case 'devicesChecked':
+        this.#update(event.taskId, (driver) => devicesChecked(driver, event.verdict))
         return
       case 'portsChecked':
         this.#update(event.taskId, (driver) => portsChecked(driver, event))

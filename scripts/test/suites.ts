@@ -103,6 +103,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/services/docker-socket.test.ts',
   'test/e2e/services/early-checks.test.ts',
   'test/e2e/services/replaced-mounts.test.ts',
+  'test/e2e/services/replugged-devices.test.ts',
   'test/e2e/services/waiting.test.ts',
   'test/e2e/services/stack-revisions.test.ts',
   'test/e2e/volumes/compose-data.test.ts',
