@@ -109,12 +109,11 @@ function warnOfSwitch(io: CliIo, { stack, deployed, file }: LoadedFiles, plan: P
   writeChanges(io, io.stderr, redactPlan(plan))
 }
 
-/** Prints Docker's lines. Unlike Docker, it lists unchanged services separately. */
+/** Prints Docker's lines. As in Docker, "Updating service" also appears for an unchanged service. */
 function writeSteps(io: CliIo, { Steps }: PlanJson, deployed: ResolvedStack['deployed']): void {
   // A replaced network also restarts the services whose specs stay the same.
   const isRestarting = Steps.some(({ Action }) => Action === 'replace')
   const lines = Steps.flatMap(({ Action, Kind, Name, Details }) => {
-    if (Action === 'keep' && !isRestarting) return []
     if (Action === 'create') return `Creating ${Kind} ${Name}`
     if (Action === 'remove') return `Removing ${Kind} ${Name}`
     if (Action === 'move') return Details.map((detail) => `Moving ${detail}`)

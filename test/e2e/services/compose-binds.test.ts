@@ -114,7 +114,7 @@ await t.test(
     const tasks = () => cluster.must(0, 'stack', 'ps', '-q', 'part')
     t.match(await deploy('--service app --wait'), { code: 0, stdout: /^(?!.*part_far)/s })
     t.match(await deploy('-d'), {
-      stdout: /Creating service part_far\nUnchanged services: part_app/,
+      stdout: /Creating service part_far\n.*Unchanged services: part_app/s,
     })
     const before = await tasks()
     t.match(await deploy('--service app --prune', { internal: true }), {

@@ -253,15 +253,15 @@ t.test('a new stack gets no edition from a released manager', async (t) => {
   }
 })
 
-t.test('a service is reported either as updated or as unchanged', async (t) => {
+t.test('a service that runs again is not listed as unchanged', async (t) => {
   const { stack } = await open(t)
   const files = {
     'a.yml': 'services: {web: {image: a}, job: {image: a, deploy: {mode: replicated-job}}}',
   }
   await stack('deploy -c a.yml shop', files)
-  t.equal(
+  t.match(
     (await stack('deploy -c a.yml shop', files)).out,
-    'Updating service shop_job (id: shop_job-id)\nUnchanged services: shop_web\n',
+    /Updating service shop_job .*\nUnchanged services: shop_web\n$/s,
   )
 })
 
