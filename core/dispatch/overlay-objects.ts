@@ -188,13 +188,19 @@ export function serviceOn(
   if (place === undefined && vips.length === 0) return undefined
   const { name, labels } = service.spec
   const links = linksOf(labels)
+  const lanAddresses = replicaLanAddresses(view, networkId, id)
+  // The other nodes of a LAN do not get the replica's endpoint, which has its hostname.
+  const { hostname = '' } = service.spec.task.container
   return {
     id,
     name,
-    aliases: place?.aliases ?? [],
+    aliases: [
+      ...(place?.aliases ?? []),
+      ...(lanAddresses && /^[\w-]+$/.test(hostname) ? [hostname] : []),
+    ],
     ...defined({ stack: labels[namespaceLabel] }),
     vips,
-    ...defined({ lanAddresses: replicaLanAddresses(view, networkId, id) }),
+    ...defined({ lanAddresses }),
     ...(resolvesToAllTasks(labels) ? { isNamingAll: true } : {}),
     ...(resolvesToContainers(labels) ? { isNamingTasks: true } : {}),
     ...(links.length === 0 ? {} : { links }),

@@ -124,7 +124,7 @@ t.test('a global service has its address on every node of the subnet', async (t)
 t.test('what cannot work is refused', async (t) => {
   const { cluster, net } = openSite()
   for (const [more, message] of [
-    [{ driver: { name: 'ipvlan', options: {} } }, /ipvlan: .*use macvlan/],
+    [{ driver: { name: 'ipvlan', options: {} } }, /ipvlan .*use macvlan/],
     [macvlan({}), /needs the driver option parent/],
     [macvlan({ parent: 'eth0', macvlan_mode: 'vepa' }), /"vepa" is not supported/],
     [macvlan({ parent: '../eth0' }), /name of an interface/],
