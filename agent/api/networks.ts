@@ -14,7 +14,7 @@ import { number, record, text, texts } from '../../core/base/loose-json.ts'
 import { shellWord } from '../../core/base/shell-word.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import { composeProjectLabel } from '../../core/object/container-labels.ts'
-import { isLanNetwork, lanSideOf } from '../../core/object/lan.ts'
+import { isLanNetwork, lanDriver, lanSideOf } from '../../core/object/lan.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import { objectLabelWarnings } from '../../core/spec/ignored-labels.ts'
 import { isClusterNetwork, lanCreateFlags, parseNetworkSpec } from '../../core/spec/network-json.ts'
@@ -108,7 +108,13 @@ export async function createNetwork(call: ClusterRequestContext): Promise<void> 
   const name = textOf(body, 'Name')
   const { list: ours, doubt } = await clusterNetworks(call)
   if (ours.some((network) => network.name === name)) throw doubt ?? nameTaken(name)
-  if (!isClusterNetwork(body)) {
+  // The built-in runtime has macvlan only for services, so the scope can be left out.
+  const isLan =
+    textOf(body, 'Driver') === lanDriver &&
+    !textOf(body, 'Scope') &&
+    record(body)['ConfigOnly'] !== true
+  const isImplied = isLan && backend.state().isManager && (await engine.facts())?.isBuiltIn === true
+  if (!isClusterNetwork(body) && !isImplied) {
     if (isRestricted(call)) {
       const problem = `only an administrator can create the local network ${name}: use the driver overlay`
       throw new CodedError('forbidden', problem)

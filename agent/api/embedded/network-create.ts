@@ -78,7 +78,7 @@ function checkSupported(body: JsonRecord): void {
   if (!['', 'bridge'].includes(driver)) {
     const remedy =
       driver === lanDriver
-        ? 'add --scope swarm, so that services can use the network'
+        ? 'create it on a manager with --scope swarm, and use it for services'
         : 'use bridge, or overlay or macvlan in a cluster'
     throw unsupported(`network driver ${driver}`, remedy)
   }

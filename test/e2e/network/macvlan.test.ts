@@ -108,7 +108,8 @@ await t.test('a task is on the LAN, keeps its other networks, and reaches its no
     t.match(await get('only', `${node.host.address}:900${own}`), `b${own}`)
     t.match(await get('both', `plain${other}:8080`), `p${other}`)
     t.match(await get('plain', `both${other}:8080`), `b${other}`)
-    t.match(await get('only', `only${other}:8080`), `o${other}`)
+    for (const name of ['only', 'o'])
+      t.match(await get('only', `${name}${other}:8080`), `o${other}`)
     t.match(await inside(node, `only${own}`, `ping -4 -c1 both${own}`), `(10.99.0.20${own})`)
     t.match(await inside(node, `only${own}`, 'ip route'), 'default via 10.99.0.1 dev eth0')
     t.match(await inside(node, `plain${own}`, 'ip link'), `02:00:00:00:01:0${own}`)
@@ -150,6 +151,34 @@ await t.test('a removed stack leaves no network or route', async (t) => {
     )
     t.notMatch((await node.host.run(['ip', 'route'])).stdout, /10\.99\.0\.2\d\d/)
   }
+})
+
+await t.test('an external network of the engine is replaced only if it is unused', async (t) => {
+  await manager.must('network', 'create', '--subnet=192.168.90.0/24', 'back')
+  await manager.must(
+    'network',
+    'create',
+    '-d',
+    'macvlan',
+    '--subnet=10.99.0.0/24',
+    '--opt=parent=eth0',
+    'home',
+  )
+  await manager.must('create', '--name=idle', '--network=back', web1)
+  const networks = { back: { ipv4_address: '192.168.90.9' }, home: { ipv4_address: '10.99.0.210' } }
+  const project = {
+    services: { app: service('n2', 'app', { networks }) },
+    networks: { back: { external: true }, home: { external: true } },
+  }
+  await t.rejects(deploy('ext', project), /the container idle uses it/)
+  t.equal(
+    await manager.must('network', 'inspect', '-f', '{{.Scope}}', 'back', 'home'),
+    'local\nlocal',
+  )
+  await manager.must('rm', 'idle')
+  await deploy('ext', project)
+  t.match(await pageAt('10.99.0.210'), 'app')
+  t.equal(await addressOfEth0(worker, 'ext_app'), '192.168.90.9')
 })
 
 await t.test("with Swarm's form, only one node of a LAN has a fixed address", async (t) => {

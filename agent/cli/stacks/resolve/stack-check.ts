@@ -4,27 +4,20 @@
 // - Ports and host names must be free.
 // The plan (core/stack/deployment.ts) has the checks that depend on the stack's running services.
 
-import { CodedError, hasCode } from '../../../../core/base/error.ts'
+import { CodedError } from '../../../../core/base/error.ts'
 import { findStackProblems } from '../../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../../core/compose/depends-on.ts'
-import {
-  constraintsOf,
-  eachNodeLabels,
-  runsOnEachNode,
-} from '../../../../core/compose/each-node.ts'
-import { sharedNetworkText } from '../../../../core/compose/each-node-checks.ts'
+import { constraintsOf, eachNodeLabels } from '../../../../core/compose/each-node.ts'
 import { type Finding, placeOf } from '../../../../core/compose/place.ts'
 import { canPublishPorts } from '../../../../core/compose/service/namespaces.ts'
 import { servicePorts } from '../../../../core/compose/service/ports.ts'
-import { stackNetworks } from '../../../../core/compose/stack.ts'
 import { namespaceLabel, scopedName } from '../../../../core/compose/stack-json.ts'
 import { withStandIns } from '../../../../core/compose/stand-ins.ts'
 import { parseScope } from '../../../../core/object/ingress-scope.ts'
 import { addressesOverlap } from '../../../../core/object/service.ts'
-import { lanCreateFlags } from '../../../../core/spec/network-json.ts'
 import { areDisjoint, sharedPortAdvice } from '../../../../core/spec/serving-nodes.ts'
-import type { NetworkJson, ServiceJson } from '../../api-json.ts'
+import type { ServiceJson } from '../../api-json.ts'
 import type { CliIo } from '../../cli-io.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import { writeWarning } from '../../messages.ts'
@@ -125,14 +118,11 @@ function writeOrder(io: CliIo, { file, explain }: LoadedFiles): void {
   }
 }
 
-/** Throws if an external network or volume is missing, or a port or host name is taken. */
+/** Throws if an external volume is missing, or a port or host name is taken. */
 export async function checkCluster(
   context: CommandContext,
   { file, leftOut, refuse, stack }: LoadedFiles,
 ): Promise<void> {
-  for (const name of stackNetworks(stack, file).external) {
-    if (!predefinedNetworks.includes(name)) await checkExternal(context, name, runsOnEachNode(file))
-  }
   const taken = await findTakenPorts(() => context.api.get('/services'), { stack, file })
   const problems = [
     ...taken,
@@ -140,41 +130,6 @@ export async function checkCluster(
     ...(await findHostProblems(context, { stack, file, leftOut })),
   ]
   if (problems.length > 0) throw refuse(problems)
-}
-
-/** The networks that exist on every engine, and therefore need no lookup. */
-const predefinedNetworks = ['default', 'bridge', 'host', 'none']
-
-async function checkExternal(
-  { api, io }: CommandContext,
-  name: string,
-  isOnEachNode: boolean,
-): Promise<void> {
-  const driver = isOnEachNode ? 'bridge --scope swarm' : 'overlay'
-  const create = `agent network create --driver ${driver} --attachable ${name}`
-  let network: NetworkJson
-  try {
-    network = await api.get<NetworkJson>(`/networks/${encodeURIComponent(name)}`)
-  } catch (error) {
-    if (!hasCode(error, 'not-found')) throw error
-    throw exitError(
-      `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed: run "${create}"`,
-      1,
-    )
-  }
-  const { Scope: scope = '', Driver } = network
-  if (isOnEachNode && Driver === 'overlay')
-    writeWarning(io, sharedNetworkText(name, `replace it with "${create}"`))
-  if (scope === 'swarm') return
-  const lanFlags = lanCreateFlags(network)
-  const replacement =
-    lanFlags === undefined
-      ? `("${create}"), which containers outside the cluster can join too`
-      : `("agent network rm ${name}", then "agent network create ${lanFlags} ${name}")`
-  throw exitError(
-    `network "${name}" is declared as external, but it is not in the right scope: "${scope}" instead of "swarm". Replace it with a swarm-scoped network ${replacement}`,
-    1,
-  )
 }
 
 /**

@@ -22,6 +22,7 @@ import type { DataObjectKind } from '../../secrets/secrets-and-configs.ts'
 import { checkStackName, servicesByName } from '../stack-list.ts'
 import { withPullPolicy } from '../up-flags.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
+import { checkExternalNetworks, convertNetwork } from './external-networks.ts'
 import { findExternalObjects, findVersions, type StackFile } from './secret-versions.ts'
 import { withPlannedBinds } from './stack-binds.ts'
 import { supplyImages, withoutHandledBuilds } from './stack-builds.ts'
@@ -74,7 +75,9 @@ export async function resolveStack(
   if (!isPreview) {
     if (api.host === keyHost)
       await (await import('./stack-grants.ts')).checkGrants(context, loaded, contents)
+    const local = await checkExternalNetworks(context, loaded, { isDeploying })
     await checkCluster(context, loaded)
+    for (const network of local) await convertNetwork(context, file, network)
     await checkPlacement(context, loaded, contents)
   }
   const external = {
