@@ -100,6 +100,7 @@ export const agentCapabilities = {
   /** The node knows the field `nodeEnv` of a task. */
   'node-env': plugin,
   'port-addresses': plugin,
+  'proc-files': plugin,
   'quoted-devices': plugin,
   'reported-health': plugin,
   /** The node lists and restores single paths, restores from other volumes, and undoes restores. */

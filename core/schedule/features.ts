@@ -24,6 +24,12 @@ import { hostPathsLabel } from '../object/volume/volume.ts'
 import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
 import { isHealthEnforced } from '../spec/lifecycle-labels.ts'
 import { type TmpfsOption, tmpfsOptionsOf } from '../spec/mount-options.ts'
+import {
+  kindOfTarget,
+  type MountTarget,
+  replaceableProcFiles,
+  type TargetKind,
+} from '../spec/mount-targets.ts'
 import type { Obstacle } from './obstacle.ts'
 
 type Runtime = NodeDescription['runtime']
@@ -176,6 +182,21 @@ const features: readonly Feature[] = [
     ),
     runtimes: both,
     released: ['docker'],
+  },
+  {
+    name: 'proc-files',
+    label: 'mounts on files of /proc',
+    key: 'volumes',
+    isUsed: (task) => findTargets(task, 'proc-file').length > 0,
+    runtimes: both,
+    released: ['docker'],
+  },
+  {
+    name: 'whole-proc',
+    label: 'a mount that replaces /proc',
+    key: 'volumes',
+    isUsed: (task) => findTargets(task, 'whole-proc').length > 0,
+    runtimes: ['docker'],
   },
   {
     name: 'sent-files',
@@ -415,17 +436,18 @@ export function reportedFeatures(
 
 /** Reports whether the task uses a setting that some nodes do not support. */
 export function usesFeatures(task: FeatureUser): boolean {
-  const { used, drivers, tmpfs } = needsOf(task)
-  return used.length + drivers.length + tmpfs.length > 0
+  const { used, drivers, tmpfs, badTargets } = needsOf(task)
+  return used.length + drivers.length + tmpfs.length + badTargets.length > 0
 }
 
 /** Returns the settings of the task that the node does not support, or might not support. */
 export function featureObstacles(task: FeatureUser, node: NodeDescription): readonly Obstacle[] {
-  const { used, drivers, tmpfs } = needsOf(task)
+  const { used, drivers, tmpfs, badTargets } = needsOf(task)
   return [
     ...used.flatMap((feature) => featureObstacle(feature, node) ?? []),
     ...drivers.flatMap((driver) => driverObstacle(driver, node) ?? []),
     ...tmpfs.flatMap((option) => tmpfsObstacle(option, node) ?? []),
+    ...badTargets.map((mount) => targetObstacle(mount, node)),
   ]
 }
 
@@ -433,6 +455,7 @@ interface Needs {
   readonly used: readonly Feature[]
   readonly drivers: readonly EnginePlugin[]
   readonly tmpfs: readonly TmpfsOption[]
+  readonly badTargets: readonly MountTarget[]
 }
 
 /** Caches the needs of each task, because they are compared with every node. */
@@ -445,6 +468,7 @@ function needsOf(task: FeatureUser): Needs {
     tmpfs: (task.spec.container.mounts ?? [])
       .flatMap(tmpfsOptionsOf)
       .filter(({ type }) => type === 'invalid' || type === 'kernel'),
+    badTargets: findTargets(task, 'inside-proc', 'root'),
   }
   known.set(task, needs)
   return needs
@@ -522,6 +546,35 @@ function tmpfsObstacle(option: TmpfsOption, { runtime }: NodeDescription): Obsta
   }
 }
 
+/** Finds mounts by the kind of their target. Secrets and configs are bind mounts too. */
+function findTargets(
+  { spec }: FeatureUser,
+  ...kinds: readonly TargetKind[]
+): readonly MountTarget[] {
+  const { mounts = [], secrets = [], configs = [] } = spec.container
+  const files = [...secrets, ...configs].map(
+    ({ file }): MountTarget => ({ type: 'bind', target: file?.name ?? '' }),
+  )
+  return [...mounts, ...files]
+    .filter(({ target }) => target.startsWith('/') && !target.includes('{{'))
+    .filter((mount) => kinds.includes(kindOfTarget(mount)))
+}
+
+/** The target is only doubtful on another engine, such as Podman, which may not use runc. */
+function targetObstacle(mount: MountTarget, { runtime, engine }: NodeDescription): Obstacle {
+  return {
+    type: 'feature',
+    isCertain: runtime === 'embedded' || isDockerVersion(engine.version),
+    requirement: `a mount on ${mount.target.slice(0, 80)}`,
+    key: mount.type === 'tmpfs' ? 'tmpfs' : 'volumes',
+    reason:
+      kindOfTarget(mount) === 'root'
+        ? 'the root directory cannot be replaced'
+        : `inside /proc, only these files can be replaced: ${replaceableProcFiles.join(', ').replaceAll('/proc/', '')}`,
+    remedy: 'choose another target, for example below /host',
+  }
+}
+
 function hasPlugin({ engine }: NodeDescription, wanted: EnginePlugin): boolean {
   return engine.plugins.some(({ type, name }) => type === wanted.type && name === wanted.name)
 }
@@ -530,11 +583,15 @@ function hasPlugin({ engine }: NodeDescription, wanted: EnginePlugin): boolean {
  * Docker went from version 1.13 to 17.03. Other numbers belong to other engines, such as Podman,
  * which are assumed to support the feature.
  */
+function isDockerVersion(version: string): boolean {
+  const [major = 0, minor = 0] = version.split('.').map((part) => Number.parseInt(part, 10))
+  return major >= 17 || (major === 1 && minor >= 12)
+}
+
 function isOlderDocker(version: string, least: string): boolean {
   const [major = 0, minor = 0] = version.split('.').map((part) => Number.parseInt(part, 10))
   const [leastMajor = 0, leastMinor = 0] = least.split('.').map(Number)
-  const isDocker = major >= 17 || (major === 1 && minor >= 12)
-  return isDocker && (major - leastMajor || minor - leastMinor) < 0
+  return isDockerVersion(version) && (major - leastMajor || minor - leastMinor) < 0
 }
 
 /** Reports whether the name refers to the volume driver that every node has. */

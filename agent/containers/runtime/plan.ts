@@ -8,6 +8,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { lookUp } from '../../../core/base/look-up.ts'
 import { splitMountOptions, tmpfsDefaults } from '../../../core/spec/mount-options.ts'
+import { kindOfTarget, type MountTarget } from '../../../core/spec/mount-targets.ts'
 import type { DeviceRule } from '../../../net/linux/device-filter.ts'
 import { existsSync, readdirSync } from '../../../net/linux/kernel-files.ts'
 import { isInUserNamespace } from '../../../net/linux/user-namespace.ts'
@@ -358,9 +359,9 @@ async function mountOf(
   image: ImageFiles,
 ): Promise<MountPlan> {
   const { volumes } = context
-  checkTarget(mount.target)
+  checkTarget(mount)
   const target = await image.resolve(mount.target)
-  checkTarget(target)
+  checkTarget({ type: mount.type, target })
   const { isReadOnly } = mount
   switch (mount.type) {
     case 'bind': {
@@ -397,13 +398,13 @@ async function mountOf(
   }
 }
 
-function checkTarget(target: string): void {
-  const path = posix.normalize(target)
-  if (!path.startsWith('/')) {
+function checkTarget({ type, target }: MountTarget): void {
+  if (!target.startsWith('/')) {
     throw new CodedError('invalid-argument', `invalid mount path: '${target}' must be absolute`)
   }
-  if (path !== '/' && !/^\/proc(\/|$)/.test(path)) return
-  const why = path === '/' ? "destination can't be '/'" : 'it is inside /proc'
+  const kind = kindOfTarget({ type, target })
+  if (kind === 'ordinary' || kind === 'proc-file') return
+  const why = kind === 'root' ? "destination can't be '/'" : 'it is inside /proc'
   throw new CodedError('invalid-argument', `invalid mount path ${target}: ${why}`)
 }
 

@@ -4,7 +4,7 @@ import t from 'tap'
 import { createRequestOf } from '../../../agent/containers/docker/docker-container.ts'
 import { configOfTask } from '../../../agent/containers/task-container.ts'
 import { present } from '../../../core/base/assert.ts'
-import { asId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
+import { asId, type ConfigId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import type { Node, NodeDescription, PathKind } from '../../../core/object/node.ts'
 import type { ContainerSpec, Mount, Service, ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
@@ -241,4 +241,36 @@ t.test('the built-in runtime accepts SELinux labels only without SELinux', async
   t.equal(check(labelled, [node('a', 'docker', { machine })]), '')
   t.match(check(labelled, [node('a', 'embedded', { machine })]), /^error: .*cannot apply them/)
   t.match(check(labelled, [node('a', 'embedded', { isReleased: true })]), /^error: /)
+})
+
+t.test('a mount target that a runtime rejects is reported at deployment', async (t) => {
+  const nodes = [
+    node('a', 'docker', { isReleased: true }),
+    node('b', 'embedded'),
+    node('c', 'embedded', { isReleased: true }),
+    node('podman', 'docker', { version: '5.4.2' }),
+  ]
+  const at = (target: string): ServiceSpec => spec({ ...bind({ createMountpoint: true }), target })
+  const sent = (name: string): ServiceSpec => {
+    const file = { name, uid: '0', gid: '0', mode: 0o444 }
+    const configs = [{ configId: asId<ConfigId>('c'), configName: 'c', file }]
+    return spec(undefined, { container: { image: 'i', configs } })
+  }
+  const tmpfs = spec({ type: 'tmpfs', target: '/proc/stat' })
+  const cases = [
+    [[at('/process'), at('/host/proc/1'), at('/proc/{{.Service.Name}}')], ',,,'],
+    [[at('/proc/diskstats'), at('//proc/./stat'), sent('/proc/cpuinfo')], ',,error,'],
+    [[at('/proc/')], ',error,error,'],
+    [
+      [at('/proc/device-tree'), at('/a/..'), sent('/proc/version'), tmpfs],
+      'error,error,error,warning',
+    ],
+  ] as const
+  for (const [specs, wanted] of cases) {
+    for (const one of specs) {
+      const found = nodes.map((each) => check(one, [each]).split(':')[0])
+      t.equal(found.join(), wanted, JSON.stringify(one.task.container))
+    }
+  }
+  t.match(check(at('/proc/1'), nodes), /mount on \/proc\/1 .*cpuinfo, diskstats.*another target/)
 })

@@ -8,6 +8,7 @@ import t from 'tap'
 import { openCgroups } from '../../../agent/containers/runtime/cgroup.ts'
 import { readStatusNow } from '../../../agent/containers/runtime/launcher/launch-status.ts'
 import { nsPerSecond } from '../../../core/base/time.ts'
+import { replaceableProcFiles } from '../../../core/spec/mount-targets.ts'
 import { addressOf, checkedSize, cString, libc } from '../../../net/native/ffi.ts'
 import { makeTask } from '../../agent/containers/task.ts'
 import { i386Output, i386Program, socketProgram } from '../../support/i386-program.ts'
@@ -204,6 +205,22 @@ t.test('the settings of the spec take effect inside the container', async (t) =>
     volume: { noCopy: true },
   } as const
   t.equal((await runToEnd(executor, script('ls /data', { mounts: [bare] }))).output, '')
+})
+
+t.test('a bind mount can replace only the files of /proc that runc allows', async (t) => {
+  const source = join(host.directory, 'figures')
+  writeFileSync(source, 'own\n')
+  const read = async (source: string, ...targets: readonly string[]): Promise<string> => {
+    const mounts = targets.map(
+      (target) => ({ type: 'bind', source, target, readOnly: true }) as const,
+    )
+    const task = script(`cat ${targets.join(' ')}`, { mounts })
+    return (await runToEnd(executor, task).finally(() => executor.remove(task.id, soon()))).output
+  }
+  const targets = replaceableProcFiles.filter((path) => existsSync(path))
+  t.equal(await read(source, ...targets), 'own\n'.repeat(targets.length))
+  t.match(await read('/proc/meminfo', '/proc/meminfo'), /^MemTotal/)
+  await t.rejects(read(source, '/proc/version'), /it is inside \/proc/)
 })
 
 t.test('a later mount on the host is visible only with mount propagation', async (t) => {

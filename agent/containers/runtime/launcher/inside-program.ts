@@ -10,6 +10,7 @@
 
 import { posix } from 'node:path'
 import { defined } from '../../../../core/base/defined.ts'
+import { replaceableProcFiles } from '../../../../core/spec/mount-targets.ts'
 import {
   ENOENT,
   EPERM,
@@ -227,7 +228,8 @@ export function bindInside(program: ProgramBuilder, path: string, plan: BindOpti
   const { source, isFile, what, isOptional = false } = plan
   const done = program.label()
   reach(program, path, { what, isFile, ...(isOptional ? { onError: done } : {}) })
-  checkTarget(program, path)
+  // These exact paths cannot be redirected, because no mount can cover one of their directories.
+  if (!replaceableProcFiles.includes(path)) checkTarget(program, path)
   const values = [program.text(source), program.text(targetPath), 0, MS_BIND | MS_REC, 0]
   program.callPath('mount', values, { what })
   program.place(done)
