@@ -265,8 +265,15 @@ export class ImageIndex {
       }
       const lost = this.#lost.get(row.id)
       this.#lost.delete(row.id)
-      row.references = [...new Set([...row.references, ...(lost?.references ?? [])])]
-      row.isKept ||= lost?.row['isKept'] === true
+      // No wait may separate this lookup from the replacement of the row, because another pull or a
+      // tag may change the same image.
+      const known = this.images.get(row.id)
+      const names = [known, row, lost].flatMap((each) => each?.references ?? [])
+      this.takeNames(row.references)
+      row.references = [...new Set(names)]
+      row.isKept ||= known?.isKept === true || lost?.row['isKept'] === true
+      row.isNamed ||= known?.isNamed === true
+      if (known?.isPushed === true) row.isPushed = true
       this.images.set(row.id, row)
       await this.#write()
       await this.#keepReserve()

@@ -562,18 +562,13 @@ export class ImageStore {
 
   async #register(document: ImageDocument, incoming: IncomingImage): Promise<StoredImage> {
     const id = digestOf(incoming.source)
-    const known = this.#index.images.get(id)
-    const references = incoming.references.filter(
-      (name) => known?.references.includes(name) !== true,
-    )
-    this.#index.takeNames(references)
     const row: ImageRow = {
       id,
       document,
-      references: [...(known?.references ?? []), ...references],
-      isKept: known?.isKept === true || incoming.isKept,
-      isNamed: known?.isNamed === true,
-      isPushed: known?.isPushed === true || incoming.isPushed === true,
+      references: incoming.references,
+      isKept: incoming.isKept,
+      isNamed: false,
+      isPushed: incoming.isPushed === true,
       usedAtMs: this.#options.clock.nowMs(),
     }
     // A task is about to use a fetched image, and a push is about to build on an unnamed part.
