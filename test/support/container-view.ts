@@ -119,12 +119,6 @@ const accepted: readonly Difference[] = [
       "On an overlay network, the agent answers DNS queries at the network's gateway address.",
   },
   {
-    key: /^read-only: (mount options|entry) \/www$/,
-    embedded: /^(rw|drwxrwxrwt)\b/,
-    reason:
-      'A tmpfs without a mode has the documented mode 1777. runc copies the mode of the mount point.',
-  },
-  {
     key: /^read-only: mount \/data$/,
     docker: / slave$/,
     embedded: /^\w+ rw,\S+$/,

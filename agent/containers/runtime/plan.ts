@@ -7,6 +7,7 @@ import { join, posix } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { lookUp } from '../../../core/base/look-up.ts'
+import { isWithin } from '../../../core/object/volume/task-storage.ts'
 import { splitMountOptions, tmpfsDefaults } from '../../../core/spec/mount-options.ts'
 import { kindOfTarget, type MountTarget } from '../../../core/spec/mount-targets.ts'
 import type { DeviceRule } from '../../../net/linux/device-filter.ts'
@@ -247,6 +248,7 @@ export async function planOf(config: ResolvedConfig, context: PlanContext): Prom
   }
   const log = logOf(config)
   const devices = deviceNodesOf(config, process)
+  const mounts = await Promise.all(config.mounts.map((mount) => mountOf(mount, context, image)))
   const isMapped = isInUserNamespace()
   return {
     process,
@@ -258,7 +260,7 @@ export async function planOf(config: ResolvedConfig, context: PlanContext): Prom
       isDisposable: config.isDisposable === true,
       mounts: inOrder([
         ...(await ownFiles(config, context, image)),
-        ...(await Promise.all(config.mounts.map((mount) => mountOf(mount, context, image)))),
+        ...(await withImageModes(mounts, context, process)),
         // A process in a user namespace cannot create device nodes. In that case the host's device
         // nodes are bind-mounted, as in runc.
         ...(isMapped ? devices : []).map(({ source, path }) =>
@@ -425,6 +427,31 @@ function tmpfsOf(target: string, options: readonly string[], isReadOnly: boolean
   const { flags, data } = splitMountOptions([...tmpfsDefaults, ...options, isReadOnly ? 'ro' : ''])
   const kind = 'tmpfs'
   return { type: 'file-system', kind, source: kind, target, flags, options: data.join() }
+}
+
+/**
+ * Gives each tmpfs the mode of its directory in the image, as runc does, unless its options set a
+ * mode. The kernel's default of 1777 stays if the container's user is neither root nor the owner of
+ * the tmpfs, because deployed services rely on writing there.
+ */
+async function withImageModes(
+  mounts: readonly MountPlan[],
+  context: PlanContext,
+  { uid }: ProcessPlan,
+): Promise<readonly MountPlan[]> {
+  // The writable layer is left out, because it has the mount points of earlier starts.
+  const image = new ImageFiles(layerPathsOf(context).slice(1))
+  const covered = ['/dev', '/sys', ...mounts.map(({ target }) => target)]
+  const plans = mounts.map(async (mount) => {
+    if (mount.type === 'bind') return mount
+    const { target, options } = mount
+    if (uid !== 0 && !options.split(',').includes(`uid=${uid}`)) return mount
+    if (covered.some((path) => isWithin(posix.dirname(target), path))) return mount
+    const entry = await image.find(target)
+    if (entry === undefined) return mount
+    return { ...mount, options: `mode=${(entry.stat.mode & 0o7777).toString(8)},${options}` }
+  })
+  return await Promise.all(plans)
 }
 
 /** Matches the sysctls that are namespaced. All others would affect the whole host. */

@@ -192,9 +192,9 @@ function mountOf(mount: Mount, ownName: string): ContainerMount {
 }
 
 function tmpfsOptions(tmpfs: Mount['tmpfs'] = {}): readonly string[] {
-  const { sizeBytes, mode = 0o1777, options = [] } = tmpfs
+  const { sizeBytes, mode, options = [] } = tmpfs
   return [
-    `mode=${mode.toString(8)}`,
+    ...(mode === undefined ? [] : [`mode=${mode.toString(8)}`]),
     ...(sizeBytes === undefined || sizeBytes === 0 ? [] : [`size=${sizeBytes}`]),
     ...options.map((words) => words.join('=')),
   ]

@@ -2,7 +2,15 @@
 // and cleanup.
 
 import { execFileSync, spawnSync } from 'node:child_process'
-import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { openCgroups } from '../../../agent/containers/runtime/cgroup.ts'
@@ -222,6 +230,30 @@ t.test('a bind mount can replace only the files of /proc that runc allows', asyn
   t.match(await read('/proc/meminfo', '/proc/meminfo'), /^MemTotal/)
   await t.rejects(read(source, '/proc/version'), /it is inside \/proc/)
 })
+
+t.test(
+  "a tmpfs has the mode of the image's directory, unless that locks the user out",
+  async (t) => {
+    for (const path of ['plain', 'plain/hidden', 'given', 'owned', 'dev/shm']) {
+      const directory = join(host.directory, 'layers/1/files', path)
+      mkdirSync(directory, { recursive: true })
+      chmodSync(directory, 0o2750)
+    }
+    const mounts = [
+      { type: 'tmpfs', target: '/plain' },
+      { type: 'tmpfs', target: '/owned', tmpfs: { options: [['uid', '1000']] } },
+      { type: 'tmpfs', target: '/given', tmpfs: { mode: 0o711 } },
+      { type: 'tmpfs', target: '/missing' },
+      { type: 'tmpfs', target: '/plain/hidden' },
+      { type: 'tmpfs', target: '/dev/shm' },
+    ] as const
+    const text = `echo $(stat -c %a ${mounts.map(({ target }) => target).join(' ')})`
+    const modesFor = async (user: string): Promise<string> =>
+      (await runToEnd(executor, script(text, { mounts, user }))).output
+    t.equal(await modesFor('root'), '2750 2750 711 1777 1777 1777\n')
+    t.equal(await modesFor('bee'), '1777 2750 711 1777 1777 1777\n')
+  },
+)
 
 t.test('a later mount on the host is visible only with mount propagation', async (t) => {
   const directory = join(host.directory, 'later')
