@@ -1,7 +1,9 @@
 // Reports the files of a stack that are pointers of Git LFS or are still encrypted. Such text is
 // refused where it could become a password, because a new database would keep that password.
-// Elsewhere it causes a warning, because a container may decrypt a file itself.
+// Elsewhere it causes a warning, because a container may decrypt a file itself. Keys that become
+// readable for more users cause a warning too.
 
+import { lookUp } from '../../../../core/base/look-up.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import {
   hasPrivateKey,
@@ -102,6 +104,37 @@ export function checkContents(
         ? ' If the container decrypts the file itself, give that label an empty value.'
         : ''
     writeWarning(io, `${first}${more} ${problem}. To fix this, ${remedy}.${own}`)
+  }
+}
+
+/**
+ * Warns of protected keys that get the default mode of a secret, whereas Compose mounts the file with
+ * its own mode and owner. Copying those would lock out a container that runs as another user.
+ */
+export async function warnOfKeyModes(
+  io: CliIo,
+  { rules, secrets = {}, services }: ComposeFile,
+  contents: ReadonlyMap<string, string>,
+): Promise<void> {
+  if (rules !== 'compose') return
+  const references = Object.entries(services).flatMap(([name, service]) =>
+    (service.secrets ?? [])
+      .filter(({ mode }) => mode === undefined)
+      .map(({ source }) => ({ name, source })),
+  )
+  for (const [key, users] of Map.groupBy(references, ({ source }) => source)) {
+    const path = lookUp(secrets, key)?.file
+    if (path === undefined) continue
+    if (!path.endsWith('pgpass') && !hasPrivateKey(atob(contents.get(`secrets.${key}`) ?? '')))
+      continue
+    const tree = await (await io.localFiles()).readTree(path)
+    const mode = typeof tree === 'string' ? undefined : tree.files[0]?.mode
+    if (mode === undefined || (mode & 0o004) !== 0) continue
+    const names = [...new Set(users.map(({ name }) => name))].join(', ')
+    writeWarning(
+      io,
+      `${path} has mode 0${mode.toString(8)}, but secret ${key} gets mode 0444 in ${names}, so programs such as ssh and PostgreSQL reject it. In the service's secrets, write {source: ${key}, mode: "0400", uid: "UID"} with the ID of the user that reads it, or set mode "0444" to accept the default.`,
+    )
   }
 }
 

@@ -23,6 +23,7 @@ import { checkStackName, servicesByName } from '../stack-list.ts'
 import { withPullPolicy } from '../up-flags.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { checkExternalNetworks, convertNetwork } from './external-networks.ts'
+import { warnOfKeyModes } from './file-checks.ts'
 import { findExternalObjects, findVersions, type StackFile } from './secret-versions.ts'
 import { withPlannedBinds } from './stack-binds.ts'
 import { supplyImages, withoutHandledBuilds } from './stack-builds.ts'
@@ -71,6 +72,7 @@ export async function resolveStack(
   const labels = labelsOfRules(written)
   const { loaded, contents } = await withPlannedBinds(context, written, read)
   const { stack, file, directory, leftOut, explain } = loaded
+  await warnOfKeyModes(io, file, contents)
   const logins = await readCredentials(context, file)
   if (!isPreview) {
     if (api.host === keyHost)

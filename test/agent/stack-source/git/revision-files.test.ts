@@ -1,6 +1,7 @@
 // Runs `stack deploy` on the files of commits from `git http-backend`, with an in-memory cluster.
 
 import { generateKeyPairSync } from 'node:crypto'
+import { chmodSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
@@ -132,6 +133,25 @@ t.test(
     t.match(await deploy(declared), /^WARNING.*site.pem holds a private key/)
   },
 )
+
+t.test('a protected key that loses its mode is named until the service sets one', async (t) => {
+  const { container, deployClone } = await open(t)
+  const file = join(scratchDirectory(t), 'id')
+  const using = (reference: object): Promise<string> =>
+    deployClone(compose({ secrets: [{ source: 's', ...reference }] }, { secrets: { s: { file } } }))
+  writeFileSync(file, 'password', { mode: 0o600 })
+  t.equal(await using({}), '')
+  writeFileSync(
+    file,
+    generateKeyPairSync('ed25519').privateKey.export({ type: 'pkcs8', format: 'pem' }),
+  )
+  t.match(await using({}), /^WARNING.*id has mode 0600, but secret s gets mode 0444 in web/)
+  t.equal(await using({ mode: '0444' }), '')
+  t.equal(await using({ mode: '0400', uid: '999' }), '')
+  t.has(container().secrets, [{ file: { mode: 0o400, uid: '999' } }])
+  chmodSync(file, 0o644)
+  t.equal(await using({}), '')
+})
 
 t.test("a writable directory stays in the old clone, and the warning's remedy works", async (t) => {
   const { clone, deploy, deployClone, sources, texts } = await open(t)
