@@ -11,12 +11,16 @@ import type { Network, NetworkSpec } from '../object/network.ts'
 import type { Node } from '../object/node.ts'
 import { hasLeft, nodeName } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
-import { isEnded, isWanted, taskName } from '../object/task.ts'
+import { isEnded, taskName } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
 import type { View } from '../store/view.ts'
 
 /** Returns the reason why the node is not on the network's LAN. Only a node can check --config-from. */
-export function lanFault(view: View, node: Node, { spec }: Network): string | undefined {
+export function lanFault(
+  view: View,
+  node: Node,
+  { spec }: Pick<Network, 'spec'>,
+): string | undefined {
   if (!isLanNetwork(spec) || spec.configFrom !== undefined) return undefined
   const lan = lanSettingsOf(spec)
   const { interfaces = [], routes = [] } = node.description?.network ?? {}
@@ -43,7 +47,7 @@ const hasNodeOnLan = memoized((nodes: readonly Node[]) =>
 )
 
 /**
- * Says why a replica must wait for a task on a lost node. That node keeps serving its part of the LAN, and
+ * Says why a replica must wait for another task. A lost node keeps serving its part of the LAN, and
  * no probe can cross a partition. A task with a lease has stopped before it is orphaned. Each node of a
  * global service has its own LAN, and each node has its own range with --config-from.
  */
@@ -52,15 +56,21 @@ export function lanWait(view: View, task: Task): string | undefined {
   if (networks.length === 0) return undefined
   const fixed = fixedAddressesOf(task.serviceLabels)
   const isPassedOn = hasChosenMac(task.spec) || networks.some(({ spec }) => !spec.configFrom)
+  // Two services that swap addresses stop their old tasks only when the new ones are prepared.
+  const isOnlyPrepared = task.status.state === 'pending' && task.desiredState === 'ready'
   const isHolder = (other: Task): boolean => {
     const { state } = other.status
     if (state === 'orphaned' ? isLeased(other) : isEnded(state) || other.networks.length === 0)
       return false
     const isSame = fixedAddressesOf(other.serviceLabels).some((address) => fixed.includes(address))
-    const isDown = view.get('node', other.nodeId ?? '')?.status.state === 'down'
-    // A wanted task on a connected node stops only for a prepared successor, so waiting could deadlock.
-    if (other.serviceId !== task.serviceId) return isSame && (isDown || !isWanted(other))
-    return (isSame || isPassedOn) && isDown && other.id !== task.id
+    const nodeState = view.get('node', other.nodeId ?? '')?.status.state
+    // A node never reports a task that it missed while it was away, so that task stays orphaned.
+    if (state === 'orphaned' && nodeState === 'ready') return false
+    const isDown = nodeState === 'down'
+    if (other.serviceId !== task.serviceId)
+      return isSame && (isDown || (!isOnlyPrepared && other.desiredState !== 'ready'))
+    if (!isDown || other.id === task.id) return false
+    return isSame || (isPassedOn && mayBeOnLan(view, other))
   }
   for (const node of view.all('node')) {
     const holder = !hasLeft(node) && view.tasksOfNode(node.id).find(isHolder)
@@ -70,4 +80,11 @@ export function lanWait(view: View, task: Task): string | undefined {
     return formatTaskWait({ type: 'stop', task: taskName(holder), reason })
   }
   return undefined
+}
+
+/** A network that has been removed since may have been a macvlan network. */
+function mayBeOnLan(view: View, { networks }: Task): boolean {
+  return networks
+    .map(({ networkId }) => view.get('network', networkId))
+    .some((network) => network === undefined || isLanNetwork(network.spec))
 }

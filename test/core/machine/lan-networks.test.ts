@@ -15,6 +15,7 @@ import {
   networkSpec,
   serviceSpec,
   subnets,
+  update,
 } from './support/network-story.ts'
 import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
 
@@ -100,6 +101,69 @@ t.test('a drain that a partition interrupts starts no second task', async (t) =>
   cluster.repair(first)
   cluster.advance(30_000)
   t.same(holders(), [first === 'a' ? 'b' : 'a'])
+})
+
+t.test('an address passes to another service only after its task has stopped', async (t) => {
+  const { cluster, holders, net } = openSite()
+  const id = makeService(cluster, serviceSpec('old', [net], { labels: fixed }))
+  cluster.advance(5_000)
+  const [first = ''] = holders()
+  cluster.cut(first)
+  update(cluster, id, serviceSpec('old', [net]))
+  const heir = makeService(cluster, serviceSpec('new', [net], { labels: fixed }))
+  cluster.advance(200_000)
+  t.same(holders(), [first])
+  cluster.repair(first)
+  cluster.advance(30_000)
+  t.equal(living(cluster, heir)[0]?.status.state, 'running')
+})
+
+t.test(
+  'a task that its node never received keeps no address after that node returns',
+  async (t) => {
+    const { cluster, holders, net } = openSite()
+    const id = makeService(cluster, serviceSpec('old', [net], { labels: fixed }))
+    cluster.advance(15_000)
+    const [first = ''] = holders()
+    cluster.cut(first)
+    update(cluster, id, serviceSpec('old', [net], { labels: fixed, image: 'good2' }))
+    cluster.advance(400_000)
+    cluster.repair(first)
+    cluster.advance(60_000)
+    update(cluster, id, serviceSpec('old', [net]))
+    const heir = makeService(cluster, serviceSpec('new', [net], { labels: fixed }))
+    cluster.advance(60_000)
+    t.equal(living(cluster, heir)[0]?.status.state, 'running')
+  },
+)
+
+t.test('two services can swap their addresses', async (t) => {
+  const { cluster, net } = openSite()
+  const second = { 'skep.address': '192.168.0.54' }
+  const one = makeService(cluster, serviceSpec('one', [net], { labels: fixed }))
+  const two = makeService(cluster, serviceSpec('two', [net], { labels: second }))
+  cluster.advance(5_000)
+  update(cluster, one, serviceSpec('one', [net]))
+  update(cluster, two, serviceSpec('two', [net], { labels: fixed }))
+  update(cluster, one, serviceSpec('one', [net], { labels: second }))
+  cluster.advance(30_000)
+  t.match(
+    [one, two].flatMap((id) => living(cluster, id)),
+    [second, fixed].map((serviceLabels) => ({ serviceLabels, status: { state: 'running' } })),
+  )
+})
+
+t.test('a lost task that was never on the LAN delays no replica', async (t) => {
+  const { cluster, holders, net } = openSite()
+  const spec = serviceSpec('dns', [makeNetwork(cluster, 'back')])
+  const placement = { constraints: ['node.hostname==cloud'] }
+  const id = makeService(cluster, { ...spec, task: { ...spec.task, placement } })
+  cluster.advance(5_000)
+  cluster.cut('cloud')
+  cluster.advance(200_000)
+  update(cluster, id, serviceSpec('dns', [net], { labels: fixed }))
+  cluster.advance(30_000)
+  t.equal(holders().length, 2)
 })
 
 t.test('a global service has its address on every node of the subnet', async (t) => {
