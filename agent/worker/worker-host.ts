@@ -8,7 +8,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { nsPerMs } from '../../core/base/time.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
 import type { MeshNode } from '../../core/dispatch/mesh.ts'
-import { emptyOverlay } from '../../core/dispatch/overlay.ts'
+import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { OperationName, OperationResult } from '../../core/machine/task-driver.ts'
 import type {
@@ -660,8 +660,9 @@ export class WorkerHost implements TaskControl {
     if (networks.length === 0 || task.owner !== undefined) return start()
     const { withLanAddresses } = await import('../network/lan/lan-start.ts')
     const local = (): readonly Task[] => this.#options.machine.tasks()
+    const overlay = (): OverlayState => this.#overlay
     return withLanAddresses(
-      { ...options, task: expanded, networks, local, executor, clock, signal, onWait },
+      { ...options, task: expanded, networks, local, overlay, executor, clock, signal, onWait },
       start,
     )
   }

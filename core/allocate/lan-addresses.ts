@@ -13,17 +13,29 @@ import { boundsOf, contains } from './addresses.ts'
 /** Each candidate that another device uses costs a probe. */
 const candidatesMax = 254
 
+interface LanRange {
+  readonly networkId: NetworkId
+  readonly pool: LanPool
+  /** The network's services on all nodes. */
+  readonly services: readonly { readonly fixedAddresses?: readonly string[] }[]
+}
+
 /**
  * Returns the candidates in the order of preference. A service keeps the address that it last had on this
  * node, and takes that of another service only as a last resort. `local` lists all tasks of the node.
  */
 export function lanCandidates(
   task: Task,
-  { networkId, pool }: { readonly networkId: NetworkId; readonly pool: LanPool },
+  { networkId, pool, services }: LanRange,
   local: readonly Task[],
 ): readonly string[] {
   const subnet = present(parseCidr(pool.subnet), 'a valid subnet')
-  const fixed = fixedAddressesOf(task.serviceLabels).filter((each) => contains(subnet, each))
+  const usedBy = (each: Task): readonly string[] => lanAddressesOf(each, networkId) ?? []
+  // A container that restarts cannot change its address.
+  const restarting = local.filter(({ id, status }) => id === task.id && status.state === 'running')
+  const fixed = [...fixedAddressesOf(task.serviceLabels), ...restarting.flatMap(usedBy)].filter(
+    (each) => contains(subnet, each),
+  )
   if (fixed.length > 0) return fixed.slice(0, 1)
   const { own = [], others = [] } = Object.groupBy(local, ({ serviceId }) =>
     serviceId === task.serviceId ? 'own' : 'others',
@@ -34,6 +46,7 @@ export function lanCandidates(
       .flatMap((each) => parseIp(each) ?? [])
       .map(formatIp),
     ...others.flatMap(({ serviceLabels }) => fixedAddressesOf(serviceLabels)),
+    ...services.flatMap(({ fixedAddresses = [] }) => fixedAddresses),
   ])
   const { first, final } = boundsOf(subnet, pool)
   const free: string[] = []
@@ -41,7 +54,6 @@ export function lanCandidates(
     const address = formatIp({ version: subnet.ip.version, value })
     if (!kept.has(address)) free.push(address)
   }
-  const usedBy = (each: Task): readonly string[] => lanAddressesOf(each, networkId) ?? []
   const last = own
     .sort(compareInSlot)
     .flatMap(usedBy)

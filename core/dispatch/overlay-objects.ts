@@ -188,6 +188,7 @@ export function serviceOn(
   if (place === undefined && vips.length === 0) return undefined
   const { name, labels } = service.spec
   const links = linksOf(labels)
+  const fixed = isLanNetwork(view.get('network', networkId)?.spec) ? fixedAddressesOf(labels) : []
   const lanAddresses = replicaLanAddresses(view, networkId, id)
   // The other nodes of a LAN do not get the replica's endpoint, which has its hostname.
   const { hostname = '' } = service.spec.task.container
@@ -201,6 +202,7 @@ export function serviceOn(
     ...defined({ stack: labels[namespaceLabel] }),
     vips,
     ...defined({ lanAddresses }),
+    ...(fixed.length === 0 ? {} : { fixedAddresses: fixed }),
     ...(resolvesToAllTasks(labels) ? { isNamingAll: true } : {}),
     ...(resolvesToContainers(labels) ? { isNamingTasks: true } : {}),
     ...(links.length === 0 ? {} : { links }),

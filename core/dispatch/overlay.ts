@@ -81,6 +81,8 @@ export interface OverlayEndpoint {
 export interface OverlayService {
   /** The addresses of the only replica on a macvlan network, which the LAN's other nodes can reach too. */
   readonly lanAddresses?: readonly string[]
+  /** On a macvlan network, no other service may take these addresses, even while no task has them. */
+  readonly fixedAddresses?: readonly string[]
   readonly id: ServiceId
   readonly name: string
   readonly aliases: readonly string[]

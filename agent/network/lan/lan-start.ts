@@ -7,7 +7,7 @@ import { plainAddress } from '../../../core/base/address.ts'
 import { present } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
-import type { OverlayNetwork } from '../../../core/dispatch/overlay.ts'
+import type { OverlayNetwork, OverlayState } from '../../../core/dispatch/overlay.ts'
 import { fixedAddressesOf } from '../../../core/object/fixed-address.ts'
 import type { LocalTask } from '../../../core/object/host-access.ts'
 import type { LanPlace, LanSettings } from '../../../core/object/lan.ts'
@@ -30,6 +30,7 @@ export interface LanStart {
   readonly networks: readonly OverlayNetwork[]
   /** Returns all tasks of this node, with their local status. */
   readonly local: () => readonly Task[]
+  readonly overlay: () => OverlayState
   readonly isAgain: boolean
   readonly executor: Executor
   readonly clock: Clock
@@ -86,7 +87,8 @@ async function claimAll(
     if (fault !== undefined) return `the interface ${parent} of network ${name}, which ${fault}`
     const addresses: string[] = []
     for (const pool of pools) {
-      const all = lanCandidates(task, { networkId, pool }, plan.local())
+      const services = [...(plan.overlay().networks.get(networkId)?.services.values() ?? [])]
+      const all = lanCandidates(task, { networkId, pool, services }, plan.local())
       const claim = await claimFirst(isAgain ? all.slice(0, 1) : all, parent, plan)
       if (claim.type === 'taken') {
         return all.length === 1

@@ -245,12 +245,30 @@ t.test('a service prefers its last address, and avoids those of others', async (
     task('other', ['10.0.0.2']),
     task('dns', [], { 'skep.address': '10.0.0.4' }),
   ]
-  t.same(lanCandidates(task('own', []), { networkId, pool }, local), [
+  t.same(lanCandidates(task('own', []), { networkId, pool, services: [] }, local), [
     '10.0.0.6',
     '10.0.0.5',
     '10.0.0.7',
     '10.0.0.2',
   ])
+})
+
+t.test('no task takes the fixed address of a service that is not on its node', async (t) => {
+  const { cluster, holders, net } = openSite()
+  const labels = { 'skep.address': '192.168.0.2' }
+  makeService(cluster, serviceSpec('dns', [net], { labels, replicas: 0 }))
+  const id = makeService(cluster, serviceSpec('hub', [net]))
+  cluster.advance(5_000)
+  const { network, services } = cluster.worker(holders()[0]).overlay.networks.get(net)
+  const place = { networkId: net, pool: network.lan.pools[0], services: [...services.values()] }
+  const [task] = living(cluster, id)
+  t.equal(lanCandidates(task, place, [task])[0], '192.168.0.3')
+  const endpoints = [{ networkId: lanSideOf(net), addresses: ['192.168.0.2'] }]
+  t.same(
+    lanCandidates(task, place, [{ ...task, status: { ...task.status, endpoints } }]),
+    ['192.168.0.2'],
+    'a restart probes the address that the container already has',
+  )
 })
 
 t.test('of two contenders exactly one yields, and never the one that is further on', async (t) => {
