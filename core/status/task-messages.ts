@@ -81,8 +81,8 @@ export function failureReason(task: Task): string {
 
 /**
  * Returns the reason why a task is waiting, or undefined if the task is not waiting. The reason was
- * stored by the scheduler, by the dependency check, or by a node that lacks one of the volumes or
- * the task whose network is to be joined.
+ * stored by the scheduler, by the dependency check, or by a node that lacks one of the volumes, an
+ * address on its LAN, or the task whose network is to be joined.
  */
 export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string | undefined {
   if (desiredState === 'shutdown' || desiredState === 'remove' || isHeldBack === true)
@@ -90,9 +90,8 @@ export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string
   const isWaiting = status.state === 'pending' || (status.state === 'ready' && hold !== undefined)
   const type = parseTaskWait(status.error)?.type
   const isOfNode = type === 'owner' || type === 'missing-volume' || type === 'removal'
-  return isWaiting || isOfNode || (type === 'stop' && status.state === 'starting')
-    ? status.error
-    : undefined
+  const isAtStart = status.state === 'starting' && (type === 'stop' || type === 'other')
+  return isWaiting || isOfNode || isAtStart ? status.error : undefined
 }
 
 /** Reports whether the wait is for a node, a volume, or another task or service of the cluster. */

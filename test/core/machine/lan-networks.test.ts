@@ -7,6 +7,7 @@ import { contestMark, mustYield } from '../../../core/machine/lan-contest.ts'
 import { lanSideOf, macOption } from '../../../core/object/lan.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
+import { waitOf } from '../../../core/status/task-messages.ts'
 import {
   checkTold,
   living,
@@ -183,6 +184,11 @@ t.test('a global service has its address on every node of the subnet', async (t)
   const other = makeNetwork(cluster, 'iot', { ...lan, ...macvlan({ parent: 'eth0.20' }) })
   const lost = makeService(cluster, serviceSpec('hub', [other]))
   t.match(living(cluster, lost)[0]?.status.error, /needs the wired interface eth0.20/)
+})
+
+t.test('the status treats a wait for an address as a wait, and not as a slow start', async (t) => {
+  const error = 'waits for the address 192.168.0.53 on eth0, which another task uses'
+  t.equal(waitOf({ status: { state: 'starting', error } }), error)
 })
 
 t.test('what cannot work is refused', async (t) => {
