@@ -17,6 +17,7 @@ import type { TaskId } from '../base/id.ts'
 import { minuteMs } from '../base/time.ts'
 import type { FailedCheck } from '../object/failed-check.ts'
 import type { ImageDownload } from '../object/image-download.ts'
+import { isLanSide } from '../object/lan.ts'
 import type { PortCheck } from '../object/port-check.ts'
 import type { PortConfig } from '../object/service.ts'
 import {
@@ -620,8 +621,15 @@ function move(
             addresses: started.addresses,
             ...defined({ endpoints: started.endpoints }),
           }),
+      ...(started?.endpoints?.length ? {} : lastLanEndpoints(before)),
     },
   }
+}
+
+/** Only the status records which addresses the next container should have on its LANs. */
+function lastLanEndpoints(status: TaskStatus): Pick<TaskStatus, 'endpoints'> {
+  const endpoints = status.endpoints?.filter(({ networkId }) => isLanSide(networkId)) ?? []
+  return endpoints.length === 0 ? {} : { endpoints }
 }
 
 /**
@@ -632,7 +640,13 @@ export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
   const fresh = newDriver(driver.task)
   const message = 'restarted locally while no manager was reachable'
   const health = defined({ hasBeenHealthy: driver.status.hasBeenHealthy })
-  const restarted: TaskStatus = { state: 'assigned', atMs: nowMs, message, ...health }
+  const restarted: TaskStatus = {
+    state: 'assigned',
+    atMs: nowMs,
+    message,
+    ...health,
+    ...lastLanEndpoints(driver.status),
+  }
   const renewed = {
     ...fresh,
     isPrepared: false,
