@@ -72,6 +72,7 @@ import {
   endpointsAtCreation,
   HelperNetworks,
   withChosenMacFirst,
+  withInterfaceNames,
 } from './docker-network.ts'
 import { createDockerReclaimer, isNoSpaceMessage } from './docker-space.ts'
 import { createDockerStandaloneRuntime } from './docker-standalone.ts'
@@ -368,7 +369,7 @@ class DockerExecutor {
     // Reject host ports if all networks are internal. Docker would start the container without
     // binding the ports, and would report no error.
     if (places.length > 0 && places.every(({ isInternal }) => isInternal)) checkNoHostPorts(ports)
-    return places
+    return endpoints.some(({ lan }) => lan) ? withInterfaceNames(places) : places
   }
 
   readonly #overlayOf: OverlayOf = (engineId) => this.#networks.overlayOf(engineId)

@@ -12,7 +12,7 @@
 
 import { derivedMac } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { asId, type NetworkId, type NodeId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { LanPlace, LanSettings } from '../../../core/object/lan.ts'
@@ -135,6 +135,14 @@ export function withChosenMacFirst(
     'not-supported',
     `this engine can set 1 MAC address for a container, not ${chosen.length}: upgrade Docker to 25.0 or newer`,
   )
+}
+
+/** Docker 28 and later number the interfaces at random on each start. Older engines ignore the option. */
+export function withInterfaceNames(endpoints: readonly EndpointPlan[]): readonly EndpointPlan[] {
+  return endpoints.map((endpoint, at) => ({
+    ...endpoint,
+    settings: { DriverOpts: { 'com.docker.network.endpoint.ifname': `eth${at}` } },
+  }))
 }
 
 /** Returns the names that the helper network of an overlay can have, in order of preference. */
@@ -289,9 +297,28 @@ export class HelperNetworks {
         { id, name: lan.name },
         (name) => lanRequest(lan, { name, nodeId: this.#nodeId }),
         signal,
-      )
+      ).catch(async (cause: unknown) => {
+        const rival = await this.#findRival(lan, signal)
+        if (rival === undefined) throw cause
+        const advice = `Docker's network ${rival} is already on the LAN of network ${lan.name}: remove it, or let all stacks share one external network`
+        throw new CodedError('conflict', `${advice} (${reasonOf(cause)})`, { cause })
+      })
       return (await this.list(signal)).find((helper) => helper.id === id)
     }, signal)
+  }
+
+  /** Docker gives a subnet to only one network, and older engines do the same with a parent. */
+  async #findRival({ parent, pools }: LanPlace, signal: AbortSignal): Promise<string | undefined> {
+    const isSame = (pool: unknown): boolean =>
+      pools.some(({ subnet }) => subnet === record(pool)['Subnet'])
+    const rival = list(await this.#client.call({ method: 'GET', path: '/networks' }, signal))
+      .map(record)
+      .filter(({ ConfigOnly }) => ConfigOnly !== true)
+      .find(
+        ({ Options, IPAM }) =>
+          texts(Options)[parentOption] === parent || list(record(IPAM)['Config']).some(isSame),
+      )
+    return rival && text(rival['Name'])
   }
 
   /**

@@ -122,6 +122,11 @@ await t.test('a task is on the LAN, keeps its other networks, and reaches its no
     )
     chosen.push(address)
   }
+  t.match(
+    await manager.engineMust('inspect', await containerOf(manager, 'only1')),
+    'ifname": "eth0',
+    'newer engines need the names of the interfaces',
+  )
   t.same(chosen.sort(), ['10.99.0.225', '10.99.0.226'], 'the addresses in use are skipped')
   t.notMatch(manager.agent.log() + worker.agent.log(), /no-way-back|lan\.check-failed/)
   t.equal(await manager.agent.mustCli('status', '--format', '{{.Kind}}'), '')
@@ -140,6 +145,15 @@ await t.test('a chosen address survives an update, a restart and a new agent', a
     t.match(await pageAt(before, node.host), `o${at + 1}`)
   }
   await Promise.all(nodes.map(check))
+})
+
+await t.test('a second network that Docker refuses on a LAN names the first', async (t) => {
+  const lan = ['--driver=macvlan', '--scope=swarm', '--subnet=10.99.0.0/24', '--opt=parent=eth0']
+  await manager.must('network', 'create', ...lan, '--ip-range=10.99.0.240/29', 'again')
+  const flags = ['--network=again', '--constraint=node.hostname==n1', '--no-resolve-image']
+  await manager.create('rival', ...flags, web1)
+  await t.resolves(manager.awaitPs('rival', /network site_lan is already on the LAN/))
+  await manager.must('service', 'rm', 'rival')
 })
 
 await t.test('a removed stack leaves no network or route', async (t) => {
