@@ -8,11 +8,13 @@ import { list, record } from '../../../core/base/loose-json.ts'
 import { anything, array, parseAs, strings } from '../../../core/base/schema.ts'
 import type { Command } from '../../../core/command/command.ts'
 import { supports } from '../../../core/object/agent-capability.ts'
+import type { NetworkSpec } from '../../../core/object/network.ts'
 import { type FoundPath, type Node, nodeName, pathKinds } from '../../../core/object/node.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
 import { isUp, type Task } from '../../../core/object/task.ts'
 import { isAvailable, unavailableState } from '../../../core/schedule/filters.ts'
 import { kindAt } from '../../../core/schedule/host-paths.ts'
+import { lanFault } from '../../../core/schedule/lan.ts'
 import {
   findPlacementProblem,
   isAllowedOn,
@@ -23,7 +25,9 @@ import {
 } from '../../../core/schedule/placement-check.ts'
 import { certainObstaclesOn } from '../../../core/schedule/requirements.ts'
 import { mayHaveVolumes } from '../../../core/schedule/volumes.ts'
+import { parseNetworkSpec } from '../../../core/spec/network-json.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
+import { validateNetwork } from '../../../core/spec/validate.ts'
 import { validateService } from '../../../core/spec/validate-service.ts'
 import { createWorkloadCheck } from '../../../core/spec/workload.ts'
 import { allManagersSupport } from '../../../core/store/level.ts'
@@ -102,6 +106,18 @@ async function readSpecs(
   return specs
 }
 
+async function readNetworks(
+  call: ClusterRequestContext,
+  body: unknown,
+): Promise<ReadonlyMap<string, NetworkSpec>> {
+  const all = parseAs(array(anything, 'stackNetworksMax'), list(record(body)['Networks']), {
+    name: 'Networks',
+  })
+  const specs = await mapPaced(call, all, (each) => parseNetworkSpec(each))
+  for (const spec of specs) validateNetwork(spec)
+  return new Map(specs.map((spec) => [spec.name, spec]))
+}
+
 /** Throws if a spec is invalid, or if the specs together are too much for one stack. */
 export async function checkSpecs(
   call: ClusterRequestContext,
@@ -134,14 +150,21 @@ function pathJson({ path, kind }: FoundPath): unknown {
 /**
  * POST /skep/paths/find takes `Services`, a list of service specs, and `Paths`. For each node, it
  * responds with what the node has at the paths, which of them tasks have used there, and the indexes
- * of the services that the node runs, may run and can run. Nothing is changed.
+ * of the services that the node runs, may run and can run. `Networks` lists the macvlan networks that
+ * the deployment will create. Nothing is changed.
  */
 export async function findPaths(call: ClusterRequestContext): Promise<void> {
   const { value: body } = await readBodyJson(call, limits.stackBytesMax)
   const paths = pathsOf(body)
   const specs = await readSpecs(call, body)
+  const planned = await readNetworks(call, body)
   const view = await call.api.backend.read()
   const tasks = specs.map((spec) => trialTask(spec))
+  const hasLans = (node: Node, task: Task): boolean =>
+    task.spec.networks.every(({ target }) => {
+      const spec = planned.get(target) ?? view.named('network', target)?.spec
+      return spec === undefined || lanFault(view, node, { spec }) === undefined
+    })
   const isSelf = ({ id }: Node): boolean => id === call.api.backend.state().nodeId
   const nodes = view
     .all('node')
@@ -182,7 +205,10 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
       Running: indexes((task) => running.has(task.serviceName)),
       Allowed: indexes((task) => isAllowedOn(node, task)),
       Suitable: indexes(
-        (task) => certainObstaclesOn(fresh, task).length === 0 && mayHaveVolumes(view, node, task),
+        (task) =>
+          certainObstaclesOn(fresh, task).length === 0 &&
+          mayHaveVolumes(view, node, task) &&
+          hasLans(node, task),
       ),
     }
   }

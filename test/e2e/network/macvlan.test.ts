@@ -18,6 +18,8 @@ const engine = await startEngine(lab.host(0), { flags: [] })
 await importTestImages(engine)
 const manager = new OneNode({ lab, engine, agent: await startAgent(lab.host(0), { engine }) })
 await manager.must('swarm', 'init')
+await lab.host(1).run('ip link add lan2 up type veth peer name lan3'.split(' '))
+await lab.host(1).run('ip link set lan3 up'.split(' '))
 const worker = await openBareNode(lab, lab.host(1))
 await worker.agent.mustCli('join', await manager.agent.mustCli('token', 'worker', '-q'))
 const [nodes, client] = [[manager, worker], lab.host(2)]
@@ -193,6 +195,15 @@ await t.test('an external network of the engine is replaced only if it is unused
   await deploy('ext', project)
   t.match(await pageAt('10.99.0.210'), 'app')
   t.equal(await addressOfEth0(worker, 'ext_app'), '192.168.90.9')
+})
+
+await t.test("a project's home is the node that has the parent", async (t) => {
+  const ipam = { config: [{ subnet: '192.168.8.0/24' }] }
+  await deploy('home', {
+    services: { hub: { image: web1, pull_policy: 'never', networks: ['lan'] } },
+    networks: { lan: { driver: 'macvlan', driver_opts: { parent: 'lan2' }, ipam } },
+  })
+  t.equal(await addressOfEth0(worker, 'home_hub'), '192.168.8.2')
 })
 
 await t.test("with Swarm's form, only one node of a LAN has a fixed address", async (t) => {

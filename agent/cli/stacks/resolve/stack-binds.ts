@@ -22,9 +22,11 @@ import {
   sharingGroups,
 } from '../../../../core/compose/service/bind-uses.ts'
 import type { LocalTree } from '../../../../core/compose/service/sent-files.ts'
+import { stackNetworks } from '../../../../core/compose/stack.ts'
 import { scopedName } from '../../../../core/compose/stack-json.ts'
 import { isSelected, wholeFile } from '../../../../core/compose/whole-file.ts'
 import { toWindows, windowsRootOf } from '../../../../core/compose/windows-paths.ts'
+import { lanDriver } from '../../../../core/object/lan.ts'
 import type { PathKind } from '../../../../core/object/node.ts'
 import { isOnEachNode } from '../../../../core/object/node-scope.ts'
 import { isCreatablePath, isDockerSocket } from '../../../../core/object/volume/task-storage.ts'
@@ -82,7 +84,10 @@ export async function withPlannedBinds(
     ...uses.flatMap((use) => possibleSources(use, known)),
     ...(sockets.length === 0 ? [] : [...sockets, ...agentSockets]),
   ]
-  const found = await findNodes(context, trialServices(loaded, contents), paths)
+  const lans = stackNetworks(stack, file).own.flatMap(({ body }) =>
+    body['Driver'] === lanDriver ? [body] : [],
+  )
+  const found = await findNodes(context, trialServices(loaded, contents), { paths, lans })
   const nodes = found.nodes.map((node) => (isRepository ? { ...node, takesFiles: false } : node))
   const isLocal =
     !isRepository &&
@@ -273,17 +278,23 @@ interface FoundJson {
   }[]
 }
 
+interface NodeNeeds {
+  readonly paths: readonly string[]
+  /** The requests that will create the stack's macvlan networks. */
+  readonly lans: readonly object[]
+}
+
 type FoundNodes = Pick<BindContext, 'nodes' | 'canPin' | 'hasStackHomes'>
 
 async function findNodes(
   context: CommandContext,
   services: readonly TrialService[],
-  paths: readonly string[],
+  needs: NodeNeeds,
 ): Promise<FoundNodes> {
   const nodes = new Map<string, HostNode>()
   let [canPin, hasStackHomes] = [true, true]
   for (const batch of inBatches(services)) {
-    const found = await askForNodes(context, batch, paths)
+    const found = await askForNodes(context, batch, needs)
     canPin &&= found.canPin
     hasStackHomes &&= found.hasStackHomes
     for (const node of found.nodes) {
@@ -302,10 +313,14 @@ async function findNodes(
 async function askForNodes(
   { api }: CommandContext,
   services: readonly TrialService[],
-  paths: readonly string[],
+  { paths, lans }: NodeNeeds,
 ): Promise<FoundNodes> {
   const keys = services.map(({ key }) => key)
-  const body = { Services: services.map(({ spec }) => spec), Paths: [...new Set(paths)] }
+  const body = {
+    Services: services.map(({ spec }) => spec),
+    Paths: [...new Set(paths)],
+    Networks: lans,
+  }
   const {
     CanPin,
     HasStackHomes = false,
