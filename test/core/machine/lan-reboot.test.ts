@@ -13,6 +13,6 @@ t.test('a chosen address is remembered after a reboot, with or without a manager
   // Docker lists no endpoints for an exited container.
   const started = { container: { id: 'c', pid: 0 }, ports: [], addresses: [], endpoints: [] }
   const ended = adopt(driver, { state: 'ended', started, exit: { exitCode: 255 } }, 1)
-  t.match(ended.status, { state: 'failed', endpoints })
-  t.match(begin(renew(ended, 2), 'start', 3).status, { state: 'starting', endpoints })
+  t.has(ended.status, { state: 'failed', endpoints })
+  t.has(begin(renew(ended, 2), 'start', 3).status, { state: 'starting', endpoints })
 })
