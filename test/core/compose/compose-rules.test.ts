@@ -89,17 +89,17 @@ t.test('only a service without a restart policy runs its program once', async (t
 })
 
 t.test('a key that could break the application is rejected only by Compose rules', async (t) => {
-  const web = { mac_address: '02:00:00:00:00:01', security_opt: ['apparmor:mine'], cpu_shares: 2 }
+  const web = { cpu_rt_period: 1000, security_opt: ['apparmor:mine'], cpu_shares: 2 }
   const driver_opts = { 'com.docker.network.bridge.host_binding_ipv4': '127.0.0.1' }
   const rest = { networks: { default: { driver: 'bridge', driver_opts } } }
   t.match(problemsOf(fileOf({ web }, 'compose', rest)), [
-    /^services.web.mac_address is not supported: remove it/,
+    /^services.web.cpu_rt_period is not supported: remove it/,
     /^services.web.security_opt\[0\] is not supported: remove "apparmor:mine"/,
     /host_binding_ipv4 is not supported: write the address in each port/,
   ])
   t.match(ignoredOptions(fileOf({ web })), 'options: cpu_shares\n')
   t.strictSame(problemsOf(fileOf({ web }, 'swarm', rest)), [])
-  t.match(ignoredOptions(fileOf({ web }, 'swarm')), 'cpu_shares, mac_address, security_opt')
+  t.match(ignoredOptions(fileOf({ web }, 'swarm')), 'cpu_rt_period, cpu_shares, security_opt')
 })
 
 t.test('volumes_from copies mounts, and rejects volumes that cannot be shared', async (t) => {

@@ -46,7 +46,7 @@ const ours: Readonly<Record<string, string>> = {
     'rpc error: code = InvalidArgument desc = ipam configuration: invalid subnet 10.0.0.0',
   'no subnet': 'rpc error: code = InvalidArgument desc = ipam configuration: invalid subnet ',
   'driver scope swarm':
-    '--driver nodrv: cluster networks support only the drivers overlay and bridge; use --driver overlay',
+    'the driver nodrv is not supported in a cluster: use macvlan for an address on the LAN, and otherwise overlay or bridge',
   // Skep builds on the engine's bridge, which has only one subnet per IP version.
   'two subnets':
     '--subnet: 2 IPv4 subnets requested, but a network can have only one per IP version; specify one larger subnet',

@@ -38,7 +38,6 @@ t.test('an unsupported or invalid setting is rejected with an error that names i
   const rows = [
     { given: { Driver: 'macvlan' }, code: 'not-supported', message: /network driver macvlan/ },
     { given: { EnableIPv6: true }, code: 'not-supported', message: /IPv6/ },
-    { given: { ConfigOnly: true }, code: 'not-supported', message: /--config-only/ },
     { given: { ConfigFrom: { Network: 'lan' } }, code: 'not-supported', message: /--config-from/ },
     { given: { EnableIPv4: false }, code: 'not-supported', message: /--ipv4/ },
     { given: { Options: { x: 'y' } }, code: 'not-supported', message: /network option x/ },

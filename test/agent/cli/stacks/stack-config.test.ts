@@ -40,7 +40,7 @@ for (const text of incomplete) {
 const invalid = [
   'services: {web: {image: "<image>"}}',
   web('restart: sometimes'),
-  web('mac_address: "02:00:00:00:00:01"'),
+  web('cpu_rt_period: 1000'),
   web('networks: [gone], deploy: {placement: {constraints: [oops]}}'),
   web('secrets: [k], volumes: ["/a:relative"]', 'secrets: {k: {file: gone}}'),
   web('depends_on: {web: {condition: service_healthy}}'),

@@ -281,7 +281,7 @@ const refusals: readonly (readonly [string, Site, string, string[]?])[] = [
         ],
       },
     },
-    'configuration-only network own',
+    '--config-from own: only a macvlan',
   ],
   [
     'an unsupported mount',
