@@ -1,8 +1,9 @@
 // Interprets the keys that concern a service's presence on a LAN.
 
 import { lookUp } from '../../base/look-up.ts'
+import { memoized } from '../../base/maps.ts'
 import { lanDriver, macOption } from '../../object/lan.ts'
-import type { ComposeFile } from '../compose-file.ts'
+import type { ComposeFile, ComposeService } from '../compose-file.ts'
 
 /** Reports whether the network may be a macvlan network. Only the leader knows an external network. */
 export function mayBeLan({ networks }: ComposeFile, key: string): boolean {
@@ -25,10 +26,14 @@ export function macOptions(
   network: string,
 ): Readonly<Record<string, string>> {
   const { networks = {}, mac_address: common } = file.services[key] ?? {}
-  const priorityOf = (name: string): number => networks[name]?.priority ?? 0
-  const [first = network] = Object.keys(networks)
-    .sort()
-    .sort((a, b) => priorityOf(b) - priorityOf(a))
+  const [first = network] = byPriority(networks)
   const mac = networks[network]?.mac_address || (network === first ? common : undefined)
   return file.rules === 'compose' && mac ? { [macOption]: mac.replaceAll('-', ':') } : {}
 }
+
+const byPriority = memoized((networks: NonNullable<ComposeService['networks']>) => {
+  const priorityOf = (name: string): number => networks[name]?.priority ?? 0
+  return Object.keys(networks)
+    .sort()
+    .sort((a, b) => priorityOf(b) - priorityOf(a))
+})
