@@ -21,8 +21,8 @@ import type { LoadedFiles } from './compose-files.ts'
 
 /** The networks that exist on every engine, and therefore need no lookup. */
 const predefinedNetworks = ['default', 'bridge', 'host', 'none']
-/** The subnet is free only when the node has reported that the old network's route is gone. */
-const creation = { attemptsMax: 30, pauseMs: 500 }
+/** The subnet is free only when the node has reported that the old network's route is gone, within 30 s. */
+const creation = { attemptsMax: 120, pauseMs: 500 }
 
 /** Throws if a network is missing or unusable. Returns the local networks that `convertNetwork` must replace. */
 export async function checkExternalNetworks(
@@ -41,7 +41,7 @@ export async function checkExternalNetworks(
       .catch((error: unknown) => {
         if (!hasCode(error, 'not-found')) throw error
         throw exitError(
-          `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed: run ${create()}`,
+          `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed: run ${create()}, or use --driver macvlan --scope swarm for addresses on the LAN`,
           1,
         )
       })
