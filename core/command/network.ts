@@ -13,7 +13,7 @@ import { type AttachmentId, makeId, type NetworkId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { trackVolumes } from '../control/volume/volumes.ts'
 import type { Attachment } from '../object/attachment.ts'
-import { isLanNetwork } from '../object/lan.ts'
+import { findLanMisfit, isLanNetwork } from '../object/lan.ts'
 import type { Network } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
 import { conflictingRoute, isUnroutable, subnetsOf } from '../object/node-routes.ts'
@@ -62,7 +62,13 @@ export function createNetwork(
       (subnet) =>
         `The subnet ${formatCidr(subnet)} contains loopback, link-local or multicast addresses, so network ${spec.name} may not work. Choose a private subnet.`,
     )
+  const misfit = findLanMisfit(draft.all('node'), spec)
   const warnings = [
+    ...(misfit
+      ? [
+          `Network ${spec.name} may not reach the LAN, because ${misfit.text}. Check its parent and its subnet.`,
+        ]
+      : []),
     ...objectLabelWarnings('network', spec),
     ...unusable,
     ...collisionWarnings(draft, network),

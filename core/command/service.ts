@@ -25,15 +25,19 @@ import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { socketDefaultAfter } from '../object/docker-socket.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
 import { macOption } from '../object/lan.ts'
+import { onDisconnectLabel } from '../object/lease.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
+import type { Task } from '../object/task.ts'
+import { isWanted } from '../object/task.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import {
   backupScheduleLabel,
   backupTargetLabel,
   backupVerifyLabel,
+  failoverLabel,
 } from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { findContradiction, isNodeKey, parseConstraints } from '../spec/constraint.ts'
@@ -46,6 +50,7 @@ import { serviceLabelFault } from '../spec/own-labels.ts'
 import { effectiveLabels, protectionWarnings } from '../spec/protections.ts'
 import { validateReferences } from '../spec/references.ts'
 import { isSameService } from '../spec/same-service.ts'
+import { isSameTask } from '../spec/same-task.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { withoutStop } from '../spec/stopped.ts'
 import { retentionNotes } from '../spec/storage-rules.ts'
@@ -148,12 +153,27 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     ...constraintWarnings(spec),
     ...localNetworkWarnings(view, spec),
     ...lanWarnings(view, spec),
+    ...leaseWarnings(view, spec),
     ...volumeWarnings(view, spec),
     ...dockerPathWarnings(view, spec),
     ...updaterWarnings(spec),
     ...serviceLabelWarnings(spec),
     ...hostWarnings(view, spec),
     ...scopeWarnings(view, spec),
+  ]
+}
+
+/** A task keeps the label with which it was created, because a disconnected node would miss a change. */
+function leaseWarnings(view: View, { name, labels, task: spec }: ServiceSpec): readonly string[] {
+  const service = labels[failoverLabel] ? undefined : view.named('service', name)
+  const isOutdated = (task: Task): boolean =>
+    (task.serviceLabels[onDisconnectLabel] === 'stop') !== (labels[onDisconnectLabel] === 'stop') &&
+    isWanted(task) &&
+    isSameTask(task.spec, spec)
+  if (service === undefined || service.job || !view.tasksOfService(service.id).some(isOutdated))
+    return []
+  return [
+    `The change of the label ${onDisconnectLabel} applies only to new tasks of ${name}. To replace the present ones, run "agent service update --force ${name}".`,
   ]
 }
 

@@ -10,6 +10,7 @@ import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { isUp, isWanted } from '../object/task.ts'
+import { parseTaskWait } from '../object/task-wait.ts'
 import { stableMs } from '../schedule/restart-policy.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isStopped, withoutStop } from '../spec/stopped.ts'
@@ -163,7 +164,9 @@ function deviationOf(
       ...defined({ fallback }),
     }
   }
-  if (next !== undefined && isRefused(next))
+  const isHeldByNode =
+    next?.status.state === 'starting' && parseTaskWait(next.status.error) !== undefined
+  if (next !== undefined && (isRefused(next) || isHeldByNode))
     return { state: 'waiting', reason: `${name}: ${next.status.error}`, task: next }
   if (!isServing && offered.updateStatus?.state.endsWith('paused'))
     return { state: 'waiting', reason: `${name}: its update has paused after failures` }

@@ -8,8 +8,11 @@ import { makeId, type NodeId, type TaskId } from '../base/id.ts'
 import { lookUp } from '../base/look-up.ts'
 import { memoized } from '../base/maps.ts'
 import { socketOfTask } from '../object/docker-socket.ts'
+import { addressLabel } from '../object/fixed-address.ts'
+import type { Labels } from '../object/meta.ts'
 import { findHealthyNode } from '../object/prior-health.ts'
 import type { Service, TaskSpec, TaskVersion } from '../object/service.ts'
+import { isGlobal } from '../object/service.ts'
 import {
   compareInSlot,
   type DesiredState,
@@ -143,9 +146,7 @@ export function putTask(
     id: makeId<TaskId>(pass.random),
     serviceId: service.id,
     serviceName: service.spec.name,
-    serviceLabels: from
-      ? withHostAccessOf(from.serviceLabels, service.spec.labels)
-      : service.spec.labels,
+    serviceLabels: from ? olderLabels(service, from.serviceLabels) : service.spec.labels,
     slot: slot.slot,
     ...(slot.slot === 0 && slot.nodeId !== undefined ? { nodeId: slot.nodeId } : {}),
     spec,
@@ -170,6 +171,13 @@ export function putTask(
       imageId,
     }),
   })
+}
+
+/** A node of a global service also keeps its address on the LAN until the update reaches it. */
+function olderLabels({ spec }: Service, older: Labels): Labels {
+  const labels = withHostAccessOf(older, spec.labels)
+  if (!isGlobal(spec.mode) || older[addressLabel] === labels[addressLabel]) return labels
+  return { ...labels, [addressLabel]: older[addressLabel] ?? '' }
 }
 
 /** Caches the tasks of each slot. The tasks that a pass adds know nothing new about the slot's health. */

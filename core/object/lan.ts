@@ -14,6 +14,7 @@ import {
   formatIp,
   hostMac,
   offsetIp,
+  overlaps,
   parseCidr,
   parseIp,
   subnetOf,
@@ -21,6 +22,7 @@ import {
 import type { NetworkId } from '../base/id.ts'
 import { asId } from '../base/id.ts'
 import type { IpamConfig, Network, NetworkSpec } from './network.ts'
+import type { Node } from './node.ts'
 import type { TaskSpec } from './service.ts'
 import type { Task, TaskEndpoint } from './task.ts'
 
@@ -110,4 +112,40 @@ export function chosenMacOf(
 
 export function hasChosenMac({ networks }: TaskSpec): boolean {
   return networks.some((attachment) => chosenMacOf(attachment) !== undefined)
+}
+
+/** Reports whether the node has a route to the LAN's IPv4 subnet on the parent. */
+export function isOnLan({ description }: Node, { parent, pools: [pool] }: LanSettings): boolean {
+  const subnet = parseCidr(pool?.subnet ?? '')
+  return (description?.network?.routes ?? []).some((route) => {
+    const destination = route.interface === parent ? parseCidr(route.destination) : undefined
+    return subnet !== undefined && destination !== undefined && overlaps(subnet, destination)
+  })
+}
+
+/** Says why a macvlan network fits none of the nodes. A wrong subnet is only probable. */
+export function findLanMisfit(
+  nodes: readonly Node[],
+  spec: NetworkSpec,
+): { readonly text: string; readonly isCertain: boolean } | undefined {
+  if (!isLanNetwork(spec) || spec.configFrom !== undefined) return undefined
+  const lan = lanSettingsOf(spec)
+  const wired = nodes.filter(({ description }) =>
+    description?.network?.interfaces?.includes(lan.parent),
+  )
+  if (wired.length === 0)
+    return { text: `no node has the wired interface ${lan.parent}`, isCertain: true }
+  const subnets = wired.map((node) => parentSubnetOf(node, lan))
+  if (subnets.includes(undefined) || wired.some((node) => isOnLan(node, lan))) return undefined
+  const known = [...new Set(subnets)].slice(0, 3).join(' or ')
+  return {
+    text: `its subnet is ${lan.pools[0]?.subnet}, but the nodes have ${known} on ${lan.parent}`,
+    isCertain: false,
+  }
+}
+
+export function parentSubnetOf({ description }: Node, { parent }: LanSettings): string | undefined {
+  return description?.network?.routes.find(
+    (each) => each.interface === parent && each.destination.includes('.'),
+  )?.destination
 }

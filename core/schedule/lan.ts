@@ -1,11 +1,16 @@
 // Decides where and when a task may get an address on a LAN (core/object/lan.ts).
 
 import { lanNetworksOf } from '../allocate/lan-services.ts'
-import { overlaps, parseCidr } from '../base/address.ts'
 import { memoized } from '../base/maps.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
-import type { LanSettings } from '../object/lan.ts'
-import { hasChosenMac, isLanNetwork, lanSettingsOf, parentOption } from '../object/lan.ts'
+import {
+  hasChosenMac,
+  isLanNetwork,
+  isOnLan,
+  lanSettingsOf,
+  parentOption,
+  parentSubnetOf,
+} from '../object/lan.ts'
 import { isLeased, onDisconnectLabel } from '../object/lease.ts'
 import type { Network, NetworkSpec } from '../object/network.ts'
 import type { Node } from '../object/node.ts'
@@ -23,23 +28,15 @@ export function lanFault(
 ): string | undefined {
   if (!isLanNetwork(spec) || spec.configFrom !== undefined) return undefined
   const lan = lanSettingsOf(spec)
-  const { interfaces = [], routes = [] } = node.description?.network ?? {}
+  const { interfaces = [] } = node.description?.network ?? {}
   if (!interfaces.includes(lan.parent)) {
     return `network ${spec.name} needs the wired interface ${lan.parent}, but node ${nodeName(node)} has ${interfaces.join(', ') || 'none'}: correct the option ${parentOption}, or create the interface`
   }
   // A parent needs no address. A second subnet may also share its wire, so only a better node excludes it.
-  const own = routes.find((each) => each.interface === lan.parent && each.destination.includes('.'))
+  const own = parentSubnetOf(node, lan)
   if (own === undefined || isOnLan(node, lan) || !hasNodeOnLan(view.all('node'))(spec))
     return undefined
-  return `network ${spec.name} is ${lan.pools[0]?.subnet}, but ${lan.parent} of node ${nodeName(node)} is in ${own.destination}: use a node on that LAN`
-}
-
-function isOnLan({ description }: Node, { parent, pools: [pool] }: LanSettings): boolean {
-  const subnet = parseCidr(pool?.subnet ?? '')
-  return (description?.network?.routes ?? []).some((route) => {
-    const destination = route.interface === parent ? parseCidr(route.destination) : undefined
-    return subnet !== undefined && destination !== undefined && overlaps(subnet, destination)
-  })
+  return `network ${spec.name} is ${lan.pools[0]?.subnet}, but ${lan.parent} of node ${nodeName(node)} is in ${own}: use a node on that LAN`
 }
 
 const hasNodeOnLan = memoized((nodes: readonly Node[]) =>
@@ -75,7 +72,7 @@ export function lanWait(view: View, task: Task): string | undefined {
   for (const node of view.all('node')) {
     const holder = !hasLeft(node) && view.tasksOfNode(node.id).find(isHolder)
     if (!holder) continue
-    const remedy = `, which is down: start that node, or remove it with "agent node rm ${node.id}"; to fail over automatically in future, add the label ${onDisconnectLabel}=stop`
+    const remedy = `, which is down: start that node, or remove it with "agent node rm ${node.id}"; to fail over automatically in future, start its tasks with the label ${onDisconnectLabel}=stop`
     const reason = `may still have the LAN address on ${nodeName(node)}${node.status.state === 'down' ? remedy : ''}`
     return formatTaskWait({ type: 'stop', task: taskName(holder), reason })
   }

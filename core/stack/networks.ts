@@ -3,10 +3,11 @@
 
 import { equal } from '../base/equal.ts'
 import { reservedForLabel } from '../object/fixed-address.ts'
-import { parentOption } from '../object/lan.ts'
+import { findLanMisfit, parentOption } from '../object/lan.ts'
 import { type IpamConfig, mtuOption, type NetworkSpec } from '../object/network.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
 import { belongsTo } from '../object/stack.ts'
+import type { View } from '../store/view.ts'
 import { differences } from './differences.ts'
 import type { RunningNetwork, StackState } from './state.ts'
 import type { NetworkStep, PlanRefusal, StackPlan } from './steps.ts'
@@ -70,4 +71,14 @@ function hasPool(existing: IpamConfig, wanted: IpamConfig): boolean {
   )
   const pool = { ...existing, reserved: Object.fromEntries(needed) }
   return equal({ ...pool, ...wanted }, pool)
+}
+
+/** Replacing a network stops all its tasks together, so a mistyped parent must not get that far. */
+export function lanRefusals(view: View, { steps }: StackPlan): readonly PlanRefusal[] {
+  return steps.flatMap((step) => {
+    if (step.type !== 'network' || step.action !== 'replace') return []
+    const misfit = findLanMisfit(view.all('node'), step.spec)
+    const message = `replacing network ${step.spec.name} would stop all its tasks, because ${misfit?.text}: correct the option ${parentOption}, or create the interface and wait 30 seconds`
+    return misfit?.isCertain ? { service: '', place: [], message } : []
+  })
 }

@@ -30,6 +30,7 @@ import {
 } from './deployment.ts'
 import { checkLostNodes, unmatchedWarnings } from './each-node.ts'
 import { familyOf } from './files.ts'
+import { lanRefusals } from './networks.ts'
 import { createPacker } from './parts.ts'
 import { pilotRefusals, withinPilot } from './pilot.ts'
 import { hasOtherImage, isChangingStep } from './plan.ts'
@@ -113,7 +114,12 @@ export function proposeDeployment(
   const lost = checkLostNodes(view, state, specs)
   const plan = {
     ...full,
-    refusals: [...full.refusals, ...lost.refusals, ...pilotRefusals(view, stack, full, only)],
+    refusals: [
+      ...full.refusals,
+      ...lost.refusals,
+      ...lanRefusals(view, full),
+      ...pilotRefusals(view, stack, full, only),
+    ],
     ...(only.length > 0 && { isPilot: true }),
     warnings: [
       ...full.warnings,

@@ -14,6 +14,7 @@ import type { LanPlace, LanSettings } from '../../../core/object/lan.ts'
 import { lanDriver, lanSettingsOf } from '../../../core/object/lan.ts'
 import { pullPolicyLabel } from '../../../core/object/pull-policy.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { formatTaskFailure } from '../../../core/object/task-failure.ts'
 import { formatTaskWait } from '../../../core/object/task-wait.ts'
 import { parseNetworkSpec } from '../../../core/spec/network-json.ts'
 import { validateNetwork } from '../../../core/spec/validate.ts'
@@ -40,22 +41,37 @@ export interface LanStart {
 }
 
 const retryMs = 2_000
+/** A predecessor releases its address sooner. A task that then fails can pause or undo its update. */
+const conflictsMax = 4
 
-/** Runs `start` when the container has free addresses. Throws `failed-precondition` for bad settings. */
+/** `subject` follows the words "waits for". A conflict may be the service's fault, unlike a missing cable. */
+interface LanObstacle {
+  readonly subject: string
+  readonly isConflict: boolean
+}
+
+/** Runs `start` when the container has free addresses. Throws `conflict` or `failed-precondition`. */
 export async function withLanAddresses<T>(plan: LanStart, start: () => Promise<T>): Promise<T> {
   const { task, isAgain, executor, clock, signal, onWait } = plan
   const { state } = await executor.health(task.id, signal)
   if (state !== (isAgain ? 'ended' : 'created')) return start()
+  let conflictCount = 0
   for (let hasWaited = false; ; hasWaited = true) {
     const releases: (() => void)[] = []
     try {
       const lans = await claimAll(plan, releases)
-      if (typeof lans !== 'string') {
+      if (!('subject' in lans)) {
         if (hasWaited) onWait('')
         if (!isAgain) await recreate({ ...task, lans }, plan)
         return await start()
       }
-      onWait(formatTaskWait({ type: 'other', subject: lans }))
+      conflictCount = lans.isConflict ? conflictCount + 1 : 0
+      if (conflictCount > conflictsMax)
+        throw new CodedError(
+          'conflict',
+          formatTaskFailure({ type: 'start', reason: `the task needs ${lans.subject}` }),
+        )
+      onWait(formatTaskWait({ type: 'other', subject: lans.subject }))
     } finally {
       for (const release of releases) release()
     }
@@ -73,27 +89,33 @@ async function recreate(task: LocalTask, { executor, signal }: LanStart): Promis
   )
 }
 
-/** Returns the task's places, or the subject of a wait. Each claim adds its release to `releases`. */
+/** Returns the task's places, or an obstacle. Each claim adds its release to `releases`. */
 async function claimAll(
   plan: LanStart,
   releases: (() => void)[],
-): Promise<readonly LanPlace[] | string> {
+): Promise<readonly LanPlace[] | LanObstacle> {
   const { task, isAgain } = plan
   const places: LanPlace[] = []
   for (const network of plan.networks) {
     const { id: networkId, name } = network
     const { parent, pools } = await settingsOf(network, plan)
     const fault = parentFault(parent)
-    if (fault !== undefined) return `the interface ${parent} of network ${name}, which ${fault}`
+    if (fault !== undefined)
+      return {
+        subject: `the interface ${parent} of network ${name}, which ${fault}`,
+        isConflict: false,
+      }
     const addresses: string[] = []
     for (const pool of pools) {
       const services = [...(plan.overlay().networks.get(networkId)?.services.values() ?? [])]
       const all = lanCandidates(task, { networkId, pool, services }, plan.local())
       const claim = await claimFirst(isAgain ? all.slice(0, 1) : all, parent, plan)
       if (claim.type === 'taken') {
-        return all.length === 1
-          ? `the address ${all[0]} on ${parent}, which ${claim.user} uses: choose another address for one of them`
-          : `a free address in ${pool.range ?? pool.subnet} on ${parent}: give network ${name} another IP range`
+        const subject =
+          all.length === 1
+            ? `the address ${all[0]} on ${parent}, which ${claim.user} uses: choose another address for one of them${task.slot === 0 ? ', and run this service on only one node of each LAN' : ''}`
+            : `a free address in ${pool.range ?? pool.subnet} on ${parent}: give network ${name} another IP range`
+        return { subject, isConflict: true }
       }
       releases.push(claim.release)
       addresses.push(claim.address)

@@ -64,6 +64,8 @@ export function reservedAddresses(
   network: string,
   subnet: string | undefined,
 ): Readonly<Record<string, string>> {
+  // The nodes keep the fixed addresses of a LAN free, so changing one need not replace the network.
+  if (mayBeLan(file, network)) return {}
   const inside = (addressesByNetwork(wholeFile(file)).get(network) ?? []).filter(({ address }) =>
     isInSubnet(subnet, address),
   )

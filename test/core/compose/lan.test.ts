@@ -40,6 +40,11 @@ t.test('every box of a fleet can have the same address on its own LAN', async (t
   )
   t.same([...findStackProblems(stack)], [])
   t.equal(trialService('dns', stack).Labels['skep.address'], '192.168.1.53')
+  t.same(
+    stackNetworks('site', stack.file).own[0]?.body.IPAM.Config,
+    [{ Subnet: '192.168.1.0/24' }],
+    'another address would not replace the network',
+  )
   t.same(trialService('dns', stack).EndpointSpec, {}, "the node's port stays free")
 })
 

@@ -6,6 +6,7 @@ import { networkNeeds } from '../../../core/command/access/needs.ts'
 import { contestMark, mustYield } from '../../../core/machine/lan-contest.ts'
 import { lanSideOf, macOption } from '../../../core/object/lan.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { lanRefusals } from '../../../core/stack/networks.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { waitOf } from '../../../core/status/task-messages.ts'
 import {
@@ -288,4 +289,34 @@ t.test('of two contenders exactly one yields, and never the one that is further 
     )
     t.notOk(mustYield(own, new Uint8Array(6).fill(255)), "another program's probe is no mark")
   }
+})
+
+t.test('a network that fits no node causes a warning, and replaces no working one', async (t) => {
+  const { cluster } = openSite()
+  for (const [name, more, warning, refusalCount] of [
+    ['right', {}, /^$/, 0],
+    ['subnet', subnets('192.168.9.0/24'), /its subnet is 192.168.9.0.24, but/, 0],
+    ['parent', macvlan({ parent: 'eth9' }), /no node has the wired interface eth9/, 1],
+  ] as const) {
+    const spec = networkSpec(name, { ...lan, ...more })
+    t.match(cluster.submit({ type: 'network.create', spec }).warnings.join(), warning)
+    t.equal(
+      lanRefusals(cluster.view, { steps: [{ type: 'network', action: 'replace', spec }] }).length,
+      refusalCount,
+    )
+  }
+})
+
+t.test('a lease that the running task does not have causes a warning', async (t) => {
+  const { cluster, net } = openSite()
+  const id = makeService(cluster, serviceSpec('dns', [net], { labels: fixed }))
+  const leased = serviceSpec('dns', [net], { labels: { ...fixed, 'skep.on-disconnect': 'stop' } })
+  const warningsOf = (forceUpdate: number) => {
+    cluster.advance(5_000)
+    const { version } = cluster.view.get('service', id)
+    const spec = { ...leased, task: { ...leased.task, forceUpdate } }
+    return cluster.submit({ type: 'service.update', id, version, spec, rollback: false }).warnings
+  }
+  t.match(warningsOf(0), [/applies only to new tasks/])
+  t.same(warningsOf(1), [])
 })

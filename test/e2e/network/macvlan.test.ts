@@ -206,6 +206,17 @@ await t.test("a project's home is the node that has the parent", async (t) => {
   t.equal(await addressOfEth0(worker, 'home_hub'), '192.168.8.2')
 })
 
+await t.test('a box returns to its old address if another device has the new one', async (t) => {
+  const project = (ipv4_address: string) => ({
+    'x-skep-each-node': true,
+    services: { till: service('n2', 'till', { networks: { home: { ipv4_address } } }) },
+    networks: { home: { external: true } },
+  })
+  await deploy('shop', project('10.99.0.215'))
+  await t.rejects(deploy('shop', project(client.address)), /the task needs the address/)
+  t.match(await pageAt('10.99.0.215'), 'till')
+})
+
 await t.test("with Swarm's form, only one node of a LAN has a fixed address", async (t) => {
   for (const node of nodes)
     await node.must(
