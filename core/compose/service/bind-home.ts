@@ -1,10 +1,12 @@
 // Chooses the node that keeps the host paths of a group of services, and decides for each path of the
 // project whether it is mounted from that node or sent. bind-plan.ts describes the whole design.
 
+import { deviceFields } from '../../object/host-access.ts'
 import { projectsDirectory } from '../../object/initial-files.ts'
 import type { PathKind } from '../../object/node.ts'
 import { isWithin } from '../../object/volume/task-storage.ts'
 import { type HostPathsRecord, sent } from '../../spec/project-home.ts'
+import type { ComposeService } from '../compose-file.ts'
 import { type BindUse, hasContent, isLocalFile, parentsOf } from './bind-uses.ts'
 import { type InitialCopy, isDatabaseFile, type LocalTree } from './sent-files.ts'
 
@@ -89,14 +91,24 @@ export interface Group {
   /** The IDs of the nodes that earlier deployments chose for these services. */
   readonly previous: ReadonlySet<string>
   readonly needsDocker: boolean
+  /** The result of `optionalDevices`. */
+  readonly devices: readonly string[]
   /** The home of the stack, which the group shares unless its data or its devices are elsewhere. */
   readonly preferred?: string | undefined
+}
+
+/** Returns the devices of privileged services, which can start without them and therefore suit any node. */
+export function optionalDevices(services: readonly ComposeService[]): readonly string[] {
+  return services
+    .flatMap(({ privileged, devices = [] }) => (privileged ? devices : []))
+    .flatMap((device) => deviceFields(device)[0] ?? [])
+    .filter((path) => path.startsWith('/'))
 }
 
 /** Returns the best of the nodes for a group. An earlier criterion outweighs all later ones. */
 export function chooseHome(
   nodes: readonly HostNode[],
-  { keys, uses, previous, needsDocker, preferred }: Group,
+  { keys, uses, previous, needsDocker, devices, preferred }: Group,
   around: HomeContext,
 ): HostNode | undefined {
   const unsent = uses.filter((use) => use.name === undefined || isState(use) || !hasContent(use))
@@ -127,6 +139,7 @@ export function chooseHome(
       node.state === '',
       needsDocker && node.hasDocker,
       isPrevious,
+      devices.filter((path) => hasPath(node, path)).length,
       node.isSelf,
     ]
   }

@@ -41,6 +41,7 @@ import {
   hasPath,
   type NodeCopy,
   nodeCopies,
+  optionalDevices,
   type Placed,
 } from './bind-home.ts'
 import {
@@ -189,12 +190,16 @@ function placeGroups(
   const bridging = new Set(bridgingServices(file))
   const together: string[] = []
   const groupOf = (keys: readonly string[]): Group => {
-    const volumes = keys.flatMap((key) => file.services[key]?.volumes ?? [])
+    const services = keys.flatMap((key) => file.services[key] ?? [])
+    const volumes = services.flatMap((service) => service.volumes ?? [])
+    // The hardware and the addresses of a machine matter more than its runtime.
+    const usesMachine = services.some((each) => each.privileged || each.network_mode === 'host')
     return {
       keys,
+      devices: optionalDevices(services),
       uses: keys.flatMap((key) => usesOf.get(key) ?? []),
       previous: new Set(keys.flatMap((key) => around.deployed.get(key)?.record.node ?? [])),
-      needsDocker: volumes.some(({ source = '' }) => isDockerSocket(source)),
+      needsDocker: !usesMachine && volumes.some(({ source = '' }) => isDockerSocket(source)),
     }
   }
   const unplaced = new Set(around.hasStackHomes ? homeServices(file) : [])

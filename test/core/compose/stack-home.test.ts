@@ -42,6 +42,7 @@ function plan(given: Given): BindPlan {
       stack: 'shop',
       nodes,
       uses: [],
+      agentSockets: [],
       remembered: new Map(),
       deployed: new Map(given.previous ? [['a', { record, sources: new Map() }]] : []),
       isCopying: true,
@@ -58,12 +59,25 @@ function homes({ file }: BindPlan): string {
 }
 
 const only = (key: string) => ({ suitable: new Set([key]) })
+const stick = {
+  b: { privileged: true, devices: ['/dev/a:/dev/b'] },
+  n2: { kinds: new Map([['/dev/a', 'device']]) },
+}
+const volumes = ['/var/run/docker.sock:/var/run/docker.sock']
 const cases: readonly (readonly [string, Given, string])[] = [
   ["the client's node is the home", {}, 'n1 n1'],
   ['a drained node is not the home', { n1: { state: 'drained' } }, 'n2 n2'],
   ['the node with a volume or a device is the home of all', { n1: only('a') }, 'n2 n2'],
   ['a service leaves if no node suits all', { n1: only('a'), n2: only('b') }, 'n1 n2'],
   ['a service that no node suits has no home', { n1: only('a'), n2: only('a') }, 'n1 any'],
+  ["a privileged service's device decides the home", stick, 'n2 n2'],
+  ['such a device moves no deployed stack', { ...stick, previous: 'n1' }, 'n1 n1'],
+  ["Docker's socket attracts a stack", { b: { volumes }, n2: { hasDocker: true } }, 'n2 n2'],
+  [
+    "the host's network outweighs that socket",
+    { b: { volumes, network_mode: 'host' }, n2: { hasDocker: true } },
+    'n1 n1',
+  ],
   ['replicas are spread', { b: { deploy: { replicas: 2 } } }, 'n1 any'],
   ['a global service has no home', { b: { deploy: { mode: 'global' } } }, 'n1 any'],
   [

@@ -10,6 +10,7 @@ import { absolutePath } from '../../../../core/compose/resolve.ts'
 import {
   type DeployedBinds,
   type HostNode,
+  optionalDevices,
   possibleSources,
 } from '../../../../core/compose/service/bind-home.ts'
 import { type BindContext, planBinds } from '../../../../core/compose/service/bind-plan.ts'
@@ -81,6 +82,7 @@ export async function withPlannedBinds(
   const agentSockets = [ownSocket ?? defaultSocket, defaultSocket]
   const paths = [
     projectPaths.directory,
+    ...optionalDevices(Object.values(whole.services)),
     ...uses.flatMap((use) => possibleSources(use, known)),
     ...(sockets.length === 0 ? [] : [...sockets, ...agentSockets]),
   ]
