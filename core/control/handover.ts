@@ -113,10 +113,11 @@ function startWhenAllowed(
     other !== undefined && !isEnded(other.status.state) && !isAhead(service, slot, other, task)
   const others = slot.tasks.filter(({ id }) => id !== task.id)
   if (others.some(({ id }) => isInTheWay(pass.draft.get('task', id)))) return
-  // The predecessor's node may have been lost after this task was scheduled.
-  const error = task.status.state === 'pending' ? undefined : lanWait(pass.draft, task)
+  // The predecessor's node may be lost even after this task was scheduled.
+  const error = lanWait(pass.draft, task)
   if (error !== undefined) {
-    if (task.status.error !== error)
+    // The scheduler explains a pending task.
+    if (task.status.state !== 'pending' && task.status.error !== error)
       pass.draft.put<Task>({ ...task, status: { ...task.status, error } })
     return pass.wake(pass.draft.nowMs + lanRecheckMs)
   }
