@@ -2,7 +2,7 @@
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
-import { fixedAddressesOf, hasOneTask } from '../object/fixed-address.ts'
+import { addressLabel, fixedAddressesOf, hasOneTask } from '../object/fixed-address.ts'
 import { chosenMacOf, isLanNetwork, macOption, visiblePools } from '../object/lan.ts'
 import type { Network } from '../object/network.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
@@ -89,7 +89,7 @@ export function lanWarnings(view: View, spec: ServiceSpec): readonly string[] {
   return lanNetworksOf(view, spec.task).flatMap((network) => {
     const [pool] = visiblePools(network)
     if (pool === undefined || pool.range !== undefined) return []
-    return `Service ${spec.name} takes the first unused address of ${pool.subnet}, which a DHCP server may give to another device later. Give the service a fixed address, or network ${network.spec.name} an IP range.`
+    return `Service ${spec.name} takes the first unused address of ${pool.subnet}, which a DHCP server may give to another device later. Give network ${network.spec.name} an IP range, or the service a fixed address with the label ${addressLabel} or, under Compose's rules, ipv4_address.`
   })
 }
 

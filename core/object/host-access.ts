@@ -140,7 +140,7 @@ function parseDevice(text: string): Device {
   }
   throw new CodedError(
     'invalid-argument',
-    `"${text}" is not a valid device: write /dev/PATH or /dev/PATH:/PATH/IN/CONTAINER, optionally followed by :rwm, and write a path with a colon as "source" in Compose's long syntax, or between double quotes in the label`,
+    `"${text}" is not a valid device: write /dev/PATH or /dev/PATH:/PATH/IN/CONTAINER, optionally followed by :rwm, and write a path with a colon as "source" in Compose's long syntax, or between double quotes in the label ${devicesLabel}`,
   )
 }
 

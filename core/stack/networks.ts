@@ -73,12 +73,15 @@ function hasPool(existing: IpamConfig, wanted: IpamConfig): boolean {
   return equal({ ...pool, ...wanted }, pool)
 }
 
-/** Replacing a network stops all its tasks together, so a mistyped parent must not get that far. */
+/** Replacing a network stops all its tasks together, so a mistyped parent or subnet must not get that far. */
 export function lanRefusals(view: View, { steps }: StackPlan): readonly PlanRefusal[] {
   return steps.flatMap((step) => {
     if (step.type !== 'network' || step.action !== 'replace') return []
     const misfit = findLanMisfit(view.all('node'), step.spec)
-    const message = `replacing network ${step.spec.name} would stop all its tasks, because ${misfit?.text}: correct the option ${parentOption}, or create the interface and wait 30 seconds`
-    return misfit?.isCertain ? { service: '', place: [], message } : []
+    const old = view.get('network', step.id)?.spec
+    const isAsBefore = old !== undefined && findLanMisfit(view.all('node'), old) !== undefined
+    if (misfit === undefined || (isAsBefore && !misfit.isCertain)) return []
+    const message = `replacing network ${step.spec.name} would take its tasks off the LAN, because ${misfit.text}: correct its parent and its subnet, or give the network another name if they are right`
+    return { service: '', place: [], message }
   })
 }

@@ -292,16 +292,17 @@ t.test('of two contenders exactly one yields, and never the one that is further 
 })
 
 t.test('a network that fits no node causes a warning, and replaces no working one', async (t) => {
-  const { cluster } = openSite()
+  const { cluster, net: id } = openSite()
   for (const [name, more, warning, refusalCount] of [
     ['right', {}, /^$/, 0],
-    ['subnet', subnets('192.168.9.0/24'), /its subnet is 192.168.9.0.24, but/, 0],
+    ['subnet', subnets('192.168.9.0/24'), /its subnet is 192.168.9.0.24, but/, 1],
     ['parent', macvlan({ parent: 'eth9' }), /no node has the wired interface eth9/, 1],
   ] as const) {
     const spec = networkSpec(name, { ...lan, ...more })
     t.match(cluster.submit({ type: 'network.create', spec }).warnings.join(), warning)
     t.equal(
-      lanRefusals(cluster.view, { steps: [{ type: 'network', action: 'replace', spec }] }).length,
+      lanRefusals(cluster.view, { steps: [{ type: 'network', action: 'replace', id, spec }] })
+        .length,
       refusalCount,
     )
   }
@@ -319,4 +320,33 @@ t.test('a lease that the running task does not have causes a warning', async (t)
   }
   t.match(warningsOf(0), [/applies only to new tasks/])
   t.same(warningsOf(1), [])
+})
+
+t.test('a node that returns from a power cut during an update causes no second task', async (t) => {
+  const { cluster, holders, net } = openSite()
+  const spec = (image: string) => serviceSpec('dns', [net], { labels: fixed, image })
+  const id = makeService(cluster, spec('good:0_1'))
+  cluster.advance(30_000)
+  const [first = ''] = holders()
+  cluster.cut(first)
+  cluster.advance(100_000)
+  const { version } = cluster.view.get('service', id)
+  cluster.submit({ type: 'service.update', id, version, spec: spec('good:0_2'), rollback: false })
+  cluster.advance(10_000)
+  t.same(
+    living(cluster, id).map(({ desiredState }) => desiredState),
+    ['ready'],
+    'the successor may not start as soon as it has a node',
+  )
+  cluster.restart(first, { isReboot: true, cause: 'machine' })
+  cluster.repair(first)
+  let most = 0
+  for (let step = 0; step < 2_000; step++) {
+    cluster.advance(10)
+    most = Math.max(
+      most,
+      living(cluster, id).filter(({ desiredState }) => desiredState === 'running').length,
+    )
+  }
+  t.same([most, holders().length, living(cluster, id)[0]?.spec.container.image], [1, 1, 'good:0_2'])
 })

@@ -601,16 +601,19 @@ await t.test(
   },
 )
 
-await t.test('an image that arrives under several names at once keeps all of them', async (t) => {
-  const { store, reopen } = await makeStore(t)
-  const layers = [tarOf([{ path: 'a', content: 'a' }])]
-  const load = (name: string, config: object = {}): Promise<unknown> =>
-    store.load(inPieces(savedImage({ layers, names: [name], config })), { signal })
-  const names = ['a:1', 'b:1', 'c:1', 'd:1']
-  await Promise.all(names.map((name) => load(name)))
-  t.same(store.find('a:1')?.references.toSorted(), names)
+await t.test(
+  'an image that arrives under several names concurrently keeps all of them',
+  async (t) => {
+    const { store, reopen } = await makeStore(t)
+    const layers = [tarOf([{ path: 'a', content: 'a' }])]
+    const load = (name: string, config: object = {}): Promise<unknown> =>
+      store.load(inPieces(savedImage({ layers, names: [name], config })), { signal })
+    const names = ['a:1', 'b:1', 'c:1', 'd:1']
+    await Promise.all(names.map((name) => load(name)))
+    t.same(store.find('a:1')?.references.toSorted(), names)
 
-  await Promise.all(names.map((name) => load('one:1', { Cmd: [name] })))
-  const stored = (await reopen()).list().flatMap(({ references }) => references)
-  t.same(stored.toSorted(), [...names, 'one:1'], 'a name belongs to only one image')
-})
+    await Promise.all(names.map((name) => load('one:1', { Cmd: [name] })))
+    const stored = (await reopen()).list().flatMap(({ references }) => references)
+    t.same(stored.toSorted(), [...names, 'one:1'], 'a name belongs to only one image')
+  },
+)
