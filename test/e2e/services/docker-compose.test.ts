@@ -494,7 +494,7 @@ t.test('stack config and stack deploy reject what Skep cannot do, with a remedy'
   if (site === undefined) throw new Error('there is no cluster')
   for (const [project, error] of [
     ['unbuilt', /the build of app failed/],
-    ['unsupported', /compose\.yaml:4: .*mac_address is not supported: remove it/],
+    ['unsupported', /compose\.yaml:4: .*cpu_rt_period is not supported: remove it/],
   ] as const) {
     site.copy(project)
     for (const command of project === 'unbuilt' ? ['deploy'] : ['config', 'deploy']) {
