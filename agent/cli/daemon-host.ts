@@ -15,6 +15,8 @@ export const hostDefault = `unix://${defaultSocket}`
 
 /** The address that messages show instead of an access key. */
 export const keyHost = '$AGENT_KEY'
+/** The address of the client that deploys a followed repository. */
+export const sourceHost = 'source'
 
 /**
  * Returns the arguments for an ApiClient. The flag --host takes precedence over AGENT_KEY, which

@@ -7,6 +7,7 @@ import { parseRegistryAuth } from '../../../core/spec/registry-login.ts'
 import { type ApiClient, daemonPrefix } from '../api.ts'
 import type { PlatformJson, ServiceSpecJson } from '../api-json.ts'
 import { messageOf, unlessFailing } from '../command.ts'
+import { keyHost, sourceHost } from '../daemon-host.ts'
 import { withDefaultTag, withDigest } from '../images/image-names.ts'
 
 interface LocalImageJson {
@@ -55,10 +56,15 @@ export async function resolveImage(
     const pinned = digest === undefined ? image : withDigest(image, digest)
     return { spec: placed(pinned, platformsOf(answer)), warnings: [] }
   } catch (error) {
-    const local = await unlessFailing(api.get<LocalImageJson>(`/images/${encodePath(image)}/json`))
+    const isLocalName = parseImage(image)?.domain === 'localhost'
+    // The role `deploy` learns only whether an image exists, and not where it has come from.
+    const isConfined = api.host === keyHost || api.host === sourceHost
+    const local =
+      isConfined && !isLocalName
+        ? undefined
+        : await unlessFailing(api.get<LocalImageJson>(`/images/${encodePath(image)}/json`))
     // All nodes run the manager's copy of an image with a "localhost/" name.
-    if (local !== undefined && parseImage(image)?.domain === 'localhost')
-      return { spec: placed(image, []), warnings: [] }
+    if (local !== undefined && isLocalName) return { spec: placed(image, []), warnings: [] }
     const failure = messageOf(error).replace(daemonPrefix, '')
     const login = parseRegistryAuth(options.auth)
     const cause = explainPull(image, { failure, login, owner: 'service' })

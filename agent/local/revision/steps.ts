@@ -11,6 +11,7 @@ import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import { ApiClient, type ApiRequest, daemonPrefix } from '../../cli/api.ts'
 import type { HttpResponse } from '../../cli/client/unix-http.ts'
 import { type CommandContext, messageOf } from '../../cli/command.ts'
+import { sourceHost } from '../../cli/daemon-host.ts'
 import { flagValues } from '../../cli/flags/flags.ts'
 import { stackCommands } from '../../cli/stacks/stack-commands.ts'
 import { submitStack } from '../../cli/stacks/stack-deploy.ts'
@@ -45,7 +46,7 @@ export async function runStep(
   const io = revisionIo({ root, directory }, source.env, (text) => {
     if (output.length <= outputCharactersMax) output += Buffer.from(text).toString()
   })
-  const api = new WatchedClient('source', { type: 'stream', open })
+  const api = new WatchedClient(sourceHost, { type: 'stream', open })
   const context = { io, api, path: 'agent stack deploy', args: [stack], flags: flagsOf(job) }
   try {
     const needs = await checkRevision(context)
