@@ -135,13 +135,19 @@ for (const [runtime, node] of Object.entries({ Docker: onDocker, 'built-in': bui
   })
 }
 
-t.test('built-in: a configuration-only network is refused, and none is created', async (t) => {
-  const { must, errorOf } = clientOf(builtIn)
-  const line = 'network create --config-only --subnet 192.168.100.0/24 lan'
-  t.match(await errorOf(line), '--config-only is not supported')
-  t.match(await errorOf('network create --config-from bridge lan'), '--config-from is not')
-  t.equal(await must('network ls --quiet --filter name=lan'), '')
-})
+t.test(
+  'built-in: a configuration-only network is stored, and serves no local network',
+  async (t) => {
+    const { must, errorOf } = clientOf(builtIn)
+    await must('network create --config-only --subnet 192.168.100.0/24 site')
+    t.match(JSON.parse(await must('network inspect site')), [
+      { ConfigOnly: true, Driver: 'null', IPAM: { Config: [{ Subnet: '192.168.100.0/24' }] } },
+    ])
+    t.match(await errorOf('network create --config-from site lan'), '--config-from is not')
+    await must('network rm site')
+    t.equal(await must('network ls --quiet --filter name=lan --filter name=site'), '')
+  },
+)
 
 t.test('built-in: the network with the highest priority provides the gateway', async (t) => {
   const { must, errorOf } = clientOf(builtIn)
