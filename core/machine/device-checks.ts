@@ -30,7 +30,7 @@ export interface DeviceIdentity {
   readonly names?: readonly string[]
 }
 
-/** What is at each path. A path that could not be checked, or that leads to another file, has no entry. */
+/** The device at each path. A path that could not be checked, or that leads to another file, has no entry. */
 export type Sightings = ReadonlyMap<string, DeviceIdentity | 'missing'>
 
 export interface WatchedDevice {
@@ -38,7 +38,7 @@ export interface WatchedDevice {
   readonly isBind: boolean
   /** True if a container can start without the device. */
   readonly isOptional: boolean
-  /** What was at the path when the container started. */
+  /** The device that was at the path when the container started. */
   readonly given?: DeviceIdentity | 'missing'
   /** The device that this task or a predecessor has seen last. */
   readonly last?: DeviceIdentity
@@ -183,7 +183,7 @@ function worstFault(
   return state && device && { path: device.path, state }
 }
 
-/** Returns what is wrong with the device itself, regardless of any container. */
+/** Returns the fault of the device itself, regardless of any container. */
 function ownState(device: WatchedDevice, nowMs: number): DeviceState | undefined {
   const { returnsMs, sinceMs } = device
   if (isAbsent(device) && nowMs - sinceMs >= minuteMs) return 'absent'

@@ -1,4 +1,4 @@
-// What is wrong with a device of a task, and its text in the error of the task's status. Released
+// The fault of a task's device, and its text in the error of the task's status. Released
 // managers relay, store and show that text, whereas they would drop a new field. This file therefore holds
 // both the formatter and the only decoder, and the wording must not change.
 

@@ -113,7 +113,7 @@ function ownPlatforms(architecture = architectureName()): readonly Architecture[
   return runnableOn(parseArchitecture(architecture))
 }
 
-/** As in Docker, an older variant can stand in for the requested one. */
+/** As in Docker, an older variant can replace the requested one. */
 function variantsFor(wanted: Architecture): readonly Architecture[] {
   return runnableOn(wanted).filter(({ architecture }) => architecture === wanted.architecture)
 }

@@ -192,7 +192,7 @@ t.test('the status treats a wait for an address as a wait, and not as a slow sta
   t.equal(waitOf({ status: { state: 'starting', error } }), error)
 })
 
-t.test('what cannot work is refused', async (t) => {
+t.test('invalid networks and services are refused', async (t) => {
   const { cluster, net } = openSite()
   for (const [more, message] of [
     [{ driver: { name: 'ipvlan', options: {} } }, /ipvlan .*use macvlan/],

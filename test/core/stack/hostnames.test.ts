@@ -57,7 +57,7 @@ t.test('a service that was deployed without a hostname gets none', async (t) => 
   t.same(hostnames(site.run(30)), [''])
 })
 
-t.test('a client that sends the spec by itself does not remove the hostname', async (t) => {
+t.test('a client that sends the spec directly does not remove the hostname', async (t) => {
   const site = new Site().settle(project())
   const { id, version } = site.service('db')
   const spec = specOf('db', project().db)

@@ -1,5 +1,5 @@
 // Serves images at port 5000 of the address in its argument. `both:1` has the platforms amd64 and 386,
-// and `narrow:1` and `single:1` have only 386. The program /bits of each image prints its word size.
+// and `narrow:1` and `single:1` have only 386. The program /bits of each image prints whether it has 32 or 64 bits.
 
 import { gzipSync } from 'node:zlib'
 import { i386Program } from '../i386-program.ts'
