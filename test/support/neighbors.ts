@@ -4,7 +4,7 @@
 
 import { spawn } from 'node:child_process'
 import { inNamespace, inNewNamespace, openOwnNamespace } from '../../net/linux/namespace.ts'
-import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { type Netlink, withNetlink } from '../../net/linux/netlink/netlink.ts'
 import { encodeIp } from '../../net/linux/sockets/ip-bytes.ts'
 import { setSysctl } from '../../net/linux/sysctl.ts'
 import { checked, closeFd, fastLibc } from '../../net/native/ffi.ts'
@@ -86,15 +86,6 @@ export function openNeighbor(link: string, number: number, bridge?: string): Nei
       for (const server of servers) server.kill()
       closeFd(fd)
     },
-  }
-}
-
-function withNetlink<T>(act: (netlink: Netlink) => T): T {
-  const netlink = new Netlink()
-  try {
-    return act(netlink)
-  } finally {
-    netlink.close()
   }
 }
 
