@@ -8,7 +8,7 @@ import type { Network } from '../object/network.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
 import type { Service, ServiceSpec, TaskSpec } from '../object/service.ts'
 import { isGlobal, isHostMode } from '../object/service.ts'
-import { rulesLabel } from '../object/stack.ts'
+import { hasComposeRules } from '../object/stack.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import type { View } from '../store/view.ts'
 import { isOnNetwork } from './addresses.ts'
@@ -23,7 +23,7 @@ export function lanNetworksOf(view: View, { networks }: TaskSpec): readonly Netw
 /** As under Compose, a service that is only on the LAN leaves the ports of its node free. */
 export function ignoresPorts(view: View, { labels, task }: ServiceSpec): boolean {
   const count = lanNetworksOf(view, task).length
-  return labels[rulesLabel] === 'compose' && count > 0 && count === task.networks.length
+  return hasComposeRules(labels) && count > 0 && count === task.networks.length
 }
 
 /** Throws `invalid-argument` or `conflict`. `id` is undefined for a new service. */

@@ -350,3 +350,13 @@ t.test('a node that returns from a power cut during an update causes no second t
   }
   t.same([most, holders().length, living(cluster, id)[0]?.spec.container.image], [1, 1, 'good:0_2'])
 })
+
+t.test("under Compose's rules, a service that is only on the LAN publishes no port", async (t) => {
+  for (const [rules, count] of Object.entries({ compose: 0, 'compose:1': 0, swarm: 1 })) {
+    const { cluster, net } = openSite()
+    const ports = [{ protocol: 'tcp', targetPort: 53, publishedPort: 53, publishMode: 'ingress' }]
+    const more = { labels: { 'io.skep.stack.rules': rules }, endpoint: { mode: 'vip', ports } }
+    const id = makeService(cluster, serviceSpec('dns', [net], more))
+    t.equal(cluster.view.get('service', id).endpoint.ports.length, count, rules)
+  }
+})
