@@ -4,6 +4,7 @@ import type { CliIo, CliOutput } from './cli-io.ts'
 import { paint } from './output/colour.ts'
 import { type Styled, styled, writersOf } from './output/terminal-text.ts'
 import { formatDecimalBytes } from './output/units.ts'
+import { wrapLine } from './output/wrap.ts'
 
 /** Writes text that may have several lines, and ends the last line. */
 export function writeLine(output: CliOutput, text = ''): void {
@@ -15,10 +16,21 @@ export function writeLines(output: CliOutput, lines: readonly (string | Styled)[
   for (const line of lines) output.write(styled`${line}\n`)
 }
 
-/** Writes a warning to standard error, on one line. */
+/** Works like `writeLines`, but breaks long lines between words on a terminal. */
+export function writeProse(output: CliOutput, lines: readonly string[]): void {
+  writeLines(
+    output,
+    lines.flatMap((line) => wrapLine(line, output.columns ?? Infinity)),
+  )
+}
+
+/** Writes a warning to standard error, on one line unless a terminal is too narrow for it. */
 export function writeWarning(io: CliIo, text: string): void {
   io.onWarning?.(text)
-  io.stderr.write(styled`${paint(io, io.stderr, { text: 'WARNING:', colour: 'yellow' })} ${text}\n`)
+  const label = 'WARNING:'
+  const [first = '', ...rest] = wrapLine(`${label} ${text}`, io.stderr.columns ?? Infinity)
+  const painted = paint(io, io.stderr, { text: label, colour: 'yellow' })
+  writeLines(io.stderr, [styled`${painted}${first.slice(label.length)}`, ...rest])
 }
 
 /** Returns an `io` that discards standard error, for reading files whose warnings do not matter. */

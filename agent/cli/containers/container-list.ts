@@ -96,6 +96,7 @@ export async function listContainers({ api, flags, io }: CommandContext): Promis
   })
   writeList(io.stdout, {
     form: containerForm,
+    isWhole: shown.isWhole,
     format: format === table && flags.isOn('size') ? `${table}\t{{.Size}}` : format,
     rows: containers.map((container) => rowOf(container, shown)),
   })

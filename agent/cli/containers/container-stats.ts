@@ -74,7 +74,10 @@ export async function showContainerStats(context: CommandContext): Promise<undef
       // just means that the container was removed while this command was running.
       if (round === 0 && errors.length > 0) throw exitError(errors.join('\n'), 1)
       if (args.length > 0 && rows.length === 0) return
-      const text = formatList({ form: statsForm, format, rows })
+      const text = formatList(
+        { form: statsForm, format, rows, isWhole: flags.isOn('no-trunc') },
+        io.stdout.columns,
+      )
       const isScreen = !isOnce && io.stdout.isTty
       const shown = `${home}${text.replaceAll('\n', `${eraseLine}\n`)}${eraseBelow}`
       io.stdout.writeVerbatim(isScreen ? shown : text)

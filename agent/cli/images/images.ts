@@ -240,6 +240,7 @@ export async function listImages({ api, args, flags, io }: CommandContext): Prom
   const options = { isFull: flags.isOn('no-trunc'), hasDigests, nowMs: io.now() }
   writeList(io.stdout, {
     form: imageForm,
+    isWhole: options.isFull,
     format: usual === imageForm.table && hasDigests ? digestsTable : usual,
     rows: images.flatMap((image) => rowsOf(image, options)),
   })

@@ -149,6 +149,7 @@ export async function listNetworks({ api, flags, io }: CommandContext): Promise<
   const isFull = flags.isOn('no-trunc')
   writeList(io.stdout, {
     form: networkForm,
+    isWhole: isFull,
     format: listFormat(networkForm, {
       format: flags.text('format'),
       isQuiet: flags.isOn('quiet'),

@@ -5,6 +5,7 @@ import type { TemplateFunction } from '../../../core/template/functions.ts'
 import { isStruct, makeStruct, type Struct } from '../../../core/template/go-print.ts'
 import type { Template } from '../../../core/template/template-parse.ts'
 import type { CliOutput } from '../cli-io.ts'
+import { fitTable } from './fit-table.ts'
 import { formatJson } from './json-text.ts'
 import { alignColumns, listShape } from './table.ts'
 import { compileTemplate, runTemplate, withTemplateError } from './template.ts'
@@ -48,6 +49,8 @@ interface List {
   readonly format: string
   readonly rows: readonly ListRow[]
   readonly progress?: ListProgress
+  /** True for --no-trunc, with which a table keeps its width on a terminal. */
+  readonly isWhole?: boolean
 }
 
 /** The parts of a long table share this, so that it has one heading and its columns never narrow. */
@@ -58,14 +61,18 @@ export interface ListProgress {
 
 /** Writes rows in the given format. Nothing is written if the template is invalid. */
 export function writeList(output: CliOutput, list: List): void {
-  output.writeVerbatim(formatList(list))
+  output.writeVerbatim(formatList(list, output.columns))
 }
 
 /**
  * Formats rows. People read a table, so its cells lose their control characters,
- * and only the template can begin a row or a column. Programs read the other formats.
+ * and only the template can begin a row or a column. Programs read the other formats. Only the default
+ * table is narrowed to the `columns` of a terminal, so scripts always get whole cells and rows.
  */
-export function formatList({ form, format, rows, progress }: List): string {
+export function formatList(
+  { form, format, rows, progress, isWhole }: List,
+  columns?: number,
+): string {
   const template = withTemplateError(() => compileTemplate(templateText(format)))
   const isTable = isTableFormat(format)
   const lines = (isTable ? rows.map(sanitizeRow) : rows)
@@ -77,6 +84,8 @@ export function formatList({ form, format, rows, progress }: List): string {
   )
   const start = progress?.hasHeading ? '' : `${heading}\n`
   if (progress) progress.hasHeading = true
+  const isFitted = columns !== undefined && format === form.table && !isWhole && !progress
+  if (isFitted) return fitTable(start + lines.join(''), columns)
   return alignColumns(start + lines.join(''), listShape, progress?.widths)
 }
 

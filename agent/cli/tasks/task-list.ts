@@ -7,7 +7,7 @@ import type { ApiClient } from '../api.ts'
 import type { NodeJson, PortJson, ServiceJson, TaskJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
 import { displayImage } from '../images/image-names.ts'
-import { writeLine } from '../messages.ts'
+import { writeProse } from '../messages.ts'
 import { capitalize, isTableFormat, type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
 import { truncateId } from '../output/table.ts'
@@ -77,12 +77,12 @@ export async function printTasks(
     })
     previous = name
   }
-  writeList(io.stdout, { form: taskForm, format, rows })
+  writeList(io.stdout, { form: taskForm, format, rows, isWhole: !isTruncated })
   const isWell = (task: TaskJson): boolean =>
     fullError(task) === '' && task.Status?.PortWarnings === undefined
   if (isQuiet || flags.text('format') !== '' || tasks.every(isWell)) return
   const warnings = (await options.warn?.()) ?? []
-  for (const note of isTruncated ? errorNotes(named, warnings) : []) writeLine(io.stderr, note)
+  if (isTruncated) writeProse(io.stderr, errorNotes(named, warnings))
 }
 
 /** Returns a task's display name, such as "web.1", or "web.NODE" for a global service. */

@@ -2,6 +2,7 @@
 
 import { sanitizeText } from '../../../core/base/text.ts'
 import type { VolumeJson } from '../api-json.ts'
+import { abbreviateAges } from '../output/fit-table.ts'
 
 /** The number of tasks that are listed by name. Further tasks are only counted. */
 const tasksShown = 3
@@ -15,7 +16,7 @@ export function formatStatus(volume: VolumeJson, widthMax = Infinity): string {
   const notes = volume.Notes ?? []
   const short = notes
     .toSorted((a, b) => Number(b.IsProblem === true) - Number(a.IsProblem === true))
-    .map(({ Text }) => abbreviate(Text))
+    .map(({ Text }) => abbreviateAges(Text))
   const use = formatUse({ ...volume, Tasks: [] })
   const forms = [
     [formatUse(volume), ...notes.map(({ Text }) => Text)],
@@ -25,12 +26,6 @@ export function formatStatus(volume: VolumeJson, widthMax = Infinity): string {
   ].map(joinParts)
   const fitting = forms.find(({ length }) => length <= widthMax)
   return fitting ?? joinParts([use, ...short]).slice(0, widthMax - 1) + ellipsis
-}
-
-function abbreviate(note: string): string {
-  return note
-    .replace(/\b(less than a|about an?) (?=second|minute|hour)/g, '1 ')
-    .replace(/(\d) (second|minute|hour|day|week)s?\b/g, (_, digit, unit) => `${digit}${unit[0]}`)
 }
 
 function joinParts(parts: readonly string[]): string {

@@ -31,6 +31,7 @@ import {
 import { compareNatural } from '../output/natural-order.ts'
 import { listShape } from '../output/table.ts'
 import { formatDecimalBytes } from '../output/units.ts'
+import { usualWidth } from '../output/wrap.ts'
 import { formatStatus } from './volume-status.ts'
 
 interface MissedJson {
@@ -39,7 +40,6 @@ interface MissedJson {
 
 const unknown = 'N/A'
 /** The default table shortens its STATUS column to fit, unless very long names leave too little room. */
-const tableWidthMax = 120
 const statusWidthMin = 30
 
 const volumeForm: ListForm = {
@@ -126,7 +126,7 @@ function statusWidth(volumes: readonly VolumeJson[], table: string): number {
   const rows = volumes.map((volume) => rowOf(volume, ''))
   const lines = formatList({ form: volumeForm, format: table.replace('{{.Status}}\t', ''), rows })
   const used = lines.split('\n').reduce((most, { length }) => Math.max(most, length), 0)
-  return Math.max(statusWidthMin, tableWidthMax - used - listShape.padding)
+  return Math.max(statusWidthMin, usualWidth - used - listShape.padding)
 }
 
 function nodeOf({ Node }: VolumeJson): string {
