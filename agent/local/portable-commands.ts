@@ -20,6 +20,7 @@ const statusRow = (examine: Examiner): CliCommand => ({
   short: 'Show problems in the cluster and suggest fixes',
   arguments: none,
   flags: [
+    { name: 'all', short: 'a', kind: 'bool', help: 'Show all notes, even if there are problems' },
     listFormatFlag,
     { name: 'quiet', short: 'q', kind: 'bool', help: 'Only set the exit code' },
     {

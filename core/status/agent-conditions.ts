@@ -4,6 +4,7 @@
 import { unreachable } from '../base/assert.ts'
 import { nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition, Isolation, StatusContext } from './condition.ts'
 import { formatClock } from './wording.ts'
 
@@ -41,7 +42,10 @@ function wordsOf(
       return {
         title: 'cannot reach a leader',
         rest: ` (disconnected since ${formatClock(alone.sinceMs, circumstances)}). It keeps its tasks running until it reconnects.`,
-        help: `It retries these managers automatically: ${alone.addresses.join(', ')}. It also searches its local network for them. If they have moved to another network, run "agent reconnect ADDRESS" on this node with the new address of a manager.`,
+        help: formatChoices([
+          `It retries these managers automatically: ${alone.addresses.join(', ')}. It also searches its local network for them.`,
+          'If they have moved to another network, run "agent reconnect ADDRESS" on this node with the new address of a manager.',
+        ]),
       }
     case 'locked':
       return {
@@ -55,7 +59,11 @@ function wordsOf(
       return {
         title: 'is trying to join a cluster',
         rest: alone.reason === '' ? '.' : `. The last attempt failed: ${alone.reason}`,
-        help: 'The agent tries again at least once a minute. To use another token, replace the token file if there is one, or run "agent join --defer TOKEN". To stop trying, run "agent leave".',
+        help: formatChoices([
+          'The agent tries again at least once a minute.',
+          'To use another token, replace the token file if there is one, or run "agent join --defer TOKEN".',
+          'To stop trying, run "agent leave".',
+        ]),
       }
     case 'outside':
       return {

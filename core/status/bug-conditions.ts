@@ -4,6 +4,7 @@
 import { parseBug } from '../base/bugs.ts'
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition } from './condition.ts'
 
 export function findBugConditions(view: View): readonly FoundCondition[] {
@@ -44,6 +45,10 @@ export function bugCondition(bug: {
     isUrgent: false,
     follows: [],
     ...(node && { nodeId: node.id }),
-    help: `Other work continues, and this problem clears at most 10 minutes after the last error. If it persists, undo the last change to the object or upgrade Skep. Please report the bug with the "bug.contained" line from the agent's log on ${where}.`,
+    help: formatChoices([
+      'Other work continues, and this problem clears at most 10 minutes after the last error.',
+      'If it persists, undo the last change to the object or upgrade Skep.',
+      `Please report the bug with the "bug.contained" line from the agent's log on ${where}.`,
+    ]),
   }
 }

@@ -2,6 +2,7 @@
 
 import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 
 const warningMs = 10 * dayMs
@@ -28,7 +29,11 @@ export function findKeyConditions(view: View, context: StatusContext): readonly 
         sinceMs,
         isUrgent: false,
         follows: [],
-        help: `Create a new key with "agent key create" and give it to the clients. Then end this warning with "agent key rm ${key.name}". To see the key's role, run:`,
+        help: formatChoices([
+          'Create a new key with "agent key create" and give it to the clients.',
+          `Then end this warning with "agent key rm ${key.name}".`,
+          "To see the key's role, run:",
+        ]),
         command: 'agent key ls',
       },
     ]

@@ -7,6 +7,7 @@ import { webUiName } from '../object/domains/web-ui-name.ts'
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import type { View } from '../store/view.ts'
 import { findAddressConditions } from './address-conditions.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition } from './condition.ts'
 import { commandOn } from './node-conditions.ts'
 import { formatBytes } from './wording.ts'
@@ -43,7 +44,10 @@ function diskFull(node: Node): readonly FoundCondition[] {
       isUrgent: false,
       title: `${name} is running out of disk space`,
       message: `${name} is running out of disk space: the disk is ${disk.percent}% full, with ${formatBytes(disk.freeBytes)} free.`,
-      help: `Free up space on ${name}, or enlarge its disk. Skep removes the logs of finished tasks by itself, and "du -xh / | sort -h | tail -20" shows what else uses the space. If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".`,
+      help: formatChoices([
+        `Free up space on ${name}, or enlarge its disk. "du -xh / | sort -h | tail -20" shows what uses the space.`,
+        'If you can get its images again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".',
+      ]),
       ...commandOn(node, 'image ls'),
     },
   ]

@@ -6,6 +6,7 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import type { Network } from '../object/network.ts'
 import { type Collision, findCollisions, formatCovered } from '../store/collisions.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition } from './condition.ts'
 import { formatNames } from './wording.ts'
 
@@ -51,6 +52,9 @@ function conditionOf(
     sinceMs: Math.max(network.createdAtMs, first.node.createdAtMs),
     isUrgent: false,
     follows: [],
-    help: `${remedy} To keep future networks out of a range, run "agent swarm update --default-addr-pool CIDR" with an unused range.`,
+    help: formatChoices([
+      remedy,
+      'To keep future networks out of a range, run "agent swarm update --default-addr-pool CIDR" with an unused range.',
+    ]),
   }
 }

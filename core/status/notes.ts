@@ -17,11 +17,7 @@ import { formatNames } from './wording.ts'
 
 export function notesOf(view: View, context: StatusContext): readonly string[] {
   const { alone, managerVerdict, leaderReport } = context
-  const notes = [
-    ...pairNotes(view, context),
-    ...floatingNotes(view, context),
-    ...firewallNotes(view),
-  ]
+  const notes = [...firewallNotes(view)]
   if (alone?.type === 'worker' && managerVerdict?.type === 'unsupported') {
     notes.push(
       'The other nodes and their tasks were not checked, because the manager of this node runs an older version. Run "agent status" on a manager.',
@@ -38,13 +34,21 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
     .map(({ spec }) => spec.name)
   if (names.length > 0) {
     notes.push(
-      `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps ${names.slice(0, 4).join(' ')}" to see why. The next "agent service update" removes this note.`,
+      `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps ${names.slice(0, 4).join(' ')}" to see why. The next update removes this note.`,
     )
   }
   for (const { losses } of view.all('service')) {
     if (losses) notes.push(`${losses.join(' ')} The next update of the service removes this note.`)
   }
-  return [...notes, ...outboundNotes(view), ...upgradeNotes(view), ...strainNotes(view, context)]
+  // The notes that need no action come last, because the report may only count them.
+  return [
+    ...notes,
+    ...outboundNotes(view),
+    ...upgradeNotes(view),
+    ...pairNotes(view, context),
+    ...floatingNotes(view, context),
+    ...strainNotes(view, context),
+  ]
 }
 
 /** A blocked port is not reported as a problem, because the operator may have closed it on purpose. */

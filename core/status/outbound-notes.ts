@@ -23,7 +23,7 @@ export function outboundNotes(view: View): readonly string[] {
   const names = (key: 'service' | 'node'): string =>
     formatNames([...new Set(found.map((each) => each[key]))].sort())
   return [
-    `The tasks of ${names('service')} on ${names('node')} cannot connect to hosts outside the cluster, because they have only IPv4 and the default route there is for IPv6. If they need to, use a network with "enable_ipv6: true" in the Compose file, or from "agent network create --driver overlay --ipv6 NAME".`,
+    `The tasks of ${names('service')} on ${names('node')} cannot connect to hosts outside the cluster, because they have only IPv4 and the default route there is for IPv6.\n- If they need to, use a network with "enable_ipv6: true" in the Compose file, or from "agent network create --driver overlay --ipv6 NAME".`,
   ]
 }
 

@@ -220,7 +220,7 @@ function clusterRow(input: OverviewInput, foundNotes: readonly Note[]): ClusterR
   const { bugs = fatalBugs } = input
   const findNotes = () => (input.findStatus === undefined ? notesOf(view, input) : [])
   const own = contain(bugs, 'the notes of the status', findNotes) ?? []
-  const notes = [...own, ...foundNotes.map(({ text }) => text)]
+  const notes = [...foundNotes.map(({ text }) => text), ...own]
   const ServiceNotes = foundNotes.flatMap(({ text, serviceId }) =>
     serviceId === undefined ? [] : [{ ServiceID: shortId(serviceId), Text: text }],
   )

@@ -7,6 +7,7 @@ import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import { routesOf } from '../object/node-routes.ts'
 import { outsideAddressesOf } from '../store/outside-addresses.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition } from './condition.ts'
 import { formatNames } from './wording.ts'
 
@@ -58,7 +59,11 @@ function unreachable(node: Node, others: readonly Node[]): FoundCondition {
     nodeId: node.id,
     title: `${name} cannot be reached on overlay networks`,
     message: `${name} is Ready, but its containers cannot reach those on ${formatNames(others.map(nodeName))}, directly or through a manager.`,
-    help: `Check that a firewall does not block the managers' TCP port, and that all of these nodes can connect to one manager. If ${name} needs a manager's public address, run "agent reconnect ADDRESS" on ${name}. Managers before version 0.4.0 relay only for networks on which they run a task.`,
+    help: formatChoices([
+      'Check that all of these nodes can connect to one manager, and that no firewall blocks its TCP port.',
+      `If ${name} needs a manager's public address, run "agent reconnect ADDRESS" on ${name}.`,
+      'Upgrade managers before version 0.4.0, which relay only for networks on which they run a task.',
+    ]),
     follows: [],
     sinceMs: times.length > 0 ? Math.min(...times) : node.updatedAtMs,
     isUrgent: true,

@@ -4,6 +4,7 @@
 import { minuteMs } from '../base/time.ts'
 import type { TargetStatus } from '../object/alert.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { formatClock } from './wording.ts'
 
@@ -57,6 +58,10 @@ function problemOf(
     title: `${subject} rejected an alert`,
     sinceMs: dropped.atMs,
     message: `${subject} did not receive the alert "${dropped.title}" (dropped at ${formatClock(dropped.atMs, circumstances)}): ${dropped.reason}`,
-    help: "The target accepts other alerts, so it probably rejected this alert's text. Turn off formatting such as Markdown in the template. This message disappears after a day, or when you create the secret again. To send a test alert, run:",
+    help: formatChoices([
+      "The target accepts other alerts, so it probably rejected this alert's text. Turn off formatting such as Markdown in the template.",
+      'This message disappears after a day, or when you create the secret again.',
+      'To send a test alert, run:',
+    ]),
   }
 }

@@ -4,6 +4,7 @@
 import { minuteMs } from '../base/time.ts'
 import { openRejection, stateOfToken } from '../object/access/credential.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { formatClock } from './wording.ts'
 
@@ -28,7 +29,11 @@ export function findTokenConditions(view: View, context: StatusContext): readonl
         sinceMs: rejected.atMs,
         isUrgent: false,
         follows: [],
-        help: `To admit the machine, run "agent token create NAME" and give the new token to the machine. To dismiss this warning, run "agent token rm ${token.name}". To see the settings of the old token, run:`,
+        help: formatChoices([
+          'To admit the machine, run "agent token create NAME" and give the new token to the machine.',
+          `To dismiss this warning, run "agent token rm ${token.name}".`,
+          'To see the settings of the old token, run:',
+        ]),
         command: `agent token inspect ${token.name}`,
       },
     ]

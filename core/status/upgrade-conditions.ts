@@ -4,6 +4,7 @@
 import { shellWord } from '../base/shell-word.ts'
 import { minuteMs } from '../base/time.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition } from './condition.ts'
 import {
   crashNotes,
@@ -11,7 +12,7 @@ import {
   failedNames,
   nameOfNode,
   nounOf,
-  pauseAdvice,
+  pauseChoices,
   upgradeProgress,
 } from './upgrade-progress.ts'
 import { formatNames } from './wording.ts'
@@ -40,7 +41,7 @@ export function findUpgradeConditions(view: View): readonly FoundCondition[] {
         title,
         message: `${title}, because it failed on ${place}${isRolledBack ? ', which was rolled back' : ''}: ${reason}`,
         sinceMs,
-        help: `${pauseAdvice(upgrade, names)} The node's log has the details:`,
+        help: formatChoices([...pauseChoices(upgrade, names), "The node's log has the details:"]),
         command: `agent node logs ${shellWord(name)}`,
       },
     ]

@@ -102,19 +102,26 @@ export function failedNames(view: View, { failures }: UpgradeState): readonly st
 const skippedMax = 4
 
 /** Returns the ways to end a pause. */
-export function pauseAdvice(upgrade: UpgradeState, names: readonly string[]): string {
+export function pauseChoices(upgrade: UpgradeState, names: readonly string[]): readonly string[] {
   const end =
     upgrade.rollbackOf === undefined
       ? '"agent upgrade --rollback" to undo the upgrade'
       : '"agent upgrade --cancel" to end the rollback'
   if (upgrade.failures[0]?.isCrash) {
-    return `Run ${end}, or "agent upgrade --resume" to continue despite the nodes that have crashed.`
+    return [
+      `Run ${end}.`,
+      'Run "agent upgrade --resume" to continue despite the nodes that have crashed.',
+    ]
   }
   const skip =
     names.length > skippedMax
       ? '"agent upgrade" with --skip NODE for each failed node'
       : `"agent upgrade ${names.map((name) => `--skip ${shellWord(name)}`).join(' ')}"`
-  return `Run "agent upgrade --resume" to try again, ${skip} to continue without ${names.length === 1 ? 'this node' : 'these nodes'}, or ${end}.`
+  return [
+    'Run "agent upgrade --resume" to try again.',
+    `Run ${skip} to continue without ${names.length === 1 ? 'this node' : 'these nodes'}.`,
+    `Run ${end}.`,
+  ]
 }
 
 /** A crash that begins later than this after an upgrade is not attributed to the upgrade. */
@@ -147,7 +154,7 @@ function summaryOf(
   const failed = failedNames(view, upgrade)
   const [name] = failed
   if (name !== undefined) {
-    return `The ${noun} is paused, because it failed on ${formatNames(failed)}. See "agent node logs ${shellWord(name)}". ${pauseAdvice(upgrade, failed)}`
+    return `The ${noun} is paused, because it failed on ${formatNames(failed)}. See "agent node logs ${shellWord(name)}". ${pauseChoices(upgrade, failed).join(' ')}`
   }
   if (blocked !== undefined) {
     const names = formatNames(blocked.nodeIds.map((id) => nameOfNode(view, id)))

@@ -1,24 +1,19 @@
 // Implements `agent status`, which lists the problems of the cluster and suggests fixes. The agent
-// writes the description of each problem (see core/status), and this file formats the descriptions.
+// writes the description of each problem (see core/status), and report.ts lays them out.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { blockedPortsOf } from '../../../core/object/blocked-ports.ts'
-import { joinChoices, splitChoices } from '../../../core/status/choices.ts'
+import { joinChoices } from '../../../core/status/choices.ts'
 import {
   applyChange,
   type ConditionRow,
-  type NodeRow,
   type Overview,
   type OverviewChange,
 } from '../../../core/status/overview.ts'
-import { formatCount, formatHeadline, formatStackScope } from '../../../core/status/wording.ts'
 import type { ApiClient } from '../api.ts'
-import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLines } from '../messages.ts'
-import { paint } from '../output/colour.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
-import { asLines, type Styled } from '../output/terminal-text.ts'
+import { formatStatus, problemLines } from './report.ts'
 
 const conditionForm: ListForm = {
   typeName: '*status.conditionContext',
@@ -63,7 +58,8 @@ export async function showStatus(
     throw new CodedError('failed-precondition', text, { cause: error })
   })
   const rows = [...overview.Conditions, ...overview.Transitions]
-  if (!isQuiet && format === '') io.stdout.write(formatStatus(overview, io))
+  if (!isQuiet && format === '')
+    io.stdout.write(formatStatus(overview, io, { hasAllNotes: flags.isOn('all') }))
   else if (!isQuiet) {
     writeList(io.stdout, {
       form: conditionForm,
@@ -114,87 +110,6 @@ function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
 }
 
 /**
- * Formats the status report. It consists of a headline, the problems with their consequences and
- * advice, the changes in progress, and a summary of the warnings from `agent doctor`.
- */
-export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout'>): Styled {
-  const { Cluster, Conditions, MoreConditions, Transitions, Nodes } = overview
-  const changes = `${formatCount(Transitions.length, 'change')} in progress`
-  const isOnlyChanging = Conditions.length === 0 && Transitions.length > 0
-  const headline = isOnlyChanging
-    ? changes
-    : formatHeadline(Conditions.length + MoreConditions).toLowerCase()
-  const changing = Transitions.flatMap((row) => [
-    headOf(row),
-    ...below(row).map((line) => `  ${line}`),
-  ])
-  const wrong = Conditions.flatMap((row) => [
-    paint(io, io.stdout, { text: headOf(row), colour: row.Urgent ? 'red' : 'yellow' }),
-    ...below(row).map((line) => `  ${line}`),
-  ])
-  const blocks = [
-    [
-      `${Cluster.Scope === 'cluster' ? 'Cluster ' : ''}${Cluster.Name}: ${headline}${formatStackScope(Cluster.Stack)}`,
-      ...(Cluster.Fleets ?? []).map(({ Stack, Summary }) => `${Stack}: ${Summary}`),
-    ],
-    [...wrong, ...(MoreConditions === 0 ? [] : [`... and ${MoreConditions} more.`])],
-    isOnlyChanging || changing.length === 0
-      ? changing
-      : [`There ${Transitions.length === 1 ? 'is' : 'are'} also ${changes}:`, ...changing],
-    (Cluster.Notes ?? []).flatMap((note) => hanging(splitChoices(note))),
-    warningLines(Nodes),
-    Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [Cluster.Notice] : [],
-  ]
-  return asLines(blocks.flatMap((lines) => (lines.length === 0 ? [] : ['', ...lines])).slice(1))
-}
-
-/**
- * Returns the lines that are printed below a problem: its consequences, the advice and the
- * suggested command.
- */
-function below({ Kind, Lines = [], Follows, Help, Command }: ConditionRow): readonly string[] {
-  const consequences = Follows.flatMap((each) => hanging(each.Lines ?? [each.Message]))
-  const help = Help === undefined ? [] : splitChoices(Help)
-  // For a node problem, the advice is printed before the consequences. The advice says that the
-  // node rejoins automatically. The user should know this first, because the consequences may
-  // mention a command that abandons the node's volumes. Advice that introduces the command stays with it.
-  const isIntroduced = Help?.endsWith(':') === true
-  const ofNode = isIntroduced
-    ? [...help, Command, ...consequences]
-    : [...help, ...consequences, Command]
-  const lines = Kind === 'node' ? ofNode : [...consequences, ...help, Command]
-  return [...Lines.slice(1), ...lines.filter((line) => line !== undefined)]
-}
-
-function headOf({ Message, Lines }: ConditionRow): string {
-  return Lines?.[0] ?? Message
-}
-
-/** Indents all lines but the first. */
-function hanging(lines: readonly string[]): readonly string[] {
-  return lines.map((line, at) => (at === 0 ? line : `  ${line}`))
-}
-
-/**
- * Summarizes the warnings from `agent doctor` in one line. One line is enough, because these
- * warnings do not count as problems and rarely change. Blocked ports have their own note.
- */
-function warningLines(nodes: readonly NodeRow[]): readonly string[] {
-  const names = nodes
-    .filter(
-      ({ State, Limits = [] }) =>
-        State !== 'down' && Limits.some(({ Text }) => blockedPortsOf(Text) === undefined),
-    )
-    .map(({ Name }) => Name)
-  if (names.length === 0) return []
-  const shown =
-    names.length > 4
-      ? `${names.slice(0, 3).join(', ')} and ${formatCount(names.length - 3, 'other')}`
-      : names.join(', ')
-  return [`There are warnings on ${shown}. Run "agent doctor" there to see them.`]
-}
-
-/**
  * Prints the problems of the given services to stderr, and returns the printed messages.
  */
 export async function warnOfTasks(
@@ -214,8 +129,8 @@ export async function warnOfTasks(
   for (const row of Conditions) {
     const Follows = row.Follows.filter(isAsked)
     if (!(row.Members ?? [row]).some(isAsked) && Follows.length === 0) continue
-    const details = below({ ...row, Follows }).map((line) => `  ${line}`)
-    writeLines(io.stderr, [`WARNING: ${headOf(row)}`, ...details])
+    const [head, ...details] = problemLines({ ...row, Follows }, io.stderr.columns)
+    writeLines(io.stderr, [`WARNING: ${head}`, ...details])
     messages.push(...[row, ...Follows].map(({ Message }) => Message))
   }
   return messages

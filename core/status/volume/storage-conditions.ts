@@ -167,7 +167,10 @@ function explainUnkept(
   }
   return {
     problem: describeUnkept(unkept),
-    help: `Before you change the service, copy the current data from volume ${unkept.name} on ${nameOf(view, task.nodeId)}. ${adviseUnkept(unkept)}`,
+    help: formatChoices([
+      `Before you change the service, copy the current data from volume ${unkept.name} on ${nameOf(view, task.nodeId)}.`,
+      adviseUnkept(unkept),
+    ]),
   }
 }
 

@@ -8,6 +8,7 @@ import { dayMs } from '../../../core/base/time.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Volume } from '../../../core/object/volume/volume.ts'
 import { scheduleTasks } from '../../../core/schedule/scheduler.ts'
+import { joinChoices } from '../../../core/status/choices.ts'
 import type { StatusContext } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { Store } from '../../../core/store/store.ts'
@@ -99,7 +100,7 @@ t.test(
       for (const each of conditionsOf(draft, { nowMs, ...given.circumstances }).conditions) {
         ok(each.command === undefined || safeCommand.test(each.command), each.command)
         for (const { message } of [each, ...each.follows]) checkText(message)
-        checkText(each.help ?? '')
+        checkText(joinChoices(each.help ?? ''))
       }
     })
     fc.assert(property, { numRuns: 500 })

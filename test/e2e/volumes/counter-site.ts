@@ -7,7 +7,7 @@
 
 import type { Test } from 'tap'
 import type { NodeJson, VolumeJson } from '../../../agent/cli/api-json.ts'
-import { formatStatus } from '../../../agent/cli/status/status.ts'
+import { formatStatus } from '../../../agent/cli/status/report.ts'
 import { applyChange, type OverviewChange } from '../../../core/status/overview.ts'
 import { startAgent } from '../../support/agent.ts'
 import { tail } from '../../support/daemon.ts'

@@ -1,7 +1,7 @@
 // Tests the output and the exit code of `agent status`.
 
 import t, { type Test } from 'tap'
-import { formatStatus } from '../../../../agent/cli/status/status.ts'
+import { formatStatus } from '../../../../agent/cli/status/report.ts'
 import { localCommands } from '../../../../agent/local/local-commands.ts'
 import type { ClusterObject } from '../../../../core/object/object.ts'
 import { plainTimeline } from '../../../../core/object/timeline.ts'
@@ -40,10 +40,13 @@ edge-3 has been down since 02:58.
   edge-3 rejoins automatically when it has power and a network connection.
   shop_report.1 is pending until edge-3 returns: no node satisfies node.labels.printer==yes.
   2 of 3 managers are reachable. If one more manager fails, the cluster loses quorum and you cannot make changes.
+
 iot_collector.1 has failed 6 times: out of memory, limit 128 MiB.
   agent service update --limit-memory 256M iot_collector
+
 edge-4 is running out of disk space: the disk is 93% full, with 1.9 GB free.
-  Free up space on edge-4, or enlarge its disk. Skep removes the logs of finished tasks by itself, and "du -xh / | sort -h | tail -20" shows what else uses the space. If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
+  - Free up space on edge-4, or enlarge its disk. "du -xh / | sort -h | tail -20" shows what uses the space.
+  - If you can get its images again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
   agent --host ssh://root@edge-4 image ls
 `,
   })
@@ -100,6 +103,18 @@ t.test('the command follows the advice that introduces it', async (t) => {
     formatStatus(overview as unknown as Overview, io).toString(),
     'run:\n  agent token worker -q\n  db.1 is waiting.\n',
   )
+})
+
+t.test('notes do not bury a problem', async (t) => {
+  const Cluster = { Name: 'c', Notes: ['A.', 'B.', 'C.', 'D.', 'E.'] }
+  const row = { Kind: 'node', Message: 'n2 is down.', Follows: [] }
+  const show = (Conditions: readonly object[], hasAllNotes = false) => {
+    const overview = { Cluster, Conditions, MoreConditions: 0, Transitions: [], Nodes: [] }
+    return formatStatus(overview, { env: {}, stdout: {} }, { hasAllNotes }).toString()
+  }
+  t.match(show([row]), /down\.\n\nNotes \(3 of 5; "agent status --all".*\nA.\nB.\nC.\n$/)
+  t.match(show([row], true), 'Notes:\nA.\nB.\nC.\nD.\nE.\n')
+  t.match(show([]), 'no problems\n\nA.\nB.\nC.\nD.\nE.\n')
 })
 
 t.test('status fails if the agent is unreachable or too old', async (t) => {

@@ -2,7 +2,7 @@
 
 import { readdirSync, readFileSync } from 'node:fs'
 import t from 'tap'
-import { formatStatus } from '../../../../agent/cli/status/status.ts'
+import { formatStatus } from '../../../../agent/cli/status/report.ts'
 import { encodeText } from '../../../../core/base/text.ts'
 import { checkData, reportOf } from '../../../../core/object/volume/data-record.ts'
 import { dataLosses } from '../../../../core/object/volume/data-report.ts'
