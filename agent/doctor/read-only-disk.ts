@@ -21,7 +21,7 @@ export function withReadOnlyDisk(point: string, findings: readonly Finding[]): r
       level: 'fault',
       text: `the disk at ${point} is read-only and may be failing, so the node gets no new tasks`,
       remedy:
-        'read the cause with "dmesg --level=err", copy important volumes by hand, because Skep cannot move or back them up now, and then repair the file system or replace the disk',
+        'copy important volumes by hand, because neither a drain nor a backup can save them now; then read "dmesg --level=err", and repair or replace the disk',
     },
     ...findings.filter((each) => !isSymptom(each)),
   ]

@@ -51,6 +51,10 @@ export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
       (group && policy && policy.copies > 1
         ? drainDestination(view, { group, uses: policy.uses })
         : undefined)
+    if (node.description?.isDiskReadOnly) {
+      const text = `${slot} stops, and ${data} cannot move while the disk of ${nodeName(node)} is read-only. Copy the files by hand before you reboot or repair that node.`
+      return { text, slots: [slot], names, isStranded: true }
+    }
     const text =
       toNodeId === undefined
         ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${shellWord(names[0] ?? '')} NODE".`

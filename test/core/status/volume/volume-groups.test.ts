@@ -258,6 +258,8 @@ t.test('a drain names the tasks that move and the tasks that wait', async (t) =>
   ])
   const waits = [/^db\.1 stops and waits for n2.*"agent volume mv data NODE"/]
   t.match(notices({}), waits)
+  const n2 = { says: { isDiskReadOnly: true } }
+  t.match(notices({ labels: two, group: copy(1), n2 }), [/cannot move while the disk of n2/])
   t.match(notices({ labels: two, group: copy(1), n3: downFor(1) }), waits)
   t.strictSame(notices({ labels: two, group: copy(1) }, 'n3'), [])
 })
