@@ -80,9 +80,14 @@ function unknownLabel(label: string, place: LabelPlace): string {
   const known = labelsWhere(({ places }) => places.includes(place)).filter((each) =>
     each.startsWith(ownPrefix),
   )
+  const family = known.filter((each) => each.split('.')[1] === label.split('.')[1])
+  const list =
+    family.length > 0
+      ? `similar labels are ${family.join(', ')}`
+      : `the known labels are ${known.join(', ')}`
   // Do not change the words "does not know this one". Both the current and older releases of `stack
   // deploy` look for them in the error message.
-  return `labels that begin with ${ownPrefix} are options of the agent, and it does not know this one; ${advice ?? `the known labels are ${known.join(', ')}`}`
+  return `labels that begin with ${ownPrefix} are options of the agent, and it does not know this one; ${advice ?? list}`
 }
 
 interface Setting {

@@ -31,6 +31,7 @@ t.test('an unknown skep. label is rejected, and a similar label is suggested', a
     problem({ 'skep.scheduel': '0 3 * * *' }),
     /does not know this one; did you mean skep.schedule/,
   )
+  t.match(problem({ 'skep.update.colour': 'red' }), /are skep.update, skep.update.schedule$/)
   t.match(problem({ 'skep.colour': 'red' }), /the known labels are skep.schedule, skep.devices, /)
   t.match(problem({ 'skep.ingres.prefer': 'local' }), /did you mean skep.ingress.prefer/)
   t.match(problem({ 'skep.ingress.prefr': 'local' }), /did you mean skep.ingress.prefer/)
