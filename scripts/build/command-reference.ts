@@ -22,22 +22,10 @@ interface Entry {
   readonly path: string
 }
 
-/**
- * Maps a command to another command that has some of the same flags. The shared flags are described
- * only under the other command.
- */
-const flagSources: Readonly<Record<string, string>> = {
-  'agent init': 'agent daemon',
-  'agent join': 'agent init',
-  'agent logs': 'agent service logs',
-  'agent restore': 'agent daemon',
-  'agent service update': 'agent service create',
-  'agent service-unit': 'agent daemon',
-  'agent swarm ca': 'agent ca',
-  'agent swarm init': 'agent init',
-  'agent swarm join': 'agent join',
-  'agent swarm update': 'agent init',
-}
+/** A flag that this many commands have is described only once. */
+const commonCountMin = 7
+/** A command refers to another command if they share this many of their other flags. */
+const sharedCountMin = 3
 
 const introduction = `# Command reference
 
@@ -62,6 +50,7 @@ Commands that print a list or inspect an object accept these values for \`--form
 | \`json\` | JSON. |
 | \`TEMPLATE\` | The result of a Go template for each object, such as \`'{{.ID}}'\`. |
 
+A default table is narrowed to fit its terminal. In a pipe, or with a template or \`--no-trunc\`, each row stays one line.
 Tables, messages and \`--pretty\` show control characters as spaces, so that a name or a label cannot manipulate your terminal.
 JSON, templates without \`table\` and the output of containers are not filtered.`
 
@@ -97,14 +86,21 @@ export async function commandReference(): Promise<string> {
     )
     return `| ${title} | ${links.join(', ')} |`
   })
+  // A command refers only to one that precedes it here, so references form no cycle.
+  const ordered = ['agent daemon', ...tasks.flatMap(({ paths }) => paths)].flatMap(entriesOf)
+  const common = commonFlags(entries)
   const sections = tasks.flatMap(({ title, paths }) => [
     `## ${title}`,
-    ...paths.flatMap(entriesOf).flatMap((entry) => formatCommand(entry, entries)),
+    ...paths
+      .flatMap(entriesOf)
+      .flatMap((entry) => formatCommand(entry, ordered.slice(0, ordered.indexOf(entry)), common)),
   ])
   const parts = [
     introduction,
     ['| Task | Commands |', '|---|---|', ...index].join('\n'),
     ...sections,
+    '## Common options',
+    formatFlags(common),
     '## Global options',
     formatFlags([...globalFlags, versionFlag]),
     hostNote,
@@ -114,28 +110,61 @@ export async function commandReference(): Promise<string> {
   return `${parts.join('\n\n')}\n`
 }
 
-function formatCommand(entry: Entry, entries: readonly Entry[]): readonly string[] {
-  const { command, path } = entry
-  const sourcePath = flagSources[path]
-  const sourceFlags = entries.find((other) => other.path === sourcePath)?.command.flags ?? []
-  const shared = command.flags.filter((flag) =>
-    sourceFlags.some((other) => formatFlag(other) === formatFlag(flag)),
+/** Returns the flags that many commands have. Each name keeps only its most frequent meaning. */
+function commonFlags(entries: readonly Entry[]): readonly Flag[] {
+  const flags = entries.flatMap(({ command }) => command.flags)
+  return [...Map.groupBy(flags, formatFlag).values()]
+    .filter(({ length }) => length >= commonCountMin)
+    .sort((a, b) => b.length - a.length)
+    .flatMap((same) => same.slice(0, 1))
+    .filter(
+      (flag, at, all) =>
+        all.findIndex(({ name, short }) => name === flag.name && short === flag.short) === at,
+    )
+}
+
+function intersect(flags: readonly Flag[], others: readonly Flag[]): readonly Flag[] {
+  return flags.filter((flag) =>
+    others.some((other) => other.name === flag.name && formatFlag(other) === formatFlag(flag)),
   )
-  const own = command.flags.filter((flag) => !shared.includes(flag))
-  const sharedNames = sorted(shared).map(({ name }) => `\`--${name}\``)
+}
+
+function formatCommand(
+  entry: Entry,
+  earlier: readonly Entry[],
+  allCommon: readonly Flag[],
+): readonly string[] {
+  const { command, path } = entry
+  const common = intersect(command.flags, allCommon)
+  const rest = command.flags.filter((flag) => !common.includes(flag))
+  const [source] = earlier
+    .map((other) => ({ path: other.path, flags: intersect(rest, other.command.flags) }))
+    .filter(({ flags }) => flags.length >= sharedCountMin)
+    .sort((a, b) => b.flags.length - a.flags.length)
+  const own = rest.filter((flag) => !source?.flags.includes(flag))
+  const references = [
+    source &&
+      `Options shared with ${link(source.path, source.path)}: ${formatNames(source.flags)}.`,
+    common.length > 0 && `[Common options](#common-options): ${formatNames(common)}.`,
+  ]
+    .filter(Boolean)
+    .join(' ')
   const aliases = (command.aliases ?? []).map((alias) => `\`${alias}\``)
   const aliasNote = aliases.length === 0 ? '' : ` Alias: ${aliases.join(', ')}.`
   const description = escapeText(descriptionOf(path))
   return [
     `### ${path}`,
-    `${escapeText(command.short.replace(/\.$/, ''))}.${aliasNote}`,
-    ...(description === '' ? [] : [description]),
+    `${escapeText(command.short.replace(/\.$/, ''))}.${description && ` ${description}`}${aliasNote}`,
     ['```', `Usage: ${usageLine(entry)}`, '', ...examplesOf(path), '```'].join('\n'),
     ...(own.length === 0 ? [] : [formatFlags(own)]),
-    ...(sourcePath === undefined || shared.length === 0
-      ? []
-      : [`Options shared with ${link(sourcePath, sourcePath)}: ${sharedNames.join(', ')}.`]),
+    ...(references === '' ? [] : [references]),
   ]
+}
+
+function formatNames(flags: readonly Flag[]): string {
+  return sorted(flags)
+    .map(({ name, short }) => `\`${short === undefined ? '' : `-${short}/`}--${name}\``)
+    .join(', ')
 }
 
 function formatFlags(flags: readonly Flag[]): string {
