@@ -165,7 +165,8 @@ function actionOf(before: Task | undefined, after: Task): TaskEventRecord['actio
 }
 
 function detailOf(action: TaskEventRecord['action'], task: Task): string {
-  if (action === 'wait') return formatWait(waitOf(task) ?? '')
+  // An event outlives the advice that follows the cause, and outdated advice can lose data.
+  if (action === 'wait') return formatWait(waitOf(task) ?? '').replace(/\. [A-Z].*/s, '')
   if (action === 'fail') return failureReason(task)
   return action === 'start' ? imageOf(task.spec) : ''
 }

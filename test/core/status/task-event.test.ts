@@ -70,3 +70,15 @@ t.test('a pending task produces one event, and the number of kept events is limi
   for (const line of lines())
     t.match(line, /^wait: web\.\d is pending: no node satisfies node\.labels\.a==b$/)
 })
+
+t.test('an event names the cause of a wait, but no command that loses data', async (t) => {
+  const small = open('n2')
+  const { pass, lines } = record(small)
+  const container = { image: 'good', mounts: [{ type: 'volume', source: 'data', target: '/d' }] }
+  const placement = { constraints: ['node.hostname!=n1'] }
+  const id = create(small, spec('good', { container, placement }))
+  pass(5_000)
+  small.cut(running(small, id)[0]?.nodeId ?? '')
+  pass(30_000)
+  t.match(lines().at(-1), /^wait: web.1 is waiting for n2 \(down\), which stores its volume data$/)
+})
