@@ -428,3 +428,10 @@ function bySlot(a: TaskRow, b: TaskRow): number {
 function compare(a: string, b: string): number {
   return a < b ? -1 : a > b ? 1 : 0
 }
+
+/** Returns the notes, without those that end with the command of a problem and so only repeat it. */
+export function distinctNotes({ Cluster, Conditions }: Overview): readonly string[] {
+  return (Cluster.Notes ?? []).filter(
+    (note) => !Conditions.some(({ Command }) => Command && note.endsWith(Command)),
+  )
+}

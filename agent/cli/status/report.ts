@@ -3,7 +3,12 @@
 
 import { blockedPortsOf } from '../../../core/object/blocked-ports.ts'
 import { splitChoices } from '../../../core/status/choices.ts'
-import type { ConditionRow, NodeRow, Overview } from '../../../core/status/overview.ts'
+import {
+  type ConditionRow,
+  distinctNotes,
+  type NodeRow,
+  type Overview,
+} from '../../../core/status/overview.ts'
 import { formatCount, formatHeadline, formatStackScope } from '../../../core/status/wording.ts'
 import type { CliIo } from '../cli-io.ts'
 import { paint } from '../output/colour.ts'
@@ -67,15 +72,13 @@ export function problemLines(row: ConditionRow, columns: number = Infinity): rea
   return [...wrapLine(head, columns), ...details.flatMap(wrap), ...rest]
 }
 
-function noteLines(
-  { Cluster: { Notes = [] }, Conditions }: Overview,
-  hasAll: boolean,
-): readonly string[] {
-  const isBeside = Conditions.length > 0 && Notes.length > 0
-  const shown = isBeside && !hasAll ? Notes.slice(0, notesMax) : Notes
+function noteLines(overview: Overview, hasAll: boolean): readonly string[] {
+  const notes = hasAll ? (overview.Cluster.Notes ?? []) : distinctNotes(overview)
+  const isBeside = overview.Conditions.length > 0 && notes.length > 0
+  const shown = isBeside && !hasAll ? notes.slice(0, notesMax) : notes
   const count =
-    shown.length < Notes.length
-      ? ` (${shown.length} of ${Notes.length}; "agent status --all" shows the others)`
+    shown.length < notes.length
+      ? ` (${shown.length} of ${notes.length}; "agent status --all" shows the others)`
       : ''
   return [
     ...(isBeside ? [`Notes${count}:`] : []),

@@ -1,6 +1,7 @@
 // Renders the home screen: the cluster's problems, the nodes with their tasks, the services and
 // recent events.
 
+import { distinctNotes } from '../../../core/status/overview.ts'
 import {
   formatAge,
   formatCount,
@@ -35,7 +36,7 @@ export function clusterScreen(view: View): Content {
       problemList(view),
       MoreConditions > 0 && note(`And ${MoreConditions} more.`),
       upgrades.map(({ Message }) => note(Message)),
-      (Cluster.Notes ?? []).map((text) => {
+      distinctNotes(view.overview).map((text) => {
         const stack = Cluster.StackNotes?.find(({ Text }) => Text === text)?.Stack
         return note(text, stack && [h('br', {}), revisionsLink(stack)])
       }),

@@ -88,6 +88,15 @@ export function sentence(subject: string, message: string, href?: string): Conte
   ]
 }
 
+/** Renders lines of advice. A line that begins with a dash is one of several choices. */
+export function adviceLines(lines: readonly string[]): Content {
+  return lines.map((line) =>
+    line.startsWith('- ')
+      ? h('span', { class: 'choice' }, unbroken(line.slice(2)))
+      : h('span', { class: 'advice' }, unbroken(line)),
+  )
+}
+
 /** Prevents the browser from breaking a line inside a short hyphenated name such as "edge-3". */
 export function unbroken(text: string): Content {
   return text

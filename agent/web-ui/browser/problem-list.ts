@@ -1,12 +1,13 @@
 // Renders the problems of a screen. Each entry shows the cause, its consequences, the last log lines of
 // the affected service, the suggested fix, and links to the screens that help with the repair.
 
+import { splitChoices } from '../../../core/status/choices.ts'
 import type { ConditionRow, ConsequenceRow } from '../../../core/status/overview.ts'
 import { formatAge } from '../../../core/status/wording.ts'
 import { copyableCommand } from './copy.ts'
 import { lastLines } from './logs-screen.ts'
 import { boxOf, mark } from './marks.ts'
-import { sentence } from './parts.ts'
+import { adviceLines, sentence } from './parts.ts'
 import { formatPlace, parsePlace } from './place.ts'
 import { loggedServiceOf, problemsAt } from './screen-data.ts'
 import { shortList } from './short-list.ts'
@@ -26,8 +27,10 @@ export function problemList(view: View): Content {
     const href = hrefOf(view.statuses, part)
     return href === here || href === '#/' ? undefined : href
   }
-  const said = (part: ConsequenceRow): Content =>
-    sentence(part.Subject, part.Lines?.join('\n') ?? part.Message, linkOf(part))
+  const said = (part: ConsequenceRow): Content => [
+    sentence(part.Subject, part.Lines?.[0] ?? part.Message, linkOf(part)),
+    adviceLines(part.Lines?.slice(1) ?? []),
+  ]
   const logged = problems.map((each) => loggedServiceOf(view, each))
   const item = (condition: ConditionRow): Tree => {
     const index = problems.indexOf(condition)
@@ -74,7 +77,12 @@ export function problemList(view: View): Content {
         (box !== undefined || logged.indexOf(service) === index) &&
         lastLines(view, service, box?.row.Name),
       (Help ?? command) &&
-        h('div', { key: 'help', class: 'help' }, Help, command && copyableCommand(view, command)),
+        h(
+          'div',
+          { key: 'help', class: 'help' },
+          Help && adviceLines(splitChoices(Help)),
+          command && copyableCommand(view, command),
+        ),
       links.length > 0 && h('div', { key: 'links', class: 'actions' }, links),
     )
   }

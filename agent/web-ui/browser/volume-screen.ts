@@ -114,8 +114,10 @@ export function volumeTable(view: View, { volumes, missed }: VolumeList): Conten
   // name.
   const taskItem = (task: string): Tree =>
     h('li', { class: 'mono' }, link({ type: 'service', name: task.split('.')[0] ?? '' }, task))
-  const usersCell = ({ tasks }: Volume): Content =>
-    tasks.length === 0 ? h('span', { class: 'dim' }, 'No task') : h('ul', {}, tasks.map(taskItem))
+  const usersCell = ({ tasks, state }: Volume): Content =>
+    tasks.length === 0
+      ? h('span', { class: 'dim' }, state === 'unreachable' ? 'Unknown' : 'No task')
+      : h('ul', {}, tasks.map(taskItem))
   const sizes = new Map(
     fetchedValue(local.sizes)?.volumes.map((each) => [
       `${each.nodeId} ${each.name}`,
@@ -191,6 +193,9 @@ export function volumeScreen(view: View, name: string): Content {
       owners.length <= fewNodesMax &&
       !found.volumes.some(({ role }) => role === 'copy') &&
       !owner.notes?.some(({ text }) => text.startsWith('copy')) &&
+      !view.overview.Conditions.flatMap((each) => [each, ...each.Follows]).some(
+        ({ Kind, Subject }) => Kind === 'volume-copy' && Subject === owner.name,
+      ) &&
       note(
         'This volume has no copy. To keep one on another node, set the service label ',
         h('code', {}, 'skep.volume.copies=2'),

@@ -114,6 +114,7 @@ t.test('notes do not bury a problem', async (t) => {
   }
   t.match(show([row]), /down\.\n\nNotes \(3 of 5; "agent status --all".*\nA.\nB.\nC.\n$/)
   t.match(show([row], true), 'Notes:\nA.\nB.\nC.\nD.\nE.\n')
+  t.match(show([{ ...row, Command: 'B.' }]), /3 of 4.*\nA.\nC./)
   t.match(show([]), 'no problems\n\nA.\nB.\nC.\nD.\nE.\n')
 })
 
