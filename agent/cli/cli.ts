@@ -25,6 +25,7 @@ import { checkFlagVersions } from './flag-versions.ts'
 import { type Flag, flagValues, parseFlags } from './flags/flags.ts'
 import { writeLine, writeWarning } from './messages.ts'
 import { formatHumanDuration } from './output/units.ts'
+import { wrapLine } from './output/wrap.ts'
 
 /** The commands that act on the local machine instead of only calling the API. */
 export type LocalCommands = readonly AnyCommand[]
@@ -90,7 +91,11 @@ async function invoke(invocation: Invocation): Promise<number> {
     return await dispatch(invocation)
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
-    if (error.message !== '') writeLine(invocation.io.stderr, error.message)
+    if (error.message !== '') {
+      const { stderr } = invocation.io
+      const wrap = (line: string): readonly string[] => wrapLine(line, stderr.columns ?? Infinity)
+      writeLine(stderr, error.message.split('\n').flatMap(wrap).join('\n'))
+    }
     const exitCode = error.detail['exitCode']
     return typeof exitCode === 'number' ? exitCode : 1
   }

@@ -2,7 +2,7 @@
 // are opened on demand. The caller supplies the clock, because only agent/base/clock.ts may read
 // the system time.
 
-import { rmSync, writeSync } from 'node:fs'
+import { fstatSync, rmSync, writeSync } from 'node:fs'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import { readPrefix } from '../../net/base/streams.ts'
 import type { CliInput, CliIo, CliOutput } from './cli-io.ts'
@@ -86,6 +86,9 @@ function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
       return stream().isTTY === true
     },
     get columns() {
+      // Every table asks, so a pipe or a file is recognized without its stream.
+      if (opened === undefined && directBytesMax > 0 && !fstatSync(fd).isCharacterDevice())
+        return undefined
       return stream().isTTY === true && stream().columns > 0 ? stream().columns : undefined
     },
     get rows() {

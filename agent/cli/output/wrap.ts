@@ -7,13 +7,14 @@ import { displayWidth } from './table.ts'
 export const usualWidth = 120
 
 /**
- * Breaks a line at spaces. Further lines are indented by `hang` more than the first. A quoted command
- * stays on one line, so that it can be copied, even if it is wider than `width`.
+ * Breaks a line at spaces. Further lines are indented by `hang` more than the first. Commands and quoted
+ * texts stay on one line, so that they can be copied, even if they are wider than `width`.
  */
 export function wrapLine(line: string, width: number, hang = 2): readonly string[] {
-  if (displayWidth(line) <= width) return [line]
+  if (displayWidth(line) <= width || /^ *(sudo|agent|docker) /.test(line)) return [line]
   const margin = ' '.repeat(line.length - line.trimStart().length + hang)
-  const [first = '', ...words] = line.trimEnd().match(/ *(?:"agent [^"]*"|[^ ])+/g) ?? []
+  const [first = '', ...words] =
+    line.trimEnd().match(/ *(?:"[^"]*"|'agent [^']*'|(?<=: )agent .*|[^ ])+/g) ?? []
   const lines: string[] = []
   let current = first
   for (const word of words) {

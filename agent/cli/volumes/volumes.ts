@@ -87,7 +87,7 @@ function warnOfUnreachableNodes({ io }: CommandContext, { Missed = [] }: MissedJ
   // also listed under its former node IDs.
   const texts = summarizeMissed(
     Missed.map(({ Hostname: name = '', Reason: reason = '' }) => ({ name, reason })),
-  ).map(({ name, reason }) => `Volumes on ${name} are not included: ${reason}`)
+  ).map(({ name, reason }) => `Volumes on ${name} could not be checked: ${reason}`)
   for (const text of new Set(texts)) writeWarning(io, text)
 }
 

@@ -185,7 +185,7 @@ t.test(
     )
     const list = await cluster.cli(0, 'volume', 'ls')
     t.match(list.stdout, /bare-data +n2 +Node unreachable/)
-    t.match(list.stderr, /WARNING: Volumes on n2 are not included: .*\n/)
+    t.match(list.stderr, /WARNING: Volumes on n2 could not be checked: .*\n/)
     const refused = await cluster.cli(0, 'volume', 'rm', 'bare-data')
     t.match(
       refused.stderr,

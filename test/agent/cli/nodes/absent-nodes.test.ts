@@ -29,7 +29,7 @@ for (const [command, warning] of [
   ['swarm ca --rotate', '40 nodes are down and will follow when they return.'],
   ['stack stop shop', unstopped],
   ['stack rm --detach=false shop', unstopped],
-  ['volume ls', `Volumes on ${names} are not included: the nodes are not available`],
+  ['volume ls', `Volumes on ${names} could not be checked: the nodes are not available`],
 ]) {
   t.test(`"${command}" finishes with one warning`, async (t) => {
     const server = await startApiServer({
