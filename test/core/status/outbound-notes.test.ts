@@ -32,7 +32,7 @@ t.test('a task whose only way out is IPv4 is noted with the remedy', async (t) =
   for (const targets of [[], ['bridge'], ['four'], ['four', 'closedSix']]) {
     t.match(
       notesFor(targets),
-      [/^The tasks of web on n1 cannot connect .* --ipv6 NAME/],
+      [/^The tasks of web on n1 cannot connect .* --ipv6 NAME/s],
       `${targets}`,
     )
   }
