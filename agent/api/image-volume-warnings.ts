@@ -1,5 +1,6 @@
 // Warns about the VOLUME paths of a service's image whose data will not be kept. The warning is
-// possible only if this node has the image. In any case, `service ps` reports such a path as soon as
+// possible only if this node has the image, or if it is the official image of a well-known database.
+// In any case, `service ps` reports such a path as soon as
 // a task runs (core/status/volume/storage-conditions.ts), and the deployment of a service with copies or
 // backups then fails (core/schedule/outside-data.ts).
 
@@ -8,6 +9,7 @@ import { nodeName } from '../../core/object/node.ts'
 import type { ServiceSpec } from '../../core/object/service.ts'
 import { keepsImageVolumes } from '../../core/object/volume/replica-volumes.ts'
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
+import { unmountedDatabasePath } from '../../core/spec/databases.ts'
 import {
   adviseUnkept,
   describeUnkept,
@@ -25,7 +27,8 @@ export function imageVolumeWarnings(
 ): readonly string[] {
   if (keepsImageVolumes(spec)) return []
   const { name, task } = spec
-  const paths = Object.keys(record(record(image['Config'])['Volumes']))
+  const known = image['Config'] === undefined ? unmountedDatabasePath(spec) : undefined
+  const paths = known ? [known] : Object.keys(record(record(image['Config'])['Volumes']))
   const unkept = findUnkeptVolumes(task.container, paths).filter((each) =>
     deservesWarning(each, spec),
   )

@@ -57,6 +57,7 @@ import { retentionNotes } from '../spec/storage-rules.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { updaterWarnings } from '../spec/updaters.ts'
 import { validateService, validateServiceChange } from '../spec/validate-service.ts'
+import { changeWarnings } from '../stack/change-warnings.ts'
 import { openPilotText } from '../stack/pilot.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
@@ -115,6 +116,7 @@ export function createService(
       ...scheduleNotes(serviceOf(draft, id)),
       ...serviceWarnings(draft, spec),
       ...ofWriters,
+      ...changeWarnings(draft, undefined, spec),
     ],
   }
 }
@@ -253,6 +255,7 @@ export function changeService(
   followHold(draft, service.id, { asked: command.spec, before: service.spec })
   const warnings = [
     ...ofLabels,
+    ...changeWarnings(draft, service, spec),
     ...serviceWarnings(draft, spec),
     ...protectionWarnings(service.spec, spec),
     ...retentionNotes(spec, service.spec),
@@ -339,6 +342,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
       listedIndex: undefined,
       isRollback: true,
     }),
+    ...changeWarnings(draft, service, previousSpec),
   ]
   // A job has no rolling update. It simply runs again with the restored spec.
   if (rolled.job !== undefined) return { id: service.id, warnings }

@@ -13,6 +13,7 @@ import {
   isDirectoryName,
   isNodeVolume,
   isRemoteVolume,
+  pinLabel,
   unnamedPattern,
 } from '../object/volume/volume.ts'
 import { heldData, writtenData } from '../spec/writers.ts'
@@ -58,7 +59,7 @@ export function findHome(context: PlanContext, service: Candidate): SeenNode | u
   if (data === undefined) return undefined
   const isBound = spread !== undefined || directory !== undefined
   const how = isBound
-    ? ' It gets a constraint for that node, which the next deployment removes.'
+    ? ` It gets a constraint for that node, which the next deployment removes.${spread === undefined ? ` Add the label ${pinLabel}=true to its file to keep it there.` : ''}`
     : ''
   notes.push(
     `${spec.name} will run on ${home.hostname}, where Swarm last used its ${describeVolume(data)}.${how}`,

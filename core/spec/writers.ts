@@ -6,12 +6,15 @@ import { equal } from '../base/equal.ts'
 import { indexBy, memoized, setOf } from '../base/maps.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isJob, type ServiceSpec, type TaskSpec } from '../object/service.ts'
+import { hasComposeRules } from '../object/stack.ts'
 import { cleanPath, isSystemPath, isWithin } from '../object/volume/task-storage.ts'
 import {
   describeVolume,
+  hasPinLabel,
   hostPathsLabel,
   isDirectoryName,
   sharedVolumesLabel,
+  staysWithData,
 } from '../object/volume/volume.ts'
 import { imageName, parseImage } from './image.ts'
 import { homeOf, parseHostPaths } from './project-home.ts'
@@ -33,6 +36,18 @@ export function gainedData(spec: ServiceSpec, before: ServiceSpec | undefined): 
   const had = new Set(before && writtenData(before.task))
   const gained = writtenData(spec.task).filter((name) => !had.has(name))
   return gained.length > 0 && isSharing(spec) ? [] : gained
+}
+
+/** Returns the host paths that a replica leaves behind when it moves, unless the user has accepted that. */
+export function unpinnedPaths(spec: ServiceSpec): readonly string[] {
+  const paths = writtenData(spec.task).filter(isDirectoryName)
+  if (paths.length === 0 || spec.mode.type !== 'replicated') return []
+  const serviceLabels = effectiveLabels(spec)
+  const isSettled =
+    hasComposeRules(serviceLabels) ||
+    hasPinLabel(serviceLabels) ||
+    staysWithData({ spec: spec.task, serviceLabels })
+  return isSettled ? [] : paths
 }
 
 export function isSharing(spec: ServiceSpec): boolean {

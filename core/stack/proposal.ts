@@ -21,6 +21,7 @@ import type { StackSource } from '../object/stack-source.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { baseOf, contentOf, historyOf, servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
+import { plannedChangeWarnings } from './change-warnings.ts'
 import {
   type DeploymentPlan,
   type EarlierFiles,
@@ -125,6 +126,7 @@ export function proposeDeployment(
       ...full.warnings,
       ...lost.warnings,
       ...ofRename,
+      ...plannedChangeWarnings(view, full),
       ...ofKept,
       ...options.imageWarnings,
     ],

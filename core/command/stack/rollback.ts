@@ -6,6 +6,7 @@ import { isTaskChange } from '../../control/task-change.ts'
 import { isOpenRollout } from '../../object/rollout-phase.ts'
 import { type RevisionCommand, revisionOf, type StackHistory } from '../../object/stack-revision.ts'
 import { isSameService } from '../../spec/same-service.ts'
+import { plannedChangeWarnings } from '../../stack/change-warnings.ts'
 import { planStack } from '../../stack/plan.ts'
 import { requireHistory, type StackProposal } from '../../stack/proposal.ts'
 import type { StackState } from '../../stack/state.ts'
@@ -58,7 +59,10 @@ export function proposeRollback(
           `Revision ${number} ${verdict === 'failed' ? 'has failed before' : 'has never proved itself'}.${other}`,
         ]
   return {
-    plan: { ...plan, warnings: [...doubt, ...warnings, ...plan.warnings] },
+    plan: {
+      ...plan,
+      warnings: [...doubt, ...warnings, ...plan.warnings, ...plannedChangeWarnings(view, plan)],
+    },
     number,
     commands: [apply],
   }

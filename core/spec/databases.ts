@@ -1,0 +1,81 @@
+// Recognizes the services that run a well-known database, from the name of the image alone. This works
+// before any node has pulled the image.
+
+import type { ServiceSpec } from '../object/service.ts'
+import { cleanPath, isDataMount, isWithin } from '../object/volume/task-storage.ts'
+import { imageName, parseImage } from './image.ts'
+
+interface Product {
+  readonly title: string
+  readonly images: RegExp
+  /** The first group is the part of a tag that determines the format of the files. */
+  readonly format: RegExp
+  readonly servers: readonly string[]
+  readonly directory: string
+  /** True if a newer version converts the files of an older one. */
+  readonly isConverting: boolean
+}
+
+const postgres = {
+  title: 'PostgreSQL',
+  servers: ['postgres'],
+  directory: '/var/lib/postgresql',
+  isConverting: false,
+}
+const mysql = {
+  format: /^(\d+(?:\.\d+)?)/,
+  servers: ['mysqld', 'mariadbd'],
+  directory: '/var/lib/mysql',
+  isConverting: true,
+}
+
+const products: readonly Product[] = [
+  { ...postgres, images: /(^|\/)(postgres|postgis)$/, format: /^(\d+)(?:$|[.-]|beta|rc)/ },
+  { ...postgres, images: /(^|\/)(pgvector|pgvecto-rs|timescaledb)$/, format: /\bpg(\d+)/ },
+  { ...mysql, title: 'MySQL', images: /(^|\/)mysql$/ },
+  { ...mysql, title: 'MariaDB', images: /(^|\/)mariadb$/ },
+  {
+    title: 'MongoDB',
+    images: /(^|\/)mongo$/,
+    format: /^(\d+(?:\.\d+)?)/,
+    servers: ['mongod'],
+    directory: '/data/db',
+    isConverting: true,
+  },
+]
+
+export interface Database extends Product {
+  /** The version of the files' format. A tag such as "latest" has none. */
+  readonly version: string | undefined
+  /** The volumes and host paths that are mounted at, above or below the data directory. */
+  readonly sources: readonly string[]
+}
+
+/** Returns undefined for any other image, and for a client of the database, such as a dump. */
+export function databaseOf({ task: { container } }: ServiceSpec): Database | undefined {
+  const image = parseImage(container.image)
+  const product = image && products.find(({ images }) => images.test(imageName(image)))
+  if (product === undefined) return undefined
+  const { command = [], args = [], env = [], mounts = [] } = container
+  // The entrypoints of these images pass flags on to the server.
+  const [program = '-'] = [...command, ...args]
+  if (!program.startsWith('-') && !product.servers.includes(program.replace(/.*\//, '')))
+    return undefined
+  const configured = env.findLast((entry) => entry.startsWith('PGDATA='))?.slice('PGDATA='.length)
+  const directory = cleanPath(configured ?? product.directory)
+  const sources = mounts.filter(isDataMount).flatMap(({ source = '', target }) => {
+    const path = cleanPath(target)
+    return isWithin(directory, path) || path === `${directory}/data` ? source : []
+  })
+  return { ...product, version: product.format.exec(image?.tag ?? '')?.[1], sources }
+}
+
+/** Returns the VOLUME path of a database server that has no mount for its data. */
+export function unmountedDatabasePath(spec: ServiceSpec): string | undefined {
+  // Other publishers, such as Bitnami, keep the data elsewhere.
+  const isOfficial = /^(docker\.io\/)?(library\/)?[^/]+$/.test(spec.task.container.image)
+  const database = isOfficial ? databaseOf(spec) : undefined
+  if (database === undefined || database.sources.length > 0) return undefined
+  const { title, version, directory } = database
+  return title === postgres.title && Number(version) < 18 ? `${directory}/data` : directory
+}

@@ -1,0 +1,117 @@
+// Warns about a change to a service that endangers its data. Each warning appears only for the change that
+// introduces the danger, so a user who accepts it is not warned again.
+
+import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
+import { describeVolume, pinLabel } from '../object/volume/volume.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { databaseOf } from '../spec/databases.ts'
+import { imageName, parseImage } from '../spec/image.ts'
+import { unpinnedPaths } from '../spec/writers.ts'
+import type { View } from '../store/view.ts'
+import type { StackPlan } from './steps.ts'
+
+/** `before` is absent for a new service. */
+export function changeWarnings(
+  view: View,
+  before: Service | undefined,
+  spec: ServiceSpec,
+): readonly string[] {
+  return [
+    ...movableDataWarnings(view, before?.spec, spec),
+    ...followedFormatWarnings(before?.spec, spec),
+    ...(before ? [...formatWarnings(before, spec), ...downgradeWarnings(before, spec)] : []),
+  ]
+}
+
+/** Returns the warnings that the leader will give for a plan, so that a preview has them too. */
+export function plannedChangeWarnings(view: View, { steps }: StackPlan): readonly string[] {
+  return steps.flatMap((step) =>
+    step.type === 'service' && step.action !== 'keep'
+      ? changeWarnings(view, step.before && view.get('service', step.before.id), step.wanted.spec)
+      : [],
+  )
+}
+
+function movableDataWarnings(
+  view: View,
+  before: ServiceSpec | undefined,
+  spec: ServiceSpec,
+): readonly string[] {
+  const known = new Set(before && movablePaths(view, before))
+  const [path, ...more] = movablePaths(view, spec).filter((each) => !known.has(each))
+  if (path === undefined) return []
+  return [
+    `Service ${spec.name} can move to another node without its data in ${path}${more.length > 0 ? ' and other bind mounts' : ''}. Set the label ${pinLabel} to true to prevent this, or to false if the data is shared or disposable.`,
+  ]
+}
+
+function movablePaths(view: View, spec: ServiceSpec): readonly string[] {
+  const paths = unpinnedPaths(spec)
+  if (paths.length === 0) return []
+  const constraints = parseConstraints(spec.task.placement?.constraints ?? [])
+  let count = 0
+  return view.all('node').some((node) => matchesNode(constraints, node) && ++count > 1) ? paths : []
+}
+
+/** Warns if a database's files pass to a version that has another format. */
+function formatWarnings(before: Service, spec: ServiceSpec): readonly string[] {
+  const [from, to] = [databaseOf(before.spec), databaseOf(spec)]
+  if (!from?.version || !to?.version || from.title !== to.title) return []
+  const source = to.sources.find((each) => from.sources.includes(each))
+  const order = compareVersions(to.version, from.version)
+  if (source === undefined || order === 0) return []
+  // The newer version could not open the files, so the return to the earlier one is the remedy.
+  const previous = before.previousSpec && databaseOf(before.previousSpec)
+  if (!to.isConverting && order < 0 && previous?.version === to.version) return []
+  const change = `Service ${spec.name} changes from ${to.title} ${from.version} to ${to.version}`
+  return [
+    to.isConverting && order > 0
+      ? `${change}, which may convert the files in ${describeVolume(source)}. A rollback does not convert them back, so keep a backup from version ${from.version}.`
+      : `${change}, which ${to.isConverting ? 'may be unable to' : 'cannot'} open the existing database in ${describeVolume(source)}. Run version ${from.version}, dump the database, and load the dump into a new volume.`,
+  ]
+}
+
+function followedFormatWarnings(
+  before: ServiceSpec | undefined,
+  spec: ServiceSpec,
+): readonly string[] {
+  const source = exposedToNewFormats(spec)
+  if (source === undefined || (before && exposedToNewFormats(before) !== undefined)) return []
+  return [
+    `The label ${imagePolicyLabel} can give service ${spec.name} a new major version, which may refuse or irreversibly convert the database in ${describeVolume(source)}. Follow a tag or a pattern that names the major version.`,
+  ]
+}
+
+/** Returns the data of a database whose automatic updates are not limited to one major version. */
+function exposedToNewFormats(spec: ServiceSpec): string | undefined {
+  const policy = imagePolicyOf(spec.labels)
+  const database = policy === undefined ? undefined : databaseOf(spec)
+  if (policy === undefined || database === undefined) return undefined
+  const isLimited = policy === 'tag' ? database.version !== undefined : database.format.test(policy)
+  return isLimited ? undefined : database.sources[0]
+}
+
+/** Warns if a stack's file replaces an automatic update with a lower version. */
+function downgradeWarnings(
+  { spec: before, previousSpec }: Service,
+  spec: ServiceSpec,
+): readonly string[] {
+  // `service rollback` is meant to go back.
+  if (imagePolicyOf(before.labels) === undefined || spec === previousSpec) return []
+  const [from, to] = [before, spec].map(({ task }) => parseImage(task.container.image))
+  if (!from?.tag || !to?.tag || imageName(from) !== imageName(to)) return []
+  const writtenTag = ({ labels }: ServiceSpec): string | undefined =>
+    parseImage(labels['com.docker.stack.image'] ?? '')?.tag
+  if (writtenTag(before) === from.tag || writtenTag(spec) !== to.tag) return []
+  if (compareVersions(to.tag, from.tag) >= 0) return []
+  return [
+    `Service ${spec.name} returns from its automatically updated tag ${from.tag} to the older tag ${to.tag} in its file, which may not understand the newer data. To keep the update, write ${from.tag} in the file.`,
+  ]
+}
+
+/** Compares the numbers that both tags have, so "8" is equal to "8.4". */
+function compareVersions(a: string, b: string): number {
+  const [left = [], right = []] = [a, b].map((tag) => /\d+(\.\d+)*/.exec(tag)?.[0].split('.'))
+  return left.map((part, at) => Number(part) - Number(right[at] ?? part)).find(Boolean) ?? 0
+}

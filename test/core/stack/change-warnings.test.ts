@@ -1,0 +1,95 @@
+// Tests which changes to a service are reported as a danger to its data, and that each is reported once.
+
+import t from 'tap'
+import type { Service, ServiceSpec } from '../../../core/object/service.ts'
+import { changeWarnings } from '../../../core/stack/change-warnings.ts'
+import { type WriterPlan, writer } from '../spec/writer-objects.ts'
+import { Site } from './support/site.ts'
+
+const { view } = new Site().cluster
+const warn = (before: Service | undefined, { spec }: Service): string =>
+  changeWarnings(view, before, spec).join('\n')
+
+function database(image: string, source = 'data', labels: ServiceSpec['labels'] = {}): Service {
+  const target = /mysql|mariadb/.test(image) ? '/var/lib/mysql' : '/var/lib/postgresql/data'
+  const mounts = [
+    { type: 'volume', source: 'dumps', target: '/dumps' },
+    { type: 'volume', source, target },
+  ] as const
+  return writer('db', { labels, container: { image, mounts } })
+}
+
+t.test('a change warns if it lets a replica leave its bind mount', async (t) => {
+  const files = (plan: WriterPlan = {}): Service => writer('files', { data: ['/srv/a'], ...plan })
+  const constrained = files({ placement: { constraints: ['node.id==n1'] } })
+  const moves = 'can move to another node without its data in /srv/a.'
+  t.match(warn(undefined, files()), moves)
+  t.match(warn(constrained, files()), moves, 'a dropped constraint')
+  t.equal(warn(files(), files()), '')
+  for (const safe of [
+    constrained,
+    files({ labels: { 'skep.volume.pin': 'false' } }),
+    files({ container: { labels: { 'skep.volume.pin': 'true' } } }),
+    files({ mode: { type: 'global' } }),
+    files({ data: ['/srv/a', 'named'] }),
+    files({ data: ['/var/run/docker.sock'] }),
+  ])
+    t.equal(warn(undefined, safe), '')
+})
+
+t.test('previews, updates and rollbacks all warn', async (t) => {
+  const site = new Site()
+  const loose = { web: { data: ['/srv/a'] } }
+  t.match(site.propose(loose).plan.warnings.join(), 'can move')
+  t.equal(site.deploy(loose).filter((text) => text.includes('can move')).length, 1)
+  t.same(site.deploy(loose), [])
+  const pin = (value: string): string =>
+    site.change('web', { labels: { 'skep.volume.pin': value } }).join()
+  pin('true')
+  t.match(pin(''), 'can move')
+  pin('true')
+  t.match(site.rollBackService('web').join(), 'can move')
+})
+
+t.test("another format of a database's files causes a warning", async (t) => {
+  for (const [from, to, expected] of [
+    ['postgres:16.4', 'postgres:17-alpine', /16 to 17, which cannot open .* volume data\./],
+    ['postgres:17', 'postgres:16', /cannot open/],
+    ['postgres:16', 'pgvector/pgvector:0.8.0-pg17', /cannot open/],
+    ['mysql:8.0.40', 'mysql:8.4', /may convert/],
+    ['mariadb:11.4', 'mariadb:10.11', /may be unable to open/],
+    ['postgres:16.4', 'postgres:16.6', /^$/],
+    ['mysql:8', 'mysql:8.4', /^$/],
+    ['postgres-exporter:1', 'postgres-exporter:2', /^$/],
+  ] as const)
+    t.match(warn(database(from), database(to)), expected, `${from} to ${to}`)
+  const old = database('postgres:16')
+  t.equal(warn(old, database('postgres:17', 'data17')), '', 'a new volume')
+  t.equal(warn({ ...database('postgres:17'), previousSpec: old.spec }, old), '', 'the way back')
+})
+
+t.test('a database is warned once if it follows all major versions', async (t) => {
+  for (const [image, policy, expected] of [
+    ['postgres:latest', 'tag', /new major version/],
+    ['postgres:16.4', '*', /new major version/],
+    ['postgres:16', 'tag', /^$/],
+    ['postgres:16.4', '16.*', /^$/],
+  ] as const) {
+    const service = database(image, 'data', { 'skep.update': policy })
+    t.match(warn(undefined, service), expected)
+    t.equal(warn(service, service), '')
+  }
+})
+
+t.test('a file that is older than the followed image causes a warning', async (t) => {
+  const web = (written: string, running: string, policy = '1.*'): Service =>
+    writer('shop_web', {
+      labels: { 'com.docker.stack.image': `web:${written}`, 'skep.update': policy },
+      container: { image: `web:${running}` },
+    })
+  const updated = web('1.2', '1.10')
+  t.match(warn(updated, web('1.3', '1.3')), 'tag 1.10 to the older tag 1.3')
+  t.match(warn(updated, web('1.2', '1.2', '')), 'older tag 1.2')
+  t.equal(warn(updated, web('1.11', '1.11')), '')
+  t.equal(warn(web('1.10', '1.10'), web('1.3', '1.3')), '', 'the file had the newer tag')
+})
