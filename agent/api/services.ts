@@ -14,6 +14,7 @@ import { isNodeNetwork } from '../../core/object/network.ts'
 import { oneOffLabel } from '../../core/object/one-off.ts'
 import type { Service, ServiceSpec } from '../../core/object/service.ts'
 import { isBackward } from '../../core/object/stack-revision.ts'
+import { formatSwarmHold, swarmHoldLabel } from '../../core/object/swarm-hold.ts'
 import { mayNameHosts } from '../../core/proxy-labels/foreign-routes.ts'
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import { parseImage } from '../../core/spec/image.ts'
@@ -36,6 +37,7 @@ import { historyOf } from '../../core/store/stack-history.ts'
 import type { View } from '../../core/store/view.ts'
 import { isOlder } from '../base/api-version.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
+import { isRestricted } from './cluster-context.ts'
 import { ingressNetwork } from './cluster-networks.ts'
 import { sendList } from './http/paced.ts'
 import {
@@ -55,6 +57,7 @@ import { authFor } from './skep/logins.ts'
 import { placementWarnings } from './skep/placement.ts'
 import { portStats } from './skep/port-stats.ts'
 import { listedIndexOf, lossesOf, noteListing, noteRemoval } from './stack-listing.ts'
+import { findSwarmWriters } from './swarm-writers.ts'
 
 /**
  * GET /services. With `status=true` (API 1.41), the response includes task counts. `nodes=true` adds
@@ -169,9 +172,13 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   const pinned = await pin(call, spec, registryAuth)
   const local = await localImage(call, view, pinned.spec)
   const losses = lossesOf(call, spec)
+  // The label also changes the cluster's object, which the role `deploy` may not do.
+  const swarm = await findSwarmWriters(call, isRestricted(call) ? [] : [spec])
+  const hold = swarm.heldData[0]?.hold
+  const labels = { ...pinned.spec.labels, ...(hold && { [swarmHoldLabel]: formatSwarmHold(hold) }) }
   const answer = await submitSpec(call, {
     type: 'service.create',
-    spec: pinned.spec,
+    spec: { ...pinned.spec, labels },
     ...(losses.length > 0 && { losses }),
     ...defined({
       registryAuth,
@@ -179,7 +186,13 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
       listedIndex: listedIndexOf(call, spec),
     }),
   })
-  const warnings = [...pinned.warnings, ...answer.warnings, ...local.warnings, ...losses]
+  const warnings = [
+    ...pinned.warnings,
+    ...answer.warnings,
+    ...local.warnings,
+    ...swarm.warnings,
+    ...losses,
+  ]
   sendJson(call, 201, { ID: answer.id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) })
 }
 

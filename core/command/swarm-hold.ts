@@ -65,9 +65,17 @@ function startHold(
   { hold, names }: { readonly hold: SwarmHold; readonly names: readonly string[] },
 ): void {
   draft.put<Service>({ ...service, swarmHold: hold })
-  // A repeated import replaces the earlier hold of the same data.
-  const others = heldDataOf(draft).filter(({ name }) => !names.includes(name))
-  putHeldData(draft, [...others, ...names.map((name) => ({ name, hold }))])
+  holdData(
+    draft,
+    names.map((name) => ({ name, hold })),
+  )
+}
+
+/** Makes every service that gets this data wait. A repeated import replaces the data's earlier hold. */
+export function holdData(draft: Draft, added: readonly HeldData[]): void {
+  const names = new Set(added.map(({ name }) => name))
+  const others = heldDataOf(draft).filter(({ name }) => !names.has(name))
+  putHeldData(draft, [...others, ...added])
 }
 
 export function releaseService(

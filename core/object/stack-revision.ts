@@ -5,6 +5,7 @@ import type { Author } from './access/author.ts'
 import type { Labels } from './meta.ts'
 import type { NetworkSpec } from './network.ts'
 import type { ServiceSpec } from './service.ts'
+import type { HeldData } from './swarm-hold.ts'
 
 /** One service of a revision. */
 export interface RevisionService {
@@ -169,6 +170,8 @@ export type RevisionCommand =
       readonly timeoutMs?: number
       /** The constraints of a pilot. Skep 0.3.0 would ignore them, so its managers must never get them. */
       readonly only?: readonly string[]
+      /** The data for which new services await Docker Swarm. Under an older leader, only the nodes wait. */
+      readonly heldData?: readonly HeldData[]
     }
   /** Gives the pilot's revision to all nodes. */
   | {

@@ -39,6 +39,7 @@ import { imageVolumeWarnings } from '../image-volume-warnings.ts'
 import { checkNetworkNames } from '../networks.ts'
 import { checkNodeWriters } from '../node-writers.ts'
 import { imageIdOf, inspectLocalImage } from '../proxy/digest.ts'
+import { findSwarmWriters } from '../swarm-writers.ts'
 import { checkSpecs } from './placement.ts'
 import { rehearse, submitRevision, withContentRefusal } from './submit-revision.ts'
 
@@ -219,7 +220,25 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
 async function proposalOf(call: ClusterRequestContext, propose: Propose): Promise<StackProposal> {
   const stack = stackParam(call)
   const view = await unscoped(call.api).backend.read()
-  return propose(view, stackStateOf(view, stack, stackOf(call) !== undefined))
+  const proposal = propose(view, stackStateOf(view, stack, stackOf(call) !== undefined))
+  return withSwarmHold(call, proposal)
+}
+
+async function withSwarmHold(
+  call: ClusterRequestContext,
+  proposal: StackProposal,
+): Promise<StackProposal> {
+  const { plan, number, commands } = proposal
+  const created = plan.steps.flatMap((step) =>
+    step.type === 'service' && step.action === 'create' ? step.wanted.spec : [],
+  )
+  const { heldData, warnings } = await findSwarmWriters(call, created)
+  if (heldData.length === 0) return proposal
+  return {
+    plan: { ...plan, warnings: [...plan.warnings, ...warnings] },
+    number,
+    commands: commands.map((each) => (each.type === 'stack.apply' ? { ...each, heldData } : each)),
+  }
 }
 
 async function carryOut(call: ClusterRequestContext, propose: Propose, attempt = 1): Promise<void> {

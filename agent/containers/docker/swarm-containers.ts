@@ -1,4 +1,4 @@
-// Delays a task while a Docker Swarm container on the same engine uses the task's volumes or host
+// Delays a task while a Docker Swarm container on the same engine uses the task's data or host
 // ports. This happens when a user migrates the same stacks from Swarm. Waiting ensures that two
 // databases never write to one volume, and that the host port is free when the task starts.
 //
@@ -8,7 +8,15 @@
 import { overlaps, parseCidr } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
+import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { cleanPath } from '../../../core/object/volume/task-storage.ts'
+import {
+  describeVolume,
+  isDirectoryName,
+  sharedVolumesLabel,
+} from '../../../core/object/volume/volume.ts'
+import { writtenData } from '../../../core/spec/writers.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NetworkPlan } from '../executor.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
@@ -44,7 +52,7 @@ export async function awaitSwarmContainers(task: Task, options: WaitOptions): Pr
   let seenRunningMs = clock.steadyMs()
   for (let reported = ''; ; await clock.sleep(lookMs, signal)) {
     const answer = await client.call({ method: 'GET', path: '/containers/json', query }, signal)
-    const holders = list(answer).flatMap((each) => heldBy(each, needs))
+    const holders = list(answer).flatMap((each) => heldBy(each, task, needs))
     if (holders.some(({ isRunning }) => isRunning)) seenRunningMs = clock.steadyMs()
     const [first] = clock.steadyMs() - seenRunningMs > restartMsMax ? [] : holders
     const reason = first
@@ -97,20 +105,29 @@ function needsOf(task: Task): ReadonlySet<string> {
       ? [`port ${publishedPort}/${protocol}`]
       : [],
   )
-  return new Set([...volumes, ...ports])
+  const isSharing = task.serviceLabels[sharedVolumesLabel] === 'true'
+  const directories = isSharing ? [] : writtenData(task.spec).filter(isDirectoryName)
+  return new Set([...volumes, ...directories.map(describeVolume), ...ports])
 }
 
-function heldBy(answer: unknown, needs: ReadonlySet<string>): readonly Holder[] {
+function heldBy(answer: unknown, task: Task, needs: ReadonlySet<string>): readonly Holder[] {
   const container = record(answer)
   const labels = texts(container['Labels'])
   if (Object.hasOwn(labels, nodeLabel)) return []
-  const volumes = list(container['Mounts']).map(record)
+  const service = labels['com.docker.swarm.service.name'] ?? 'its service'
+  const written = list(container['Mounts'])
+    .map(record)
+    .filter(({ RW }) => RW !== false)
+  // A service of another stack may stay in Swarm, and share a directory such as /srv/media.
+  const stack = task.serviceLabels[namespaceLabel]
+  const isPredecessor =
+    service === task.serviceName || (stack !== undefined && stack === labels[namespaceLabel])
   const ports = list(container['Ports']).map(record)
   const held = [
-    ...volumes.filter(({ RW }) => RW !== false).map(({ Name }) => `volume ${text(Name)}`),
+    ...written.map(({ Name }) => `volume ${text(Name)}`),
+    ...(isPredecessor ? written.map(({ Source }) => describeVolume(cleanPath(text(Source)))) : []),
     ...ports.map(({ PublicPort, Type }) => `port ${number(PublicPort)}/${text(Type)}`),
   ]
-  const service = labels['com.docker.swarm.service.name'] ?? 'its service'
   const isRunning = ['running', 'paused'].includes(text(container['State']))
   return [...needs]
     .filter((what) => held.includes(what))

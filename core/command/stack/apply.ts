@@ -33,6 +33,7 @@ import { type ContentScope, checkContent } from '../access/revision.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { followedStack } from '../stack-source.ts'
+import { holdData } from '../swarm-hold.ts'
 import { closeRollout, startRollout } from './rollout.ts'
 
 type Of<Type> = Extract<RevisionCommand, { readonly type: Type }>
@@ -70,6 +71,7 @@ export function applyRevision(
   if (ids.some((id) => draft.get('stack', id) === undefined)) throw outdated(stack)
   const deployment = intent === 'commit' ? resolvedDeployment(draft, stack) : undefined
   checkRevisions(draft, command, context)
+  holdData(draft, command.heldData ?? [])
   const { pilot: open, ...closed } = closeRollout(draft, stack)
   // A later pilot follows the fleet's revision, and not the pilot that it replaces.
   let past: Past = { ...closed, ...(open && { current: open.base }) }

@@ -272,6 +272,34 @@ ${commands}`
       t.same(await swarmObjects(), before)
     })
 
+    await t.test('a service that is deployed without an import waits for Swarm too', async (t) => {
+      const flags = ['--detach', '--no-resolve-image', '--constraint=node.role==manager']
+      const mount = (name: string): string => `--mount=type=bind,src=${pathOf(name)},dst=/data`
+      // Swarm has no container for these services, as between two tasks, so no node can see them.
+      for (const name of ['blog_db', 'wiki']) {
+        mkdirSync(pathOf(name))
+        const own = [`--name=${name}`, mount(name), '--constraint=node.labels.absent==1']
+        await swarm('service', 'create', ...flags, ...own, shell)
+      }
+      const db = { image: shell, volumes: [`${pathOf('blog_db')}:/data`], network_mode: 'none' }
+      writeFileSync(pathOf('blog.yml'), JSON.stringify({ services: { db } }))
+      for (const words of [
+        ['stack', 'deploy', '--detach', '--resolve-image=never', '-c', pathOf('blog.yml'), 'blog'],
+        ['service', 'create', ...flags, '--name=wiki', mount('wiki'), shell],
+      ])
+        t.match((await agent.cli(...words)).stderr, 'Docker Swarm still writes to directory')
+      const describe = () => agent.mustCli('service', 'ps', '--no-trunc', 'blog_db', 'wiki')
+      const awaitBoth = (pattern: RegExp): Promise<unknown> =>
+        waitFor({ what: `${pattern}`, timeoutMs: 60_000, describe }, async () => {
+          return (await describe()).match(pattern)?.length === 2
+        })
+      await awaitBoth(/waits for Docker Swarm to remove/g)
+      await swarm('service', 'rm', 'blog_db', 'wiki')
+      await awaitBoth(/Running +Running/g)
+      await agent.mustCli('service', 'rm', 'wiki')
+      await agent.mustCli('stack', 'rm', '--detach=false', 'blog')
+    })
+
     const taskIds = (): Promise<string> =>
       agent.mustCli('service', 'ps', '-q', 'edge_proxy', 'shop_web', 'shop_db', 'shop_mailer')
     const describe = async (): Promise<string> =>

@@ -9,7 +9,7 @@ const Mounts = [{ Type: 'volume', Source: 'data', Target: '/data' }]
 const task = trialTask(parseServiceSpec({ TaskTemplate: { ContainerSpec: { Mounts } } }))
 
 /** Waits while `stateAt` gives the state of Swarm's container, and returns the second at which the wait ends. */
-async function wait(stateAt: (seconds: number) => string | undefined, Labels = {}) {
+async function wait(stateAt: (seconds: number) => string | undefined, Labels = {}, own = task) {
   let nowMs = 0
   const reasons: string[] = []
   const call = async (): Promise<unknown> => {
@@ -17,9 +17,18 @@ async function wait(stateAt: (seconds: number) => string | undefined, Labels = {
     const labels = { 'com.docker.swarm.service.name': 'shop_db', ...Labels }
     return State === undefined
       ? []
-      : [{ State, Labels: labels, Mounts: [{ Name: 'data', RW: true }] }]
+      : [
+          {
+            State,
+            Labels: labels,
+            Mounts: [
+              { Name: 'data', RW: true },
+              { Source: '/srv/pg', RW: true },
+            ],
+          },
+        ]
   }
-  await awaitSwarmContainers(task, {
+  await awaitSwarmContainers(own, {
     client: { call },
     clock: {
       steadyMs: () => nowMs,
@@ -54,4 +63,18 @@ t.test('a forgotten container delays a task for only a minute', async (t) => {
 
 t.test("Skep's own containers cause no wait", async (t) => {
   t.same(await wait(() => 'running', { 'skep.node': 'n1' }), { seconds: 0, reasons: [] })
+})
+
+t.test('a task waits for a directory only while its own service or stack has it', async (t) => {
+  const stack = { 'com.docker.stack.namespace': 'shop' }
+  const ContainerSpec = { Mounts: [{ Type: 'bind', Source: '/srv/pg/', Target: '/data' }] }
+  for (const [Name, Labels, seconds] of [
+    ['shop_db', {}, 5],
+    ['shop_renamed', stack, 5],
+    ['backup', {}, 0],
+    ['shop_db', { 'skep.volume.shared': 'true' }, 0],
+  ] as const) {
+    const own = trialTask(parseServiceSpec({ Name, Labels, TaskTemplate: { ContainerSpec } }))
+    t.has(await wait((at) => (at < 5 ? 'running' : undefined), stack, own), { seconds }, Name)
+  }
 })
