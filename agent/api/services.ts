@@ -50,9 +50,10 @@ import {
 } from './http/request-context.ts'
 import { imageVolumeWarnings } from './image-volume-warnings.ts'
 import { checkNodeWriters } from './node-writers.ts'
-import { imageIdOf, inspectLocalImage, pinImage } from './proxy/digest.ts'
+import { inspectLocalImage, pinImage } from './proxy/digest.ts'
 import { engineNetworks } from './proxy/engine-networks.ts'
 import { readView } from './read-view.ts'
+import { type ChosenBuild, chooseBuild } from './service-build.ts'
 import { authFor } from './skep/logins.ts'
 import { placementWarnings } from './skep/placement.ts'
 import { portStats } from './skep/port-stats.ts'
@@ -183,6 +184,7 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
     ...defined({
       registryAuth,
       imageId: keptImageId(view, spec) ?? local.imageId,
+      imageOrigin: local.imageOrigin,
       listedIndex: listedIndexOf(call, spec),
     }),
   })
@@ -231,6 +233,7 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
     ...defined({
       registryAuth,
       imageId: local?.imageId,
+      imageOrigin: local?.imageOrigin,
       registryAuthFrom,
       listedIndex,
     }),
@@ -338,11 +341,6 @@ async function networkId(
   }
 }
 
-interface LocalImage {
-  readonly imageId?: string
-  readonly warnings: readonly string[]
-}
-
 /** A one-off job on a held or fallen-back node gets that node's build, although the name has a newer one. */
 function keptImageId(view: View, { labels, task }: ServiceSpec): string | undefined {
   const service = view.named('service', labels[oneOffLabel] ?? '')
@@ -357,8 +355,8 @@ function keptImageId(view: View, { labels, task }: ServiceSpec): string | undefi
 function restoredImage(
   view: View,
   service: Service,
-  { spec, found }: { readonly spec: ServiceSpec; readonly found: LocalImage | undefined },
-): LocalImage | undefined {
+  { spec, found }: { readonly spec: ServiceSpec; readonly found: ChosenBuild | undefined },
+): ChosenBuild | undefined {
   const { image } = spec.task.container
   const imageId =
     image === service.spec.task.container.image ? lookUp(service.imageIds, image) : undefined
@@ -370,19 +368,19 @@ function restoredImage(
 }
 
 /**
- * Returns the ID that the service's image has on this node, and warnings about the image's volumes.
+ * Returns the ID of the build that the service gets, and warnings about the image's volumes.
  * The ID is absent if the image is pinned to a digest or is not found.
  */
 async function localImage(
   call: ClusterRequestContext,
   view: View,
   spec: ServiceSpec,
-): Promise<LocalImage> {
+): Promise<ChosenBuild> {
   const { image } = spec.task.container
   if (parseImage(image) === undefined) return { warnings: [] }
   const found = await inspectLocalImage(call.api.engine, { image, signal: call.signal })
-  const imageId = image.includes('@') ? undefined : imageIdOf(found)
-  return { ...defined({ imageId }), warnings: imageVolumeWarnings(view, spec, found) }
+  const build = await chooseBuild(call, view, { spec, local: found })
+  return { ...build, warnings: [...build.warnings, ...imageVolumeWarnings(view, spec, found)] }
 }
 
 /**

@@ -43,7 +43,7 @@ import type {
 } from '../object/node.ts'
 import type { ReplacementCommand } from '../object/node-replacement.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
-import type { ServiceSpec } from '../object/service.ts'
+import type { ImageOrigin, ServiceSpec } from '../object/service.ts'
 import type { RevisionCommand } from '../object/stack-revision.ts'
 import type { SourceCommand } from '../object/stack-source.ts'
 import type { TaskReport } from '../object/task.ts'
@@ -185,6 +185,7 @@ export type Command =
       readonly registryAuth?: string
       /** The image's ID on the node that received the request, if that node has the image. */
       readonly imageId?: string
+      readonly imageOrigin?: ImageOrigin
       /** The stack's highest spec version when the client listed its services (agent/api/stack-listing.ts). */
       readonly listedIndex?: number
       /** The protections that the service lacks, although the service that it replaces had them. */
@@ -202,6 +203,7 @@ export type Command =
       readonly rollback: boolean
       readonly registryAuth?: string
       readonly imageId?: string
+      readonly imageOrigin?: ImageOrigin
       readonly listedIndex?: number
       /** The value of the query parameter `registryAuthFrom`. */
       readonly registryAuthFrom?: 'spec' | 'previous-spec'

@@ -105,6 +105,7 @@ export function createService(
     },
     ...defined({ job, registryAuth: command.registryAuth, losses: command.losses }),
     ...socketDefaultAfter(draft.named('service', spec.labels[oneOffLabel] ?? ''), spec),
+    ...defined({ imageOrigin: command.imageOrigin }),
     ...imageIdsAfter(undefined, { spec, imageId: command.imageId }),
   })
   followHold(draft, id, { asked: command.spec })
@@ -243,6 +244,7 @@ export function changeService(
       ...withFallbacks(withoutStaleCheck(service, spec), (id) => isHeldOn(draft, service, id)),
       ...socketDefaultAfter(service, spec),
       ...defined({ registryAuth, previousRegistryAuth: isRepeated ? before : auth, healthySpec }),
+      ...defined({ imageOrigin: command.imageOrigin }),
       ...imageIdsAfter(service, { spec, imageId: command.imageId }, [
         previousSpec,
         healthySpec ?? previousSpec,

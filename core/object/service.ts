@@ -410,6 +410,7 @@ export interface Service extends Meta<ServiceId> {
   readonly imageIds?: Readonly<Record<string, string>>
   /** The IDs that the same names had in earlier specs, where they differ (core/control/image-ids.ts). */
   readonly earlierImageIds?: Readonly<Record<string, string>>
+  readonly imageOrigin?: ImageOrigin
 }
 
 /**
@@ -473,4 +474,10 @@ export function portsConflict(a: PortConfig, b: PortConfig): boolean {
 export function withAddress(address: string | undefined, port: number | string): string {
   if (address === undefined) return `${port}`
   return address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
+}
+
+/** The manager whose tag last chose a service's build, and the build's date (agent/api/service-build.ts). */
+export interface ImageOrigin {
+  readonly nodeId: string
+  readonly builtDateMs: number
 }

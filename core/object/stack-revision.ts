@@ -4,7 +4,7 @@
 import type { Author } from './access/author.ts'
 import type { Labels } from './meta.ts'
 import type { NetworkSpec } from './network.ts'
-import type { ServiceSpec } from './service.ts'
+import type { ImageOrigin, ServiceSpec } from './service.ts'
 import type { HeldData } from './swarm-hold.ts'
 
 /** One service of a revision. */
@@ -17,6 +17,7 @@ export interface RevisionService {
   readonly isUnlisted?: true
   /** Identifies an image that has no digest. */
   readonly imageId?: string
+  readonly imageOrigin?: ImageOrigin
   /** The API never returns this field. */
   readonly registryAuth?: string
 }

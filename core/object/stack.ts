@@ -40,3 +40,9 @@ export function hasComposeRules(labels: Labels): boolean {
  * newest edition and keeps it, so that new defaults never change or restart a deployed stack.
  */
 export const editionLabel = 'io.skep.stack.edition'
+
+/**
+ * The container label with the ID of an image that was pushed by hand under a service's default name.
+ * That name never changes, so older managers need the label to replace the tasks.
+ */
+export const imageIdLabel = 'io.skep.stack.image-id'

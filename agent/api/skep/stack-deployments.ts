@@ -13,8 +13,9 @@ import { promotionRefusal } from '../../../core/command/stack/pilot.ts'
 import { proposeRollback } from '../../../core/command/stack/rollback.ts'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import type { Config, Secret } from '../../../core/object/secret.ts'
+import { imageIdLabel } from '../../../core/object/stack.ts'
 import type { RevisionService } from '../../../core/object/stack-revision.ts'
-import { writtenSpec } from '../../../core/spec/same-service.ts'
+import { withContainer, writtenSpec } from '../../../core/spec/same-service.ts'
 import { isChangingStep } from '../../../core/stack/plan.ts'
 import {
   type DeployRequest,
@@ -39,6 +40,7 @@ import { imageVolumeWarnings } from '../image-volume-warnings.ts'
 import { checkNetworkNames } from '../networks.ts'
 import { checkNodeWriters } from '../node-writers.ts'
 import { imageIdOf, inspectLocalImage } from '../proxy/digest.ts'
+import { chooseBuild } from '../service-build.ts'
 import { findSwarmWriters } from '../swarm-writers.ts'
 import { checkSpecs } from './placement.ts'
 import { rehearse, submitRevision, withContentRefusal } from './submit-revision.ts'
@@ -193,8 +195,23 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
       // As with a tag in a registry, a commit does not pick up another image under the same name.
       const isKept =
         isFromSource && had !== undefined && equal(labels, running?.spec.task.container.labels)
-      const imageId = image.includes('@') || isKept ? had : (imageIdOf(local) ?? had)
-      return { ...service, ...defined({ imageId }) }
+      if (isKept) return { ...service, imageId: had }
+      const {
+        imageId = had,
+        imageOrigin,
+        warnings,
+      } = await chooseBuild(call, known, { spec, local })
+      imageWarnings.push(...warnings)
+      // The client has copied this label from the manager's tag, which may have lost the choice.
+      const label = running?.spec.task.container.labels?.[imageIdLabel]
+      const isOverruled = label && labels?.[imageIdLabel] && imageId !== imageIdOf(local)
+      return {
+        ...service,
+        spec: isOverruled
+          ? withContainer(spec, { labels: { ...labels, [imageIdLabel]: label } })
+          : spec,
+        ...defined({ imageId, imageOrigin }),
+      }
     },
   )
   const timeoutMs = request.timeoutNs && request.timeoutNs / nsPerMs

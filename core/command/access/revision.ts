@@ -4,7 +4,7 @@
 //
 // Each object must either describe what the stack already has, or pass the checks of the command that
 // would write it. The other fields of a service need no rule: `declared` is only compared, `imageId`
-// comes from the manager, and any author may send a login.
+// and `imageOrigin` come from the manager, and any author may send a login.
 
 import { equal } from '../../base/equal.ts'
 import { CodedError, hasCode } from '../../base/error.ts'

@@ -158,8 +158,8 @@ function execute(draft: Draft, step: PlanStep, context: StepContext): readonly s
 function putService(draft: Draft, step: ServiceStep, context: StepContext): readonly string[] {
   const sent = withNetworks(sentSpec(step), (name) => draft.named('network', name)?.id)
   const spec = withDistinctBuild(draft, step, sent)
-  const { registryAuth, imageId } = step.wanted
-  const fields = { spec, ...defined({ registryAuth, imageId }) }
+  const { registryAuth, imageId, imageOrigin } = step.wanted
+  const fields = { spec, ...defined({ registryAuth, imageId, imageOrigin }) }
   const around = { ...context, predecessors: step.predecessors }
   if (step.before === undefined)
     return runAs(draft, { type: 'service.create', ...fields }, createService, around).warnings

@@ -16,6 +16,7 @@ import {
 } from '../../../../core/compose/service/build.ts'
 import { imageLabel } from '../../../../core/compose/stack-json.ts'
 import { isSelected, wholeFile } from '../../../../core/compose/whole-file.ts'
+import { imageIdLabel } from '../../../../core/object/stack.ts'
 import type { ApiClient } from '../../api.ts'
 import type { ServiceSpecJson } from '../../api-json.ts'
 import type { CommandContext } from '../../command.ts'
@@ -39,12 +40,6 @@ import {
   pushObstacle,
 } from './manager-images.ts'
 import { imageOf, type PinnedImage, runsSuppliedImage } from './stack-images.ts'
-
-/**
- * The container label with the ID of an image that was pushed by hand under a service's default name.
- * That name never changes, so older managers need the label to replace the tasks.
- */
-const imageIdLabel = 'io.skep.stack.image-id'
 
 interface Question {
   readonly specOf: (key: string) => ServiceSpecJson | undefined
