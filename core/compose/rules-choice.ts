@@ -26,6 +26,8 @@ import type { StackRules } from './rules.ts'
 export interface RulesChoice {
   readonly rules: StackRules
   readonly reason: string
+  /** True if the files would have Compose's rules without their settings for a cluster. */
+  readonly isDoubtful?: true
 }
 
 /** A YAML document that has not been validated. */
@@ -104,10 +106,23 @@ const stackFileName = /(?:^|docker-|\.)stack(?![a-z])|(?<![a-z])swarm(?![a-z])/i
 /** The names that Compose looks for. */
 const projectFileName = /^(?:docker-)?compose\.ya?ml$/
 
+interface Naming {
+  readonly isDiscovered: boolean
+  readonly hasFileFlag?: boolean
+}
+
 /** Chooses the rules for the files on the command line, or for those that were found without it. */
-export function chooseRules(
+export function chooseRules(documents: readonly Document[], naming: Naming): RulesChoice {
+  const choice = chooseBySigns(documents, naming, clusterSigns)
+  // Releases have deployed such files under Swarm's rules, so the choice itself cannot change.
+  const isDoubtful = choice.rules !== chooseBySigns(documents, naming, []).rules
+  return isDoubtful ? { ...choice, isDoubtful } : choice
+}
+
+function chooseBySigns(
   documents: readonly Document[],
-  { isDiscovered, hasFileFlag }: { readonly isDiscovered: boolean; readonly hasFileFlag?: boolean },
+  { isDiscovered, hasFileFlag }: Naming,
+  ofCluster: readonly Sign[],
 ): RulesChoice {
   const swarm = (reason: string): RulesChoice => ({ rules: 'swarm', reason })
   const compose = (reason: string): RulesChoice => ({ rules: 'compose', reason })
@@ -120,7 +135,7 @@ export function chooseRules(
   const versioned = documents.find(({ data }) => /^3(\.|$)/.test(versionOf(data)))
   const isProject = isDiscovered || (versioned === undefined && projectFileName.test(first))
   if (isProject && composeSign !== undefined) return compose(composeSign)
-  const clusterSign = findSign(documents, clusterSigns) ?? findName(documents, stackFileName)
+  const clusterSign = findSign(documents, ofCluster) ?? findName(documents, stackFileName)
   if (clusterSign !== undefined) return swarm(clusterSign)
   if (isDiscovered) return compose(`${first} was found without --compose-file`)
   if (isProject) return compose(`${first} does not declare version 3`)

@@ -54,6 +54,7 @@ export interface InspectedJson {
   readonly Architecture?: string
   readonly Size?: number
   readonly RepoTags?: readonly string[] | null
+  readonly Config?: { readonly Volumes?: object | null } | null
   readonly RootFS?: { readonly Layers?: readonly string[] | null }
 }
 

@@ -45,6 +45,8 @@ export interface LoadedFiles {
   readonly directory: string
   /** Whether the files were found without --compose-file. */
   readonly isDiscovered: boolean
+  /** True if only a setting such as `deploy.labels` has given a new stack Swarm's rules. */
+  readonly hasDoubtfulRules: boolean
   readonly deployed: DeployedRules
   readonly file: ComposeFile
   /**
@@ -91,7 +93,7 @@ export async function loadFiles(
     await findProject({ ...context, io })
   const deployed = options.isForCluster ? await readDeployed(context, stack) : {}
   const subject = options.isForCluster && stack !== '' ? `Stack ${stack}` : 'The stack'
-  const rules = decideRules(io, subject, {
+  const { rules, isDoubtful = false } = decideRules(io, subject, {
     sources,
     isDiscovered,
     hasFileFlag: flags.isSet('file'),
@@ -140,6 +142,7 @@ export async function loadFiles(
       stack,
       directory,
       isDiscovered,
+      hasDoubtfulRules: isDoubtful,
       deployed,
       file: {
         ...file,

@@ -22,6 +22,7 @@ import type { DataObjectKind } from '../../secrets/secrets-and-configs.ts'
 import { checkStackName, servicesByName } from '../stack-list.ts'
 import { withPullPolicy } from '../up-flags.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
+import { warnOfDoubtfulRules } from './doubtful-rules.ts'
 import { checkExternalNetworks, convertNetwork } from './external-networks.ts'
 import { warnOfKeyModes } from './file-checks.ts'
 import { findExternalObjects, findVersions, type StackFile } from './secret-versions.ts'
@@ -70,6 +71,7 @@ export async function resolveStack(
   const read = await checkStack(io, withoutHandledBuilds(flags, written))
   await checkManager(context)
   const labels = labelsOfRules(written)
+  await warnOfDoubtfulRules(context, written)
   const { loaded, contents } = await withPlannedBinds(context, written, read)
   const { stack, file, directory, leftOut, explain } = loaded
   await warnOfKeyModes(io, file, contents)

@@ -67,21 +67,24 @@ interface RulesSources {
 }
 
 /** Decides on the rules, and prints them with the reason. `subject` starts the printed sentence. */
-export function decideRules(io: CliIo, subject: string, from: RulesSources): StackRules {
+export function decideRules(io: CliIo, subject: string, from: RulesSources): RulesChoice {
   const sources = [...from.sources.values()]
   const stated = sources.map(statedRules).findLast((each) => each !== undefined)
-  const { rules, reason }: RulesChoice =
+  const choice: RulesChoice =
     from.asked !== undefined
       ? { rules: from.asked, reason: `--rules ${from.asked} was given` }
       : from.stored !== undefined
         ? { rules: from.stored.rules, reason: 'it was deployed with them' }
         : (stated ?? chooseRules(sources, from))
+  const { rules, reason, isDoubtful } = choice
+  const loss = isDoubtful ? ', for example to keep the data in anonymous volumes' : ''
   const other = rules === 'swarm' ? 'compose' : 'swarm'
   // Under Swarm's rules, the nodes of a fleet would not get the project's files.
   const isSettled = rules === 'compose' && sources.some(({ data }) => hasPlace(data, [eachNodeKey]))
-  const hint = from.asked === undefined && !isSettled ? ` Use --rules ${other} to change this.` : ''
+  const hint =
+    from.asked === undefined && !isSettled ? ` Use --rules ${other} to change this${loss}.` : ''
   writeLine(io.stderr, `${subject} follows ${rulesTitles[rules]} because ${reason}.${hint}`)
-  return rules
+  return choice
 }
 
 function statedRules(source: Source): RulesChoice | undefined {

@@ -272,3 +272,24 @@ t.test("-f gives a new stack Compose's rules, unless its file has a sign of Swar
   for (const line of ['diff -f b.yml shop', 'up -c a.yml shop', 'up -f a.yml shop'])
     t.match((await stack(line, files)).rules, "follows Swarm's", line)
 })
+
+t.test("a project that gets Swarm's rules from its labels learns what it loses", async (t) => {
+  const Volumes = { '/uploads': {}, '/kept': {} }
+  const { stack } = await open(t, { 'GET /images/': () => ({ body: { Config: { Volumes } } }) })
+  const text = `volumes: {kept: {}}
+services:
+  web:
+    image: a
+    volumes: [/cache, "kept:/kept"]
+    networks: {default: {ipv4_address: 10.9.0.5}}
+    deploy: {labels: {team: a}}
+`
+  const warnings = async (verb: string, more = ''): Promise<string> =>
+    (await stack(`${verb} -c a.yml shop`, { 'a.yml': text + more })).err
+  const loss =
+    /delete the data in web:\/cache(,| and) web:\/uploads with each task, and do not assign 10.9.0.5\./
+  t.notMatch(await warnings('diff', 'x-skep-rules: swarm'), loss)
+  t.match(await warnings('diff'), loss)
+  t.match(await warnings('deploy'), loss)
+  t.notMatch(await warnings('deploy'), loss, 'only the first deployment chooses the rules')
+})
