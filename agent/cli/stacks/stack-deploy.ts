@@ -10,6 +10,7 @@ import { type CommandContext, exitError } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
 import { copyToNodes } from './resolve/copied-files.ts'
+import { convertNetwork } from './resolve/external-networks.ts'
 import { forgetPendingImages } from './resolve/manager-images.ts'
 import { withUploads } from './resolve/secret-versions.ts'
 import { type ResolvedStack, resolveStack } from './resolve/stack-resolve.ts'
@@ -77,6 +78,8 @@ export async function submitStack(
     context,
     { files: resolved.files, isStaged: !isOlder },
     async (files) => {
+      for (const network of resolved.localNetworks)
+        await convertNetwork(context, loaded.file, network)
       const body = { ...resolved.request(files), ...guardFields(context) }
       try {
         if (!isOlder) return await api.post<AppliedJson>(stackPath(stack, 'deploy'), { body })

@@ -187,11 +187,14 @@ await t.test('an external network of the engine is replaced only if it is unused
     networks: { back: { external: true }, home: { external: true } },
   }
   await t.rejects(deploy('ext', project), /the container idle uses it/)
+  await manager.must('rm', 'idle')
+  const services = { app: { ...project.services.app, secrets: ['absent'] } }
+  const secrets = { absent: { external: true } }
+  await t.rejects(deploy('ext', { ...project, services, secrets }), /absent/)
   t.equal(
     await manager.must('network', 'inspect', '-f', '{{.Scope}}', 'back', 'home'),
     'local\nlocal',
   )
-  await manager.must('rm', 'idle')
   await deploy('ext', project)
   t.match(await pageAt('10.99.0.210'), 'app')
   t.equal(await addressOfEth0(worker, 'ext_app'), '192.168.90.9')

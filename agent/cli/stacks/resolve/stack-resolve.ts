@@ -5,6 +5,7 @@
 import { hostname } from 'node:os'
 import { present } from '../../../../core/base/assert.ts'
 import { limits } from '../../../../core/base/limits.ts'
+import type { JsonRecord } from '../../../../core/base/loose-json.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { restartLabels, startOrder } from '../../../../core/compose/depends-on.ts'
 import { withOwnersLast } from '../../../../core/compose/service/namespaces.ts'
@@ -23,7 +24,7 @@ import { checkStackName, servicesByName } from '../stack-list.ts'
 import { withPullPolicy } from '../up-flags.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { warnOfDoubtfulRules } from './doubtful-rules.ts'
-import { checkExternalNetworks, convertNetwork } from './external-networks.ts'
+import { checkExternalNetworks } from './external-networks.ts'
 import { warnOfKeyModes } from './file-checks.ts'
 import { findExternalObjects, findVersions, type StackFile } from './secret-versions.ts'
 import { withPlannedBinds } from './stack-binds.ts'
@@ -40,6 +41,8 @@ export interface ResolvedStack {
   readonly files: readonly StackFile[]
   /** The names under which `stack build` has left images that this deployment uses or replaces. */
   readonly pendingImages: readonly string[]
+  /** The external networks that the deployment must replace with cluster networks. */
+  readonly localNetworks: readonly JsonRecord[]
   /** Returns the body of POST /skep/stacks/{name}/plan and /deploy, with these files' IDs. */
   readonly request: (files: readonly StackFile[]) => Json
 }
@@ -76,12 +79,12 @@ export async function resolveStack(
   const { stack, file, directory, leftOut, explain } = loaded
   await warnOfKeyModes(io, file, contents)
   const logins = await readCredentials(context, file)
+  let localNetworks: readonly JsonRecord[] = []
   if (!isPreview) {
     if (api.host === keyHost)
       await (await import('./stack-grants.ts')).checkGrants(context, loaded, contents)
-    const local = await checkExternalNetworks(context, loaded, { isDeploying })
+    localNetworks = await checkExternalNetworks(context, loaded, { isDeploying })
     await checkCluster(context, loaded)
-    for (const network of local) await convertNetwork(context, file, network)
     await checkPlacement(context, loaded, contents)
   }
   const external = {
@@ -150,7 +153,7 @@ export async function resolveStack(
       Warnings: [...warnings, ...images.warnings].slice(0, limits.listItemsMax),
     }
   }
-  return { loaded, deployed, files, pendingImages, request }
+  return { loaded, deployed, files, pendingImages, localNetworks, request }
 }
 
 /** Returns each service's label for `restart` in `depends_on`. An older manager would refuse it to a key. */
