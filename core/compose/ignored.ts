@@ -2,7 +2,6 @@
 // warning that uses Docker's wording. Under Compose's rules, an option is rejected instead if the
 // application might not work without it. service/key-handling.ts says which keys these are.
 
-import { equal } from '../base/equal.ts'
 import { readPortRange } from '../object/container-labels.ts'
 import type { Labels } from '../object/meta.ts'
 import { pickLabels } from '../object/meta.ts'
@@ -36,14 +35,15 @@ export function ignoredOptions(file: ComposeFile, stack = ''): string {
   const bridges = Object.entries(file.networks ?? {}).filter(
     ([, { driver, external }]) => driver === 'bridge' && external !== true,
   )
-  const hasBridgeOptions = Object.values(file.networks ?? {}).some(
-    (network) =>
-      !network.external && !equal(appliedOptions(network, file), network.driver_opts ?? {}),
-  )
+  const driverOptions = Object.values(file.networks ?? {}).flatMap((network) => {
+    const applied = appliedOptions(network, file)
+    const written = network.external ? [] : Object.keys(network.driver_opts ?? {})
+    return written.filter((name) => !Object.hasOwn(applied, name))
+  })
   const isNameUsed =
     file.name === undefined || [file.name, normalizeProjectName(file.name)].includes(stack)
   const names = [
-    ...(isCompose && hasBridgeOptions ? ['networks.driver_opts'] : []),
+    ...(isCompose ? driverOptions.map((name) => `networks.driver_opts ${name}`) : []),
     ...keys.filter((key) => !Object.hasOwn(deprecated, key)),
     ...Object.keys(file.services).flatMap((key) => ignoredValues(file, key)),
     ...(isNameUsed ? [] : ['name']),

@@ -53,5 +53,5 @@ t.test("a network without a driver accepts a bridge's options", async (t) => {
   const stack = read({}, { networks: { default: { driver_opts } } })
   t.same([...findStackProblems(stack)], [])
   t.same(stackNetworks('site', stack.file).own[0]?.body.Options, { [mtuOption]: '1300' })
-  t.match(ignoredOptions(stack.file), 'networks.driver_opts')
+  t.match(ignoredOptions(stack.file), ': networks.driver_opts com.docker.network.bridge.name\n')
 })
