@@ -30,6 +30,7 @@ import { slotTasks } from '../tasks/slot-tasks.ts'
 import { hasEnded, waitUntilStopped } from '../tasks/stop-wait.ts'
 import { allowedNodes } from './allowed-nodes.ts'
 import { followRun, type RunEnding, type RunStreams } from './run-output.ts'
+import { checkSecondServer } from './second-server.ts'
 import { getService } from './service.ts'
 import { envOf } from './service-spec.ts'
 
@@ -79,6 +80,7 @@ export async function runOneOff(
       suffix: Buffer.from(systemClock.randomBytes(3)).toString('hex'),
       container: containerChanges(context, streams),
     })
+    await checkSecondServer(context, source, spec)
     const finished = await finishedRuns(api, source.spec.name)
     if (input.hasData()) throw pipeRefusal()
     const exitCode = await runJob(context, spec, streams)

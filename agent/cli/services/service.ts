@@ -20,6 +20,7 @@ import { writeLine, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { shouldWait } from '../wait-limit.ts'
 import { resolveImage } from './image-digest.ts'
+import { warnOfLeftData } from './left-data.ts'
 import { checkWait, type ServiceChange, waitOnServices } from './progress.ts'
 import { networkId, resolveConfigs, resolveNetworks, resolveSecrets } from './references.ts'
 import { buildServiceSpec, privilegesOf } from './service-spec.ts'
@@ -408,6 +409,8 @@ function replicaCount(text: string): number {
 export async function rebalanceServices({ api, args, io }: CommandContext): Promise<undefined> {
   await forEachName(args, async (name) => {
     await api.post(`/skep/services/${encodeURIComponent(name)}/rebalance`)
+    const { Spec } = await getService(api, name)
+    warnOfLeftData(io, Spec)
     writeLine(io.stdout, name)
   })
   return undefined

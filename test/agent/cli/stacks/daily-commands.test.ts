@@ -10,9 +10,9 @@ import { type MemoryOptions, run } from '../support/memory-io.ts'
 const namespace = 'com.docker.stack.namespace'
 const project = { 'compose.yaml': 'name: shop\nservices: {web: {image: a}, db: {image: a}}' }
 
-function service(name: string, { labels = {}, mounts = [], tty = false } = {}) {
+function service(name: string, { labels = {}, mounts = [], tty = false, image = 'a' } = {}) {
   const stack = name.includes('_') ? { [namespace]: name.split('_')[0] } : {}
-  const TaskTemplate = { ContainerSpec: { Image: 'a', Mounts: mounts, TTY: tty } }
+  const TaskTemplate = { ContainerSpec: { Image: image, Mounts: mounts, TTY: tty } }
   const Mode = { Replicated: { Replicas: 2 } }
   return { ID: name, Spec: { Name: name, Labels: { ...stack, ...labels }, TaskTemplate, Mode } }
 }
@@ -248,4 +248,34 @@ t.test('input that cannot reach a one-off command is refused before the job exis
     t.strictSame([result.exitCode, result.changes], [1, []], line)
     t.match(result.err, err)
   }
+})
+
+t.test('a one-off command does not silently start a second server', async (t) => {
+  const mounts = [{ Type: 'volume', Source: 'data', Target: '/var/lib/postgresql/data' }]
+  const services = [service('db', { mounts, image: 'postgres:17' }), service('app', { mounts })]
+  let State = 'running'
+  const routes = { 'GET /tasks': () => ({ body: [{ Slot: 1, NodeID: 'n', Status: { State } }] }) }
+  const cli = await open(t, { services, routes })
+  const second = /second server on volume data/
+  for (const [words, changes, err] of [
+    ['db', [], second],
+    ['db postgres -c port=1', [], second],
+    ['db postgres --version', ['create'], /^$/],
+    ['db psql', ['create'], /^$/],
+    ['app', ['create'], second],
+    ['app migrate', ['create'], /^$/],
+  ] as const) {
+    const result = await cli(`service run -d ${words}`, {})
+    t.strictSame(result.changes, changes, words)
+    t.match(result.err, err)
+  }
+  State = 'shutdown'
+  t.hasStrict(await cli('service run -d db', {}), { exitCode: 0, err: '' })
+})
+
+t.test('a rebalancing names the bind mounts that stay behind', async (t) => {
+  const mounts = [{ Type: 'bind', Source: '/srv/a', Target: '/a' }]
+  const cli = await open(t, { services: [service('files', { mounts }), service('web')] })
+  t.match((await cli('service rebalance files', {})).err, 'without their data in /srv/a')
+  t.hasStrict(await cli('service rebalance web', {}), { exitCode: 0, err: '' })
 })
