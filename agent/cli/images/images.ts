@@ -14,7 +14,13 @@ import { formatRegistryAuth, parseRegistryAuth } from '../../../core/spec/regist
 import { createRateMeter, formatTransfer } from '../../../core/status/transfer-progress.ts'
 import { daemonPrefix, formatFilters } from '../api.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
-import { type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
+import {
+  type CommandContext,
+  exitError,
+  forEachName,
+  messageOf,
+  unlessFailing,
+} from '../command.ts'
 import { copyBytes } from '../containers/conversation.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { readJsonLines } from '../json-lines.ts'
@@ -25,6 +31,7 @@ import { type ProgressWriter, progressWriter } from '../output/progress-lines.ts
 import { truncateId } from '../output/table.ts'
 import { formatDecimalBytes, formatHumanDuration } from '../output/units.ts'
 import { withDefaultTag, withRegistry } from './image-names.ts'
+import { warnOfNeededImages } from './needed-images.ts'
 import { registryAuth } from './registry-auth.ts'
 
 export interface ImageJson {
@@ -302,8 +309,10 @@ function formatRemoved({ Untagged, Deleted }: RemovedJson): string {
   return Untagged === undefined ? `Deleted: ${Deleted}` : `Untagged: ${Untagged}`
 }
 
-export async function pruneImages({ api, flags, io }: CommandContext): Promise<undefined> {
+export async function pruneImages(context: CommandContext): Promise<undefined> {
+  const { api, flags, io } = context
   const isAll = flags.isOn('all')
+  if (isAll) await unlessFailing(warnOfNeededImages(context))
   if (!flags.isOn('force')) {
     const what = isAll
       ? 'all images without at least one container associated to them'

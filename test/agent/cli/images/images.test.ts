@@ -291,3 +291,22 @@ t.test('ls shows a reference with a digest as an image without a tag', async (t)
     '<none> <none> <none>',
   ])
 })
+
+t.test("a prune on Docker first names the services' images that no registry has", async (t) => {
+  const names = ['pushed:1', 'running:1', 'pulled:1']
+  const images = [...names, 'unused:1'].map((Id) => ({
+    Id,
+    RepoTags: [Id],
+    RepoDigests: Id === 'pulled:1' ? [`pulled@${digest}`] : [],
+  }))
+  const services = names.map((Image) => ({ Spec: { TaskTemplate: { ContainerSpec: { Image } } } }))
+  const server = await startApiServer({
+    'GET /info': () => ({ body: { DefaultRuntime: 'runc' } }),
+    'GET /services': () => ({ body: services }),
+    'GET /containers/json': () => ({ body: [{ ImageID: 'running:1' }] }),
+    'GET /images/json': () => ({ body: images }),
+  })
+  t.teardown(server.close)
+  const { err } = await run(['-H', server.host, 'image', 'prune', '--all'], { input: 'n\n' })
+  t.match(err, 'The prune can delete pushed:1, which')
+})
