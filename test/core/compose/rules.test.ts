@@ -68,6 +68,7 @@ t.test('a sign in a later file counts, and the reason names it', async (t) => {
   t.strictSame(chooseRules(documents, { isDiscovered: false }), {
     rules: 'swarm',
     reason: 'b.yml sets services.web.deploy.placement',
+    isDoubtful: true,
   })
 })
 
