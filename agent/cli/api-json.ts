@@ -558,3 +558,11 @@ export interface InfoJson {
     | null
   readonly Warnings?: readonly string[] | null
 }
+
+export interface ImageJson {
+  readonly Id: string
+  readonly RepoTags?: readonly string[] | null
+  readonly RepoDigests?: readonly string[] | null
+  readonly Created?: number
+  readonly Size?: number
+}

@@ -13,6 +13,7 @@ import { explainEngine, explainPull, lacksRemedy } from '../../../core/spec/pull
 import { formatRegistryAuth, parseRegistryAuth } from '../../../core/spec/registry-login.ts'
 import { createRateMeter, formatTransfer } from '../../../core/status/transfer-progress.ts'
 import { daemonPrefix, formatFilters } from '../api.ts'
+import type { ImageJson } from '../api-json.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import {
   type CommandContext,
@@ -33,14 +34,6 @@ import { formatDecimalBytes, formatHumanDuration } from '../output/units.ts'
 import { withDefaultTag, withRegistry } from './image-names.ts'
 import { warnOfNeededImages } from './needed-images.ts'
 import { registryAuth } from './registry-auth.ts'
-
-export interface ImageJson {
-  readonly Id: string
-  readonly RepoTags?: readonly string[] | null
-  readonly RepoDigests?: readonly string[] | null
-  readonly Created?: number
-  readonly Size?: number
-}
 
 interface RemovedJson {
   readonly Untagged?: string

@@ -2,11 +2,10 @@
 // The built-in runtime spares such images on a manager, but Docker does not know Skep's services.
 
 import { formatNames } from '../../../core/status/wording.ts'
-import type { ServiceJson } from '../api-json.ts'
+import type { ImageJson, ServiceJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { withDefaultTag } from './image-names.ts'
-import type { ImageJson } from './images.ts'
 
 /** Throws on a worker, which cannot list the services. */
 export async function warnOfNeededImages({ api, io }: CommandContext): Promise<void> {

@@ -17,6 +17,7 @@ import { createRateMeter, formatTransfer } from '../../../core/status/transfer-p
 import { formatBytes } from '../../../core/status/wording.ts'
 import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
 import { ApiClient, formatFilters } from '../api.ts'
+import type { ImageJson } from '../api-json.ts'
 import type { ArchivedImage, ArchivedLayer, CliIo, ImageArchives, OpenedImages } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { hostDefault } from '../daemon-host.ts'
@@ -25,7 +26,7 @@ import { type ProgressWriter, progressWriter } from '../output/progress-lines.ts
 import { truncateId } from '../output/table.ts'
 import { findDockerHost } from './builder.ts'
 import { withDefaultTag } from './image-names.ts'
-import { type ImageJson, readProgress } from './images.ts'
+import { readProgress } from './images.ts'
 
 /**
  * A large image is pushed in several parts. Layers are added to a part until their total size
