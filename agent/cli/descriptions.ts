@@ -150,7 +150,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'volume restore':
     'Restores the latest backup, or the backup with the given ID. The tasks that write to the volume are stopped only after the backup has been downloaded and checked. The previous files are kept in a new volume, VOLUME_before-DATE, and --undo puts them back. The command ends when the reachable copies have the restored data. If the node of the volume is lost, choose another node with --node.',
   'volume rm':
-    'DELETES THE DATA in the volumes, on all nodes unless you pass --node. With --force, the cluster also gives up a volume on an unreachable node, and a task that was waiting for that volume starts with a new, empty one. The path of a pinned directory only releases its tasks, and deletes no files.',
+    'DELETES THE DATA in the volumes, on all nodes unless you pass --node. With --force, the cluster also gives up a volume on an unreachable node, and a task that was waiting for that volume starts with a new, empty one. The path of a pinned directory releases its tasks and deletes its copies, but keeps the directory.',
 }
 
 /** Returns the paragraph for a command such as "agent service rm", or '' if it has none. */
