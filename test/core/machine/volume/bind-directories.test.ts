@@ -253,7 +253,7 @@ t.test('a deployment warns if all replicas must run on one node', async (t) => {
   t.match(warningsOf(volume('site', { readOnly: true })), [/^All 3/])
   const nfs = { volume: { driver: { name: 'local', options: { type: 'nfs' } } } }
   for (const given of [
-    {},
+    { pin: 'false' },
     volume('site{{.Task.Slot}}'),
     volume('site', nfs),
     { ...volume('site'), replicas: 1 },
