@@ -37,6 +37,7 @@ import {
 import { setHostLabels } from './domains/host-labels.ts'
 import { rotateRoot } from './domains/host-root.ts'
 import { disableWebUi, enableWebUi, recordLogin } from './domains/web-ui.ts'
+import { withExposureWarnings } from './exposures.ts'
 import { addFloatingAddress, removeFloatingAddress } from './floating-address.ts'
 import { followImage, noteImageCheck } from './image-policy.ts'
 import { createToken, noteRejection, removeToken } from './join-token.ts'
@@ -120,8 +121,8 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'node.retire': retireManager,
   'node.describe': describeNode,
   'node.state': setNodeState,
-  'service.create': createService,
-  'service.update': updateService,
+  'service.create': withExposureWarnings(createService),
+  'service.update': withExposureWarnings(updateService),
   'service.remove': endingStack('service', removeService),
   'service.rebalance': rebalanceService,
   'service.release': releaseService,
@@ -171,7 +172,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'volumes.report-all': reportAllVolumes,
   'tasks.report': reportTasks,
   'upgrade.change': changeUpgrade,
-  'host-labels.set': setHostLabels,
+  'host-labels.set': withExposureWarnings(setHostLabels),
   'web-ui.enable': enableWebUi,
   'web-ui.disable': disableWebUi,
   'web-ui.login': recordLogin,

@@ -1,9 +1,10 @@
 // Recognizes the services that run a well-known database, from the name of the image alone. This works
 // before any node has pulled the image.
 
-import type { ServiceSpec } from '../object/service.ts'
+import { isJob, type ServiceSpec } from '../object/service.ts'
 import { cleanPath, isDataMount, isWithin } from '../object/volume/task-storage.ts'
 import { imageName, parseImage } from './image.ts'
+import { databasePaths } from './image-volumes.ts'
 
 interface Product {
   readonly title: string
@@ -78,4 +79,37 @@ export function unmountedDatabasePath(spec: ServiceSpec): string | undefined {
   if (database === undefined || database.sources.length > 0) return undefined
   const { title, version, directory } = database
   return title === postgres.title && Number(version) < 18 ? `${directory}/data` : directory
+}
+
+/** The standard TCP ports of databases. */
+export const databasePorts: ReadonlyMap<number, string> = new Map([
+  [1433, 'SQL Server'],
+  [2379, 'etcd'],
+  [3306, 'MySQL'],
+  [5432, 'PostgreSQL'],
+  [6379, 'Redis'],
+  [11211, 'Memcached'],
+  [27017, 'MongoDB'],
+])
+
+/** Matches the last part of an image's name, or the name of a server's program. */
+const databaseNames =
+  /(^|\/)(postgres(ql)?|postgis|pgvector|timescaledb|mysqld?|mariadbd?|mongo(db?)?|redis|valkey|etcd|influxdb?|clickhouse|couchdb|cassandra|elasticsearch)(-server)?$/
+
+/**
+ * Reports whether the service appears to keep a database's files in a named volume or a bind mount. This
+ * guess is wider than `databaseOf`, so only warnings may depend on it.
+ */
+export function writesDatabase({ mode, task }: ServiceSpec): boolean {
+  if (isJob(mode)) return false
+  const { image, command = [], args = [], mounts = [] } = task.container
+  const program = command[0] ?? args[0] ?? '-'
+  // With another program, such as pg_dump, the image serves as a client.
+  const isServer =
+    databaseNames.test(parseImage(image)?.path ?? '') &&
+    (program.startsWith('-') || databaseNames.test(program))
+  return mounts.some(
+    ({ source, target, readOnly }) =>
+      source && !readOnly && (isServer || databasePaths.test(cleanPath(target))),
+  )
 }

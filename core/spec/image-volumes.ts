@@ -34,7 +34,7 @@ export type UnkeptVolume =
   | { readonly type: 'unmounted'; readonly path: string }
 
 /** Matches the VOLUME paths of the official images of common databases. */
-const databasePaths =
+export const databasePaths: RegExp =
   /^\/(var\/lib\/([^/]+\/data|postgresql|mysql|influxdb2?|cassandra|clickhouse)|data\/db|opt\/couchdb\/data)$/
 
 /** Returns the paths among an image's VOLUME paths that the user should be told about. */

@@ -30,6 +30,7 @@ import {
   type StackRequest,
 } from './deployment.ts'
 import { checkLostNodes, unmatchedWarnings } from './each-node.ts'
+import { plannedExposureWarnings } from './exposures.ts'
 import { familyOf } from './files.ts'
 import { lanRefusals } from './networks.ts'
 import { createPacker } from './parts.ts'
@@ -128,6 +129,7 @@ export function proposeDeployment(
       ...ofRename,
       ...plannedChangeWarnings(view, full),
       ...ofKept,
+      ...plannedExposureWarnings(view, full),
       ...options.imageWarnings,
     ],
   }

@@ -18,6 +18,7 @@ import type { Condition, Consequence, FoundCondition, Status, StatusContext } fr
 import { findDeviceConditions } from './device-conditions.ts'
 import { findAuthorityConditions } from './domains/authority-conditions.ts'
 import { findHostConditions } from './domains/host-conditions.ts'
+import { findExposureNotes } from './exposure-notes.ts'
 import { findFloatingConditions } from './floating-status.ts'
 import { combineGroups } from './groups.ts'
 import { findImageConditions } from './image-conditions.ts'
@@ -90,6 +91,7 @@ const finders: readonly Finder[] = [
   { area: 'mounts', kinds: ['volume', 'volume-outside'], find: findStorageConditions },
   { area: 'storage labels', kinds: ['volume'], find: findUnprotectedConditions },
   { area: 'removed services', kinds: [], find: findRemovedTaskNotes },
+  { area: 'exposed services', kinds: [], find: findExposureNotes },
   { area: 'labels', kinds: [], find: findLabelNotes },
   { area: 'variables from node labels', kinds: [], find: findNodeEnvNotes },
   {

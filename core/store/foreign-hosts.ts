@@ -1,11 +1,16 @@
 // Computes and caches the routes that Traefik or Caddy labels define in this cluster.
 // core/proxy-labels parses the labels.
 
-import type { ServiceId } from '../base/id.ts'
+import { asId, type ServiceId } from '../base/id.ts'
 import type { HostLabels } from '../object/cluster.ts'
-import { isHostPort } from '../object/domains/host-route.ts'
-import type { PortConfig, Service } from '../object/service.ts'
-import { type ForeignReading, readForeignRoutes } from '../proxy-labels/foreign-routes.ts'
+import { type HostRoute, isHostPort } from '../object/domains/host-route.ts'
+import type { PortConfig, Service, ServiceSpec } from '../object/service.ts'
+import {
+  type ForeignReading,
+  mayAffectHosts,
+  mayNameHosts,
+  readForeignRoutes,
+} from '../proxy-labels/foreign-routes.ts'
 import type { View } from './view.ts'
 
 export type ForeignReadings = ReadonlyMap<ServiceId, ForeignReading>
@@ -80,4 +85,26 @@ export function hostLabelsObstacle(view: View): string | undefined {
     return `service ${spec.name} publishes port ${port}, and requests would bypass it and any passwords that it requires: unpublish its ports 80 and 443 ("agent service update --publish-rm"), or remove the service`
   }
   return undefined
+}
+
+/**
+ * Returns a function that gives the routes of each spec, as if all the specs were stored. They are read
+ * together, because a router can use the middleware of another service.
+ */
+export function foreignRouteFinder(
+  view: View,
+  specs: readonly ServiceSpec[],
+): (spec: ServiceSpec) => readonly HostRoute[] {
+  const proxy = view.cluster()?.hostLabels
+  if (proxy === undefined || !specs.some(({ labels }) => mayNameHosts(labels))) return () => []
+  const idOf = ({ name }: ServiceSpec): ServiceId => view.named('service', name)?.id ?? asId(name)
+  if (specs.every((spec) => view.named('service', spec.name)?.spec === spec))
+    return (spec) => foreignReadings(view).get(idOf(spec))?.routes ?? []
+  const stored = view.servicesWithHosts().toSorted((a, b) => a.createdAtMs - b.createdAtMs)
+  const all = new Map([...stored.map(({ spec }) => spec), ...specs].map((it) => [it.name, it]))
+  const readings = readForeignRoutes(
+    proxy,
+    [...all.values()].filter(mayAffectHosts).map((spec) => ({ id: idOf(spec), spec })),
+  )
+  return (spec) => readings.get(idOf(spec))?.routes ?? []
 }

@@ -31,6 +31,16 @@ export function outsideAddressesOf(view: View): readonly OutsideAddress[] {
     .slice(0, outsideAddressesMax)
 }
 
+/** Returns the outside addresses of each manager without their ports. */
+export function outsideHostsOf(view: View): ReadonlyMap<string, readonly string[]> {
+  return new Map(
+    [...Map.groupBy(outsideAddressesOf(view), ({ id }) => id)].map(([id, all]) => [
+      id,
+      all.flatMap(({ address }) => parseNodeAddress(address)?.host ?? []),
+    ]),
+  )
+}
+
 /** Reports whether the changes can affect the result of `outsideAddressesOf`. */
 export function changesOutsideAddresses(applied: readonly Applied[]): boolean {
   const inputsOf = (node: Node | undefined): unknown => [

@@ -1,5 +1,4 @@
-// Checks a service's guards and other middleware labels against the rest of the cluster, and warns
-// about the ways in which they will not take effect.
+// Checks a service's guards and other middleware labels against the rest of the cluster.
 
 import { CodedError } from '../../base/error.ts'
 import type { ServiceId } from '../../base/id.ts'
@@ -10,10 +9,9 @@ import {
   middlewareLimits,
   middlewareReaders,
 } from '../../object/domains/host-middleware.ts'
-import { type HostRoute, isGuarded } from '../../object/domains/host-route.ts'
+import type { HostRoute } from '../../object/domains/host-route.ts'
 import { type SecretSpec, versionLabel } from '../../object/secret.ts'
 import type { ServiceSpec } from '../../object/service.ts'
-import { portsOf } from '../../spec/bound-ports.ts'
 import type { Draft } from '../../store/draft.ts'
 import { parseHtpasswd, passwordsOf } from '../../store/host-passwords.ts'
 import { hostsOf } from '../../store/hosts.ts'
@@ -71,21 +69,4 @@ export function checkAuthSecret(view: View, { name, labels, data }: SecretSpec):
   if (passwords?.type !== 'fault') return
   const text = `secret ${labels[versionLabel] ?? name} is not a usable htpasswd file for service ${user?.spec.name}, because ${passwords.fault}; correct the file, or create it with "htpasswd -nB USER"`
   throw new CodedError('invalid-argument', text)
-}
-
-/** Returns warnings about a service with host names whose labels may not do what the user expects. */
-export function middlewareWarnings(spec: ServiceSpec): readonly string[] {
-  const [route] = hostRoutesOf(spec.labels)
-  if (route === undefined || !isGuarded(route)) return []
-  const open = portsOf(spec).filter(
-    ({ protocol, targetPort, hostAddress }) =>
-      protocol === 'tcp' &&
-      hostAddress === undefined &&
-      hostRoutesOf(spec.labels).some(({ port = targetPort }) => port === targetPort),
-  )
-  if (open.length === 0) return []
-  const ports = [...new Set(open.map(({ targetPort }) => targetPort))].slice(0, 5).join(', ')
-  return [
-    `Service ${spec.name} also publishes container port ${ports}. Connections to a published port bypass the access control of its host names, so remove the port unless clients need it.`,
-  ]
 }

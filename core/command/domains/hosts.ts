@@ -31,7 +31,7 @@ import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 import { checkDnsLabel } from './dns-secret.ts'
 import { checkWebPorts } from './host-labels.ts'
-import { checkMiddleware, middlewareWarnings } from './host-middleware.ts'
+import { checkMiddleware } from './host-middleware.ts'
 
 /**
  * Checks the host names of a spec before the spec is stored in a service. `id` is undefined for a
@@ -106,7 +106,7 @@ function checkHostLimits(
 export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
   if (hostRoutesOf(spec.labels).length === 0) return []
   const outdated = view.all('node').filter((node) => node.description && !supports(node, 'domains'))
-  const warnings = [...middlewareWarnings(spec), ...overrideWarnings(view, spec)]
+  const warnings = overrideWarnings(view, spec)
   if (outdated.length === 0) return warnings
   const names = outdated.map(nodeName).sort().join(', ')
   return [

@@ -7,6 +7,7 @@ import { isOpenRollout } from '../../object/rollout-phase.ts'
 import { type RevisionCommand, revisionOf, type StackHistory } from '../../object/stack-revision.ts'
 import { isSameService } from '../../spec/same-service.ts'
 import { plannedChangeWarnings } from '../../stack/change-warnings.ts'
+import { plannedExposureWarnings } from '../../stack/exposures.ts'
 import { planStack } from '../../stack/plan.ts'
 import { requireHistory, type StackProposal } from '../../stack/proposal.ts'
 import type { StackState } from '../../stack/state.ts'
@@ -61,7 +62,13 @@ export function proposeRollback(
   return {
     plan: {
       ...plan,
-      warnings: [...doubt, ...warnings, ...plan.warnings, ...plannedChangeWarnings(view, plan)],
+      warnings: [
+        ...doubt,
+        ...warnings,
+        ...plannedExposureWarnings(view, plan),
+        ...plan.warnings,
+        ...plannedChangeWarnings(view, plan),
+      ],
     },
     number,
     commands: [apply],

@@ -13,6 +13,7 @@ import {
   pinLabel,
   sharedVolumesLabel,
 } from '../../object/volume/volume.ts'
+import { writesDatabase } from '../../spec/databases.ts'
 import { isMovedOnRestart, unkeptVolumesOf } from '../../spec/image-volumes.ts'
 import { replicaSharingOf } from '../../store/replica-sharing.ts'
 import type { View } from '../../store/view.ts'
@@ -28,8 +29,11 @@ export function volumeWarnings(view: View, spec: ServiceSpec): readonly string[]
     )
   }
   if (update?.order === 'start-first' && isSoleWriter(owner)) {
+    const remedy = writesDatabase(spec)
+      ? 'A database needs that order, so remove start-first.'
+      : `Set the label ${sharedVolumesLabel}=true to let both tasks write at the same time.`
     warnings.push(
-      `Service ${name} writes to volumes, so start-first is ignored and each task stops before its replacement starts. Set the label ${sharedVolumesLabel}=true to let both tasks write at the same time.`,
+      `Service ${name} writes to volumes, so start-first is ignored and each task stops before its replacement starts. ${remedy}`,
     )
   }
   if (labels[pinLabel] === 'true' && !hasPins(owner)) {

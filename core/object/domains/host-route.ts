@@ -128,7 +128,11 @@ export function hasNewGuard(route: Middleware): boolean {
 
 /** Reports whether the route restricts who can reach its service. */
 export function isGuarded(route: Middleware & Pick<HostRoute, 'authSecret'>): boolean {
-  return hasNewGuard(route) || (route.basicAuth ?? route.authSecret) !== undefined
+  return hasNewGuard(route) || hasPassword(route)
+}
+
+export function hasPassword(route: Pick<HostRoute, 'basicAuth' | 'authSecret'>): boolean {
+  return (route.basicAuth ?? route.authSecret) !== undefined
 }
 
 /** Reports whether this is TCP port 80 or 443, on which nodes serve host names. */
