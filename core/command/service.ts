@@ -49,6 +49,7 @@ import { liftLabels, writtenLabels } from '../spec/lifted-labels.ts'
 import { serviceLabelFault } from '../spec/own-labels.ts'
 import { effectiveLabels, protectionWarnings } from '../spec/protections.ts'
 import { validateReferences } from '../spec/references.ts'
+import { serviceRollbackWarnings } from '../spec/rollback-warnings.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import { makeServiceName } from '../spec/service-name.ts'
@@ -338,6 +339,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
   })
   const warnings = [
     ...protectionWarnings(service.spec, previousSpec),
+    ...serviceRollbackWarnings(service.spec, previousSpec),
     ...checkWriters(draft, {
       id: service.id,
       before: service.spec,

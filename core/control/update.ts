@@ -17,7 +17,7 @@ import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
-import { allProtections, withProtections } from '../spec/protections.ts'
+import { allProtections, protectionWarnings, withProtections } from '../spec/protections.ts'
 import { placeOf } from '../store/task-place.ts'
 import { hasNodes } from './absence.ts'
 import type { ControlPass } from './controller.ts'
@@ -581,8 +581,11 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
     previousSpec: undefined,
     unattended: service.unattended,
   })
+  // The labels of Traefik and Caddy depend on each other, so their guards cannot be carried over.
+  const losses = protectionWarnings(service.spec, spec, ['access']).slice(0, 1)
   pass.draft.put<Service>({
     ...rolled,
+    ...(losses.length > 0 && { losses }),
     updateStatus: {
       state: 'rollback_started',
       startedAtMs: pass.draft.nowMs,

@@ -387,7 +387,7 @@ export interface Service extends Meta<ServiceId> {
   readonly job?: JobStatus
   /** True while a requested one-time rebalancing is in progress. */
   readonly isRebalancing?: boolean
-  /** The protections that a rename has ended. Docker's CLI prints no warning for a new service. */
+  /** The protections that ended unseen, in a rename by Docker's CLI or in an automatic rollback. */
   readonly losses?: readonly string[]
   /** The services that must stop writing to this service's data before its tasks are scheduled. */
   readonly awaitedWriters?: readonly ServiceId[]

@@ -170,7 +170,7 @@ export function openedPorts(from: ServiceSpec, to: ServiceSpec): readonly string
 export function openingWarnings(from: ServiceSpec, to: ServiceSpec): readonly string[] {
   const opened = openedPorts(from, to).map(
     (port) =>
-      `Port ${port} of service ${to.name} was published only on specific addresses, and is now open on all addresses.`,
+      `Port ${port} of service ${to.name} was published only on specific addresses, and is now open on all addresses. To restrict it, publish it with an address. Use "agent" for that, because "docker stack deploy" drops addresses.`,
   )
   const byTarget = (spec: ServiceSpec) =>
     Map.groupBy(portsOf(spec), ({ targetPort, protocol }) => `${targetPort}/${protocol}`)

@@ -16,6 +16,7 @@ import {
 } from '../object/stack-revision.ts'
 import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import { effectiveLabels } from '../spec/protections.ts'
+import { restoredSecrets, restoredSecretText } from '../spec/rollback-warnings.ts'
 import type { RunningService, StackState } from './state.ts'
 import type { PlanRefusal, PlanStep, ServiceStep } from './steps.ts'
 
@@ -75,18 +76,10 @@ export function secretWarnings(
   steps: readonly ServiceStep[],
 ): readonly string[] {
   const families = new Map(files.map((file) => [file.id, familyOf(file)]))
-  const changes = steps.flatMap(({ before, wanted: { spec } }) => {
-    const running = before?.spec.task.container.secrets ?? []
-    return (spec.task.container.secrets ?? [])
-      .filter(({ file, secretId }) =>
-        running.some((each) => each.file?.name === file?.name && each.secretId !== secretId),
-      )
-      .map(({ secretId, secretName }) => families.get(secretId) ?? `secret ${secretName}`)
-  })
-  return [...new Set(changes)].map(
-    (secret) =>
-      `The content of ${secret} goes back to an earlier value. Stored data is not rolled back, so a database keeps a password that you have changed since, and logins with the earlier password fail.`,
-  )
+  const changes = steps
+    .flatMap(({ before, wanted }) => (before ? restoredSecrets(before.spec, wanted.spec) : []))
+    .map(({ secretId, secretName }) => families.get(secretId) ?? `secret ${secretName}`)
+  return [...new Set(changes)].map(restoredSecretText)
 }
 
 /** Refuses the services whose secrets or configs no longer exist. */

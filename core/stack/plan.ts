@@ -25,6 +25,7 @@ import {
   protectionWarnings,
   withProtections,
 } from '../spec/protections.ts'
+import { changesAccess, restoredWarnings } from '../spec/rollback-warnings.ts'
 import { isSameService, withContainer } from '../spec/same-service.ts'
 import { isStopped } from '../spec/stopped.ts'
 import { projectSources } from '../spec/writers.ts'
@@ -85,8 +86,7 @@ export function planStack(
   })
   if (isBackward(intent))
     warnings.push(
-      ...passwordWarnings(state, content, intent),
-      ...secretWarnings(state, services),
+      ...accessWarnings(state, content, services, intent),
       ...services.flatMap(rollbackWarnings),
     )
   const restarts = planRestarts(services, options)
@@ -111,6 +111,29 @@ export function planStack(
       ...(isBackward(intent) ? lostFiles(state, services) : []),
     ],
   }
+}
+
+/** Names the passwords and ports that a rollback restores, and tells its user how to avoid that. */
+function accessWarnings(
+  state: StackState,
+  content: StackContent,
+  steps: readonly ServiceStep[],
+  intent: Intent,
+): readonly string[] {
+  const warnings = [
+    ...passwordWarnings(state, content, intent),
+    ...secretWarnings(state, steps),
+    ...steps.flatMap(({ before, wanted }) =>
+      before ? restoredWarnings(before.spec, wanted.spec) : [],
+    ),
+  ]
+  const isOpening = ({ predecessors, wanted }: ServiceStep): boolean =>
+    predecessors.some((each) => changesAccess(each, wanted.spec))
+  if (intent !== 'rollback' || (warnings.length === 0 && !steps.some(isOpening))) return warnings
+  return [
+    ...warnings,
+    `To run the earlier images with the newer access control, ports and passwords, put them all into the stack's files, and run "agent stack deploy".`,
+  ]
 }
 
 /** Names what a rollback does to a service, or cannot do, beyond restoring its spec. */

@@ -61,7 +61,11 @@ export async function previewService(call: ClusterRequestContext): Promise<void>
   sendJson(call, 200, {
     Effects: effects.length === 0 ? ['No task starts or stops.'] : effects,
     Changes: redactDifferences(differences),
-    Warnings: Risks.length > 0 ? [] : [...placement, ...warnings],
+    // The warnings of scaling only repeat its risks, but a rollback can also end a protection.
+    Warnings:
+      Risks.length > 0 && action !== 'rollback'
+        ? []
+        : [...placement, ...warnings.filter((each) => !isSecondWriter(each))],
     Risks,
   } satisfies PreviewJson)
 }

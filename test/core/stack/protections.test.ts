@@ -5,6 +5,7 @@ import { asId } from '../../../core/base/id.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import { labelsWhere, labelTable } from '../../../core/spec/label-table.ts'
 import { protectionWarnings } from '../../../core/spec/protections.ts'
+import { notesOf } from '../../../core/status/notes.ts'
 import { hostSecret } from '../../../core/store/hosts.ts'
 import { type Entry, Site, specOf } from './support/site.ts'
 
@@ -12,7 +13,7 @@ import { type Entry, Site, specOf } from './support/site.ts'
 const examples: Readonly<Record<string, readonly [string, string]>> = {
   'skep.ports': [
     '127.0.0.1:8001:80/tcp',
-    'Port 80/tcp of service shop_web was published only on specific addresses, and is now open on all addresses.',
+    'Port 80/tcp of service shop_web was published only on specific addresses, and is now open on all addresses. To restrict it, publish it with an address. Use "agent" for that, because "docker stack deploy" drops addresses.',
   ],
   'skep.volume.copies': [
     '2',
@@ -38,6 +39,7 @@ const examples: Readonly<Record<string, readonly [string, string]>> = {
   'skep.ingress.scope': ['node', 'and lead to the tasks of all nodes.'],
 }
 const all = Object.fromEntries(Object.entries(examples).map(([label, [value]]) => [label, value]))
+const advice = `To run the earlier images with the newer access control, ports and passwords, put them all into the stack's files, and run "agent stack deploy".`
 const options = { secret: 1, isGuarded: true }
 
 function web(labels: Labels = {}, image = 'good:1'): Entry {
@@ -139,7 +141,7 @@ t.test('a return keeps the address of a port, and restores its number', async (t
 t.test(
   'only a manual rollback restores the passwords of a host name, and it says so',
   async (t) => {
-    const labels = { 'skep.host.auth': 'secret:shop_users' }
+    const labels = { 'skep.host.auth': 'secret:shop_users', 'skep.ports': '127.0.0.1:8001:80/tcp' }
     const site = new Site().settle({ web: web(labels) }, options)
     const used = (): string | undefined => hostSecret(site.cluster.view, 'shop_users')?.spec.name
     site.settle({ web: web(labels, 'crash:100') }, { ...options, secret: 2 })
@@ -147,11 +149,13 @@ t.test(
     site.settle({ web: web(labels) }, { secret: 3 })
     t.strictSame(site.rollBack(1), [
       'The passwords in secret shop_users return to those of this revision.',
+      advice,
     ])
     t.equal(used(), 'shop_users.1')
     site.cluster.submit({ type: 'secret.remove', id: asId(site.upload(3).id) })
     t.strictSame(site.rollBack(3), [
       'The passwords in secret shop_users stay as they are, because their version shop_users.3 has been removed.',
+      advice,
     ])
   },
 )
@@ -176,5 +180,41 @@ t.test('a rollback says that a secret goes back, and that stored data does not',
   t.strictSame(site.rollBack(2), [])
   t.strictSame(site.run(30).rollBack(1), [
     'The content of secret shop_users goes back to an earlier value. Stored data is not rolled back, so a database keeps a password that you have changed since, and logins with the earlier password fail.',
+    advice,
   ])
 })
+
+t.test('a manual rollback names what it reopens or restores, and the safe way', async (t) => {
+  const env = (variable: string): Entry => ({ container: { env: [variable] } })
+  const cases: readonly (readonly [Entry, Entry, RegExp?])[] = [
+    [{ hasSecret: true }, { hasSecret: true }, /secret shop_users\S* goes back/],
+    [env('DB_PASSWORD=a'), env('DB_PASSWORD=b'), /variable DB_PASSWORD of shop_web goes back/],
+    [env('DB=pg://u:a@db'), env('DB=pg://u:b@db'), /variable DB of shop_web goes back/],
+    [{ ports: [8001] }, {}, /publishes port 80.tcp on all addresses again/],
+    [web(), web({ 'skep.host.allow': '10.0.0.0/8' }), /accept clients from all addresses/],
+    [{}, { labels: { 'caddy.@out.not': 'remote_ip 10.0.0.0/8' } }, /loses the label caddy/],
+    [{}, { labels: { 'traefik.frontend.auth.basic': 'a:b' } }, /loses the label traefik/],
+    [env('COLOR=a'), { ...env('COLOR=b'), ports: [8001] }],
+  ]
+  for (const [earlier, later, warning] of cases) {
+    const open = (): Site =>
+      new Site().settle({ web: earlier }, { secret: 1 }).settle({ web: later }, { secret: 2 })
+    const found = [...open().rollBack(), ...open().rollBackService('web')]
+    if (warning === undefined) t.strictSame(found, [])
+    else t.match(found, [warning, advice, warning, /A second rollback undoes this one/])
+  }
+})
+
+t.test(
+  "status notes that a service's automatic rollback has removed a Traefik guard",
+  async (t) => {
+    const update = { parallelism: 1, failureAction: 'rollback', maxFailureRatio: 0 } as const
+    const site = new Site().settle({ web: { rest: { update } } })
+    site.change('web', {
+      image: 'crash:100',
+      labels: { 'traefik.http.routers.a.middlewares': 'sso' },
+    })
+    const { view, nowMs } = site.run(60).cluster
+    t.match(notesOf(view, { nowMs }).join(), 'loses the label traefik.http.routers.a.middlewares')
+  },
+)

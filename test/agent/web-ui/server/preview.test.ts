@@ -76,6 +76,21 @@ t.test('a second writer is a risk unless the volume is shared, and can be stoppe
   t.match(await preview(scale('shard', 1)), { risks: [/loses access to that data/] })
 })
 
+t.test('a risk does not hide that a rollback removes access control', async (t) => {
+  const { preview, update } = await open(t)
+  await update('web', (spec) => {
+    spec.Mode.Replicated = { Replicas: 0 }
+  })
+  await update('web', (spec) => {
+    spec.Mode.Replicated = { Replicas: 1 }
+    spec.Labels = { 'traefik.http.routers.a.middlewares': 'sso' }
+  })
+  t.match(await preview({ type: 'rollback', service: 'web' }), {
+    risks: [/stops the last task/],
+    warnings: [/who can reach it/, /--image/],
+  })
+})
+
 t.test('draining the only node is a risk', async (t) => {
   const { api, preview } = await open(t)
   const [{ ID: node }] = await api.json('GET', '/nodes')
