@@ -14,6 +14,7 @@ import type { Service, ServiceSpec } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
 import { registryOfTask } from '../../spec/image.ts'
 import { withoutProtections } from '../../spec/protections.ts'
+import { withContainer } from '../../spec/same-service.ts'
 import { validateService } from '../../spec/validate-service.ts'
 import { familyNameOf } from '../../store/backup-targets.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -22,7 +23,7 @@ import type { NamedKind } from '../../store/view.ts'
 import type { Command } from '../command.ts'
 import type { Edit, Outcome } from './edits.ts'
 import { formatGrants, missingGrants } from './grants.ts'
-import { dataNeeds, networkNeeds, serviceNeeds } from './needs.ts'
+import { dataNeeds, isShared, networkNeeds, serviceNeeds } from './needs.ts'
 import { isOwnName, type Scope } from './scope.ts'
 import { checkSharedHosts } from './shared-hosts.ts'
 import {
@@ -105,8 +106,9 @@ export function runConfined(
 }
 
 /** Returns the grants that a spec needs. A protection that the service already has needs none. */
-export function changeNeeds(spec: ServiceSpec, scope: CommandScope): readonly string[] {
+export function changeNeeds(asked: ServiceSpec, scope: CommandScope): readonly string[] {
   const { predecessors } = scope
+  const spec = withoutKeptPropagation(asked, predecessors)
   const needs = serviceNeeds(spec, scope)
   const bare = withoutProtections(spec, (label) =>
     predecessors.some(({ labels }) => labels[label] === spec.labels[label]),
@@ -115,6 +117,23 @@ export function changeNeeds(spec: ServiceSpec, scope: CommandScope): readonly st
   const had = new Set(predecessors.flatMap((each) => serviceNeeds(each, scope)))
   const needed = new Set(serviceNeeds(bare, scope))
   return needs.filter((need) => needed.has(need) || !had.has(need))
+}
+
+/** Releases up to 0.3.0 allowed shared propagation with `bind-ro`, so unchanged mounts may keep it. */
+function withoutKeptPropagation(
+  spec: ServiceSpec,
+  predecessors: readonly ServiceSpec[],
+): ServiceSpec {
+  const { mounts = [] } = spec.task.container
+  const byTarget = ({ task }: ServiceSpec): unknown =>
+    task.container.mounts?.toSorted((a, b) => (a.target < b.target ? -1 : 1))
+  if (!mounts.some(isShared) || !predecessors.some((each) => equal(byTarget(each), byTarget(spec))))
+    return spec
+  return withContainer(spec, {
+    mounts: mounts.map((each) =>
+      isShared(each) ? { ...each, bind: { ...each.bind, propagation: 'rprivate' } } : each,
+    ),
+  })
 }
 
 /** An automatic rollback may restore what ran immediately before, but no older privileges. */

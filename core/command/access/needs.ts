@@ -202,6 +202,7 @@ const mountRules: Rules<Mount, MountScope> = {
 }
 
 const bindRules: Rules<NonNullable<Mount['bind']>> = {
+  // `sourceNeeds` treats a shared mount as writable.
   propagation: free,
   nonRecursive: free,
   createMountpoint: free,
@@ -290,13 +291,22 @@ const isOnSharedNetwork = memoized((scope: ServiceScope): boolean => {
 
 function sourceNeeds(source: string, { stack, spec, mount }: MountScope): readonly Grant[] {
   // Copies and restores write to a volume or directory even if the container does not.
-  const isReadOnly = mount.readOnly && !mount.bind?.readOnlyNonRecursive && !wantsGroup(spec.labels)
+  const isReadOnly =
+    mount.readOnly &&
+    !mount.bind?.readOnlyNonRecursive &&
+    !isShared(mount) &&
+    !wantsGroup(spec.labels)
   const access = isReadOnly ? '-ro' : ''
   if (mount.type === 'bind') return [`bind${access}:${plainPath(source)}`, ...templateNeeds(source)]
   if (source === '' || isPrefixed(source, stack, /^[\w.-]*$/)) return []
   // The managers record a pinned directory as a volume whose name is the path.
   const kind = source.includes('/') ? 'bind' : 'volume'
   return [`${kind}${access}:${source}`, ...templateNeeds(source)]
+}
+
+/** A mount below a shared one also appears on the node, where it hides the node's own files. */
+export function isShared({ bind }: Mount): boolean {
+  return /^r?shared$/.test(bind?.propagation ?? '')
 }
 
 /** Matches the templates whose values contain no "/" and cannot be chosen freely by the stack. */
