@@ -1,8 +1,11 @@
 // Serves /skep/ui, the permanent address of the web UI.
 
+import { parseIp } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
 import * as schema from '../../../core/base/schema.ts'
+import { isPrivateName } from '../../../core/object/domains/host-name.ts'
 import { urlOfWebUi } from '../../../core/object/domains/web-ui.ts'
+import { outsideHostsOf } from '../../../core/store/outside-addresses.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readJson, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
@@ -17,10 +20,17 @@ export async function showWebUi(call: ClusterRequestContext): Promise<void> {
   const view = await readView(call)
   const webUi = view.cluster()?.webUi
   const managers = view.all('node').filter(({ spec }) => spec.role === 'manager')
+  // A public name needs the address at which a manager is reached through NAT.
+  const outside = webUi && isPrivateName(webUi.domain) ? undefined : outsideHostsOf(view)
+  const addresses = managers.flatMap(({ id, status: { address } }) =>
+    address && !isPrivateName(address)
+      ? address
+      : (outside?.get(id)?.find((host) => parseIp(host)) ?? address ?? []),
+  )
   sendJson(call, 200, {
     Enabled: webUi !== undefined,
     ...defined({ Domain: webUi?.domain, URL: webUi && urlOfWebUi(webUi), HTTPS: webUi?.https }),
-    Managers: managers.flatMap(({ status }) => status.address ?? []).sort(),
+    Managers: addresses.sort(),
   })
 }
 

@@ -3,6 +3,7 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { isPrivateName } from '../../../core/object/domains/host-name.ts'
 import { webUiId } from '../../../core/object/domains/web-ui.ts'
 import type { CommandContext } from '../../cli/command.ts'
 import { showHosts } from '../../cli/hosts/service-hosts.ts'
@@ -66,6 +67,11 @@ export async function manageAddress(context: CommandContext): Promise<undefined>
   if (before.Domain !== undefined && before.Domain !== now.Domain)
     writeLine(io.stdout, `The web UI has moved from ${before.Domain}, and its sessions have ended.`)
   writeLine(io.stdout, `${now.Domain} must resolve only to managers: ${now.Managers.join(', ')}`)
+  if (!isPrivateName(now.Domain) && now.Managers.some(isPrivateName))
+    writeLine(
+      io.stderr,
+      'The Internet cannot reach a private address. For a manager behind NAT, use its public address instead, and forward ports 80 and 443.',
+    )
   // A deploy key sees only the host names of its stack.
   if ((await showHosts(context, [webUiId], { isQuiet: false })) === 0)
     writeLine(io.stdout, now.URL ?? now.Domain)

@@ -33,6 +33,7 @@ import type {
 } from '../../object/domains/certificate.ts'
 import { isPrivateName } from '../../object/domains/host-labels.ts'
 import { nodeName } from '../../object/node.ts'
+import { outsideHostsOf } from '../../store/outside-addresses.ts'
 import type { View } from '../../store/view.ts'
 import { paceTrouble } from './certificate-pace.ts'
 
@@ -293,10 +294,12 @@ export function sortedAddresses(texts: readonly string[]): readonly string[] {
 }
 
 function nodeAddresses(view: View): readonly string[] {
+  const outside = outsideHostsOf(view)
   return sortedAddresses(
     view
       .all('node')
-      .flatMap(({ status, description }) => [
+      .flatMap(({ id, status, description }) => [
+        ...(outside.get(id) ?? []),
         status.address ?? '',
         ...(description?.network?.addresses ?? []),
       ]),

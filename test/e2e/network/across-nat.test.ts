@@ -93,6 +93,15 @@ await t.test('later machines need only the token', async (t) => {
   t.same(states, Array(5).fill('Ready'))
 })
 
+await t.test(
+  "the web UI's public name must resolve to the managers' public addresses",
+  async (t) => {
+    const output = await cluster.must(n1, 'ui', 'enable', '--https', 'local', 'ui.example.org')
+    t.match(output, `only to managers: ${[n1, n2, n3].map(publicOf).join(', ')}`)
+    await cluster.must(n1, 'ui', 'disable')
+  },
+)
+
 await t.test('managers without tasks relay between the workers', async (t) => {
   const plan = webImage('1.0')
   await importImage(cluster.agent(n1), plan)
