@@ -121,6 +121,10 @@ export async function rotateHostRoot(call: ClusterRequestContext): Promise<void>
 }
 
 function sendRoots(call: ClusterRequestContext, view: View): void {
-  const { hostRoot, nextHostRoot } = clusterWithRoot(view.cluster())
-  sendJson(call, 200, { Certificate: hostRoot.certificate + (nextHostRoot?.certificate ?? '') })
+  const { hostRoot, nextHostRoot, spec } = clusterWithRoot(view.cluster())
+  const warning = `Anyone with a manager's disk can impersonate any website to the devices that trust this root. Before you install it on a device, consider "agent swarm update --autolock=true", after which managers need a key at every boot.`
+  sendJson(call, 200, {
+    Certificate: hostRoot.certificate + (nextHostRoot?.certificate ?? ''),
+    ...(!spec.encryption.autoLockManagers && { Warnings: [warning] }),
+  })
 }

@@ -73,7 +73,7 @@ export async function createKey({ api, args, flags, io }: CommandContext): Promi
   )
   writeWarnings(io, answer)
   const rights: Readonly<Record<string, string>> = {
-    read: 'may read the whole cluster, except for secrets and join tokens.',
+    read: 'may read the whole cluster, including environment variables, configs and logs, but no secrets or join tokens.',
     deploy: `may change stack ${body.Stack}, which ${describeGrants(answer.Grants)}`,
     admin: 'may do everything, and is therefore root on every node.',
   }

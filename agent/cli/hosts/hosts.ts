@@ -117,7 +117,8 @@ function pathPart(name: string): string {
  */
 export async function showHostRoot(context: CommandContext): Promise<undefined> {
   const { api, io } = context
-  const ask = () => explainOldAgent(api.get<{ readonly Certificate: string }>('/skep/host-ca'))
+  const ask = () =>
+    explainOldAgent(api.get<WarningsJson & { readonly Certificate: string }>('/skep/host-ca'))
   const root = await ask().catch(async (error: unknown) => {
     if (!hasCode(error, 'not-found')) throw error
     await waitOnHosts(context, {
@@ -127,5 +128,6 @@ export async function showHostRoot(context: CommandContext): Promise<undefined> 
     return ask()
   })
   writeLine(io.stdout, root.Certificate.trimEnd())
+  writeWarnings(io, root)
   return undefined
 }

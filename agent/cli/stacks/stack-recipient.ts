@@ -16,16 +16,24 @@ export async function showRecipient({ api, args, flags, io }: CommandContext): P
   const [stack = ''] = args
   checkStackName(stack)
   const path = `/skep/stacks/${encodeURIComponent(stack)}/recipient`
+  const create = async (query: Readonly<Record<string, string>>): Promise<RecipientJson> => {
+    const created = await api.post<RecipientJson>(path, { query })
+    writeLine(
+      io.stderr,
+      'The cluster has new keys for encrypted secrets, which no earlier backup contains. Run "agent backup" to save them.',
+    )
+    return created
+  }
   let answer: RecipientJson
   if (flags.isOn('rotate')) {
     // The question goes to standard error, so that standard output contains only the recipient.
     const asking = { ...io, stdout: io.stderr }
     if (!flags.isOn('force') && !(await confirm(asking, rotationWarning))) return 1
-    answer = await api.post<RecipientJson>(path, { query: { rotate: 'true' } })
+    answer = await create({ rotate: 'true' })
   } else {
     answer = await api.get<RecipientJson>(path).catch((error: unknown) => {
       if (!hasCode(error, 'not-found')) throw error
-      return api.post<RecipientJson>(path)
+      return create({})
     })
   }
   writeLine(io.stdout, answer.Recipient)

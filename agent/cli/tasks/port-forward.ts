@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import type { Server, Socket } from 'node:net'
 import { type CodedError, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
+import { databasePorts } from '../../../core/spec/databases.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import { joinSockets } from '../../base/join-sockets.ts'
 import { listenOnLoopback } from '../../base/sockets.ts'
@@ -80,6 +81,12 @@ export async function forwardPort(context: CommandContext): Promise<undefined> {
     )
   await interruptible(io, async (signal) => {
     announce(first)
+    const database = databasePorts.get(port)
+    if (database !== undefined)
+      writeLine(
+        io.stderr,
+        `Every user of this computer can use the port, and ${database} may ask them for no password, because they appear to come from localhost. Stop forwarding when you have finished.`,
+      )
     await once(signal, 'abort')
   })
   server.close()

@@ -6,6 +6,7 @@ import { defined } from '../../base/defined.ts'
 import { formatDay, formatHumanDuration, hourMs } from '../../base/time.ts'
 import { isOfRoot } from '../../object/cluster.ts'
 import type { Certificate, Trouble, Validity } from '../../object/domains/certificate.ts'
+import { hasPassword } from '../../object/domains/host-route.ts'
 import { nodeName } from '../../object/node.ts'
 import { servedOf } from '../../store/certificates.ts'
 import { hostsOf } from '../../store/hosts.ts'
@@ -65,11 +66,15 @@ export function certificateStatus(view: View, name: string, nowMs: number): Cert
   // certificate in the next Raft log entry.
   if (certificate?.source !== source.type)
     return { ...pending('being created'), source: source.type }
-  return {
-    ...wordsOf(view, certificate, { source, nowMs }),
-    source: source.type,
-    ...detailsOf(view, certificate),
-  }
+  const words = wordsOf(view, certificate, { source, nowMs })
+  const details = detailsOf(view, certificate)
+  // Nodes redirect to HTTPS only while the domain has its real certificate.
+  const isPlain =
+    words.trouble !== undefined &&
+    details.served?.isStandIn !== false &&
+    host?.routes.some(({ route }) => hasPassword(route))
+  const trouble = `${words.trouble}; until then, log in only through https://, because the site also asks for its password over plain HTTP`
+  return { ...words, ...(isPlain && { trouble }), source: source.type, ...details }
 }
 
 function wordsOf(

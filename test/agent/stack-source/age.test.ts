@@ -116,6 +116,8 @@ async function openSite(t: Test, stateLevel = 4) {
 
 t.test('a stack receives the plaintext, and the same file replaces no task', async (t) => {
   const site = await openSite(t)
+  t.match((await site.agent('stack', 'recipient', 'shop')).err, 'Run "agent backup"')
+  t.equal((await site.agent('stack', 'recipient', 'shop')).err, '')
   const recipient = await site.recipient('shop')
   t.equal(await site.recipient('shop'), recipient)
   for (const password of ['first', 'second']) {

@@ -257,7 +257,8 @@ if (variants.includes('postgres'))
       { what: 'db', timeoutMs },
       async () => (await n1.cli('exec', 'db', 'true')).code === 0,
     )
-    const { localPort } = await forward(t, 'db', 5432, admin)
+    const { localPort, printed } = await forward(t, 'db', 5432, admin)
+    await printed(/PostgreSQL may ask them for no password/)
     const client = (program: string, ...args: readonly string[]) =>
       lab.runOnSwitch(
         [

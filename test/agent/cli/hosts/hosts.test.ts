@@ -228,6 +228,21 @@ t.test('host ca prints the root certificate, and waits while it is being created
   await cluster.create('panel', 'panel.lan:80')
   const { out } = await agent('host ca', { onSleep: () => cluster.sign() })
   t.equal(out, chainOf('root'))
+  t.match((await agent('host ca')).err, /impersonate any website.*--autolock=true/)
+  await agent('swarm update --autolock=true')
+  t.equal((await agent('host ca')).err, '')
+})
+
+t.test('a missing certificate is reported together with the unencrypted password', async (t) => {
+  const { cluster, agent } = await start(t)
+  await learnLevel(cluster.api, 4)
+  const Data = btoa('ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=')
+  await cluster.api.ask('POST', '/secrets/create', { Name: 'users', Data })
+  await cluster.create('blog', 'new.example:80')
+  await cluster.failDns('new.example')
+  t.notMatch((await agent('host ls')).err, 'plain HTTP')
+  await cluster.create('admin', 'new.example:80/admin', { 'skep.host.auth': 'secret:users' })
+  t.match((await agent('host ls')).err, 'asks for its password over plain HTTP')
 })
 
 t.test(
