@@ -19,8 +19,10 @@ t.test('shared propagation needs a writable grant, unless the mounts already run
       ],
     },
   })
-  const site = new Site().settle({ web: web('rslave') })
+  const site = new Site()
   const author = site.createKey()
+  site.allow('bind-ro:/srv')
+  site.settle({ web: web('rslave') }, { author })
   const refusal = /needs bind:\/srv,/
   t.throws(() => site.deploy({ web: web('rshared') }, { author }), refusal)
   site.settle({ web: web('rshared') }).settle({ web: web('rshared', 'good:2') }, { author })
