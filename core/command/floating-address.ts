@@ -2,6 +2,7 @@
 
 import { formatIp, type Ip, parseIp } from '../base/address.ts'
 import { present } from '../base/assert.ts'
+import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { supports } from '../object/agent-capability.ts'
 import type { Cluster } from '../object/cluster.ts'
@@ -27,6 +28,8 @@ export function addFloatingAddress(
   draft: Draft,
   command: Extract<FloatingCommand, { type: 'address.add' }>,
 ): CommandAnswer {
+  const repeated = answerIfAdded(draft, command)
+  if (repeated !== undefined) return repeated
   const { address, warnings } = checkNewAddress(draft, command)
   requireCapability(draft, 'floating-addresses')
   const cluster = present(draft.cluster(), 'the cluster')
@@ -34,6 +37,14 @@ export function addFloatingAddress(
   const floatingAddresses = [...(cluster.floatingAddresses ?? []), added]
   draft.put<Cluster>({ ...cluster, floatingAddresses })
   return { id: address, warnings }
+}
+
+/** Returns the answer to a repeated command, if the address exists with the same constraints. */
+export function answerIfAdded(view: View, wanted: FloatingAddress): CommandAnswer | undefined {
+  const id = formatIp(parseFloatingIp(wanted.address))
+  const existing = view.cluster()?.floatingAddresses?.find(({ address }) => address === id)
+  if (!equal(existing?.constraints.toSorted(), wanted.constraints.toSorted())) return undefined
+  return { id, warnings: [`${id} was already a floating address.`] }
 }
 
 /** Removes an address. Throws `not-found`. */

@@ -73,6 +73,9 @@ export function finishReplacement(draft: Draft, command: Of<'node.replace-finish
 }
 
 export function cancelReplacement(draft: Draft, command: Of<'node.replace-cancel'>): CommandAnswer {
+  const known = draft.get('node', command.newId)
+  if (known?.spec.availability === 'drain' && known.replacement === undefined)
+    return { id: known.id, warnings: ['No replacement was in progress.'] }
   const { replacement, ...node } = requireBegun(draft, command)
   draft.put<Node>(node)
   const warnings = replacement.restored.map(

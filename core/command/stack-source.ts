@@ -95,6 +95,9 @@ export function followedStack(view: View, name: string): Stack & { readonly sour
 }
 
 export function unfollowStack(draft: Draft, command: Of<'stack.unfollow'>): CommandAnswer {
+  const known = draft.get('stack', command.stack)
+  if (known !== undefined && known.source === undefined)
+    return { id: known.id, warnings: [`Stack ${known.name} was not following a repository.`] }
   const { source: _source, ...stack } = followedStack(draft, command.stack)
   draft.put<Stack>(stack)
   return { id: stack.id, warnings: [] }

@@ -78,8 +78,12 @@ export function sendNothing(call: Pick<RequestContext, 'response'>, status: 200 
  * Sends warnings, or an empty response if there are none. Docker's client ignores this body, but
  * Skep's client prints it.
  */
-export function sendWarnings(call: RequestContext, warnings: readonly string[]): void {
-  if (warnings.length === 0) sendNothing(call)
+export function sendWarnings(
+  call: RequestContext,
+  warnings: readonly string[],
+  emptyStatus: 200 | 204 = 200,
+): void {
+  if (warnings.length === 0) sendNothing(call, emptyStatus)
   else sendJson(call, 200, { Warnings: warnings })
 }
 

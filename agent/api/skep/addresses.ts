@@ -8,6 +8,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
 import {
+  answerIfAdded,
   checkNewAddress,
   outsideSubnets,
   usedByNode,
@@ -55,9 +56,14 @@ export async function createAddress(call: ClusterRequestContext): Promise<void> 
     throw new CodedError('bad-request', 'Constraints must be a list of strings')
   }
   const wanted = { address: text(body['Address']), constraints: constraints.map(text) }
-  const { address, nodes } = checkNewAddress(await backend.read(), wanted)
-  await checkOnLinks(call, address, nodes)
-  const { warnings } = await backend.submit({ type: 'address.add', ...wanted })
+  const view = await backend.read()
+  const repeated = answerIfAdded(view, wanted)
+  if (repeated === undefined) {
+    const { address, nodes } = checkNewAddress(view, wanted)
+    await checkOnLinks(call, address, nodes)
+  }
+  const { id: address, warnings } =
+    repeated ?? (await backend.submit({ type: 'address.add', ...wanted }))
   const status = await awaitHolder(call, address)
   const isUnheld = status?.holders.length === 0
   const unheld = `No node holds ${address} yet. Run "agent status" to see why.`

@@ -21,7 +21,7 @@ import { historyOf } from '../../../core/store/stack-history.ts'
 import type { View } from '../../../core/store/view.ts'
 import { checkSourceUrl } from '../../stack-source/git/source-http.ts'
 import { type ClusterRequestContext, stackParam } from '../cluster-context.ts'
-import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { param, readJson, sendJson, sendNothing, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
 interface FollowRequest extends Omit<SourceSpec, 'intervalMs'> {
@@ -81,8 +81,8 @@ export async function followSource(call: ClusterRequestContext): Promise<void> {
 }
 
 export async function unfollowSource(call: ClusterRequestContext): Promise<void> {
-  await call.api.backend.submit({ type: 'stack.unfollow', stack: param(call) })
-  sendNothing(call, 204)
+  const { warnings } = await call.api.backend.submit({ type: 'stack.unfollow', stack: param(call) })
+  sendWarnings(call, warnings, 204)
 }
 
 export async function syncSource(call: ClusterRequestContext): Promise<void> {

@@ -9,7 +9,7 @@ import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import * as schema from '../../../core/base/schema.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { serviceWarnings } from '../../../core/command/service.ts'
-import { promotionRefusal } from '../../../core/command/stack/pilot.ts'
+import { isPromoted, promotionRefusal } from '../../../core/command/stack/pilot.ts'
 import { proposeRollback } from '../../../core/command/stack/rollback.ts'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import type { Config, Secret } from '../../../core/object/secret.ts'
@@ -83,7 +83,10 @@ export async function promoteStack(call: ClusterRequestContext): Promise<void> {
   const stack = stackParam(call)
   const { timeoutNs, isDryRun, ...request } = schema.parseAs(promotionJson, await readJson(call))
   const { backend } = call.api
-  const revision = request.revision ?? requireHistory(await backend.read(), stack).current
+  const history = requireHistory(await backend.read(), stack)
+  const revision = request.revision ?? history.current
+  if (!isDryRun && isPromoted(history, revision))
+    return sendJson(call, 200, { Revision: revision, Repeated: true })
   const timeoutMs = timeoutNs && timeoutNs / nsPerMs
   const command = { type: 'stack.promote', stack, ...request, revision } as const
   if (isDryRun) {

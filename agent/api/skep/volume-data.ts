@@ -15,7 +15,7 @@ import type { View } from '../../../core/store/view.ts'
 import { dataOn, isVolumeLost, setAsideOn } from '../../../core/store/volume-data.ts'
 import { groupOn, holdsCopy, nameOfNode } from '../../../core/store/volume-groups.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, sendJson, sendNothing } from '../http/request-context.ts'
+import { param, sendJson, sendNothing, sendWarnings } from '../http/request-context.ts'
 import { engineErrorOf } from '../proxy/engine.ts'
 import { volumeTimeoutMs } from '../proxy/volumes.ts'
 import { untilReported } from './node-report.ts'
@@ -44,7 +44,8 @@ export async function acceptData(call: ClusterRequestContext): Promise<void> {
   }
   await askNode(call, view, { nodeId, action: 'accept' })
   await untilReported(call, (latest) => dataOn(latest, nodeId, name)?.loss === undefined)
-  sendNothing(call, 204)
+  const text = `${nameOfNode(view, nodeId)} had reported no problem with ${describeVolume(name)}. Its files stay in use.`
+  sendWarnings(call, lost.includes(nodeId) ? [] : [text], 204)
 }
 
 export async function discardData(call: ClusterRequestContext): Promise<void> {

@@ -16,7 +16,7 @@ import { type MoveJson, moveJson, movingGroup } from '../../../core/status/volum
 import { findNode } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, readSettings, sendJson, sendNothing } from '../http/request-context.ts'
+import { param, readSettings, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
 const progressMsMax = 2_000
@@ -60,8 +60,8 @@ export async function showMove(call: ClusterRequestContext): Promise<void> {
 }
 
 export async function cancelMove(call: ClusterRequestContext): Promise<void> {
-  await call.api.backend.submit({ type: 'volume.move-cancel', name: volumeName(call) })
-  sendNothing(call, 204)
+  const command = { type: 'volume.move-cancel', name: volumeName(call) } as const
+  sendWarnings(call, (await call.api.backend.submit(command)).warnings, 204)
 }
 
 export async function showRound(call: ClusterRequestContext): Promise<void> {

@@ -4,7 +4,7 @@ import { parseDuration } from '../../../core/base/time.ts'
 import { defaultFiles, shortRevision } from '../../../core/object/stack-source.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
 import { given } from '../flags/flags.ts'
-import { confirm, writeLine, writeLines, writeWarnings } from '../messages.ts'
+import { confirm, type WarningsJson, writeLine, writeLines, writeWarnings } from '../messages.ts'
 import { checkStackName, type SourceJson, sourcePath } from './stack-list.ts'
 
 interface PreviewJson {
@@ -70,7 +70,7 @@ export async function syncStack({ api, args, flags, io }: CommandContext): Promi
 export async function unfollowStacks({ api, args, io }: CommandContext): Promise<undefined> {
   await forEachName(args, async (stack) => {
     checkStackName(stack)
-    await api.delete(sourcePath(stack))
+    writeWarnings(io, await api.delete<WarningsJson | undefined>(sourcePath(stack)))
     writeLine(io.stdout, stack)
   })
   return undefined

@@ -73,10 +73,16 @@ export async function promoteStack(typed: CommandContext): Promise<undefined> {
     Force: flags.isOn('force'),
     ...guardFields(context),
   }
-  const { Revision: revision } = await api
-    .post<{ readonly Revision: number }>(stackPath(stack, 'promote'), { body })
+  const { Revision: revision, Repeated } = await api
+    .post<{ readonly Revision: number; readonly Repeated?: true }>(stackPath(stack, 'promote'), {
+      body,
+    })
     .catch((error: unknown) => explainOlder(error, 'pilots'))
-  writeLine(io.stdout, `Promoting revision ${revision} of stack ${stack} to all nodes`)
+  const subject = `revision ${revision} of stack ${stack}`
+  writeLine(
+    io.stdout,
+    Repeated ? `All nodes already get ${subject}` : `Promoting ${subject} to all nodes`,
+  )
   const changes = [...(await servicesByName(api, stack))].map(([name, before]) => ({
     id: before.ID,
     name,

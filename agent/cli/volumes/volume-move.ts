@@ -7,7 +7,7 @@ import type { MoveJson } from '../../../core/status/volume/volume-json.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { interruptible, pollPatiently } from '../interruptible.ts'
-import { type WarningsJson, writeLine, writeWarning } from '../messages.ts'
+import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
 import { type ProgressWriter, progressWriter, writeContinuing } from '../output/progress-lines.ts'
 import { nodeQuery } from './volumes.ts'
@@ -25,7 +25,7 @@ export async function moveVolume(context: CommandContext): Promise<number> {
     if (node !== undefined || flags.isOn('force') || flags.isSet('from')) {
       throw exitError('--cancel takes only the name of the volume', 1)
     }
-    await api.delete(path)
+    writeWarnings(io, await api.delete<WarningsJson | undefined>(path))
     writeLine(io.stdout, name)
     return 0
   }

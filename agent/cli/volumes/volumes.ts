@@ -213,7 +213,8 @@ export async function settleData(context: CommandContext, action: DataAction): P
   const { api, args, io } = context
   const query = await nodeQuery(context)
   await forEachName(args, async (name) => {
-    await api.post(`/skep/volumes/${encodeURIComponent(name)}/${action}`, { query })
+    const path = `/skep/volumes/${encodeURIComponent(name)}/${action}`
+    writeWarnings(io, await api.post<WarningsJson | undefined>(path, { query }))
     writeLine(io.stdout, name)
   })
   return undefined

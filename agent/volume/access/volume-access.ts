@@ -114,12 +114,7 @@ class NodeVolumeAccess implements VolumeAccess {
         identity: withPredecessor(identity, former),
       }))
     }
-    if (await isIntact()) {
-      throw new CodedError(
-        'failed-precondition',
-        `${describeVolume(name)} is intact, so there is nothing to accept`,
-      )
-    }
+    if (await isIntact()) return
     await this.paused({ names: [name], policy: { type: 'stop' } }, work, signal)
   }
 

@@ -18,7 +18,12 @@ import { nodeName } from '../../object/node.ts'
 import { phaseOf } from '../../object/rollout-phase.ts'
 import type { Service } from '../../object/service.ts'
 import { isGlobal } from '../../object/service.ts'
-import type { RevisionCommand, Rollout, StackPilot } from '../../object/stack-revision.ts'
+import type {
+  RevisionCommand,
+  Rollout,
+  StackHistory,
+  StackPilot,
+} from '../../object/stack-revision.ts'
 import { amended, withProgress } from '../../stack/history.ts'
 import { requireHistory } from '../../stack/proposal.ts'
 import type { PlanStep } from '../../stack/steps.ts'
@@ -47,6 +52,12 @@ export function holdServices(
     } else if (changed.has(id) && isGlobal(spec.mode))
       draft.put<Service>(withPilot(service, { constraints, nodeIds }))
   }
+}
+
+/** Reports whether all nodes already get the revision. A pilot that was rolled back does not count. */
+export function isPromoted({ pilot, current, rollout }: StackHistory, revision: number): boolean {
+  const isDeployed = rollout.intent === 'deploy' && !('failure' in phaseOf(rollout))
+  return pilot === undefined && revision === current && isDeployed
 }
 
 export function promotePilot(

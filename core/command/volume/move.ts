@@ -54,7 +54,7 @@ import type { CommandContext } from '../context.ts'
 
 type Of<Type> = Extract<StorageCommand, { readonly type: Type }>
 
-/** Starts a move, or does nothing if the same move is in progress. The answer has the group's ID. */
+/** Starts a move, or does nothing if the same move is in progress or has finished. */
 export function moveVolume(
   draft: Draft,
   command: Of<'volume.move'>,
@@ -70,7 +70,12 @@ export function moveVolume(
     )
   const old = groupOn(draft, primaryId, [name])
   if (primaryId === toNodeId) {
-    throw refuse(old?.move ? moveAdvice(draft, name, old.move) : 'it is already on that node')
+    if (old?.move) throw refuse(moveAdvice(draft, name, old.move))
+    if (isVolumeLost(draft, toNodeId, name))
+      throw refuse(
+        'it is already on that node, which is down or lacks the data; see "agent status"',
+      )
+    return { id: name, warnings: [`The ${describeVolume(name)} was already on ${to}.`] }
   }
   const hasCopy = old?.copies.some(
     (copy) => copy.nodeId === toNodeId && cutOf(copy, name) !== undefined,
@@ -134,7 +139,7 @@ function claimed({ isUnclaimed: _unused, ...place }: VolumePlace): VolumePlace {
   return place
 }
 
-function sourceOf(view: View, { name, fromNodeId }: Of<'volume.move'>): NodeId {
+function sourceOf(view: View, { name, fromNodeId, toNodeId }: Of<'volume.move'>): NodeId {
   const { places = [], isRemote } = view.get('volume', name) ?? {}
   if (isRemote === true) {
     throw new CodedError(
@@ -147,6 +152,11 @@ function sourceOf(view: View, { name, fromNodeId }: Of<'volume.move'>): NodeId {
   const sources = (used.length > 0 ? used : made).map(({ nodeId }) => nodeId)
   const [source] = sources
   if (source === undefined) {
+    // The source of a finished move no longer has the volume.
+    const last = groupOn(view, toNodeId, [name])?.lastMove
+    const isOnlyPlace = places.length === 1 && places[0]?.nodeId === toNodeId && places[0].isMade
+    if (isOnlyPlace || (last?.toNodeId === toNodeId && last.fromNodeId === fromNodeId))
+      return toNodeId
     const where = fromNodeId === undefined ? '' : ` on ${nameOfNode(view, fromNodeId)}`
     const isCopy = fromNodeId !== undefined && holdsCopy(view, fromNodeId, name)
     const hint = isCopy
@@ -195,8 +205,11 @@ function sourceFault(
 /** Abandons the volume's moves. The tasks continue or start again on the primary. */
 export function cancelMove(draft: Draft, { name }: Of<'volume.move-cancel'>): CommandAnswer {
   const group = groupsOf(draft, name).find(({ move }) => move !== undefined)
-  if (group?.move === undefined)
+  if (group?.move === undefined) {
+    if (groupsOf(draft, name).some(({ lastMove }) => lastMove?.isCancelled))
+      return { id: name, warnings: [`The move of ${describeVolume(name)} was already cancelled.`] }
     throw new CodedError('failed-precondition', `${describeVolume(name)} is not being moved`)
+  }
   const from = nameOfNode(draft, group.primaryId)
   if (
     group.move.cause === 'drain' &&

@@ -141,6 +141,10 @@ t.test('a child process from before "stack unfollow" can change nothing', async 
   const site = new FollowedSite(first).run(1)
   site.changeLeader()
   site.cluster.submit({ type: 'stack.unfollow', stack })
+  t.match(site.cluster.submit({ type: 'stack.unfollow', stack }).warnings, [/was not following/])
+  t.throws(() => site.cluster.submit({ type: 'stack.unfollow', stack: 'typo' }), {
+    code: 'not-found',
+  })
   site.follow()
   site.cluster.submit({ type: 'source.begun', stack, attempt: site.source.attempt })
   t.equal(site.orphans[0]?.next().done, true)

@@ -139,6 +139,7 @@ await t.test('a pilot and its migration reach the other boxes only when promoted
     t.equal(await firstResponse(box, 1), expected(box, 1))
   }
   t.match(await runLong('stack', 'promote', '--rollback-on-failure', 'shop'), { code: 0 })
+  t.match(await runLong('stack', 'promote', 'shop'), { code: 0, stdout: 'already get' })
   for (const box of [n2, n3, n5]) t.equal(await ask(box), expected(box, 2))
 })
 

@@ -102,7 +102,7 @@ for (const place of selectVariants([n3, n2], [n3])) {
   t.test(`accepting a replaced volume on n${place + 1} keeps the copy`, async (t) => {
     const name = `replaced${place}`
     await startCopied(name, place, name)
-    t.match((await site.cli(n1, 'volume', 'accept', name)).stderr, /is intact/)
+    t.match(await site.cli(n1, 'volume', 'accept', name), { code: 0, stderr: /no problem/ })
     await site.inVolume(place, name, 'mv "$0" "$0.old"; mkdir "$0"; seq 300000 >"$0/rows"')
     await site.awaitStatus(/replaced by other files/)
     await site.must(n1, 'volume', 'accept', name)

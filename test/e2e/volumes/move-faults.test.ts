@@ -135,8 +135,7 @@ for (const { fault, inject, step, hasBegun } of selectVariants(cases, usual)) {
     ])
     // The managers may have abandoned the move, which leaves the volume on the source.
     await waitFor({ what: 'end of the move', timeoutMs, everyMs: 500, describe }, async () => {
-      const { code, stderr } = await cluster.cli(0, ...command)
-      return code === 0 || stderr.includes('already on that node')
+      return (await cluster.cli(0, ...command)).code === 0
     })
     place = 3 - place
     await database.awaitPlace(place)

@@ -75,7 +75,10 @@ t.test('an address is added once, and a cluster has at most 16', async (t) => {
   const cluster = openSite()
   t.match(add(cluster).warnings, [/upgraded: old\.$/])
   t.equal(cluster.view.cluster()?.stateLevel, 4)
-  t.throws(() => add(cluster), { code: 'already-exists' })
+  const { id: address, warnings } = add(cluster)
+  t.match(warnings, [/was already/])
+  const other = { type: 'address.add', address, constraints: ['node.role==worker'] } as const
+  t.throws(() => cluster.submit(other), { code: 'already-exists' })
   for (let last = 51; last < 66; last++) add(cluster, `192.168.0.${last}`)
   t.throws(() => add(cluster, '192.168.0.66'), /16 floating addresses, which is the limit/)
 })

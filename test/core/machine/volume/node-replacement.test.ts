@@ -111,6 +111,7 @@ t.test('a box that returns during its replacement keeps its place', async (t) =>
   t.throws(() => shops.submit({ type: 'node.replace-finish', ...pair }), /not down/)
   t.match(problems(shops), [{ command: '--cancel' }])
   t.match(shops.submit({ type: 'node.replace-cancel', ...pair }).warnings, [/still in volume data/])
+  t.match(shops.submit({ type: 'node.replace-cancel', ...pair }).warnings, [/No replacement/])
   t.same([shops.running('a'), shops.running('new'), problems(shops)], [['db'], [], []])
 })
 

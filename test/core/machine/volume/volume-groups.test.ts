@@ -271,13 +271,37 @@ t.test('a move that has caught up no longer shows an earlier error', async (t) =
   t.equal(phaseAfter({ type: 'caught-up' }), 'stopping the tasks')
 })
 
+t.test('a finished move or cancellation can be repeated, and changes nothing', async (t) => {
+  const site = new Site()
+  const cancel = () => site.cluster.submit({ type: 'volume.move-cancel', name: 'data' }).warnings
+  site.move('n4')
+  cancel()
+  site.advance(5_000)
+  t.match(cancel(), [/already cancelled/])
+  site.move('n3')
+  site.until(() => site.state === 'n3 running')
+  const { id } = site.task
+  for (const flags of [{}, { isForced: true }, { fromNodeId: node('n2') }]) {
+    const move = {
+      type: 'volume.move',
+      name: 'data',
+      toNodeId: node('n3'),
+      isForced: false,
+    } as const
+    t.match(site.cluster.submit({ ...move, ...flags }).warnings, [/was already on n3/])
+    t.equal(moveJson(site.cluster.view, 'data', node('n3')).State, 'done')
+    site.advance(60_000)
+  }
+  t.equal(site.task.id, id)
+  t.throws(cancel, /is not being moved/, 'it is too late to cancel')
+})
+
 t.test('a move is refused if the destination cannot take the data or the tasks', async (t) => {
   const resources = { reservations: { memoryBytes: 5 * 2 ** 30 } }
   const site = new Site({ task: { resources } })
   site.create({ name: 'big', sources: [], task: { resources } })
   t.throws(() => site.move('n3'), /pg cannot run on n3: it reserves 5 GiB/)
   t.throws(() => site.move('n1'), /constraints \(node.hostname!=n1\) exclude/)
-  t.throws(() => site.move('n2'), /already on that node/)
   t.throws(() => site.move('n4', { name: 'other' }), /volume other not found/)
   t.throws(() => site.move('n4', { isForced: true }), /needs a complete copy/)
   site.setNode('n4', 'drain')

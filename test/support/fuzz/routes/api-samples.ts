@@ -212,7 +212,6 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   'POST /skep/stacks/{name}/deploy': { ...stack, body: deployment },
   'POST /skep/stacks/{name}/promote': {
     ...stack,
-    refusal: /has no pilot/,
     body: {
       Revision: '$revision',
       Force: false,
@@ -337,11 +336,10 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   'POST /skep/volumes/{name}/move': {
     ...on('app_data'),
     body: { Node: '$node', From: '$node', Force: false },
-    refusal: /already/,
   },
   'GET /skep/volumes/{name}/move': { ...on('app_data'), query: { to: '$node' } },
   'DELETE /skep/volumes/{name}/move': { ...on('app_data'), refusal: /not being moved/ },
-  'POST /skep/volumes/{name}/accept': { ...volume, refusal: /is intact/ },
+  'POST /skep/volumes/{name}/accept': volume,
   'POST /skep/volumes/{name}/discard': {
     ...volume,
     ...on(setAside),
