@@ -36,6 +36,8 @@ export interface ManagerRecoveryOptions {
   readonly openManager: (start?: ManagerStart) => Promise<Manager>
   /** Called after an unlock, so that tasks whose secrets were locked can start. */
   readonly onUnlocked: () => void
+  /** Reports whether other managers have continued the cluster without this one. */
+  readonly isExcluded: () => boolean
   readonly damages: Damages
   readonly clock: Pick<Clock, 'randomBytes'>
   readonly log: Log
@@ -92,10 +94,15 @@ export class ManagerRecovery {
 
   /**
    * Recovers from a loss of quorum by making this node the only manager of a new epoch. The node
-   * keeps its whole log. Throws `failed-precondition` if there is a leader and the recovery is not
-   * forced.
+   * keeps its whole log. Unless the recovery is forced, throws `failed-precondition` if there is a
+   * leader, or if other managers have excluded this one.
    */
   async recover(machine: ManagerMachine, request: RecoverRequest): Promise<RecoveryPlan> {
+    if (!request.isForced && this.#options.isExcluded()) {
+      const text =
+        'other managers run the cluster without this node, so a recovery would create a second cluster; "agent status" shows how to rejoin; if those managers are permanently lost, run "agent recover --yes-the-others-are-gone"'
+      throw new CodedError('failed-precondition', text)
+    }
     const plan = planRecovery(machine, request)
     if (request.isDryRun) return plan
     const { lifecycle, membership, certificates, openManager, clock, log } = this.#options

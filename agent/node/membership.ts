@@ -86,6 +86,10 @@ export class Membership {
     return this.#copied ?? this.#expelled ?? this.managerTrouble
   }
 
+  get isExpelled(): boolean {
+    return this.#expelled !== undefined
+  }
+
   get isCopy(): boolean {
     return this.#copied !== undefined
   }
@@ -339,7 +343,7 @@ export class Membership {
    */
   #expel(why: string): void {
     if (this.#expelled !== undefined || this.#copied !== undefined) return
-    this.#expelled = `${why}; this node no longer runs tasks; to rejoin with the same node ID, run "agent join --readmit TOKEN" here; to rejoin as a new node, run "agent leave --force" here, which erases the keys and cluster state on this node, and join again`
+    this.#expelled = `${why}; this node no longer runs tasks; unless another machine has replaced it, run "agent join --readmit TOKEN" here to rejoin with the same node ID; to rejoin as a new node, run "agent leave --force" here, which erases the keys and cluster state on this node, and join again`
     this.#options.log('error', 'node.expelled', { why: this.#expelled })
     this.#options.dropTasks()
   }

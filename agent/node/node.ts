@@ -980,6 +980,7 @@ export class ClusterNode {
       rotation: this.#rotation,
       openManager: (start) => this.#openManager(start),
       onUnlocked: () => this.#worker.host.setLocked(false),
+      isExcluded: () => this.#membership.isExpelled || this.#trustRepair.trouble !== undefined,
     })
   }
 

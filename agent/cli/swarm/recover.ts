@@ -2,7 +2,7 @@
 
 import { formatCount } from '../../../core/status/wording.ts'
 import type { CommandContext } from '../command.ts'
-import { writeLine } from '../messages.ts'
+import { writeLine, writeWarning } from '../messages.ts'
 import { objectName } from '../object-names.ts'
 
 interface RecoveryJson {
@@ -35,10 +35,16 @@ export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<
     `Changes that only the other managers had received ${isDryRun ? 'would be' : 'are'} lost.`,
     others.length === 0
       ? 'There is no other manager.'
-      : `These nodes ${will} no longer be managers: ${others.join(', ')}. If one of them returns, it becomes a worker by itself, keeps its volumes, and moves its old Raft log to former-manager-N in its state directory. Do not run "agent recover" there. To make it a manager again, run "agent node promote".`,
+      : `These nodes ${will} no longer be managers: ${others.join(', ')}. If one of them returns, it becomes a worker by itself, keeps its volumes, and moves its old Raft log, which contains all secrets, to former-manager-N in its state directory. Do not run "agent recover" there. To make it a manager again, run "agent node promote".`,
     `A worker ${will} reconnect automatically. If a worker on another network does not, run "agent reconnect ADDRESS" on it with the address of this node.`,
   ]
   for (const line of lines) writeLine(io.stdout, line)
+  if (isDryRun && others.length > 0) {
+    writeWarning(
+      io,
+      'First make sure that the lost managers are switched off, and that none has been recovered or restored. A recovery on two machines creates two clusters that cannot be merged.',
+    )
+  }
   if (isDryRun)
     writeLine(io.stdout, 'Nothing was changed. To recover, run the command without --dry-run.')
   return undefined

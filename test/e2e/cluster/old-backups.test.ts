@@ -139,6 +139,8 @@ t.test('nodes that do not share trust with a restored manager are re-admitted', 
   await cluster.agent(late).start()
   for (const index of [worker, other, late])
     await awaitStatus(index, /trust is missing.*agent join --readmit TOKEN/)
+  t.notMatch((await cluster.cli(other, 'status')).stdout, 'agent recover')
+  t.match(await cluster.cli(other, 'recover'), { code: 1, stderr: /a second cluster/ })
   await awaitStatus(manager, /n2 cannot connect because trust is missing.*join --readmit TOKEN/)
   await awaitStatus(manager, /joined after the restored backup/)
   const ready = (await cluster.nodes()).filter(({ status }) => status === 'Ready')
