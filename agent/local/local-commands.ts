@@ -556,8 +556,10 @@ async function askToUninstall({ flags, io }: CommandContext): Promise<void> {
   const volumes = flags.isOn('remove-volumes')
     ? 'All volumes and their data will be deleted too.'
     : 'Named volumes are kept.'
+  const ofCluster =
+    'On the last manager, it deletes all services, secrets and configs, so first run "agent backup FILE".'
   io.stdout.write(
-    `WARNING! This removes the agent, the containers that it runs and all state from this machine. ${volumes}\nAre you sure you want to continue? [y/N] `,
+    `WARNING! This removes the agent, the containers that it runs and all state from this machine. ${volumes}\n${ofCluster}\nAre you sure you want to continue? [y/N] `,
   )
   if ((await io.stdin.readLine()).trim().toLowerCase() !== 'y') {
     throw new CodedError('conflict', 'not uninstalled')

@@ -78,6 +78,9 @@ fi
   prerm: `#!/bin/sh
 set -e
 if [ "$1" = remove ]; then ${program} stop; fi
+if [ "$1" = remove ] && [ -e /var/lib/skep/manager.key ]; then
+  echo "skep: This node is a manager. Purging the package deletes its copy of all services, secrets and configs, so keep another manager or a backup. Volumes stay." >&2
+fi
 `,
   postrm: `#!/bin/sh
 set -e

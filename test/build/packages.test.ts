@@ -127,7 +127,7 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
     ln -s ${units}/skep.service multi-user.target.wants`
   await must(['sh', '-ec', enable], host)
   const findUnits = ['find', units, '-name', 'skep*']
-  await must(['apt-get', 'remove', '--yes', 'skep'], host)
+  t.match(await must(['sh', '-c', 'apt-get remove --yes skep 2>&1'], host), 'Purging the package')
   t.not((await host.run(findPage)).code, 0, 'removing the package stops the containers')
   t.equal(await must(['find', '/usr/bin', '-name', 'agent*'], host), '', 'no executable is left')
   t.equal(
