@@ -356,6 +356,7 @@ export interface BackupAnswer {
 }
 
 export interface RestoreCall {
+  readonly isForced: boolean
   readonly bytes: Uint8Array
   readonly unlockKey: string
   readonly listenAddress?: string

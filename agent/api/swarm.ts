@@ -71,13 +71,14 @@ export async function backupSwarm(call: ClusterRequestContext): Promise<void> {
   response.end(bytes)
 }
 
-/** POST /skep/restore?advertise=ADDRESS restores a backup and responds with the node's ID. */
+/** POST /skep/restore?advertise=ADDRESS&force=1 restores a backup and responds with the node's ID. */
 export async function restoreSwarm(call: ClusterRequestContext): Promise<void> {
   const { request, query, api } = call
   const bytes = await readBody(call, backupBytesMax)
   const unlockKey = headerText(request, backupKeyHeader)
   const advertiseAddress = query.get('advertise') ?? ''
-  sendJson(call, 200, await api.backend.restore({ bytes, unlockKey, advertiseAddress }))
+  const isForced = isOn(call, 'force')
+  sendJson(call, 200, await api.backend.restore({ bytes, unlockKey, advertiseAddress, isForced }))
 }
 
 const backupKeyHeader = 'Skep-Key'

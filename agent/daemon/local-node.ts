@@ -181,7 +181,12 @@ export class LocalNode {
       const addresses = this.#newAddresses(request)
       const { nodeId, unlockKey } = await restoreBackup(
         stateDirectory,
-        { bytes: request.bytes, key: parseUnlockKey(request.unlockKey), addresses },
+        {
+          bytes: request.bytes,
+          key: parseUnlockKey(request.unlockKey),
+          addresses,
+          isForced: request.isForced,
+        },
         clock,
       )
       await this.resume()

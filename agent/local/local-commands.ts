@@ -158,6 +158,7 @@ const restoreCommandRow: CliCommand = {
   short: 'Restore a cluster from a backup, with this machine as its manager',
   arguments: between(0, 1),
   flags: [
+    { name: 'force', kind: 'bool', help: "Restore even if the backup's cluster is still running" },
     keyFileFlag,
     {
       name: 'list',

@@ -39,6 +39,7 @@ import {
   saveNodeKeys,
 } from '../storage/keystore.ts'
 import { levelOfObjects } from '../storage/state-level.ts'
+import { refuseRunningCluster } from './running-cluster.ts'
 
 /** The header that precedes the cluster objects in a backup. */
 interface BackupHead {
@@ -67,6 +68,8 @@ export interface RestoreRequest {
   /** The contents of the backup file, which `key` decrypts. */
   readonly bytes: Uint8Array
   readonly key: Uint8Array
+  /** Restores the backup even if its cluster is still running. */
+  readonly isForced: boolean
   /** The addresses of this machine. */
   readonly addresses: {
     readonly listenOn: string
@@ -86,15 +89,16 @@ export interface Restored {
 /**
  * Recreates the saved manager's state directory, from which the node can then start normally.
  * Throws `bad-request` for a wrong key, `damaged-data`, `not-supported` for a newer format,
- * `conflict` if a Raft log exists, or `failed-precondition` if a pinned directory is empty.
+ * `conflict` if a Raft log exists, or `failed-precondition` if a pinned directory is empty or the
+ * cluster is still running.
  *
  * If this function throws, it leaves no files behind. If the process is killed, the next agent
  * erases the partial state.
  */
 export async function restoreBackup(
   directory: string,
-  { bytes, key, addresses }: RestoreRequest,
-  clock: Pick<Clock, 'nowMs' | 'randomBytes' | 'soon'>,
+  { bytes, key, addresses, isForced }: RestoreRequest,
+  clock: Clock,
 ): Promise<Restored> {
   const [first, ...rest] = decodeBackup(key, bytes)
   const head = checkHead(first)
@@ -109,6 +113,7 @@ export async function restoreBackup(
     )
   }
   await checkDirectories(objects, head.identity.nodeId)
+  if (!isForced) await refuseRunningCluster(head.identity, head.snapshot.membership.members, clock)
   try {
     await markUnfinished(directory)
     const restored = await writeManager(directory, { head, objects, addresses }, clock)

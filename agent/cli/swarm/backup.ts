@@ -56,7 +56,10 @@ export async function restoreSwarm(
   const nodeId = await api.post<string>('/skep/restore', {
     body: bytes,
     headers: keyHeaders(key),
-    query: { advertise: advertise === '' ? undefined : advertise },
+    query: {
+      advertise: advertise === '' ? undefined : advertise,
+      force: flags.isSet('force') && flags.isOn('force') ? '1' : undefined,
+    },
   })
   const lines = [
     `Restored the cluster state. This machine (node ${nodeId}) is now the only manager.`,
@@ -77,7 +80,10 @@ export async function restoreSwarm(
 async function checkEmpty(api: ApiClient): Promise<void> {
   const info = await api.get<InfoJson>('/info')
   if ((info.Swarm?.LocalNodeState ?? 'inactive') === 'inactive') return
-  throw exitError('this node is part of a cluster: run "agent leave --force" first', 1)
+  throw exitError(
+    'this node is part of a cluster, perhaps from an earlier restore: see "agent status"; to erase its cluster state, run "agent leave --force" first',
+    1,
+  )
 }
 
 function keyHeaders(key: string): Readonly<Record<string, string>> {

@@ -75,7 +75,7 @@ t.test('with autolock, a restored manager never stores its keys unencrypted', as
     await realDisk.makeDirectory(directory)
     const restored = await restoreBackup(
       directory,
-      { bytes, key: unlockKey, addresses },
+      { bytes, key: unlockKey, addresses, isForced: true },
       systemClock,
     )
     t.same(restored.unlockKey, lock)

@@ -65,6 +65,11 @@ t.test('a manager that is restored at another address reconnects with the worker
   const keyFile = join(old.host.directory, 'second.key')
   writeFileSync(keyFile, key)
   const before = (await cluster.running('keeps')).map(({ ID }) => ID)
+  t.match(await next.cli('restore', '--key-file', keyFile, file), {
+    code: 1,
+    stderr: /still running/,
+  })
+  t.notMatch((await old.cli('status')).stdout, /copy|trust/, 'the cluster is not disturbed')
   await old.kill()
   old.wipe()
   await next.mustCli('restore', '--key-file', keyFile, file)
