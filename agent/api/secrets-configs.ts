@@ -27,10 +27,10 @@ import type { ClusterRequestContext } from './cluster-context.ts'
 import { sendList } from './http/paced.ts'
 import {
   param,
+  readFlag,
   readJson,
   readObjectVersion,
   sendJson,
-  sendNothing,
   sendWarnings,
 } from './http/request-context.ts'
 import { readView } from './read-view.ts'
@@ -131,8 +131,11 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
     },
     remove: async (call) => {
       const { backend } = call.api
-      await backend.submit(kind.remove(kind.find(await backend.read(), param(call))))
-      sendNothing(call, 204)
+      // Docker's clients expect status 204, so a client must ask for the warnings.
+      const hasWarnings = readFlag(call, 'warnings')
+      const found = kind.find(await backend.read(), param(call))
+      const { warnings } = await backend.submit(kind.remove(found))
+      sendWarnings(call, hasWarnings ? warnings : [], 204)
     },
   }
 }

@@ -17,6 +17,7 @@ import { alertTargetWarnings } from '../spec/alert-target.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
+import { newTargetWarnings, removedTargetWarnings } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
 import { checkTemplating } from '../template/expand.ts'
 import { checkAlertSecret } from './alerts.ts'
@@ -53,8 +54,8 @@ export function createSecret(
   checkName(draft, 'secret', spec.name)
   checkAuthSecret(draft, spec)
   checkAlertSecret(draft, spec)
-  const { id } = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
-  return { id, warnings: secretWarnings(spec) }
+  const secret = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
+  return { id: secret.id, warnings: [...secretWarnings(spec), ...newTargetWarnings(draft, secret)] }
 }
 
 function secretWarnings(spec: SecretSpec): readonly string[] {
@@ -151,7 +152,7 @@ function remove(draft: Draft, kind: Kind, id: string): CommandAnswer {
   if (object.kind === 'secret') refuseDefaultDnsSecret(draft, object)
   if (object.kind === 'secret') refuseStateBackupTarget(draft, object)
   draft.remove(kind, id)
-  return { id, warnings: [] }
+  return { id, warnings: object.kind === 'secret' ? removedTargetWarnings(draft, object) : [] }
 }
 
 function refuseInUse({ kind, spec }: Secret | Config, services: readonly string[]): void {

@@ -20,6 +20,7 @@ import {
 import type { StackSource } from '../object/stack-source.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { baseOf, contentOf, historyOf, servicesOfStack } from '../store/stack-history.ts'
+import { deployedTargetWarnings } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
 import { plannedChangeWarnings } from './change-warnings.ts'
 import {
@@ -130,6 +131,7 @@ export function proposeDeployment(
       ...plannedChangeWarnings(view, full),
       ...ofKept,
       ...plannedExposureWarnings(view, full),
+      ...deployedTargetWarnings(view, stack, content),
       ...options.imageWarnings,
     ],
   }

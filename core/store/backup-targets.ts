@@ -111,12 +111,22 @@ export function allTargets(
   view: View,
 ): readonly { readonly name: string; readonly target: BackupTarget }[] {
   const secrets = view.all('secret').toSorted((a, b) => b.createdAtMs - a.createdAtMs)
-  return secrets.flatMap(({ spec: { name, data } }) => {
-    try {
-      return { name, target: parseTarget(data) }
-    } catch (error) {
-      if (error instanceof CodedError) return []
-      throw error
-    }
+  return secrets.flatMap((secret) => {
+    const target = targetIn(secret)
+    return target === undefined ? [] : { name: secret.spec.name, target }
   })
+}
+
+/** A deployment compares each of its new targets with all secrets. */
+const parsed = new WeakMap<Uint8Array, BackupTarget | undefined>()
+
+/** Returns undefined unless the secret is a valid target. */
+export function targetIn({ spec: { data } }: Secret): BackupTarget | undefined {
+  try {
+    if (!parsed.has(data)) parsed.set(data, parseTarget(data))
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    parsed.set(data, undefined)
+  }
+  return parsed.get(data)
 }

@@ -60,8 +60,11 @@ export async function setSchedule(call: ClusterRequestContext): Promise<void> {
     keep: withShortMonths(text(Keep)) || (before?.keep ?? defaultRetention),
     key: known ?? backend.makeUnlockKey(),
   }
-  await backend.submit({ type: 'state-backup.set', settings })
-  sendJson(call, 200, known === undefined ? { Key: formatUnlockKey(settings.key) } : {})
+  const { warnings } = await backend.submit({ type: 'state-backup.set', settings })
+  sendJson(call, 200, {
+    ...(known === undefined && { Key: formatUnlockKey(settings.key) }),
+    ...(warnings.length > 0 && { Warnings: warnings }),
+  })
 }
 
 export async function removeSchedule(call: ClusterRequestContext): Promise<void> {

@@ -200,7 +200,11 @@ export async function removeObjects(
   kind: DataObjectKind,
 ): Promise<undefined> {
   await forEachName(args, async (name) => {
-    await api.delete(`/${kind}s/${encodeURIComponent(name)}`)
+    const path = `/${kind}s/${encodeURIComponent(name)}`
+    writeWarnings(
+      io,
+      await api.delete<WarningsJson | undefined>(path, { query: { warnings: '1' } }),
+    )
     writeLine(io.stdout, name)
   })
   return undefined

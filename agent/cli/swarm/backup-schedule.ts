@@ -83,7 +83,9 @@ async function scheduleBackups(context: CommandContext): Promise<undefined> {
   }
   if (isEnd) {
     await api.delete(path)
-    io.stdout.write('Ended the scheduled backups of the cluster state. Stored backups are kept.\n')
+    io.stdout.write(
+      'Ended the scheduled backups of the cluster state. Stored backups are kept.\nKeep their key, because a new schedule gets another one.\n',
+    )
     return undefined
   }
   if (isChange) await setSchedule(context)
@@ -104,7 +106,8 @@ async function setSchedule({ api, flags, io }: CommandContext): Promise<void> {
     Keep: flags.text('keep'),
     Key: flags.isSet('key-file') ? await readKeyFile(io, flags.text('key-file')) : '',
   }
-  const { Key } = await api.post<{ readonly Key?: string }>(path, { body })
+  const { Key, Warnings } = await api.post<{ readonly Key?: string } & JobJson>(path, { body })
+  for (const warning of Warnings ?? []) writeWarning(io, warning)
   io.stdout.write(
     'Scheduled the backups of the cluster state. They contain neither volume data nor images.\n',
   )

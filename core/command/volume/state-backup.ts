@@ -3,6 +3,7 @@
 import { present } from '../../base/assert.ts'
 import { nextTime, parseCron } from '../../base/cron.ts'
 import { defined } from '../../base/defined.ts'
+import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
 import { sanitizeText } from '../../base/text.ts'
 import type { Cluster } from '../../object/cluster.ts'
@@ -47,7 +48,10 @@ export function setStateBackup(
     ...defined({ survey: before?.survey }),
   }
   draft.put<Cluster>({ ...cluster, ...defined({ stateBackup }) })
-  return { id: cluster.id, warnings: [] }
+  const isNewKey = before && settings && !equal(before.key, settings.key)
+  const text =
+    'The key of the backups has changed. Keep the former key, because the earlier backups still need it.'
+  return { id: cluster.id, warnings: isNewKey ? [text] : [] }
 }
 
 /**

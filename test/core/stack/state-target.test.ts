@@ -159,3 +159,38 @@ t.test('deleted backups and the loss of their node are reported at once', async 
   site.run(1)
   t.equal(verdict(), 'new-target')
 })
+
+t.test('only a change of the key warns that the former key is still needed', async (t) => {
+  const { cluster, backup } = scheduled()
+  const set = (change: object) =>
+    cluster.submit({ type: 'state-backup.set', settings: { ...backup(), ...change } }).warnings
+  t.same(set({ keep: '3d' }), [])
+  t.match(set({ key: new Uint8Array(32).fill(1) }), [/Keep the former key/])
+})
+
+t.test('a new or removed target warns only if it endangers backups', async (t) => {
+  const site = new Site()
+  const { cluster } = site
+  const { labels } = secretSpec(family)
+  const create = (name: string, target: object, more = {}) =>
+    cluster.submit({
+      type: 'secret.create',
+      spec: { name, labels, data: encodeText(targetText(target)), ...more },
+    })
+  const remove = ({ id }: { id: string }) => cluster.submit({ type: 'secret.remove', id }).warnings
+  const foreign = create('foreign', { password: 'unknown to the stack' }, { labels: {} })
+  const [first, twin] = [create('shop_a', {}), create('shop_b', {})]
+  const moved = create('shop_c', { path: '/b', password: 'two' })
+  t.same(
+    [foreign, first, twin, moved].flatMap(({ warnings }) => warnings),
+    [],
+  )
+  t.match(create('shop_d', { node: '' }).warnings, [/add SKEP_NODE/])
+  const { id, warnings } = create('shop_e', { password: 'two' })
+  t.match(warnings, [/new RESTIC_PASSWORD/])
+  const files = [{ kind: 'secret', id, name: 'shop_e', labels }]
+  t.match(site.deploy({ web: 'good:1' }, { files }), [/new RESTIC_PASSWORD/])
+  t.same(site.run(30).deploy({ web: 'good:2' }, { files }), [])
+  t.same(remove(twin), [])
+  t.match(remove(first), [/Keep your copy/])
+})

@@ -1,0 +1,66 @@
+// Warns about the creation or removal of a backup target's secret if that endangers backups.
+
+import { namespaceLabel } from '../object/name-scope.ts'
+import type { Secret } from '../object/secret.ts'
+import type { StackContent } from '../object/stack-revision.ts'
+import { type BackupTarget, locationOf } from '../object/volume/backup-target.ts'
+import { targetIn } from './backup-targets.ts'
+import { partsOf } from './stack-history.ts'
+import type { View } from './view.ts'
+
+export function newTargetWarnings(view: View, secret: Secret): readonly string[] {
+  const target = targetIn(secret)
+  if (target === undefined) return []
+  const { name } = secret.spec
+  const { location, password } = target
+  const others = otherPasswords(view, secret, target)
+  if (others.includes(password)) return []
+  if (others.length > 0) {
+    return [
+      `Secret ${name} has a new RESTIC_PASSWORD for an existing backup target, so backups and restores with it fail. Put the earlier password back, choose a new RESTIC_REPOSITORY, or run "restic key passwd" on each repository.`,
+    ]
+  }
+  if (location.type !== 'directory' || location.node !== undefined || view.count('node') < 2)
+    return []
+  return [
+    `The backup target ${name} is a directory on each node, so backups are lost with their node. Unless all nodes mount shared storage there, add SKEP_NODE=HOSTNAME to name the node that stores the backups.`,
+  ]
+}
+
+/** Warns about the stack's own secrets that no stored revision has. */
+export function deployedTargetWarnings(
+  view: View,
+  stack: string,
+  { files }: StackContent,
+): readonly string[] {
+  const known = new Set(
+    partsOf(view, stack).flatMap(({ content }) => content.files.map(({ id }) => id)),
+  )
+  return files
+    .flatMap(({ id }) => (known.has(id) ? [] : (view.get('secret', id) ?? [])))
+    .filter(({ spec }) => spec.labels[namespaceLabel] === stack)
+    .flatMap((secret) => newTargetWarnings(view, secret))
+}
+
+export function removedTargetWarnings(view: View, secret: Secret): readonly string[] {
+  const target = targetIn(secret)
+  if (target === undefined || otherPasswords(view, secret, target).includes(target.password))
+    return []
+  return [
+    `Secret ${secret.spec.name} had the password of a backup target. Keep your copy of its contents, because the backups there cannot be restored without it.`,
+  ]
+}
+
+/**
+ * Returns the passwords that other secrets have for the same location. A stack's secret is compared
+ * only within its stack, so that a deploy key cannot test guesses of other passwords.
+ */
+function otherPasswords(view: View, secret: Secret, target: BackupTarget): readonly string[] {
+  const stack = secret.spec.labels[namespaceLabel]
+  return view
+    .all('secret')
+    .filter(({ id, spec }) => id !== secret.id && (!stack || spec.labels[namespaceLabel] === stack))
+    .flatMap((other) => targetIn(other) ?? [])
+    .filter((other) => locationOf(other, '') === locationOf(target, ''))
+    .map(({ password }) => password)
+}
