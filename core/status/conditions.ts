@@ -45,6 +45,7 @@ import { findUpgradeConditions } from './upgrade-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
 import { findDataConditions } from './volume/data-conditions.ts'
 import { findGroupConditions } from './volume/group-conditions.ts'
+import { findRenameConditions } from './volume/renamed-nodes.ts'
 import { findStateBackupConditions } from './volume/state-backup-conditions.ts'
 import { findStorageConditions } from './volume/storage-conditions.ts'
 import { findVolumeConditions } from './volume/volume-conditions.ts'
@@ -88,6 +89,7 @@ const finders: readonly Finder[] = [
   { area: 'stacks', kinds: ['stack'], find: findStackConditions },
   { area: 'followed stacks', kinds: ['stack-source'], find: findSourceConditions },
   { area: 'volumes', kinds: ['volume'], find: findVolumeConditions },
+  { area: 'renamed nodes', kinds: ['volume'], find: findRenameConditions },
   { area: 'mounts', kinds: ['volume', 'volume-outside'], find: findStorageConditions },
   { area: 'storage labels', kinds: ['volume'], find: findUnprotectedConditions },
   { area: 'removed services', kinds: [], find: findRemovedTaskNotes },
