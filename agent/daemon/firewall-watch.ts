@@ -1,5 +1,5 @@
-// Finds the published ports that the host's firewall blocks, and the VPN traffic that Skep's rules
-// block, for the node's description.
+// Finds the published ports and container traffic that the host's firewall blocks, and the VPN traffic
+// that Skep's rules block, for the node's description.
 
 import { CodedError } from '../../core/base/error.ts'
 import { minuteMs } from '../../core/base/time.ts'
@@ -8,6 +8,8 @@ import type { Finding } from '../../core/object/node.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { formatNames } from '../../core/status/wording.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
+import { isDroppedByLegacyPolicy } from '../../net/linux/legacy-iptables.ts'
+import { readSysctl } from '../../net/linux/sysctl.ts'
 import { hasDroppedVpnTraffic } from '../firewall/forwarding.ts'
 import { findClosedPorts } from '../firewall/other-firewalls.ts'
 
@@ -23,6 +25,13 @@ const droppedVpnFinding: Finding = {
   text: 'a VPN sends packets through this machine, but Skep drops them, because it enabled IP forwarding only for containers',
   remedy:
     'if this machine should route that traffic, set net.ipv4.ip_forward=1 (for IPv6, net.ipv6.conf.all.forwarding=1) in /etc/sysctl.d, and reboot; otherwise correct the routes of the VPN, and run "agent restart"',
+}
+
+const legacyPolicyFinding: Finding = {
+  level: 'fault',
+  text: 'the FORWARD policy of iptables-legacy drops packets, and no rule allows the containers on skep0',
+  remedy:
+    'run "iptables-legacy -I FORWARD -i skep0 -j ACCEPT; iptables-legacy -I FORWARD -o skep0 -j ACCEPT", and save these rules',
 }
 
 /** Returns the ports that need a firewall rule, because other machines could reach them here. */
@@ -60,9 +69,11 @@ function findingsOf(ports: readonly number[]): readonly Finding[] | undefined {
   try {
     const closed = ports.length === 0 ? [] : findClosedPorts(ports)
     const names = formatNames(closed.map(({ port }) => `${port}`))
+    const hasBridge = readSysctl('net/ipv4/conf/skep0/forwarding') === '1'
     return [
       ...(closed.length === 0 ? [] : [blockedPortsFinding(names, commandForAll(closed))]),
       ...(hasDroppedVpnTraffic() ? [droppedVpnFinding] : []),
+      ...(hasBridge && isDroppedByLegacyPolicy('skep0') ? [legacyPolicyFinding] : []),
     ]
   } catch (error) {
     if (error instanceof CodedError) return undefined

@@ -4,6 +4,7 @@
 
 import { execFileSync } from 'node:child_process'
 import t from 'tap'
+import { watchFirewall } from '../../../agent/daemon/firewall-watch.ts'
 import { acceptForwarded, closedPorts } from '../../../agent/firewall/other-firewalls.ts'
 import { inNewNamespace } from '../../../net/linux/namespace.ts'
 
@@ -84,3 +85,29 @@ t.test('the rules are removed from a chain that no longer rejects traffic', asyn
     t.notMatch(shell('iptables -S'), /skep0/)
   })
 })
+
+t.test(
+  'a policy of iptables-legacy that drops packets is reported until its remedy has run',
+  async (t) => {
+    inNewNamespace(() => {
+      const find = watchFirewall(
+        () => [],
+        () => 0,
+      )
+      const setPolicy = (policy: string): string =>
+        shell(
+          `printf '*filter\\n:FORWARD ${policy}\\nCOMMIT\\n' | iptables-legacy-restore --counters`,
+        )
+      shell('ip link add skep0 type bridge; echo 1 >/proc/sys/net/ipv4/ip_forward')
+      for (const policy of ['ACCEPT [3:180]', 'DROP [0:0]']) {
+        setPolicy(policy)
+        t.same(find(true), [], policy)
+      }
+      setPolicy('DROP [3:180]')
+      const [finding] = find(true)
+      t.match(finding?.text, 'iptables-legacy')
+      shell(finding?.remedy.split('"')[1] ?? '')
+      t.same(find(true), [])
+    })
+  },
+)
