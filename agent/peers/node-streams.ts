@@ -209,6 +209,8 @@ class StreamOpener {
     const gateway = isManager()
       ? await findGateway(nodeId, { peers, managers: others, ...search })
       : others.find((id) => peers.peer(id) !== undefined)
+    if (gateway === undefined && !isManager())
+      throw new CodedError('unavailable', 'the sending node had no connection to the cluster')
     if (gateway === undefined) throw notReached(nodeId)
     return await peers.openStream(gateway, kinds.relay, { nodeId, kind, header }, { signal })
   }

@@ -123,7 +123,7 @@ export class BackupDirectories {
       return stream
     } catch (cause) {
       if (!(cause instanceof CodedError) || signal.aborted) throw cause
-      const text = `cannot open the backup directory ${describeTarget(target)}: ${cause.message}; check that the node is ready and runs this version of the agent`
+      const text = `cannot open the backup directory ${describeTarget(target)}: ${cause.message}; check that both nodes are online and run this version of the agent`
       throw new CodedError('unavailable', text, { cause })
     }
   }

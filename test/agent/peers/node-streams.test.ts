@@ -113,3 +113,19 @@ t.test('a node that is not connected to any manager is unavailable', async (t) =
   await t.rejects(say(one, lost, echo), { code: 'unavailable' })
   await t.rejects(say(four, lost, echo), { code: 'unavailable' })
 })
+
+t.test('a disconnected worker does not blame the destination', async (t) => {
+  const [manager, { id: ownId, peers }] = [
+    makeMemoryNode(1, 'manager'),
+    makeMemoryNode(2, 'worker'),
+  ]
+  const streams = createNodeStreams(
+    { ownId, peers, managers: () => [manager.id], isManager: () => false, clock: manualClock() },
+    new Map(),
+  )
+  const { signal } = new AbortController()
+  await t.rejects(
+    streams.open(manager.id, { kind: echo, header: {}, signal }),
+    /sending node had no/,
+  )
+})
