@@ -8,6 +8,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { minuteMs } from '../../../core/base/time.ts'
 import {
   isMissingRepository,
+  restoreFailure,
   type SeenRepository,
 } from '../../../core/object/volume/backup-survey.ts'
 import { locationOf } from '../../../core/object/volume/backup-target.ts'
@@ -286,6 +287,7 @@ export class NodeBackups {
     // A backup that skips the retention must neither hide its failure nor cancel its next attempt.
     const job = { type: isJob ? type : 'backup', backups } as const
     const unsolved = request.isPruning ? undefined : this.#schedule.retentionErrorOf(job)
+    const reason = isJob ? (error ?? unsolved) : `${restoreFailure}: ${error}`
     for (const order of this.#groups.filter((each) => each.type === 'primary')) {
       const own = order.backups.filter(({ name, policy }) =>
         backups.some((each) => each.name === name && each.policy.targetName === policy.targetName),
@@ -300,7 +302,7 @@ export class NodeBackups {
           survey: surveys?.[at],
           warnings: warnings?.[at],
         }
-        const result = { name, ageMs: 0, ...defined({ ...found, error: error ?? unsolved }) }
+        const result = { name, ageMs: 0, ...defined({ ...found, error: reason }) }
         const kind = job.type === 'backup' ? 'backed-up' : 'verified'
         reports.report(
           { id: order.id, epoch: order.epoch, type: kind, ...result },

@@ -45,6 +45,9 @@ export const warningsMax = 4
 /** The error of a job whose retention has failed begins with this text. */
 export const retentionFailure = 'the backup was stored, but old backups could not be removed'
 
+/** The error with which a restore reports damage as the outcome of a backup begins with this text. */
+export const restoreFailure = 'a restore could not read it'
+
 /** Returns the error of a job that finds no repository. Agents report only this text. */
 export function missingRepositoryText(target: string, lost: string, command: string): string {
   return `the target ${target} no longer has ${lost}; check that its disk is mounted, or accept the empty target with "${command}"`

@@ -6,7 +6,7 @@ import { hourMs } from '../../base/time.ts'
 import { endedBackupDays } from '../../control/volume/backup-statuses.ts'
 import type { Service } from '../../object/service.ts'
 import { volumeCommand } from '../../object/volume/backup-commands.ts'
-import { retentionFailure } from '../../object/volume/backup-survey.ts'
+import { restoreFailure, retentionFailure } from '../../object/volume/backup-survey.ts'
 import { type BackupPolicy, backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import type { BackupStatus, VolumeGroup } from '../../object/volume/volume-group.ts'
 import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
@@ -205,7 +205,8 @@ function failedJob(
       ? describeLast(job.noun, succeededAtMs, context)
       : `The volume has no usable backup (${backupFaults[verdict.type]}).`
   const node = nameOfNode(view, group.primaryId)
-  const outcome = error === undefined ? 'an overdue' : 'a failed'
+  const isDamaged = error?.startsWith(restoreFailure) === true
+  const outcome = error === undefined ? 'an overdue' : isDamaged ? 'a damaged' : 'a failed'
   const due = error === undefined ? ` that was due at ${formatClock(dueMs ?? 0, context)}` : ''
   // These errors can quote the output of the user's program, which must stay out of alerts.
   const isQuoted = policy.command !== undefined || job.key === 'verify'
@@ -213,10 +214,15 @@ function failedJob(
   // A manual backup does not apply the retention.
   const remedy = error?.startsWith(retentionFailure)
     ? { help: 'Correct the cause. Skep retries automatically, at least every six hours.' }
-    : {
-        help: 'Correct the cause, and then try again:',
-        command: volumeCommand(job.command, name, selectorOf(view, group, name)),
-      }
+    : isDamaged
+      ? {
+          help: 'Restore an earlier backup, or make a new one if the volume is intact. To list the backups, run:',
+          command: volumeCommand('backups', name, selectorOf(view, group, name)),
+        }
+      : {
+          help: 'Correct the cause, and then try again:',
+          command: volumeCommand(job.command, name, selectorOf(view, group, name)),
+        }
   return {
     id: `volume-backup:${job.key}:${group.primaryId}:${name}`,
     kind: 'volume-backup',

@@ -5,6 +5,7 @@ import { defined } from '../../base/defined.ts'
 import type { NodeId } from '../../base/id.ts'
 import { formatHumanDuration, formatTime } from '../../base/time.ts'
 import { isUp, isWanted, slotName } from '../../object/task.ts'
+import { restoreFailure } from '../../object/volume/backup-survey.ts'
 import { describeVolume, isDirectoryName, serviceOfSlot } from '../../object/volume/volume.ts'
 import { partOf } from '../../object/volume/volume-copy.ts'
 import type {
@@ -137,7 +138,14 @@ function backupNotes(
 ): readonly Note[] {
   const jobNotes = (noun: string, { succeededAtMs, error }: JobOutcome = {}): Note[] => [
     ...(succeededAtMs === undefined ? [] : [note(`${noun} ${age(succeededAtMs)} ago`)]),
-    ...(error === undefined ? [] : [{ Text: `latest ${noun} failed`, IsProblem: true }]),
+    ...(error === undefined
+      ? []
+      : [
+          {
+            Text: `latest ${noun} ${error.startsWith(restoreFailure) ? 'damaged' : 'failed'}`,
+            IsProblem: true,
+          },
+        ]),
   ]
   const jobs = [...jobNotes('backup', backup), ...jobNotes('test restore', verify)]
   if (type === 'usable' || type === 'bypassed' || (type === 'never' && backup)) return jobs

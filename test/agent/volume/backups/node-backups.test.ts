@@ -137,7 +137,7 @@ t.test('damage that a download finds in the latest backup is reported', async (t
   await t.rejects(node.serve({ type: 'download', backups, tasks: [] }, client), {
     code: 'damaged-data',
   })
-  t.match(reports, [{ type: 'backed-up', error: /damaged/ }])
+  t.match(reports, [{ type: 'backed-up', error: /^a restore could not read it: .*damaged/ }])
 })
 
 t.test('a failed retention is reported until a retention succeeds', async (t) => {

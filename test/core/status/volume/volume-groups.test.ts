@@ -172,6 +172,15 @@ const problems: readonly (readonly [string, Plan, ...(string | RegExp)[]])[] = [
     '  $ agent volume backup data',
   ],
   [
+    'damage that a restore has found does not recommend a backup of the present data',
+    {
+      labels: nightly,
+      group: backups({ backup: { ...lastNight, error: 'a restore could not read it: bad pack' } }),
+    },
+    /^- data has a damaged backup/,
+    '  $ agent volume backups data',
+  ],
+  [
     'a test restore that never ran is overdue',
     {
       labels: { ...nightly, 'skep.backup.verify': '0 5 * * 0' },
