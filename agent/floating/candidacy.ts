@@ -12,10 +12,12 @@ import {
   type ElectionMessage,
   electionMessages,
   lifetimeMs,
+  rankBytes,
   restartLifetimeMs,
 } from '../../core/machine/floating-address.ts'
 import type { FloatingReport } from '../../core/object/floating-address.ts'
-import { markBytes } from '../../net/linux/neighbors/neighbor-frames.ts'
+import { ClientWatch } from '../../net/linux/neighbors/client-watch.ts'
+import { markBytes, type NeighborFrame } from '../../net/linux/neighbors/neighbor-frames.ts'
 import { NeighborProbe, type ProbeTarget } from '../../net/linux/neighbors/neighbor-probe.ts'
 import type { Netlink } from '../../net/linux/netlink/netlink.ts'
 import { EPOLLIN } from '../../net/linux/sockets/epoll.ts'
@@ -46,8 +48,11 @@ export class Candidacy {
   readonly #options: CandidacyOptions
   readonly #poller: Poller
   readonly #socket: NeighborProbe
+  readonly #clients: ClientWatch
   readonly #election: Election
   readonly #marks: Readonly<Record<ElectionMessage, Buffer>>
+  /** The start of a mark that ends with a rank. */
+  readonly #rankPrefix: Buffer
   /** The reason why the kernel has refused the address, until a later attempt succeeds. */
   #fault: string | undefined
   #cancelTimer: (() => void) | undefined
@@ -60,11 +65,18 @@ export class Candidacy {
     this.#options = options
     const markOf = (letter: string): Buffer => Buffer.alloc(markBytes, letter + clusterId)
     this.#marks = { claim: markOf('B'), release: markOf('F'), offer: markOf('J'), bid: markOf('N') }
+    this.#rankPrefix = markOf('R').subarray(0, -rankBytes)
     const random = seededRandom(clock.randomBytes(16))
     this.#election = new Election({ mac: target.mac, isHeld, random, nowMs: clock.steadyMs() })
     sharedPoller ??= new Poller()
     this.#poller = sharedPoller
     this.#socket = new NeighborProbe(target)
+    try {
+      this.#clients = new ClientWatch(target)
+    } catch (error) {
+      this.#socket.close()
+      throw error
+    }
     const onReady = (): void => {
       try {
         this.#receive()
@@ -74,6 +86,7 @@ export class Candidacy {
     }
     if (!this.#poller.add(this.#socket.fd, EPOLLIN, { onReady })) {
       this.#socket.close()
+      this.#clients.close()
       throw new CodedError('unavailable', 'the kernel cannot watch another socket')
     }
     this.#tick()
@@ -109,18 +122,31 @@ export class Candidacy {
     }
     this.#poller.forget(this.#socket.fd)
     this.#socket.close()
+    this.#clients.close()
   }
 
   #receive(): void {
     const { isOwnMac, clock } = this.#options
+    if (this.#clients.poll()) this.#step({ type: 'client', nowMs: clock.steadyMs() })
     for (const frame of this.#socket.receive()) {
-      const type =
-        frame.type === 'answer'
-          ? frame.type
-          : electionMessages.find((each) => this.#marks[each].equals(frame.mark))
-      if (type === undefined || isOwnMac(frame.mac)) continue
-      this.#step({ type, mac: frame.mac, nowMs: clock.steadyMs() })
+      const event = this.#eventOf(frame, clock.steadyMs())
+      if (event !== undefined && !isOwnMac(frame.mac)) this.#step(event)
     }
+  }
+
+  #eventOf(frame: NeighborFrame, nowMs: number): ElectionEvent | undefined {
+    if (frame.type === 'answer') return { ...frame, nowMs }
+    const { mac, mark } = frame
+    if (mark.subarray(0, -rankBytes).equals(this.#rankPrefix))
+      return { type: 'rank', mac, rank: mark.readUIntBE(markBytes - rankBytes, rankBytes), nowMs }
+    const type = electionMessages.find((each) => this.#marks[each].equals(mark))
+    return type && { type, mac, nowMs }
+  }
+
+  #markWith(rank: number): Buffer {
+    const mark = Buffer.concat([this.#rankPrefix], markBytes)
+    mark.writeUIntBE(rank, markBytes - rankBytes, rankBytes)
+    return mark
   }
 
   #tick(): void {
@@ -162,6 +188,7 @@ export class Candidacy {
     if (effect.type === 'drop') this.#drop()
     else if (effect.type === 'probe') this.#socket.probe(effect.to)
     else if (effect.type === 'announce') this.#socket.announce()
+    else if (effect.type === 'rank') this.#socket.probeWith(this.#markWith(effect.rank))
     else this.#socket.probeWith(this.#marks[effect.type])
     return true
   }

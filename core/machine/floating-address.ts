@@ -4,7 +4,7 @@
 //               six probes without an answer
 //   candidate -------------------------------> holder
 //             <-------------------------------
-//               a rival has a lower MAC address, a rival outlasts three claims,
+//               a rival has a higher rank, a rival without a rank persists,
 //               or the kernel no longer has the address
 //
 // A candidate probes the address, and the holder's kernel answers, even while its agent restarts.
@@ -17,8 +17,14 @@
 // candidate wins. As the holder, it sends an offer with each claim, and yields to a candidate that
 // responds with a bid. Older agents ignore both packets.
 //
-// Two holders that can hear each other overlap for at most 1.5 seconds, or for the lifetime of the
-// address if one agent hangs. A split link has a holder on each side, so the address is not a lock.
+// A node cannot tell its own dropout from the failure of the others, so a split link has a holder on
+// each side, and the address is not a lock. When two holders hear each other again, they exchange
+// their ranks (`rankOf`), and the one that has the clients stays. They overlap for at most 1.5
+// seconds, or for the lifetime of the address if one agent hangs.
+//
+// A rival without a rank is a foreign machine, a node whose agent is away, or an agent of 0.3.0. That
+// agent yields immediately to a lower MAC address, and to any other after three claims. A holder with
+// recent clients outlasts it. Any other holder may be the one that was cut off, and gives way.
 
 import { below, type Random } from '../base/random.ts'
 
@@ -36,7 +42,19 @@ const unansweredMax = 6
 const unansweredAfterReleaseMax = 2
 /** The additional probes of a reserve, which take about two seconds. */
 const reserveProbeCount = 20
-const contestedClaimsMax = 3
+/** The claims after which a holder yields to a rival without a rank. */
+const contestedClaimsMax = { idle: 2, busy: 5 }
+/** A holder is busy for this long after a client's packet. */
+const busyMs = 1_500
+/**
+ * An announcement follows a claim by this time, in which a rival can answer. A node that returns from
+ * a dropout would otherwise attract the rival's clients, and its kernel would reset their connections.
+ */
+const announceDelayMs = 20
+/** A rank has one bit for whether the holder has served, and an age of up to nine days. */
+export const rankBytes = 3
+const ageUnitMs = 100
+const ageMax = 2 ** (8 * rankBytes - 1) - 1
 /** A new holder announces the address with this many consecutive claims, in case some are lost. */
 const announcementCount = 3
 /** The holder repeats its announcement for clients that have missed all earlier ones. */
@@ -57,6 +75,9 @@ export type ElectionEvent =
       readonly mac: string
       readonly nowMs: number
     }
+  | { readonly type: 'rank'; readonly mac: string; readonly rank: number; readonly nowMs: number }
+  /** Another machine has sent an IP packet to the address on this node. */
+  | { readonly type: 'client'; readonly nowMs: number }
   /** The kernel no longer has the address, or has refused to add it. */
   | { readonly type: 'lost'; readonly nowMs: number }
 
@@ -64,6 +85,7 @@ export type ElectionEffect =
   /** Asks which machine has the address. Without `to`, the probe goes to all machines on the link. */
   | { readonly type: 'probe'; readonly to?: string }
   | { readonly type: 'announce' | ElectionMessage }
+  | { readonly type: 'rank'; readonly rank: number }
   /** Adds the address to the interface for `lifetimeMs`, or renews it. */
   | { readonly type: 'hold' }
   /** Removes the address from the interface. */
@@ -86,9 +108,24 @@ interface Holder {
   renewedAtMs: number
   announcedAtMs: number
   announcementsLeft: number
+  /** Whether the next tick is for an announcement instead of a claim. */
+  isAnnouncing: boolean
+  readonly heldSinceMs: number
+  firstClientAtMs: number | undefined
+  lastClientAtMs: number
+  /** Whether there were clients at the last uncontested claim. Later ones may be the rival's. */
+  isBusy: boolean
+  contest: Contest | undefined
+}
+
+/** Lasts from a rival's first packet until a claim goes unanswered. */
+interface Contest {
+  /** The rank is fixed, so that both holders compare the same two numbers. */
+  readonly rank: number
+  hasRivalRank: boolean
   /** Whether a rival has been heard since the last claim. */
-  isContested: boolean
-  contestedClaims: number
+  isRivalHeard: boolean
+  claimCount: number
 }
 
 export class Election {
@@ -107,7 +144,7 @@ export class Election {
     const { nowMs } = start
     this.#mac = start.mac
     this.#random = start.random
-    this.#role = start.isHeld ? holderAt(nowMs) : this.#candidateAt(nowMs)
+    this.#role = start.isHeld ? holderAt(nowMs, -Infinity) : this.#candidateAt(nowMs)
   }
 
   get isHolder(): boolean {
@@ -161,6 +198,8 @@ export class Election {
       case 'offer':
         return this.#isReserve ? [] : [{ type: 'bid' }]
       case 'bid':
+      case 'rank':
+      case 'client':
       case 'lost':
         return []
     }
@@ -172,15 +211,33 @@ export class Election {
     if (nowMs - role.renewedAtMs >= lifetimeMs) return this.#yield(nowMs)
     switch (event.type) {
       case 'tick':
-        return this.#claim(role, nowMs)
-      case 'answer':
-      case 'claim':
-        if (event.mac < this.#mac) return this.#yield(nowMs)
-        role.isContested = true
+        return role.isAnnouncing ? announce(role, nowMs) : this.#claim(role, nowMs)
+      case 'client':
+        role.firstClientAtMs ??= nowMs
+        role.lastClientAtMs = nowMs
         return []
+      case 'answer':
+      case 'claim': {
+        // A rank is a probe, which the rival's kernel answers. Only the first answer gets a response.
+        const isKnown = role.contest !== undefined && event.type === 'answer'
+        const { rank } = noteRival(role, nowMs)
+        return isKnown ? [] : [{ type: 'rank', rank }]
+      }
+      case 'rank': {
+        const contest = noteRival(role, nowMs)
+        const { rank } = contest
+        contest.hasRivalRank = true
+        const hasLost = event.rank === rank ? event.mac < this.#mac : event.rank > rank
+        return [{ type: 'rank', rank }, ...(hasLost ? this.#yield(nowMs) : [])]
+      }
       case 'release':
+        if (role.contest !== undefined) {
+          // An older agent has yielded to the MAC address. It gets time to take the address back.
+          if (!role.contest.hasRivalRank && !role.isBusy)
+            return this.#yield(nowMs, reserveProbeCount)
+          role.contest.isRivalHeard = false
+        }
         // The clients may have learned the MAC address of the rival that has just yielded.
-        role.isContested = false
         role.announcementsLeft = announcementCount - 1
         return [{ type: 'announce' }]
       case 'offer':
@@ -193,29 +250,30 @@ export class Election {
   }
 
   #claim(role: Holder, nowMs: number): readonly ElectionEffect[] {
-    if (role.contestedClaims > 0 && !role.isContested) role.announcementsLeft = announcementCount
-    role.contestedClaims = role.isContested ? role.contestedClaims + 1 : 0
-    // A node would have yielded by now, so the rival is a foreign machine or a hung node.
-    if (role.contestedClaims >= contestedClaimsMax) return this.#yield(nowMs)
-    role.isContested = false
-    role.wakeAtMs = nowMs + claimMs
+    const { contest } = role
+    if (contest?.isRivalHeard === true) {
+      contest.isRivalHeard = false
+      contest.claimCount += 1
+      if (contest.claimCount >= contestedClaimsMax[role.isBusy ? 'busy' : 'idle'])
+        return this.#yield(nowMs)
+    } else if (contest !== undefined) {
+      role.contest = undefined
+      role.announcementsLeft = announcementCount
+    }
+    if (role.contest === undefined) role.isBusy = nowMs - role.lastClientAtMs < busyMs
     const effects: ElectionEffect[] = []
     if (nowMs - role.renewedAtMs > renewMs - claimMs / 2) {
       role.renewedAtMs = nowMs
       effects.push({ type: 'hold' })
     }
-    const isDue = role.announcementsLeft > 0 || nowMs - role.announcedAtMs >= reannounceMs
-    if (isDue && role.contestedClaims === 0) {
-      role.announcementsLeft = Math.max(0, role.announcementsLeft - 1)
-      role.announcedAtMs = nowMs
-      effects.push({ type: 'announce' })
-    }
+    role.isAnnouncing = role.announcementsLeft > 0 || nowMs - role.announcedAtMs >= reannounceMs
+    role.wakeAtMs = nowMs + (role.isAnnouncing ? announceDelayMs : claimMs)
     effects.push({ type: 'claim' })
     return this.#isReserve ? [...effects, { type: 'offer' }] : effects
   }
 
-  #yield(nowMs: number): readonly ElectionEffect[] {
-    this.#role = this.#candidateAt(nowMs)
+  #yield(nowMs: number, extraProbeCount = 0): readonly ElectionEffect[] {
+    this.#role = { ...this.#candidateAt(nowMs), probesLeft: unansweredMax + extraProbeCount }
     return [{ type: 'drop' }, { type: 'release' }]
   }
 
@@ -235,15 +293,51 @@ export class Election {
   }
 }
 
-/** Returns a holder whose first tick renews and announces the address. */
-function holderAt(nowMs: number): Holder {
+function announce(role: Holder, nowMs: number): readonly ElectionEffect[] {
+  role.isAnnouncing = false
+  role.wakeAtMs = nowMs + claimMs - announceDelayMs
+  if (role.contest !== undefined) return []
+  role.announcementsLeft = Math.max(0, role.announcementsLeft - 1)
+  role.announcedAtMs = nowMs
+  return [{ type: 'announce' }]
+}
+
+function noteRival(role: Holder, nowMs: number): Contest {
+  role.contest ??= {
+    rank: rankOf(role, nowMs),
+    hasRivalRank: false,
+    isRivalHeard: true,
+    claimCount: 0,
+  }
+  role.contest.isRivalHeard = true
+  return role.contest
+}
+
+/**
+ * The holder to which clients have moved last has the highest rank. A node that took the address while
+ * it was cut off has seen no client, and ranks below all that have. Among those without a client, the
+ * earliest holder wins, because it may have idle connections from before a restart of its agent.
+ */
+function rankOf({ firstClientAtMs, heldSinceMs }: Holder, nowMs: number): number {
+  const ageOf = (atMs: number): number => Math.min(ageMax, Math.floor((nowMs - atMs) / ageUnitMs))
+  return firstClientAtMs === undefined
+    ? ageOf(heldSinceMs)
+    : 2 * ageMax + 1 - ageOf(firstClientAtMs)
+}
+
+/** Returns a holder whose first ticks renew and announce the address. */
+function holderAt(nowMs: number, heldSinceMs = nowMs): Holder {
   return {
     type: 'holder',
     wakeAtMs: nowMs,
     renewedAtMs: nowMs - renewMs,
     announcedAtMs: nowMs,
     announcementsLeft: announcementCount,
-    isContested: false,
-    contestedClaims: 0,
+    isAnnouncing: false,
+    heldSinceMs,
+    firstClientAtMs: undefined,
+    lastClientAtMs: -Infinity,
+    isBusy: false,
+    contest: undefined,
   }
 }

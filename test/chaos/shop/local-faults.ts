@@ -122,8 +122,6 @@ export async function dropOut({ shop }: RoundContext): Promise<void> {
   await withWitness(shop, async () => {
     shop.site.say(`  ${victim.name} drops out`)
     shop.connections.excuseNode(victim)
-    // A silent node takes the floating address too, and either holder may keep it afterwards.
-    for (const machine of shop.site.machines) shop.connections.excuseFloatingAddress(machine)
     // Earlier dropouts lengthen the grace period, so the silence may have to last longer.
     await victim.whileSilent(async () => {
       const silence = sleep(dropoutMs)

@@ -187,15 +187,25 @@ t.test('a restarting agent leaves the address for its next run', async (t) => {
   await awaitServedBy(n2)
 })
 
-t.test('a split link has two holders until it heals', async () => {
-  await holdOnSecond()
-  await onSwitch('link', 'set', 'p2', 'nomaster')
-  for (const address of [ip4, ip6]) {
-    await until('two holders', async () => (await holdersOf(address)) === 'n1 n2')
-  }
-  await onSwitch('link', 'set', 'p2', 'master', 'br0')
-  await awaitServedBy(n1, n2)
-})
+t.test(
+  'a split link has two holders, and the one with the clients stays when it heals',
+  async (t) => {
+    await holdOnSecond()
+    for (const [port, stayed] of [
+      ['p1', n2],
+      ['p2', n1],
+    ] as const) {
+      await onSwitch('link', 'set', port, 'nomaster')
+      for (const address of [ip4, ip6]) {
+        await until('two holders', async () => (await holdersOf(address)) === 'n1 n2')
+        await until('a response', () => answers(`${inUrl(address)}:8080`))
+      }
+      await onSwitch('link', 'set', port, 'master', 'br0')
+      await awaitServedBy(n1, n2)
+      t.same([await holdersOf(ip4), await holdersOf(ip6)], [stayed.name, stayed.name])
+    }
+  },
+)
 
 t.test('the address leaves an unplugged node, although there is no leader', async (t) => {
   await promoteSecond()

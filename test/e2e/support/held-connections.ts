@@ -63,7 +63,11 @@ export async function holdConnections(
     name,
     port,
     hosts,
-  }: { readonly name: string; readonly port: number; readonly hosts: readonly Host[] },
+  }: {
+    readonly name: string
+    readonly port: number
+    readonly hosts: readonly Pick<Host, 'address'>[]
+  },
 ): Promise<() => Promise<readonly string[]>> {
   const targets = hosts.flatMap(({ address }) => [
     `${address}:${port}`,

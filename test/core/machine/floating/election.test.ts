@@ -138,6 +138,7 @@ function violationOf(seed: number): string | undefined {
     (machine) => (machine.side = below(random, 3)),
     (machine) => (machine.side = 0),
     (machine) => (machine.isHung = !machine.isHung),
+    (machine) => (machine.hasClient = !machine.hasClient),
     (machine) => (machine.election = undefined),
     (machine) => link.release(machine),
     (machine) => link.removeAddress(machine),
@@ -175,6 +176,72 @@ t.test('after a split heals, all clients point at one holder within 1.5 s', asyn
   })
   t.ok(Math.min(...times) > 0)
   t.ok(Math.max(...times) <= 1_500)
+})
+
+const dropouts = [
+  { absent: 'standby', client: 'is active', keeper: 'holder' },
+  { absent: 'standby', client: 'is idle', keeper: 'holder' },
+  { absent: 'holder', client: 'is active', keeper: 'standby' },
+  { absent: 'holder', client: 'reconnects and idles', keeper: 'standby' },
+  { absent: 'holder', client: 'is idle', keeper: 'holder' },
+] as const
+
+for (const { absent, client, keeper } of dropouts) {
+  t.test(`if the ${absent} drops out and the client ${client}, the ${keeper} wins`, async (t) => {
+    const failed = seeds.filter((seed) => {
+      const { link, holder } = settled(seed, 2)
+      const standby = present(
+        link.machines.find((each) => each !== holder),
+        'a standby',
+      )
+      const [away, stayed] = absent === 'holder' ? [holder, standby] : [standby, holder]
+      const wanted = { holder, standby }[keeper]
+      stayed.hasClient = true
+      link.run(1_000)
+      stayed.hasClient = client !== 'is idle'
+      if (seed % 3 === 0) link.start(holder)
+      away.side = 1
+      link.run(1_500)
+      stayed.hasClient = client === 'is active'
+      link.run(below(link.random, 20_000))
+      // A link that returns between a claim and its announcement misleads the client for a moment.
+      link.timeUntil(() => (away.election?.wakeAtMs ?? 0) > link.nowMs + 20)
+      away.side = 0
+      let isKept = true
+      link.run(6_000, () => {
+        isKept &&= link.holders().includes(wanted)
+        isKept &&= wanted === away || stayed.clientEntry === wanted.mac
+      })
+      return !isKept || !isAgreed(link)
+    })
+    t.same(failed, [])
+  })
+}
+
+t.test('only a holder with clients prevails over a rival that states no rank', async (t) => {
+  for (const hasClient of [true, false]) {
+    // An agent of 0.3.0 yields after one of these times, depending on its MAC address.
+    for (const yieldMs of [10, 3_000]) {
+      const { link, holder } = settled(1, 2)
+      const rival = present(
+        link.machines.find((each) => each !== holder),
+        'a rival',
+      )
+      rival.hasClient = hasClient
+      link.run(1_000)
+      // A client that arrives together with the rival proves nothing.
+      Object.assign(rival, {
+        election: undefined,
+        expiresAtMs: link.nowMs + yieldMs,
+        hasClient: true,
+      })
+      holder.inbox.push({ type: 'claim', mac: rival.mac })
+      link.run(yieldMs)
+      holder.inbox.push({ type: 'release', mac: rival.mac })
+      link.run(yieldMs === 10 ? 1_000 : 10)
+      t.equal(holder.election?.isHolder, hasClient, `after ${yieldMs} ms`)
+    }
+  }
 })
 
 t.test('a reserve holds the address only while no other node can', async (t) => {

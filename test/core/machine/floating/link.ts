@@ -12,6 +12,10 @@ import {
 
 const stepMs = 5
 
+type Packet =
+  | { readonly type: 'answer' | ElectionMessage; readonly mac: string }
+  | { readonly type: 'rank'; readonly mac: string; readonly rank: number }
+
 export interface Machine {
   readonly mac: string
   /** Machines hear each other if they are on the same side of a split. */
@@ -24,8 +28,10 @@ export interface Machine {
   expiresAtMs: number
   /** The MAC address to which a client next to this machine sends the address's packets. */
   clientEntry: string | undefined
+  /** Whether that client sends packets. */
+  hasClient: boolean
   takeCount: number
-  readonly inbox: { readonly type: 'answer' | ElectionMessage; readonly mac: string }[]
+  readonly inbox: Packet[]
 }
 
 export class Link {
@@ -46,6 +52,7 @@ export class Link {
       isReserve: false,
       expiresAtMs: 0,
       clientEntry: undefined,
+      hasClient: false,
       takeCount: 0,
       inbox: [],
     }))
@@ -80,6 +87,7 @@ export class Link {
       const { nowMs } = this
       for (const deliver of this.#inFlight.splice(0)) deliver()
       for (const machine of this.machines.filter(({ isHung }) => !isHung)) {
+        if (this.#isAddressed(machine)) this.#step(machine, { type: 'client', nowMs })
         for (const packet of machine.inbox.splice(0)) this.#step(machine, { ...packet, nowMs })
         this.#step(machine, { type: 'tick', nowMs, isReserve: machine.isReserve })
       }
@@ -91,6 +99,10 @@ export class Link {
     const startMs = this.nowMs
     while (!isSo() && this.nowMs - startMs < 60_000) this.run(stepMs)
     return isSo() ? this.nowMs - startMs : Infinity
+  }
+
+  #isAddressed({ mac, side }: Machine): boolean {
+    return this.machines.some((at) => at.hasClient && at.side === side && at.clientEntry === mac)
   }
 
   #has(machine: Machine): boolean {
@@ -124,7 +136,8 @@ export class Link {
           to.inbox.push({ type: 'answer', mac: from.mac })
           return
         }
-        if (type !== 'probe' && type !== 'hold' && type !== 'drop')
+        if (type === 'rank') to.inbox.push({ ...effect, mac: from.mac })
+        else if (type !== 'probe' && type !== 'hold' && type !== 'drop')
           to.inbox.push({ type, mac: from.mac })
         if (!this.#has(to)) return
         this.#carry(to, from, () => from.inbox.push({ type: 'answer', mac: to.mac }))
