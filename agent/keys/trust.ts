@@ -7,6 +7,7 @@ import type { NodeId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import { isUndecided, rotatedNodeOf } from '../../core/dispatch/lost-history.ts'
 import {
+  isDemoted,
   isIssuedAfter,
   isNewerTable,
   isSuperseded,
@@ -131,6 +132,7 @@ export function createTrust(
           ),
     isSuperseded: (certificate) =>
       current !== undefined && isSuperseded(current.table, certificate),
+    isDemoted: (certificate) => isDemoted(rows.get(certificate.nodeId), certificate),
     table: () => current?.table,
     signedTable: () => current?.signed,
     member: (nodeId) => rows.get(nodeId),

@@ -121,8 +121,10 @@ export class PeerAddresses {
       const hosts = addresses.map(({ host }) => host)
       const before = this.#hosts.get(id) ?? []
       current.set(id, hosts)
-      // A promoted worker is listed with only one of its addresses, but still has the others.
-      const hasMoved = hosts.some((host) => !before.includes(host))
+      // A manager is listed with only one of its addresses, which may be that of its router. A new role
+      // therefore changes the list, although the node still has all its addresses.
+      const isSameRole = advertised.has(id) === this.#advertised.has(id)
+      const hasMoved = isSameRole && hosts.some((host) => !before.includes(host))
       const lost = before.filter((host) => !hosts.includes(host))
       if (hasMoved && lost.length > 0) abandoned.set(id, lost)
     }

@@ -119,6 +119,8 @@ export class Tunnels {
     const { trust } = this.#options
     this.#endWhere(({ certificate }) => {
       if (trust.roleOf(certificate) !== undefined) return undefined
+      // A tunnel gives a manager no more rights than a worker.
+      if (trust.isDemoted?.(certificate) === true) return undefined
       const reason = `node ${certificate.nodeId} is no longer a member with that key`
       return { reason, isSuperseded: trust.isSuperseded?.(certificate) === true }
     })

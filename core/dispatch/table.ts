@@ -168,6 +168,21 @@ export function isIssuedAfter(claim: Claim, state: Pick<MemberTable, 'epoch' | '
 }
 
 /**
+ * Reports whether this manager certificate was revoked only by a demotion. Its holder still has the
+ * worker key of that time, so it may keep carrying the clients of published ports, as any worker may.
+ * A rotation of the node's keys ends that.
+ */
+export function isDemoted(
+  row: MemberRow | undefined,
+  claim: { readonly role: NodeRole; readonly generation: number; readonly rotation?: number },
+): boolean {
+  const { role, generation, rotation = 0 } = claim
+  if (row === undefined || role !== 'manager' || rotation !== (row.rotation ?? 0)) return false
+  // A certificate's generation includes the rotations.
+  return generation - rotation < row.generation
+}
+
+/**
  * Reports whether the holder of this certificate has rotated its key but is still a member with the
  * same role. In that case, a connection that uses the old key still belongs to a known node.
  */

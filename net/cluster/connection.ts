@@ -125,8 +125,8 @@ export interface Connection {
    * joining or its hello message has not arrived yet.
    */
   readonly peer: () => MemberPeer | undefined
-  /** Updates the peer's role after the member table has changed. */
-  readonly setRole: (role: PeerRole) => void
+  /** Updates the peer's role after the member table has changed. Without a role, it is served nothing. */
+  readonly setRole: (role: PeerRole | undefined) => void
 }
 
 /** How long requests and streams may take to finish when their connection is being closed. */
@@ -165,7 +165,7 @@ export function createConnection(options: ConnectionOptions): Connection {
       onFault: options.onFault,
     },
   })
-  const setRole = (next: PeerRole): void => {
+  const setRole = (next: PeerRole | undefined): void => {
     role = next
   }
   const openedAtMs = clock.steadyMs()

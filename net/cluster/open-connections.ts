@@ -231,11 +231,17 @@ export class OpenConnections {
     if (role !== undefined) setRole(role)
     // A restored manager can record a newcomer's key only in its new epoch, which may begin later.
     if (role === 'newcomer' && proof.role === role) trust.history?.accepted(certificate, undefined)
-    const isSuperseded = role === undefined && trust.isSuperseded?.(certificate) === true
+    const isDemoted = role === undefined && trust.isDemoted?.(certificate) === true
+    const isSuperseded =
+      role === undefined && !isDemoted && trust.isSuperseded?.(certificate) === true
     this.#keepalive.setSuperseded(connection, isSuperseded)
     if (role !== undefined || isSuperseded) return
     const text = `node ${certificate.nodeId} is no longer a member with that key`
-    mux.destroy(new CodedError('not-a-member', text))
+    const error = new CodedError('not-a-member', text)
+    if (!isDemoted) return mux.destroy(error)
+    // Only the relayed clients of published ports continue.
+    mux.retire(error)
+    setRole(undefined)
   }
 
   #hello(type: PeerProof['type']): Hello {

@@ -218,7 +218,7 @@ export interface Peers {
   readonly recheck: () => void
   /** Replaces the control connections with new ones after this node has rotated its key. */
   readonly redial: () => void
-  /** Closes the connections to a node, for example because it has left the cluster. */
+  /** Closes the connections to a node. Without an error, the clients of published ports continue. */
   readonly disconnect: (nodeId: NodeId, error?: CodedError) => void
   readonly counts: () => Readonly<Record<string, number>>
   /** Closes all connections gracefully and stops listening. */
@@ -506,8 +506,8 @@ class PeerTable implements Peers {
     const peer = this.#peers.get(nodeId)
     if (peer === undefined) return
     for (const { mux } of peer.connections.all()) {
-      if (error === undefined) void mux.close(closeGraceMs)
-      else mux.destroy(error)
+      if (error !== undefined) mux.destroy(error)
+      else closeReplaced(mux)
     }
     peer.dialer.setAddresses([])
     peer.dialer.setFoundAddresses([])
@@ -667,9 +667,7 @@ class PeerTable implements Peers {
       old?.mux.detachQueue()
       mux.attachQueue(peer.sendQueue)
     }
-    if (old?.mux.hasLastingStreams === true) {
-      old.mux.retire(new CodedError('unavailable', 'the connection has been replaced'))
-    } else if (old !== undefined && this.#connections.has(old)) void old.mux.close(closeGraceMs)
+    if (old !== undefined && this.#connections.has(old)) closeReplaced(old.mux)
     const member = connection.peer()
     if (connectionClass !== 'control' || peer.isUp || member === undefined) return
     peer.isUp = true
@@ -704,6 +702,13 @@ class PeerTable implements Peers {
     mux.detachQueue()
     sendQueue.wake = () => dialer.dialForMessages()
   }
+}
+
+/** Closes a connection gracefully. The clients of published ports keep it until they have finished. */
+function closeReplaced(mux: Connection['mux']): void {
+  if (mux.hasLastingStreams)
+    mux.retire(new CodedError('unavailable', 'the connection has been replaced'))
+  else void mux.close(closeGraceMs)
 }
 
 /** Sends the reason instead of a hello message, and closes the stream. */

@@ -120,6 +120,8 @@ export interface TrustPolicy {
   readonly roleOf: (certificate: Certificate) => PeerRole | undefined
   /** Reports whether the member has replaced the key in this certificate with a newer key. */
   readonly isSuperseded?: (certificate: Certificate) => boolean
+  /** Reports whether the member has lost the key in this certificate only through a demotion. */
+  readonly isDemoted?: (certificate: Certificate) => boolean
   /** Returns the cluster keys that may have signed a certificate, newest first. */
   readonly clusterKeys: () => readonly Uint8Array[]
   /** Handles peers that have missed many key rotations, or whose history differs after a restore. */

@@ -20,7 +20,7 @@ const overlayNode = {
 
 function open(saved?: ManagerAddresses) {
   const world = {
-    managerAddress: formatAddress(advertised),
+    managerAddress: formatAddress(advertised) as string | undefined,
     found: [] as readonly string[],
     changes: 0,
     connections: [
@@ -62,6 +62,19 @@ t.test('only the connections to an address that their node has given up are drop
   t.same(world.connections, working)
   t.same(world.found, [])
 })
+
+t.test(
+  'a node that is listed with other addresses in its new role keeps its connections',
+  async (t) => {
+    const { world, addresses } = open()
+    addresses.setNodes([{ id: manager, addresses: ['10.0.0.9:2377'] }])
+    for (const managerAddress of [undefined, world.managerAddress]) {
+      world.managerAddress = managerAddress
+      addresses.followTable()
+      t.equal(world.connections.length, 3)
+    }
+  },
+)
 
 t.test("a manager's outside address survives a restart and a new private address", async (t) => {
   const first = open()

@@ -3,6 +3,7 @@
 import t from 'tap'
 import type { ClusterId } from '../../../core/base/id.ts'
 import {
+  isDemoted,
   isSuperseded,
   kindOfTableChange,
   type MemberTable,
@@ -84,6 +85,23 @@ t.test('a member that has rotated its key is distinguished from a removed member
     t.equal(isSuperseded(table, claim), want, what)
     t.notOk(isSuperseded(table, { ...claim, clusterId: 'd'.repeat(25) as ClusterId }))
   }
+})
+
+t.test('a former manager key counts as demoted until the node is rekeyed or removed', async (t) => {
+  const row = {
+    id: nodeIdOf(3),
+    role: 'worker',
+    keys: { worker: key(3) },
+    generation: 2,
+    rotation: 4,
+  } as const
+  const claim = { role: 'manager', generation: 5, rotation: 4 } as const
+  t.ok(isDemoted(row, claim))
+  t.ok(isDemoted({ ...row, role: 'manager' }, claim), 'promoted again')
+  t.notOk(isDemoted({ ...row, generation: 1 }, claim), 'never demoted')
+  t.notOk(isDemoted({ ...row, rotation: 5 }, claim), 'rekeyed')
+  t.notOk(isDemoted(undefined, claim), 'removed')
+  t.notOk(isDemoted(row, { ...claim, role: 'worker' }), 'a worker key')
 })
 
 t.test('a Raft member ID maps back to its node ID', async (t) => {

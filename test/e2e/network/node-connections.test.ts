@@ -8,7 +8,7 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import { createNodeStreams } from '../../../agent/peers/node-streams.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
-import type { PeerHandlers } from '../../../net/cluster/connection.ts'
+import type { PeerHandlers, StreamHandler } from '../../../net/cluster/connection.ts'
 import { createPeers, type Peers, type PeersOptions } from '../../../net/cluster/peers.ts'
 import type { Address } from '../../../net/cluster/tcp.ts'
 import { fastLibc } from '../../../net/native/ffi.ts'
@@ -423,6 +423,40 @@ for (const side of ['dials', 'is dialed'] as const) {
     t.same(behind.ups, [])
   })
 }
+
+t.test('the connections of a demoted manager keep only their lasting streams', async (t) => {
+  const cluster = makeClusterKeys()
+  let state: 'manager' | 'demoted' | 'removed' = 'manager'
+  const trust = {
+    ...cluster.trust,
+    roleOf: () => (state === 'manager' ? state : undefined),
+    isDemoted: () => state === 'demoted',
+  }
+  const echo: StreamHandler['handle'] = async (_peer, stream) => {
+    stream.isLasting = stream.header === true
+    for await (const chunk of stream) await stream.write(chunk)
+  }
+  const streams = { echo: { from: anyMember, handle: echo } }
+  const handlers = { ...handlersOf({ messages: [] }), streams }
+  const host = await startNode(t, cluster, { number: 1, trust, handlers })
+  const other = await startNode(t, cluster, { number: 2, isDeaf: true })
+  other.peers.setAddresses(host.id, [host.address])
+  const transient = await other.peers.openStream(host.id, 'echo', false)
+  const lasting = await other.peers.openStream(host.id, 'echo', true)
+  lasting.isLasting = true
+  const exchange = (): Promise<unknown> =>
+    lasting.write(Uint8Array.of(1)).then(() => lasting.read())
+  await exchange()
+  state = 'demoted'
+  host.peers.recheck()
+  await t.rejects(other.peers.request(host.id, 'for-managers', 0, { timeoutMs, lane: 'bulk' }))
+  await t.rejects(transient.read())
+  other.peers.disconnect(host.id)
+  t.ok(await exchange())
+  state = 'removed'
+  host.peers.recheck()
+  await t.rejects(exchange())
+})
 
 for (const isRedialed of [true, false]) {
   const how = isRedialed
