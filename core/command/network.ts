@@ -3,7 +3,7 @@
 // and cannot be removed while it is in use. An attachment is an address that a node requests for a
 // standalone container.
 
-import { createAddressBook } from '../allocate/addresses.ts'
+import { boundsOf, createAddressBook } from '../allocate/addresses.ts'
 import { mayUseMac } from '../allocate/mac.ts'
 import { allocateNetwork } from '../allocate/networks.ts'
 import { formatCidr } from '../base/address.ts'
@@ -13,7 +13,7 @@ import { type AttachmentId, makeId, type NetworkId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { trackVolumes } from '../control/volume/volumes.ts'
 import type { Attachment } from '../object/attachment.ts'
-import { findLanMisfit, isLanNetwork } from '../object/lan.ts'
+import { findLanMisfit, formatLanMisfit, isLanNetwork } from '../object/lan.ts'
 import type { Network } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
 import { conflictingRoute, isUnroutable, subnetsOf } from '../object/node-routes.ts'
@@ -31,6 +31,8 @@ import type { CommandContext } from './context.ts'
 
 /** The maximum number of nodes that a warning lists. */
 const namedMax = 3
+/** The gateway, a service's virtual IP and its task each need an address. */
+const addressesMin = 3n
 
 /**
  * Creates a network. Throws validation and allocation errors, and `conflict` if the name is taken.
@@ -64,16 +66,22 @@ export function createNetwork(
     )
   const misfit = findLanMisfit(draft.all('node'), spec)
   const warnings = [
-    ...(misfit
-      ? [
-          `Network ${spec.name} may not reach the LAN, because ${misfit.text}. Check its parent and its subnet.`,
-        ]
-      : []),
+    ...(misfit ? [formatLanMisfit(spec, misfit)] : []),
     ...objectLabelWarnings('network', spec),
     ...unusable,
+    ...sizeWarnings(network),
     ...collisionWarnings(draft, network),
   ]
   return { id: network.id, warnings }
+}
+
+/** An IP range is not checked, because tasks with fixed addresses can use the rest of the subnet. */
+function sizeWarnings(network: Network): readonly string[] {
+  return subnetsOf(network).flatMap((subnet) => {
+    const { first, final } = boundsOf(subnet, {})
+    if (final - first + 1n >= addressesMin) return []
+    return `The subnet ${formatCidr(subnet)} of network ${network.spec.name} is too small for its gateway, a virtual IP and one task, so tasks may never start. Choose a larger subnet, such as a /${subnet.ip.version === 4 ? 24 : 64}.`
+  })
 }
 
 /** Warns about the nodes whose routes overlap the network, and about its other collisions. */

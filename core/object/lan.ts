@@ -144,6 +144,13 @@ export function findLanMisfit(
   }
 }
 
+export function formatLanMisfit(
+  { name }: NetworkSpec,
+  { text }: { readonly text: string },
+): string {
+  return `Network ${name} may not reach the LAN, because ${text}. Check its parent and its subnet.`
+}
+
 export function parentSubnetOf({ description }: Node, { parent }: LanSettings): string | undefined {
   return description?.network?.routes.find(
     (each) => each.interface === parent && each.destination.includes('.'),

@@ -9,6 +9,7 @@ import type { Service } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
 import { floatingNotes } from './floating-status.ts'
+import { lanNotes } from './lan-notes.ts'
 import { pairNotes } from './node-conditions.ts'
 import { outboundNotes } from './outbound-notes.ts'
 import { strainNotes } from './strain-notes.ts'
@@ -17,7 +18,7 @@ import { formatNames } from './wording.ts'
 
 export function notesOf(view: View, context: StatusContext): readonly string[] {
   const { alone, managerVerdict, leaderReport } = context
-  const notes = [...firewallNotes(view)]
+  const notes = [...firewallNotes(view), ...lanNotes(view)]
   if (alone?.type === 'worker' && managerVerdict?.type === 'unsupported') {
     notes.push(
       'The other nodes and their tasks were not checked, because the manager of this node runs an older version. Run "agent status" on a manager.',

@@ -8,6 +8,7 @@ import { lanSideOf, macOption } from '../../../core/object/lan.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { lanRefusals } from '../../../core/stack/networks.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
+import { notesOf } from '../../../core/status/notes.ts'
 import { waitOf } from '../../../core/status/task-messages.ts'
 import {
   checkTold,
@@ -74,6 +75,26 @@ for (const [labels, isMoved] of [
     checkTold(t, cluster, Object.keys(boxes))
   })
 }
+
+t.test('status notes a used network whose subnet is on no node', async (t) => {
+  const { cluster, net } = openSite()
+  const notes = () => notesOf(cluster.view, {}).filter((note) => note.includes('the LAN'))
+  const typo = makeNetwork(cluster, 'typo', { ...macvlan(), ...subnets('192.168.9.0/24') })
+  makeService(cluster, serviceSpec('right', [net]))
+  cluster.advance(5_000)
+  t.same(notes(), [])
+  makeService(cluster, serviceSpec('wrong', [typo]))
+  cluster.advance(5_000)
+  t.match(notes(), [/^Network typo may not reach the LAN, because its subnet is 192.168.9.0\/24/])
+})
+
+t.test('only a subnet without room for a virtual IP and a task causes a warning', async (t) => {
+  const { cluster } = openSite()
+  const warningsOf = (name: string, subnet: string) =>
+    cluster.submit({ type: 'network.create', spec: networkSpec(name, subnets(subnet)) }).warnings
+  t.match(warningsOf('tiny', '10.7.0.0/30'), [/10.7.0.0\/30 of network tiny is too small/])
+  t.same(warningsOf('small', '10.8.0.0/29'), [])
+})
 
 t.test('a lost node keeps the address of a removed service until it is removed too', async (t) => {
   const { cluster, holders, net } = openSite()
