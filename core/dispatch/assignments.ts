@@ -8,6 +8,7 @@ import { isLeased } from '../object/lease.ts'
 import { isHeldNewVersion, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
+import { withDefaultLogDriver } from './default-log-driver.ts'
 import { fileChanges, fileContents, neededFiles } from './files.ts'
 import { floatingChanges, offeredAddresses } from './floating.ts'
 import { tasksOfLogins, withLogin } from './logins.ts'
@@ -37,7 +38,7 @@ export function completeAssignments(
   const tasks = view
     .tasksOfNode(node)
     .filter(isAssigned)
-    .map((task) => withLogin(view, task))
+    .map((task) => asSent(view, task))
   const files = fileContents(view, neededFiles(tasks))
   const common = { isComplete: true, tasks, removed: [], files, removedFiles: [] }
   const floating = offeredAddresses(view.cluster(), view.get('node', node))
@@ -94,7 +95,7 @@ export function assignmentChanges(
         node,
         {
           isComplete: false,
-          tasks: list.flatMap(([, task]) => (task === undefined ? [] : [withLogin(view, task)])),
+          tasks: list.flatMap(([, task]) => (task === undefined ? [] : [asSent(view, task)])),
           removed: list.filter(([, task]) => task === undefined).map(([id]) => id),
           ...(files.get(node) ?? { files: [], removedFiles: [] }),
           overlay: overlay.get(node) ?? noOverlayChange,
@@ -104,6 +105,10 @@ export function assignmentChanges(
       ]
     }),
   )
+}
+
+function asSent(view: View, task: Task): Task {
+  return withDefaultLogDriver(view, withLogin(view, task))
 }
 
 function isAssigned(task: Task): boolean {
