@@ -121,3 +121,6 @@ export interface PublishedHostPort extends PortConfig {
    */
   readonly lastPort?: number
 }
+
+/** The size and the number of a container's log files, unless the user has chosen others. */
+export const defaultLogLimits = { bytesMax: 10 * 1024 * 1024, filesMax: 3 } as const

@@ -157,6 +157,13 @@ export const errorEvents = {
     remedy: `raise the log option cache-max-size or cache-max-file; ${incidentEnd}`,
     quietMs: incidentMs,
   },
+  'log-driver.unlimited': {
+    text: 'Docker does not rotate a log that is filling the disk',
+    remedy:
+      'replace the task with "agent service update --force SERVICE", after which its log is deleted; if the service names a log driver, also set the option max-size',
+    // The logs are examined every minute while space is short.
+    quietMs: 75_000,
+  },
   'logs.failed': bug('the logs of a task could not be sent'),
   'manager.keys-not-sealed': retried(
     "the autolock setting cannot be applied to the manager's files",

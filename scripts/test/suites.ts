@@ -64,6 +64,7 @@ export const soakTests: readonly string[] = [
   'test/e2e/cluster/wrong-clocks.test.ts', // cluster/stepped-clocks and cluster/chaos
   'test/e2e/containers/docker-client.test.ts', // containers/nodes-without-docker and services/docker-compose
   'test/e2e/containers/image-push-transfer.test.ts', // containers/image-push-ssh and containers/layer-transfers
+  'test/e2e/containers/log-rotation.test.ts', // containers/docker-executor
   'test/e2e/examples.test.ts', // tutorial, volumes/backups and services/docker-compose
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
   'test/e2e/hosts/no-loss.test.ts', // services/updates and restart/kept-sockets

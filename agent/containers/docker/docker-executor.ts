@@ -8,12 +8,12 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
-import { list as array, record, text } from '../../../core/base/loose-json.ts'
+import { list as array, type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
 import { hostAccessOf } from '../../../core/object/host-access.ts'
 import { isLanSide } from '../../../core/object/lan.ts'
 import { type Task, taskName } from '../../../core/object/task.ts'
 import { formatTaskFailure } from '../../../core/object/task-failure.ts'
-import type { Verdict } from '../../../core/object/volume/destruction.ts'
+import { decideDestruction, type Verdict } from '../../../core/object/volume/destruction.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -85,6 +85,7 @@ import {
   volumePathsOf,
 } from './docker-storage.ts'
 import { dockerVolumes, listMounting } from './docker-volumes.ts'
+import { createWithRotation } from './log-rotation.ts'
 import { bypassResolvConf, hasResolverBug } from './resolver-bug.ts'
 import { awaitSwarmContainers } from './swarm-containers.ts'
 
@@ -375,18 +376,30 @@ class DockerExecutor {
   readonly #overlayOf: OverlayOf = (engineId) => this.#networks.overlayOf(engineId)
 
   async #create(task: Task, request: ContainerRequest, pulled: PullResult): Promise<string> {
-    try {
+    const create = async (body: JsonRecord): Promise<string> => {
       const answer = await this.#client.slowCall(
         {
           method: 'POST',
           path: '/containers/create',
           query: { name: request.name, ...platformQuery(platformOfTask(task)) },
-          body: request.body,
+          body,
           ...defined({ version: request.version }),
         },
         neverAborted,
       )
       return text(record(answer)['Id'])
+    }
+    // The container has never run, so its anonymous volumes hold only files of the image.
+    const remove = (id: string): Promise<void> =>
+      this.#removeContainer(id, decideDestruction({ type: 'temporary' }), neverAborted)
+    try {
+      const client = this.#client
+      return await createWithRotation(request.body, {
+        client,
+        create,
+        remove,
+        signal: neverAborted,
+      })
     } catch (error) {
       if (hasCode(error, 'conflict')) {
         const adopted = await this.#adopt(task, neverAborted)

@@ -1,12 +1,13 @@
 // Frees disk space on a node with Docker (see ../disk-reclaimer.ts). Docker's API cannot remove only
 // a log, so the whole container of a finished task is removed, starting with the oldest task.
-// Images are left alone, because they may belong to the user.
+// Images are left alone, because they may belong to the user. The logs of running tasks are only reported.
 
 import { lstat } from 'node:fs/promises'
 import { hasCode } from '../../../core/base/error.ts'
 import type { TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { type JsonRecord, number, record, text } from '../../../core/base/loose-json.ts'
+import { minuteMs } from '../../../core/base/time.ts'
 import { type Task, taskName } from '../../../core/object/task.ts'
 import type { Clock } from '../../base/clock.ts'
 import { DiskReclaimer, reclaimedBytesMin, spaceAt } from '../disk-reclaimer.ts'
@@ -14,6 +15,7 @@ import type { ContainerRecord } from './container-record.ts'
 import type { DockerClient } from './docker-client.ts'
 import { parseInspect } from './docker-inspect.ts'
 import { anonymousOf } from './docker-storage.ts'
+import { findOversizedLogs } from './log-rotation.ts'
 
 export interface DockerSpaceOptions {
   readonly client: DockerClient
@@ -38,9 +40,17 @@ export function createDockerReclaimer(options: DockerSpaceOptions): DiskReclaime
     }
     return false
   }
+  let searchedAtMs = -Infinity
+  const reportLogs = async (): Promise<boolean> => {
+    if (clock.steadyMs() - searchedAtMs < minuteMs) return false
+    searchedAtMs = clock.steadyMs()
+    const found = await findOversizedLogs(client, signal)
+    if (found.length > 0) log('error', 'log-driver.unlimited', { reason: found.join(', ') })
+    return false
+  }
   return new DiskReclaimer({
     space: async () => spaceAt(text((await client.setup(signal))['DockerRootDir'])),
-    sources: () => [removeOldest],
+    sources: () => [removeOldest, reportLogs],
     clock,
     log,
   })

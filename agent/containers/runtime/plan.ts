@@ -15,6 +15,7 @@ import { existsSync, readdirSync } from '../../../net/linux/kernel-files.ts'
 import { isInUserNamespace } from '../../../net/linux/user-namespace.ts'
 import { readTextOrEmpty } from '../../base/async-files.ts'
 import { type ReadFile, statConfined } from '../../base/confined-path.ts'
+import { defaultLogLimits } from '../container-config.ts'
 import { ImageFiles } from '../images/image-files.ts'
 import type { Cgroups } from './cgroup.ts'
 import { type ContainerMount, commandOf, type ResolvedConfig } from './container.ts'
@@ -468,7 +469,6 @@ function checkedSysctls({ sysctls, network }: ResolvedConfig): Readonly<Record<s
   return sysctls
 }
 
-const defaultLog: LogPlan = { bytesMax: 10 * 1024 * 1024, filesMax: 3 }
 const logFilesMax = 100
 const sizeUnits: Readonly<Record<string, number>> = { '': 1, k: 1024, m: 1024 ** 2, g: 1024 ** 3 }
 
@@ -481,14 +481,14 @@ export function logOf({
 }: Pick<ResolvedConfig, 'log'>): LogPlan | undefined {
   if (driver === 'none') return undefined
   const { 'max-size': size, 'max-file': files } = fileOptionsOf(driver, options)
-  const filesMax = files === undefined ? defaultLog.filesMax : Number(files)
+  const filesMax = files === undefined ? defaultLogLimits.filesMax : Number(files)
   if (!Number.isInteger(filesMax) || filesMax < 1 || filesMax > logFilesMax) {
     throw new CodedError(
       'invalid-argument',
       `invalid log-opt max-file=${files}: expected a number from 1 to ${logFilesMax}`,
     )
   }
-  return { bytesMax: size === undefined ? defaultLog.bytesMax : parseSize(size), filesMax }
+  return { bytesMax: size === undefined ? defaultLogLimits.bytesMax : parseSize(size), filesMax }
 }
 
 function parseSize(text: string): number {

@@ -584,6 +584,16 @@ t.test(
   },
 )
 
+t.test('the log of a task without log settings is rotated', async (t) => {
+  const task = script('true')
+  await run(t, open(t), task)
+  const format = ['--format', '{{.HostConfig.LogConfig.Config}}']
+  t.equal(
+    await mustDocker(cli, 'inspect', ...format, taskName(task)),
+    'map[max-file:3 max-size:10m]',
+  )
+})
+
 t.test('aborting a watch ends it, and a closed executor rejects calls', async (t) => {
   const executor = open(t)
   const controller = new AbortController()
