@@ -53,7 +53,7 @@ import { makeFifo } from './launcher/file-program.ts'
 import { launchFiles } from './launcher/launch-status.ts'
 import { killLauncher } from './launcher/launcher.ts'
 import type { ReadOptions } from './log-reader.ts'
-import { updateHostsEntries } from './network/hosts-entries.ts'
+import { type ConfigChange, updateHostsEntries } from './network/hosts-entries.ts'
 import { isolateGuests } from './network/joined-network.ts'
 import type { NetworkUser } from './network/lost-networks.ts'
 import type { Networks } from './network/networks.ts'
@@ -156,7 +156,7 @@ export class Containers {
   readonly #access: ContainerAccess
   readonly #forwarding: LogForwarding
   /** A request returns only after the other containers can resolve the names that it has changed. */
-  readonly #hostsUpdated: () => Promise<void>
+  readonly #hostsUpdated: (change?: ConfigChange) => Promise<void>
   #following: Promise<void> = Promise.resolve()
   #cancelHiding: (() => void) | undefined
   #isGoingDown = false
@@ -588,7 +588,8 @@ export class Containers {
     change: Partial<Pick<ResolvedConfig, 'name' | 'endpoints' | 'limits'>>,
   ): Promise<void> {
     const { name, endpoints, limits } = held.config
-    held.config = { ...held.config, ...change }
+    const configs = { before: held.config, after: { ...held.config, ...change } }
+    held.config = configs.after
     try {
       await unlessRemoved(held, this.#files.change(held))
     } catch (error) {
@@ -599,7 +600,7 @@ export class Containers {
       throw error
     }
     this.#emit('changed', held)
-    await this.#hostsUpdated()
+    await this.#hostsUpdated(configs)
   }
 
   /** Renames the container. Throws `conflict` if the name is taken. */

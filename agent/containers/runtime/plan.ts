@@ -27,6 +27,7 @@ import type { LogPlan } from './launcher/log-program.ts'
 import { type BindPlan, type MountPlan, mountFlags } from './launcher/mount-program.ts'
 import type { ProcessPlan } from './launcher/process-program.ts'
 import { ownProcessor } from './launcher/syscalls.ts'
+import { ownHostsLine } from './network/hosts-entries.ts'
 import type { AppArmor } from './security/apparmor.ts'
 import { type Capability, capabilitiesOf, isAll, ownCapabilities } from './security/capabilities.ts'
 import {
@@ -308,11 +309,10 @@ async function ownFiles(
   image: ImageFiles,
 ): Promise<readonly MountPlan[]> {
   const { directory, resolvConf, addresses, neighbors } = context
-  const { hostname, domainname, hosts } = config
-  const names = domainname === undefined ? hostname : `${hostname}.${domainname} ${hostname}`
+  const { hostname, hosts } = config
   const lines = [
     ...hosts.map((line) => line.trim().replace(/\s+/, '\t')),
-    ...addresses.map((address) => `${address}\t${names}`),
+    ...addresses.map((address) => ownHostsLine(config, address)),
   ]
   // A container on the host's network also gets the entries of the host's /etc/hosts.
   const ofHost = config.network === 'host' ? await readTextOrEmpty(hostsPath) : ''

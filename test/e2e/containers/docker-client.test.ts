@@ -288,7 +288,11 @@ await t.test(
       stderr: /DriverOpts is ignored/,
     })
 
+    const hosts = (): Promise<string> => must('exec', 'web', 'cat', '/etc/hosts')
+    const hostsBefore = await hosts()
     await must('network', 'connect', 'back', 'web')
+    const ownLine = '{{.NetworkSettings.Networks.back.IPAddress}}\t{{.Config.Hostname}}'
+    t.match(await hosts(), await must('inspect', '--format', ownLine, 'web'))
     t.ok(await reaches('web', 'fixed'))
     t.match(
       await must(
@@ -301,6 +305,7 @@ await t.test(
       /^(?=.*web)(?=.*hidden)(?=.*fixed)/,
     )
     await must('network', 'disconnect', 'back', 'web')
+    t.equal(await hosts(), hostsBefore)
     t.notOk(await reaches('web', 'fixed'))
     t.match((await ask('network', 'rm', 'app')).stderr, /network app id \w+ has active endpoints/)
 

@@ -2,6 +2,7 @@
 // containers by name, alias and short ID. Overlay networks use the agent's DNS server instead.
 //
 //   127.0.0.1  localhost ...         the entries written at startup
+//   172.18.0.2  web                  one line for each own address, which follows `network connect`
 //   # neighbors ...                  the agent maintains everything below this marker
 //   172.18.0.3  db database 4f0c1b2a99de
 
@@ -27,27 +28,34 @@ interface ContainerList {
   readonly directoryOf: (id: string) => string
 }
 
+export interface ConfigChange {
+  readonly before: ResolvedConfig
+  readonly after: ResolvedConfig
+}
+
 /**
  * Updates the hosts files whenever a container changes. Returns a function that waits until the
- * changes so far are in the files.
+ * changes so far are in the files. That function also applies a change of a container's own addresses.
  */
 export function updateHostsEntries(
   containers: ContainerList,
   networks: Pick<Networks, 'locals'>,
   log: Log,
-): () => Promise<void> {
+): (change?: ConfigChange) => Promise<void> {
   let isQueued = false
   let updated = Promise.resolve()
+  const edit = (id: string, change: Edit): Promise<void> =>
+    editHosts(containers.directoryOf(id), change).catch((error: unknown) => {
+      if (isAbsent(error) || hasCode(error, 'too-large')) return
+      log('warn', 'container.hosts-not-updated', { container: id, error: reasonOf(error) })
+    })
   const update = async (): Promise<void> => {
     isQueued = false
     const running = containers.list().filter(({ state }) => state.status === 'running')
     const configs = running.map(({ config }) => config)
     for (const config of configs) {
       const tail = hostsEntries(config, configs, networks)
-      await writeTail(containers.directoryOf(config.id), tail).catch((error: unknown) => {
-        if (isAbsent(error) || hasCode(error, 'too-large')) return
-        log('warn', 'container.hosts-not-updated', { container: config.id, error: reasonOf(error) })
-      })
+      await edit(config.id, (head) => head + tail)
     }
   }
   containers.listen(() => {
@@ -55,7 +63,27 @@ export function updateHostsEntries(
     isQueued = true
     updated = updated.then(update)
   })
-  return () => updated
+  return (change) => {
+    if (change === undefined || change.before.endpoints === change.after.endpoints) return updated
+    const move: Edit = (head, tail) => withOwnLines(head, change) + tail
+    updated = updated.then(() => edit(change.after.id, move))
+    return updated
+  }
+}
+
+/** Returns the line that resolves a container's host name to one of its addresses. */
+export function ownHostsLine({ hostname, domainname }: ResolvedConfig, address: string): string {
+  return `${address}\t${domainname === undefined ? '' : `${hostname}.${domainname} `}${hostname}`
+}
+
+/** Adds and removes the lines of the container's own addresses, and keeps all other lines. */
+function withOwnLines(head: string, { before, after }: ConfigChange): string {
+  const linesFor = (config: ResolvedConfig): readonly string[] =>
+    config.endpoints.flatMap(({ addresses }) => addresses).map((each) => ownHostsLine(config, each))
+  const [old, wanted] = [linesFor(before), linesFor(after)]
+  const lines = head.trimEnd().split('\n')
+  const kept = lines.filter((line) => wanted.includes(line) || !old.includes(line))
+  return `${[...kept, ...wanted.filter((line) => !kept.includes(line))].join('\n')}\n`
 }
 
 /**
@@ -86,16 +114,19 @@ function linesOf({ id, name, endpoints }: ResolvedConfig, networks: readonly str
   })
 }
 
+/** Returns the new text of a file. `tail` begins at the marker comment. */
+type Edit = (head: string, tail: string) => string
+
 /**
- * Replaces the text after the marker comment in a container's /etc/hosts. The file is modified in
- * place, because it is bind-mounted in the container. A file that exceeds the size limit is left
+ * Changes a container's /etc/hosts. The file is modified in place,
+ * because it is bind-mounted in the container. A file that exceeds the size limit is left
  * unchanged. The limit is needed because the container can write to the file and make it
  * arbitrarily large.
  */
-async function writeTail(directory: string, tail: string): Promise<void> {
+async function editHosts(directory: string, edit: Edit): Promise<void> {
   const before = new TextDecoder().decode(await readConfined(directory, 'hosts'))
   const cut = before.indexOf(mark)
-  const text = `${cut < 0 ? before : before.slice(0, cut)}${tail}`
+  const text = cut < 0 ? edit(before, '') : edit(before.slice(0, cut), before.slice(cut))
   if (text === before) return
   const file = await open(join(directory, 'hosts'), 'r+')
   try {
