@@ -139,7 +139,13 @@ function httpApi(api: ApiContext, gate: Gate): HttpApi<{ readonly api: ApiContex
       }
       if (await answerLookup(api, request, response)) return
       addLogin(api.backend, request)
-      await forwardWhenThawed(api, request, (owner) => passThrough(owner, request, response))
+      await forwardWhenThawed(api, request, async (owner) => {
+        const { engine, stateDirectory } = api
+        const isCopy = request.method === 'PUT' && path.endsWith('/archive') && owner === engine
+        if (!isCopy || stateDirectory === undefined) return passThrough(owner, request, response)
+        const { passArchive } = await import('./proxy/archive-upload.ts')
+        return passArchive(engine, { request, response }, stateDirectory)
+      })
     },
     setHeaders: (response) => setHeaders(api, response),
     formatError: errorText,

@@ -11,13 +11,16 @@ import {
   lstatSync,
   mkdirSync,
   openSync,
+  renameSync,
+  rmSync,
   symlinkSync,
   unlinkSync,
   writeFileSync,
 } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { partialName } from '../base/partial-name.ts'
 import type { LocalFiles } from '../cli/cli-io.ts'
 import { type TarEntry, TarReader } from '../containers/images/tar/tar-reader.ts'
 
@@ -28,19 +31,17 @@ export async function unpackFiles(
   archive: AsyncIterable<Uint8Array>,
   to: Destination,
 ): Promise<void> {
-  let file: { readonly fd: number; readonly mtime: number } | undefined
-  const closeFile = (): void => {
+  let file: PartialFile | undefined
+  const completeFile = (): void => {
     if (file === undefined) return
-    const { fd, mtime } = file
+    const whole = file
     file = undefined
-    futimesSync(fd, mtime, mtime)
-    closeSync(fd)
+    complete(whole, to)
   }
   const reader = new TarReader({
     entry: (entry) => {
-      closeFile()
-      const fd = create(entry, to)
-      if (fd !== undefined) file = { fd, mtime: entry.mtime }
+      completeFile()
+      file = create(entry, to)
     },
     content: (bytes) => {
       if (file !== undefined) writeFileSync(file.fd, bytes)
@@ -49,16 +50,43 @@ export async function unpackFiles(
   try {
     for await (const bytes of archive) reader.push(bytes)
     reader.finish()
+    completeFile()
   } catch (cause) {
     if (cause instanceof CodedError || codeOf(cause) === '') throw cause
     throw refusal(`to ${to.directory}`, reasonOf(cause))
   } finally {
-    closeFile()
+    if (file !== undefined) {
+      closeSync(file.fd)
+      rmSync(file.partialPath, { force: true })
+    }
   }
 }
 
-/** Creates an entry, and returns its descriptor if it is a regular file. */
-function create(entry: TarEntry, to: Destination): number | undefined {
+/** A regular file that gets its path only when it is complete. */
+interface PartialFile {
+  readonly fd: number
+  readonly entry: TarEntry
+  readonly partialPath: string
+  readonly path: string
+}
+
+function complete({ fd, entry, partialPath, path }: PartialFile, to: Destination): void {
+  try {
+    try {
+      fchmodSync(fd, to.isWindows ? 0o666 : entry.mode & 0o777)
+      futimesSync(fd, entry.mtime, entry.mtime)
+    } finally {
+      closeSync(fd)
+    }
+    if (to.isOwned && !to.isWindows) lchownSync(partialPath, entry.uid, entry.gid)
+    renameSync(partialPath, path)
+  } finally {
+    rmSync(partialPath, { force: true })
+  }
+}
+
+/** Creates an entry, and returns it if it is a regular file, whose content follows. */
+function create(entry: TarEntry, to: Destination): PartialFile | undefined {
   const { type, mode } = entry
   const path = placeOf(entry.path, to)
   // The destination directory itself is not modified.
@@ -73,14 +101,16 @@ function create(entry: TarEntry, to: Destination): number | undefined {
       ? ['file', 'directory', 'symlink'].includes(type) && entry.sparse === undefined
       : lstatSync(source).isFile()
   if (!isSupported) throw refusal(textOf(entry.path), 'it is a special file')
+  if (type === 'file') {
+    const partialPath = join(dirname(path), partialName())
+    return { fd: openSync(partialPath, 'wx', 0o600), entry, partialPath, path }
+  }
   if (there?.isDirectory() === false) unlinkSync(path)
-  const fd = type === 'file' ? openSync(path, 'wx', 0o600) : undefined
-  if (fd !== undefined) fchmodSync(fd, to.isWindows ? 0o666 : mode & 0o777)
-  else if (source !== undefined) copyFileSync(source, path, constants.COPYFILE_EXCL)
+  if (source !== undefined) copyFileSync(source, path, constants.COPYFILE_EXCL)
   else if (type === 'symlink') symlinkSync(linkTargetOf(entry, to), path)
   else if (there === undefined) mkdirSync(path, (mode & 0o777) | 0o700)
   if (to.isOwned && !to.isWindows) lchownSync(path, entry.uid, entry.gid)
-  return fd
+  return undefined
 }
 
 /** Returns the local path of a member, after it has checked that all its parents are directories. */

@@ -50,6 +50,7 @@ export const localFiles: LocalFiles = {
       new LayerWriter(path, {
         recorder,
         limits,
+        isAtomic: true,
         mayReplace: (at, there, by) => {
           if (there.isDirectory() === (by === 'directory')) return
           const text = `cannot overwrite ${directory}/${at}: the source or the destination is a directory`

@@ -12,7 +12,7 @@
 // The cost is small, because connecting to a unix socket takes about 50 microseconds.
 
 import { type ClientRequest, type IncomingMessage, request } from 'node:http'
-import type { Duplex } from 'node:stream'
+import type { Duplex, Readable } from 'node:stream'
 import { CodedError, type ErrorCode, reasonOf } from '../../../core/base/error.ts'
 import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { readBytes } from '../../../net/base/streams.ts'
@@ -284,7 +284,7 @@ export function engineErrorOf(
 /** Sends a request and buffers its response. Throws `too-large` or the error of the connection. */
 export function readAnswer(
   call: ClientRequest,
-  body?: Buffer,
+  body?: Buffer | Readable,
   sizeMax = answerBytesMax,
 ): Promise<{ readonly answer: IncomingMessage; readonly body: Buffer }> {
   const error = (): Error =>
@@ -299,7 +299,8 @@ export function readAnswer(
       isBegun = true
       readBytes(answer, { sizeMax, error }).then((body) => resolve({ answer, body }), reject)
     })
-    call.end(body)
+    if (body === undefined || Buffer.isBuffer(body)) call.end(body)
+    else body.on('error', (error) => call.destroy(error)).pipe(call)
   })
 }
 

@@ -133,7 +133,7 @@ export interface RelayedResponse {
 export async function passBody(
   engine: EngineProxy,
   { request, response }: Pick<RequestContext, 'request' | 'response'>,
-  body: Buffer,
+  body: Buffer | Readable,
   before?: (answer: RelayedResponse) => Promise<object | undefined>,
 ): Promise<RelayedResponse> {
   const path = await enginePath(engine, request)
@@ -153,7 +153,7 @@ export async function passBody(
     ...without(responseHeaders(answer), 'content-length'),
     ...['Content-Length', String(sent.length)],
   ])
-  response.end(sent)
+  response.end(sent, () => Buffer.isBuffer(body) || request.complete || closeAfterAnswer(request))
   return passed
 }
 

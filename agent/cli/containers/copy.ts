@@ -7,8 +7,10 @@
 // As with cp(1), if the destination is an existing directory, the source is copied into that
 // directory. Otherwise the copy takes the destination's name.
 
+import { constants } from 'node:os'
 import { posix } from 'node:path'
 import { hasCode } from '../../../core/base/error.ts'
+import { lookUp } from '../../../core/base/look-up.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import { fromWindows, toWindows, windowsRootOf } from '../../../core/compose/windows-paths.ts'
 import type { ApiClient } from '../api.ts'
@@ -85,7 +87,8 @@ async function copyOut(
   const isFollowed = flags.isOn('follow-link') || isInside(from.path)
   const whole = posix.resolve('/', from.path)
   const path = isFollowed ? ((await findInContainer(api, archive, whole))?.path ?? whole) : whole
-  const answer = await api.stream('GET', archive, { query: { path } })
+  const abort = new AbortController()
+  const answer = await api.stream('GET', archive, { query: { path }, signal: abort.signal })
   if (to.path === '-') {
     await copyBytes(answer.body, io.stdout)
     return
@@ -95,16 +98,29 @@ async function copyOut(
   const files = await io.localFiles()
   const place = targetOf(source, { path: there, given: to.path, there: files.find(there, true) })
   const counter = counted(answer.body)
-  await files.unpack(counter.bytes, {
-    ...place,
-    isOwned: flags.isOn('archive'),
-    isRoot: path === '/',
-  })
+  // A signal ends the download instead of the process, so that the partial file is removed.
+  const release = io.onSignal((name) => abort.abort(interruption(name)))
+  try {
+    await files.unpack(counter.bytes, {
+      ...place,
+      isOwned: flags.isOn('archive'),
+      isRoot: path === '/',
+    })
+  } finally {
+    release()
+    abort.signal.throwIfAborted()
+  }
   report(
     io,
     flags.isOn('quiet'),
     `${formatDecimalBytes(counter.count(), 3)} to ${toWindows(there)}`,
   )
+}
+
+/** Returns an error with the exit status that a shell reports for the signal. */
+function interruption(signal: string): Error {
+  const text = 'the copy was interrupted, so only the complete files were written'
+  return exitError(text, 128 + (lookUp({ ...constants.signals }, signal) ?? 0))
 }
 
 async function copyIn(

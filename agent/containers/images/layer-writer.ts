@@ -21,6 +21,7 @@ import {
   lutimesSync,
   mkdirSync,
   openSync,
+  renameSync,
   type Stats,
   statfsSync,
   symlinkSync,
@@ -32,6 +33,7 @@ import { makeFifo, makeWhiteout, setAttribute } from '../../../net/linux/file.ts
 import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
 import { partsOf } from '../../base/confined-path.ts'
+import { partialName } from '../../base/partial-name.ts'
 import { LayerDirectory, removeTree } from './layer-directory.ts'
 import type { LayerRecorder } from './layer-recorder.ts'
 import { diskFullError } from './spool.ts'
@@ -56,6 +58,11 @@ export interface LayerWriterOptions {
    * to prevent the replacement.
    */
   readonly mayReplace?: (path: string, there: Stats, by: TarEntry['type']) => void
+  /**
+   * Gives each regular file its name only when it is complete. Set this for a directory that is in
+   * use, where an interrupted archive must not leave a truncated file.
+   */
+  readonly isAtomic?: boolean
 }
 
 const whiteoutPrefix = '.wh.'
@@ -78,6 +85,11 @@ export class LayerWriter implements TarHandler {
   readonly #limits: LayerLimits
   readonly #path: string
   readonly #mayReplace: LayerWriterOptions['mayReplace']
+  readonly #partialName: string | undefined
+  /** The move that completes the current file, if the writer is atomic. */
+  #pending:
+    | { readonly from: Buffer; readonly to: Buffer; readonly isOverDirectory: boolean }
+    | undefined
   #file:
     | { readonly fd: number; readonly entry: TarEntry; readonly holes?: SparseCursor }
     | undefined
@@ -95,6 +107,7 @@ export class LayerWriter implements TarHandler {
   constructor(path: string, options: LayerWriterOptions) {
     this.#path = path
     this.#mayReplace = options.mayReplace
+    this.#partialName = options.isAtomic === true ? partialName() : undefined
     this.#recorder = options.recorder
     this.#limits = options.limits
     this.#directory = new LayerDirectory(path, { isChanged: true })
@@ -160,6 +173,7 @@ export class LayerWriter implements TarHandler {
   close(): void {
     if (this.#file !== undefined) closeSync(this.#file.fd)
     this.#file = undefined
+    if (this.#pending !== undefined) removeTree(this.#pending.from)
     this.#directory.close()
     this.#targets.close()
   }
@@ -190,7 +204,7 @@ export class LayerWriter implements TarHandler {
       case 'directory':
         return this.#makeDirectory(name, entry)
       case 'file': {
-        const fd = this.#place(name, entry, (place) => openSync(place, fileFlags, 0o600))
+        const fd = this.#openFile(name, entry)
         const { sparse, size } = entry
         this.#file = { fd, entry, ...(sparse && { holes: new SparseCursor(sparse) }) }
         this.#recorder.content(this.#pathOf(name), size)
@@ -213,6 +227,17 @@ export class LayerWriter implements TarHandler {
       case 'block':
         this.#devices.add(this.#pathOf(name))
     }
+  }
+
+  #openFile(name: string, entry: TarEntry): number {
+    const open = (place: Buffer): number => openSync(place, fileFlags, 0o600)
+    if (this.#partialName === undefined) return this.#place(name, entry, open)
+    const [from, to] = [this.#directory.place(this.#partialName), this.#directory.place(name)]
+    const there = lstatSync(to, { throwIfNoEntry: false })
+    if (there !== undefined) this.#mayReplace?.(this.#pathOf(name), there, entry.type)
+    const fd = open(from)
+    this.#pending = { from, to, isOverDirectory: there?.isDirectory() === true }
+    return fd
   }
 
   /** Returns the path within the layer of an entry in the current directory. */
@@ -315,8 +340,16 @@ export class LayerWriter implements TarHandler {
     if (entry.sparse !== undefined) lengthen(fd, entry, entry.sparse.size)
     applyMetadata(fd, entry)
     futimesSync(fd, entry.mtime, entry.mtime)
-    closeSync(fd)
     this.#file = undefined
+    closeSync(fd)
+    if (this.#pending === undefined) return
+    const { from, to, isOverDirectory } = this.#pending
+    if (isOverDirectory) {
+      this.#targets.leave()
+      removeTree(to)
+    }
+    renameSync(from, to)
+    this.#pending = undefined
   }
 
   #applyDirectoryMetadata(entry: TarEntry): void {

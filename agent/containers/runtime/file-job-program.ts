@@ -107,6 +107,7 @@ async function extract(job: Extraction): Promise<void> {
   const writer = new LayerWriter(root, {
     recorder,
     limits: { ...limits, freeBytesMin },
+    isAtomic: true,
     mayReplace: replacementRule(job),
   })
   const reader = new TarReader({

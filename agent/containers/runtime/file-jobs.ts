@@ -47,6 +47,8 @@ export interface FileJobOptions {
   readonly onFound?: (stat: string, output: Readable) => Promise<void>
 }
 
+/** An interrupted child that has not ended after this time is assumed to hang on a mount. */
+const cleanUpMsMax = 5_000
 const pathTooLong = 'a path is too long: use at most 255 bytes for a name, and 4095 for a path'
 
 /** Runs a job to its end. Throws the job's error with its `code`, or `unavailable`. */
@@ -67,5 +69,15 @@ export async function runFileJob(job: FileJob, options: FileJobOptions): Promise
     }
     throw new CodedError('unavailable', 'the process that copies the files was killed')
   }
-  await untilAborted(follow(), signal).finally(child.kill)
+  const ended = follow()
+  try {
+    await untilAborted(ended, signal)
+  } finally {
+    // The end of its input makes the child remove the file that it has written in part.
+    if (input !== undefined) {
+      child.input.destroy()
+      await untilAborted(ended, AbortSignal.timeout(cleanUpMsMax)).catch(() => undefined)
+    }
+    child.kill()
+  }
 }

@@ -13,6 +13,7 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import t from 'tap'
 import { portableFiles } from '../../../agent/client/portable-files.ts'
+import { localFiles } from '../../../agent/local/local-files.ts'
 import { type TarMember, tarOf } from '../../support/images/tar.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 
@@ -65,4 +66,17 @@ t.test('no member of an archive reaches a file outside the destination', async (
   await extract([toFile, { path: 'top/link', content: 'replaces the link' }])
   t.strictSame(readdirSync(outside), ['kept'])
   t.equal(readFileSync(kept, 'utf8'), 'kept')
+})
+
+t.test('an archive that ends within a file leaves the old file and nothing else', async (t) => {
+  const archive = tarOf([{ path: 'file', content: 'x'.repeat(2_000) }])
+  for (const { unpack } of [portableFiles(false), localFiles]) {
+    for (const length of [512, 513, 2_511]) {
+      const directory = scratchDirectory(t)
+      writeFileSync(join(directory, 'copy'), 'old')
+      await t.rejects(unpack(Readable.from([archive.subarray(0, length)]), { ...how, directory }))
+      t.strictSame(readdirSync(directory), ['copy'])
+      t.equal(readFileSync(join(directory, 'copy'), 'utf8'), 'old')
+    }
+  }
 })
