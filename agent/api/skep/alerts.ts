@@ -3,6 +3,7 @@
 // that the target works. The test alert is not recorded in the cluster state.
 
 import { statusMessage } from '../../../core/alert/message.ts'
+import { isHeartbeatTarget } from '../../../core/alert/outbox.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { alertLabel, isAlertTarget } from '../../../core/object/alert.ts'
 import { alertTargetWarnings } from '../../../core/spec/alert-target.ts'
@@ -15,6 +16,8 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { createViewSource } from './overview-source.ts'
+
+const noHeartbeat = `A cluster without power or Internet access cannot send alerts. To notice such an outage, pipe the URL of an uptime monitor into "agent secret create --label ${alertLabel}=alive alive -".`
 
 /**
  * Sends a test alert to the target that a secret describes. Throws `not-found`,
@@ -49,6 +52,7 @@ export async function sendTestAlert(call: ClusterRequestContext): Promise<void> 
       `cannot deliver the test alert to ${spec.name}: ${fault.reason}`,
     )
   }
-  const warnings = alertTargetWarnings(spec)
+  const hasHeartbeat = view.all('secret').some(isHeartbeatTarget)
+  const warnings = [...alertTargetWarnings(spec), ...(hasHeartbeat ? [] : [noHeartbeat])]
   sendJson(call, 200, { Name: spec.name, ...(warnings.length > 0 && { Warnings: warnings }) })
 }

@@ -53,6 +53,8 @@ t.test(
   async (t) => {
     t.match(await deploy(`${url}/s3cr3t-chat`), { code: 0 })
     await mustDocker({ host, input: `${url}/s3cr3t-phone` }, ...create('phone', 'ntfy'))
+    await mustDocker({ host, input: `${url}/s3cr3t-first` }, ...create('first', 'ntfy'))
+    t.match(await manager.cli('status', '--tell', 'first'), { code: 0, stderr: /skep.alert=alive/ })
     await mustDocker({ host, input: `${url}/s3cr3t-watch` }, ...create('watch', 'alive'))
     await mustDocker({ host, input: `${url}/gone/s3cr3t` }, ...create('gone', 'webhook'))
     await mustDocker({ host, input: 'password' }, 'secret', 'create', 'plain', '-')
@@ -60,6 +62,7 @@ t.test(
     t.match(await manager.cli('status', '--tell', 'phone'), {
       code: 0,
       stdout: /^Sent a test alert to phone\./,
+      stderr: /^$/,
     })
     t.match(received('/s3cr3t-phone')[0], { method: 'POST', body: /No problems/ })
     const gone = await manager.cli('status', '--tell', 'gone')
