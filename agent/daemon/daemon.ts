@@ -56,6 +56,8 @@ export interface Daemon {
   readonly close: (why?: {
     readonly isMachineStopping: boolean
     readonly fate?: Fate
+    /** Reports whether the agent will start again by itself, which is the default. */
+    readonly willReturn?: () => Promise<boolean>
   }) => Promise<void>
   /** Returns the unlock key of an unlocked manager with autolock. It also works after `close`. */
   readonly unlockKey: () => Uint8Array | undefined
@@ -225,12 +227,15 @@ async function startParts(
   })
   return {
     unlockKey: () => local.node?.unlockKey,
-    close: async ({ isMachineStopping, fate = 'end' } = { isMachineStopping: false }) => {
+    close: async (
+      { isMachineStopping, fate = 'end', willReturn } = { isMachineStopping: false },
+    ) => {
       stopTrimming()
       stopRepairLoop()
       socketMounts.close()
       // The announcement comes first, so that nothing that is slow to close can prevent it.
       if (!isMachineStopping) await local.node?.announceRestart()
+      if (willReturn !== undefined) await local.node?.announceStop(willReturn)
       await metrics?.close()
       await server.close()
       // At a shutdown, clients are served until their containers have stopped.

@@ -130,6 +130,8 @@ stop() {
   rm -f $pidfile "$trial"
   # During a restart, the agent keeps its ports open for the next agent.
   case \${RC_CMD:-} in *restart | force-reload) : >"$mark.restart" ;; esac
+  # A reboot sends no alert.
+  case \${RUNLEVEL:-}\${RC_REBOOT:-} in 6* | *YES) : >"$mark.restart" ;; esac
   kill "$pid"
   tries=${stopSecondsMax * 5}
   while kill -0 "$pid" 2>/dev/null && [ $tries -gt 0 ]; do

@@ -210,7 +210,14 @@ async function serve(
     const isMachineEnding =
       (await exists(stopMarkOf(config.socketPath))) || (await isMachineStopping())
     const fate = isMachineEnding ? 'end' : await findFate()
-    const closing = closeInTime(daemon, { isMachineStopping: isMachineEnding, fate, log })
+    const willReturn = async (): Promise<boolean> =>
+      (await import('./restart/plain-restart.ts')).willReturn(config.socketPath)
+    const closing = closeInTime(daemon, {
+      isMachineStopping: isMachineEnding,
+      fate,
+      willReturn,
+      log,
+    })
     await Promise.all([installation.close(), closing])
     setServing(false)
   } else {

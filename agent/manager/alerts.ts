@@ -4,6 +4,7 @@
 
 import { type Bugs, incidentMs } from '../../core/base/bugs.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { AlertRunner } from '../../core/machine/alert-runner.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import type { NotifyEffect } from '../../core/machine/manager-events.ts'
 import { isAlertTarget } from '../../core/object/alert.ts'
@@ -24,10 +25,17 @@ export interface AlertsOptions {
 
 export interface Alerts {
   readonly tell: (effect: NotifyEffect) => void
+  /** Sends an alert if this is the only manager, unless its agent will return by itself. */
+  readonly announceStop: (willReturn: () => Promise<boolean>) => Promise<void>
   readonly close: () => void
 }
 
+/** A target delays the agent's stop by at most this long. It gets a missed alert after the next start. */
+const stopAlertMsMax = 4_000
+const pollMs = 20
+
 export function startAlerts({ machine, host, clock, log, bugs }: AlertsOptions): Alerts {
+  let runner: AlertRunner | undefined
   const feature = new Feature<Notifier>({
     subject: 'the alerts',
     clock,
@@ -35,9 +43,10 @@ export function startAlerts({ machine, host, clock, log, bugs }: AlertsOptions):
     open: async (scope) => {
       const { AlertRunner } = await import('../../core/machine/alert-runner.ts')
       const { Notifier } = await import('../outbound/notifier.ts')
-      machine.addAlerts(
-        (context, clock) => new AlertRunner(context, { clock, utcOffsetMs: localOffsetMs }),
-      )
+      machine.addAlerts((context, clock) => {
+        runner = new AlertRunner(context, { clock, utcOffsetMs: localOffsetMs })
+        return runner
+      })
       return new Notifier({ clock: scope.clock, log })
     },
     close: (notifier) => notifier.close(),
@@ -66,6 +75,13 @@ export function startAlerts({ machine, host, clock, log, bugs }: AlertsOptions):
           return { reason: 'a bug in Skep prevented the delivery', isRefusal: false }
         })
         .then((fault) => host.dispatch({ type: 'told', nowMs: clock.nowMs(), deliveryId, fault }))
+    },
+    announceStop: async (willReturn) => {
+      if (runner?.isOnlySender !== true || (await willReturn())) return
+      runner.announceStop()
+      wake()
+      const untilMs = clock.steadyMs() + stopAlertMsMax
+      while (runner.isSending && clock.steadyMs() < untilMs) await clock.sleep(pollMs)
     },
     close: () => {
       isClosed = true

@@ -280,6 +280,11 @@ export class Manager {
     }
   }
 
+  /** See `Alerts.announceStop`. */
+  async announceStop(willReturn: () => Promise<boolean>): Promise<void> {
+    await this.#alerts.announceStop(willReturn)
+  }
+
   async close(): Promise<void> {
     this.#certificates.close()
     this.#alerts.close()

@@ -618,6 +618,11 @@ export class ClusterNode {
     if (isRecorded) await this.#worker.lease.extendForRestart(sentAtMs)
   }
 
+  /** Sends an alert if this node is the only manager, unless its agent will return by itself. */
+  async announceStop(willReturn: () => Promise<boolean>): Promise<void> {
+    await this.#manager?.announceStop(willReturn)
+  }
+
   /**
    * Stops the node and leaves containers running. A leader first transfers leadership to another
    * manager.

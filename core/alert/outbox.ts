@@ -18,7 +18,7 @@ import {
 } from '../object/alert.ts'
 import { hasLeft } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
-import type { Conditions } from '../status/condition.ts'
+import type { Condition, Conditions } from '../status/condition.ts'
 import { unrecoveredIds } from '../status/fleet-conditions.ts'
 import { withoutGroups } from '../status/groups.ts'
 import type { View } from '../store/view.ts'
@@ -115,7 +115,7 @@ export class Outbox {
       return { condition: { ...found, sinceMs }, delayMs, seenAtMs: before?.seenAtMs ?? nowMs }
     })
     this.#observed = new Map(observed.map((each) => [each.condition.id, each]))
-    const listeners = targets.filter((target) => !isHeartbeatTarget(target)).map(({ id }) => id)
+    const listeners = this.#listeners
     const { told, wakeAtMs } = advance(
       withTargets(this.#told, { ids, listeners }),
       { nowMs, conditions: observed, isThere: presenceIn(all, view) },
@@ -123,6 +123,18 @@ export class Outbox {
     )
     this.#told = told
     this.#lookAtMs = wakeAtMs
+  }
+
+  /** Begins an alert without any delay, and leaves the other alerts as they are. */
+  raise(condition: Condition, nowMs: number): void {
+    const conditions = [{ condition, delayMs: 0, seenAtMs: -Infinity }]
+    const isThere = ({ id, goneAtMs }: Alert): boolean =>
+      id === condition.id || goneAtMs === undefined
+    this.#told = advance(this.#told, { nowMs, conditions, isThere }, this.#listeners).told
+  }
+
+  get #listeners(): readonly SecretId[] {
+    return this.#targets.filter((target) => !isHeartbeatTarget(target)).map(({ id }) => id)
   }
 
   /**

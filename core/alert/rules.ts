@@ -13,6 +13,8 @@ import type { View } from '../store/view.ts'
 export const gatherMs = 10_000
 /** An outage that keeps spreading postpones its alert by at most this long. */
 const spreadMsMax = 2 * minuteMs
+/** A manager that has shut down is assumed to be rebooting for this long. */
+const rebootMsMax = 5 * minuteMs
 /** An alert is resolved when its problem has been absent for this long. */
 export const quietMs = 5 * minuteMs
 /**
@@ -36,10 +38,14 @@ export function ruleOf(kind: string): AlertRule | undefined {
  */
 export function delayOf(view: Pick<View, 'get'>, condition: Condition): number | undefined {
   const { kind, nodeId = '', follows } = condition
-  const isShutDown = kind === 'node' && view.get('node', nodeId)?.status.message === shutDownMessage
-  // The operator already knows about a clean shutdown, so an alert is sent only if a task cannot
-  // run without the node.
-  if (isShutDown && !follows.some((each) => each.kind === 'task-waits')) return undefined
+  const node = kind === 'node' ? view.get('node', nodeId) : undefined
+  // A clean shutdown matters only if a task cannot run without the node, or if the quorum has lost
+  // a vote for longer than a reboot takes.
+  if (
+    node?.status.message === shutDownMessage &&
+    !follows.some((each) => each.kind === 'task-waits')
+  )
+    return node.memberId === undefined ? undefined : rebootMsMax
   return ruleOf(kind)?.delayMs
 }
 

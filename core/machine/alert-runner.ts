@@ -12,6 +12,7 @@
 // The state machine's caller adds this component when the first alert target exists
 // (ManagerMachine.addAlerts). Without targets, the component needs no timer.
 
+import { onlyManagerOf, stopCondition } from '../alert/last-manager.ts'
 import { emptyAlertState } from '../alert/ledger.ts'
 import type { Sender } from '../alert/message.ts'
 import { type Delivery, isHeartbeatTarget, Outbox } from '../alert/outbox.ts'
@@ -90,6 +91,7 @@ export class AlertRunner {
   #hasNewInput = true
   /** The host time at which `run` has work to do. */
   #wakeAtMs = Infinity
+  #stop: 'requested' | 'raised' | undefined
 
   constructor(context: ManagerContext, options: AlertRunnerOptions) {
     this.#context = context
@@ -102,6 +104,25 @@ export class AlertRunner {
   get wakeAtMs(): number {
     const { clock } = this.#options
     return this.#hasNewInput ? clock.nowMs : clock.fromHostMs(this.#wakeAtMs)
+  }
+
+  /** True if a target expects alerts that no other manager could send. */
+  get isOnlySender(): boolean {
+    const isHeard = this.#targets.some((target) => !isHeartbeatTarget(target))
+    return isHeard && onlyManagerOf(this.#view) !== undefined
+  }
+
+  /** True while an alert is being stored or delivered. A failed delivery does not count. */
+  get isSending(): boolean {
+    return (
+      this.#stop === 'requested' || this.#term?.unsaved !== undefined || this.#deliveries.size > 0
+    )
+  }
+
+  /** Makes the next `run` send an alert about this manager's stop, and ends the checks for problems. */
+  announceStop(): void {
+    this.#stop ??= 'requested'
+    this.#hasNewInput = true
   }
 
   /** Starts again from the stored state, after an exception. */
@@ -197,6 +218,9 @@ export class AlertRunner {
       lookAtMs: nowMs + (this.#targets.length === 0 ? 0 : lookMsMin),
     }
     const term = this.#term
+    if (this.#stop === 'requested') this.#raiseStop(term, nowMs)
+    // A further check would find this manager running, and would resolve the alert.
+    if (this.#stop === 'raised') term.lookAtMs = Infinity
     if (nowMs >= term.lookAtMs) this.#look(term, nowMs)
     this.#save(term, nowMs)
     if (this.#term !== term) return Infinity
@@ -205,6 +229,13 @@ export class AlertRunner {
     if (heldUntilMs <= nowMs) this.#send(outbox, { id: this.#view.cluster()?.id ?? '', nowMs })
     const sendAtMs = Math.max(outbox.sendAtMs, heldUntilMs)
     return Math.min(term.lookAtMs, sendAtMs, unsaved?.retryAtMs ?? Infinity)
+  }
+
+  #raiseStop(term: Term, nowMs: number): void {
+    this.#stop = 'raised'
+    this.#look(term, nowMs)
+    const manager = onlyManagerOf(this.#view)
+    if (manager !== undefined) term.outbox.raise(stopCondition(manager, nowMs), nowMs)
   }
 
   #look(term: Term, nowMs: number): void {

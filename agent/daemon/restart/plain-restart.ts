@@ -76,6 +76,29 @@ async function isServiceRestarting(socketPath: string): Promise<boolean> {
   return /\.service +(try-)?restart /.test(output)
 }
 
+/** Reports whether the init system will start this stopping agent again, now or after a reboot. */
+export async function willReturn(socketPath: string): Promise<boolean> {
+  if (await exists(`${stopMarkOf(socketPath)}.restart`)) return true
+  const unit = await ownUnit()
+  if (unit === undefined) return false
+  return isReturnQueued(
+    unit,
+    (await run(['systemctl', 'list-jobs', '--no-legend', '--full'])).output,
+  )
+}
+
+/** Interprets the output of `systemctl list-jobs`, whose columns are ID, unit, type and state. */
+export function isReturnQueued(
+  unit: { readonly name: string; readonly restart: string },
+  jobs: string,
+): boolean {
+  if (/ (reboot|soft-reboot|kexec)\.target +start /.test(jobs)) return true
+  const rows = jobs.split('\n').map((line) => line.trim().split(/ +/))
+  const type = rows.find(([, name]) => name === unit.name)?.[2]
+  // Without a job, the signal did not come from systemd, which then applies Restart=.
+  return type === undefined ? ['always', 'on-success'].includes(unit.restart) : type !== 'stop'
+}
+
 async function isRunningFile(path: string): Promise<boolean> {
   const [own, other] = await Promise.all(['/proc/self/exe', path].map(statIfAny))
   return other !== undefined && own?.ino === other.ino && own.dev === other.dev

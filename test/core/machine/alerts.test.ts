@@ -7,6 +7,7 @@ import { below, numberedRandom } from '../../../core/base/random.ts'
 import { minuteMs } from '../../../core/base/time.ts'
 import { kindOfTableChange } from '../../../core/dispatch/table.ts'
 import type { Cluster } from '../../../core/object/cluster.ts'
+import { shutDownMessage } from '../../../core/object/node.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { Inbox, targetOf } from './support/inbox.ts'
@@ -506,3 +507,36 @@ for (let seed = 1; seed <= 4; seed++) {
     },
   )
 }
+
+t.test(
+  'a manager that was shut down triggers an alert if it takes longer than a reboot',
+  async (t) => {
+    const { managers, inbox } = openManagers(['n1', 'n2', 'n3'])
+    t.equal(inbox.runner?.isOnlySender, false)
+    const id = asId<NodeId>('n3')
+    managers.submit('n1', { type: 'node.state', id, state: 'down', message: shutDownMessage })
+    managers.remove(id)
+    const sent = () => inbox.messages().filter(({ conditions }) => conditions.includes('node:n3'))
+    pass(managers, 4)
+    t.same(sent(), [])
+    pass(managers, 2)
+    t.match(sent(), [{ text: /machine was shut down/ }])
+  },
+)
+
+t.test(
+  "the alert about the only manager's stop is resolved only after its next start",
+  async (t) => {
+    const { cluster, inbox } = open('phone')
+    t.equal(inbox.runner?.isOnlySender, true)
+    inbox.runner?.announceStop()
+    cluster.advance(3_000)
+    t.match(inbox.texts(), [/^n1 is stopping, and is the only manager/])
+    t.equal(inbox.runner?.isSending, false)
+    pass(cluster, 9)
+    t.equal(inbox.texts().length, 1, 'the containers may need minutes to stop')
+    cluster.changeLeader()
+    pass(cluster, 6)
+    t.same(inbox.texts().slice(1), ['n1 is up again after 9 min.'])
+  },
+)

@@ -126,3 +126,12 @@ t.test('status names a target that rejects alerts, and no output shows its URL',
   t.match(manager.log(), /alert\.not-told .*target=gone/)
   t.notMatch([stdout, manager.log(), ...answers.map(({ body }) => body)].join(), /s3cr3t|:8099/)
 })
+
+t.test('the only manager sends an alert when it stops, but not when it restarts', async (t) => {
+  await manager.mustCli('restart')
+  await manager.mustCli('secret', 'rm', 'gone')
+  t.equal(received('/s3cr3t-hook').length, 1)
+  await manager.stop()
+  const { body } = await awaitRequest('/s3cr3t-hook', 1)
+  t.has(JSON.parse(body), { status: 'firing', title: 'n1 is stopping', urgent: true })
+})

@@ -15,6 +15,8 @@ export interface Arrival {
 }
 
 export class Inbox {
+  /** The runner of the manager that was started last. */
+  runner: AlertRunner | undefined
   readonly arrivals: Arrival[] = []
   /** All delivery attempts, including those that failed. */
   readonly tries: Arrival[] = []
@@ -25,7 +27,10 @@ export class Inbox {
 
   /** Adds the alert runner to a manager, as the agent does when a target exists. */
   attach(machine: ManagerMachine): void {
-    machine.addAlerts((context, clock) => new AlertRunner(context, { clock, utcOffsetMs: () => 0 }))
+    machine.addAlerts((context, clock) => {
+      this.runner = new AlertRunner(context, { clock, utcOffsetMs: () => 0 })
+      return this.runner
+    })
   }
 
   take({ target, message }: NotifyEffect, atMs: number): TargetFault | undefined {

@@ -1,0 +1,27 @@
+// Describes the stop of a cluster's only manager. No other node can send an alert, so that manager
+// sends one before it stops. The alert is stored like any other, and is resolved after the next start.
+
+import { type Node, nodeName } from '../object/node.ts'
+import type { Condition } from '../status/condition.ts'
+import type { View } from '../store/view.ts'
+
+/** Returns the cluster's manager, or undefined if there are several. */
+export function onlyManagerOf(view: View): Node | undefined {
+  const managers = view.all('node').filter(({ memberId }) => memberId !== undefined)
+  return managers.length === 1 ? managers[0] : undefined
+}
+
+export function stopCondition(manager: Node, nowMs: number): Condition {
+  const name = nodeName(manager)
+  return {
+    id: `node:${manager.id}`,
+    kind: 'node',
+    subject: name,
+    nodeId: manager.id,
+    title: `${name} is stopping`,
+    message: `${name} is stopping, and is the only manager. Until its agent starts again, no task is replaced, no alert is sent, and you cannot make changes.`,
+    sinceMs: nowMs,
+    isUrgent: true,
+    follows: [],
+  }
+}
