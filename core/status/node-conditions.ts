@@ -15,6 +15,7 @@ import { agentOf, levelFault } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { groupMark } from './groups.ts'
+import { findAffectedServices } from './quorum-services.ts'
 import { watchedServices } from './watched-services.ts'
 import { formatClock, formatCount } from './wording.ts'
 
@@ -38,10 +39,8 @@ export function findNodeConditions(
   // managers remain.
   if (leaderlessSinceMs !== undefined) {
     const isLocking = view.cluster()?.spec.encryption.autoLockManagers === true
-    return [
-      ...down,
-      noLeader(managers, { ...circumstances, sinceMs: leaderlessSinceMs }, isLocking),
-    ]
+    const leader = noLeader(managers, { ...circumstances, sinceMs: leaderlessSinceMs }, isLocking)
+    return [...down, { ...leader, follows: findAffectedServices(view, circumstances) }]
   }
   const silent = managers.flatMap((node) => {
     const sinceMs = node.status.state === 'down' ? undefined : silentManagers?.get(node.id)

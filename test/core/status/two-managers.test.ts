@@ -3,7 +3,7 @@
 import t from 'tap'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { notesOf } from '../../../core/status/notes.ts'
-import { manager, minutesAgo, nowMs, viewOf, worker } from './objects.ts'
+import { manager, minutesAgo, nowMs, service, task, viewOf, worker } from './objects.ts'
 
 const pair = [manager('n1'), manager('n2')]
 const leaderless = { nowMs, leaderlessSinceMs: minutesAgo(1) }
@@ -22,4 +22,28 @@ t.test('the survivor of two managers is warned against recovering on both', asyn
     conditionsOf(viewOf(managers), leaderless).conditions[0]?.help
   t.match(helpOf(pair), /make sure that it is switched off.*NEVER RECOVER ON BOTH MANAGERS/)
   t.match(helpOf([...pair, manager('n3')]), /WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED/)
+})
+
+t.test('without quorum, the services on the unreachable manager are named', async (t) => {
+  const [here, there] = [manager('n1'), manager('n2')]
+  const places = { api: [here, there], db: [there], safe: [here] }
+  const objects = Object.entries(places).flatMap(([name, nodes]) => {
+    const one = service(name)
+    return [
+      one,
+      ...nodes.map(({ id }, at) => task(one, { state: 'running' }, { nodeId: id, slot: at + 1 })),
+    ]
+  })
+  const silentManagers = new Map([[there.id, nowMs]])
+  const { conditions } = conditionsOf(viewOf([here, there, ...objects]), {
+    ...leaderless,
+    silentManagers,
+  })
+  t.same(
+    conditions[0]?.follows.map(({ message }) => message),
+    [
+      'db may be down, because it ran only on n2.',
+      'api may have lost 1 of its 2 tasks, which ran on n2.',
+    ],
+  )
 })
