@@ -25,6 +25,7 @@ import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
 import { isMemoryShort, realKernel, watchMemory } from '../doctor/memory-watch.ts'
 import { watchForPodman } from '../doctor/podman.ts'
+import { findPublicMetrics } from '../doctor/public-metrics.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { loadDockerSettings } from '../outbound/docker-settings.ts'
@@ -143,6 +144,7 @@ async function startParts(
   const socketMounts = createSocketMounts({ socketPath: config.socketPath, clock, log })
   const checkMemory = watchMemory(log, realKernel, embedded?.shortages)
   const engineFindings = kind === 'docker' ? watchForPodman(config.engineSocket, options) : () => []
+  const publicMetrics = findPublicMetrics(config.metricsAddress)
   const longestPauseMs = watchPauses(clock)
   const machine = await createMachineWatch({
     longestPauseMs: () => Math.max(longestPauseMs(), longestDiskStallMs()),
@@ -152,7 +154,7 @@ async function startParts(
     errors: () => {
       checkMemory()
       const found = [errors, damages, socketMounts, bugs].flatMap((each) => each.findings())
-      return [...found, ...engineFindings()]
+      return [...found, ...engineFindings(), ...publicMetrics]
     },
     clock,
     otherDirectories: runtime.otherDirectories,

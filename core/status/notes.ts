@@ -10,6 +10,7 @@ import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
 import { floatingNotes } from './floating-status.ts'
 import { lanNotes } from './lan-notes.ts'
+import { metricsNotes } from './metrics-notes.ts'
 import { pairNotes } from './node-conditions.ts'
 import { outboundNotes } from './outbound-notes.ts'
 import { strainNotes } from './strain-notes.ts'
@@ -18,7 +19,7 @@ import { formatNames } from './wording.ts'
 
 export function notesOf(view: View, context: StatusContext): readonly string[] {
   const { alone, managerVerdict, leaderReport } = context
-  const notes = [...firewallNotes(view), ...lanNotes(view)]
+  const notes = [...metricsNotes(view), ...firewallNotes(view), ...lanNotes(view)]
   if (alone?.type === 'worker' && managerVerdict?.type === 'unsupported') {
     notes.push(
       'The other nodes and their tasks were not checked, because the manager of this node runs an older version. Run "agent status" on a manager.',
