@@ -16,6 +16,9 @@ import {
 import type { DurableFiles } from '../storage/durable-files.ts'
 import type { KnownVolume } from './volume-directory.ts'
 
+/** The path of the file in the state directory. */
+export const volumeMemoryFile = 'worker/volumes.json'
+
 export interface VolumeMemory {
   readonly path: string
   readonly files: DurableFiles

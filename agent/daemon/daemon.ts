@@ -20,6 +20,7 @@ import type { RecentLog } from '../base/recent-log.ts'
 import { longestDiskStallMs } from '../base/stalls.ts'
 import { mkdirSync, statSync } from '../base/startup-files.ts'
 import { version } from '../base/version.ts'
+import { volumeMemoryFile } from '../containers/volume-memory.ts'
 import { type BugReports, trackBugs } from '../doctor/bug-reports.ts'
 import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
@@ -328,7 +329,7 @@ function nodeOptions(
 > {
   const { stateDirectory, socketPath } = config
   const frozenPath = `${socketPath}.frozen`
-  const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files, frozenPath }
+  const volumeMemory = { path: join(stateDirectory, volumeMemoryFile), files, frozenPath }
   return {
     stateDirectory,
     socketPath,

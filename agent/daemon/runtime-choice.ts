@@ -11,7 +11,11 @@ import { isListening } from '../base/sockets.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
 import type { TaskFiles } from '../containers/task-container.ts'
-import type { VolumeMemory } from '../containers/volume-memory.ts'
+import {
+  loadVolumeMemory,
+  type VolumeMemory,
+  volumeMemoryFile,
+} from '../containers/volume-memory.ts'
 import { isPodman } from '../doctor/podman.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
 
@@ -59,8 +63,22 @@ export async function chooseRuntime(
       'to switch to Docker, drain this node and restart the agent with --runtime docker'
     log('warn', 'runtime.docker-unused', { engine: config.engineSocket, remedy })
   }
+  const left = kind === before ? [] : volumesOf(before, config.stateDirectory, files)
+  if (left.length > 0) log('error', 'runtime.volumes-left', { reason: left.join(', ') })
   if (known.type !== 'value' || known.value !== kind) await files.write(path, `${kind}\n`)
   return kind
+}
+
+/** Names the volumes with files in a runtime. Only the built-in one uses the state directory. */
+function volumesOf(
+  kind: RuntimeKind,
+  stateDirectory: string,
+  files: DurableFiles,
+): readonly string[] {
+  const isOwn = (folder: string): boolean => folder.startsWith(join(stateDirectory, '/'))
+  return loadVolumeMemory({ path: join(stateDirectory, volumeMemoryFile), files })
+    .known.filter(([, { hadFiles, folder }]) => hadFiles && isOwn(folder) === (kind === 'embedded'))
+    .map(([name]) => name)
 }
 
 function parseKind(text: string): RuntimeKind {

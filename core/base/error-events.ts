@@ -220,6 +220,12 @@ export const errorEvents = {
   'raft.letter-unfit': bug('a Raft message could not be encoded'),
   'raft.piece-failed': bug('a snapshot could not be sent to another manager'),
   'raft.piece-lost': damagedSnapshot,
+  'runtime.volumes-left': {
+    text: 'the runtime was switched, so tasks cannot use the volumes of the former runtime',
+    remedy:
+      'restore the former --runtime, and move the volumes away with "agent volume move"; if you do not need them, "agent restart" clears this problem',
+    endsWith: ['cluster.left'],
+  },
   'snapshot.damaged': damagedSnapshot,
   // The next attempt follows only after more changes, which an idle cluster may never make.
   'snapshot.failed': {

@@ -92,3 +92,21 @@ t.test("Podman's socket is not chosen, and is reported if the node must use it",
     'a Podman that is too busy to respond is recognized by the target of the link',
   )
 })
+
+t.test('a switch names the volumes that stay behind, and the switch back does not', async (t) => {
+  const stateDirectory = scratchDirectory(t)
+  const logged: unknown[] = []
+  const log = (_level: string, _event: string, fields?: object): void => void logged.push(fields)
+  const disk = realDisk
+  const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
+  const folder = '/var/lib/docker/volumes/db/_data'
+  const volumes = { db: { folder, hadFiles: true }, empty: { folder } }
+  mkdirSync(join(stateDirectory, 'worker'))
+  await files.write(join(stateDirectory, 'worker/volumes.json'), JSON.stringify({ volumes }))
+  for (const runtime of ['docker', 'embedded', 'docker'] as const)
+    await chooseRuntime(
+      { stateDirectory, engineSocket: '', runtime },
+      { isMember: true, files, log },
+    )
+  t.strictSame(logged, [{ reason: 'db' }])
+})
