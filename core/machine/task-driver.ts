@@ -557,8 +557,7 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
   const cause = driver.fault === undefined ? exit.cause : undefined
   const error = driver.fault ?? exit.error ?? (cause && causeTexts[cause])
   if (exit.exitCode === 0 && error === undefined) return move(driver, 'complete', 'finished', nowMs)
-  // Docker also reports "non-zero exit" for an unhealthy container, regardless of its exit code.
-  const exitCode = exit.exitCode !== 0 || driver.fault !== undefined ? exit.exitCode : undefined
+  const exitCode = exit.exitCode === 0 ? undefined : exit.exitCode
   const text = formatTaskFailure(
     error === undefined && exit.isOomKilled
       ? { type: 'out-of-memory', exitCode }

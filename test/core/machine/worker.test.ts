@@ -243,3 +243,14 @@ t.test('a task that was stopped as unhealthy is restarted without a manager', as
     .flatMap((effect) => (effect.type === 'run' ? effect.operation : []))
   t.same(operations, ['remove', 'prepare'])
 })
+
+t.test('an unhealthy task that exits with 0 is not described as a non-zero exit', async (t) => {
+  const { machine, task } = workerWithTask()
+  const at = { nowMs: 60_000, taskId: task.id }
+  machine.step({ type: 'healthChanged', ...at, health: 'unhealthy' })
+  const effects = [
+    ...machine.step({ type: 'exited', ...at, exit: { exitCode: 0, isOomKilled: false } }),
+    ...machine.step({ type: 'operationEnded', ...at, result: { type: 'stopped' } }),
+  ]
+  t.match(JSON.stringify(effects), '"task: dockerexec: unhealthy container"')
+})

@@ -50,7 +50,7 @@ t.test('a normal exit, a lack of memory and a failed health check are told apart
   await node.awaitPs('hungry', /Failed .*"task: non-zero exit \(137\): out of memory/)
   await node.awaitPs(
     'sick',
-    /Failed .*"task: non-zero exit \(\d+\): dockerexec: unhealthy container"/,
+    /Failed .*"task(: non-zero exit \([1-9]\d*\))?: dockerexec: unhealthy container"/,
   )
   await node.awaitRunning('well', { count: 1 })
   t.match(await node.must('ps', '--format', '{{.Names}} {{.Status}}'), /well.* \(healthy\)/)
