@@ -45,3 +45,18 @@ t.test('hosts files are updated, but an oversized file is not read', async (t) =
   await updated()
   t.match(readFileSync(join(directory, 'one/hosts'), 'utf8'), /\n10\.0\.0\.2\ttwo\n$/)
 })
+
+t.test("a container's own lines follow its addresses, and other lines stay", async (t) => {
+  const before = { ...container('own', '10.0.0.3').config, hostname: 'web' }
+  const after = { ...before, endpoints: [{ networkId, addresses: ['10.1.0.3'], mac: '' }] }
+  const path = join(directory, 'own/hosts')
+  writeFileSync(path, '10.9.9.9\tweb\n10.0.0.3\tweb\n10.0.0.3 added')
+  const containers = {
+    list: () => [],
+    directoryOf: (id: string) => join(directory, id),
+    listen: () => () => undefined,
+  }
+  const update = updateHostsEntries(containers, { locals: () => [] }, (_, event) => t.fail(event))
+  await update({ before, after })
+  t.equal(readFileSync(path, 'utf8'), '10.9.9.9\tweb\n10.0.0.3 added\n10.1.0.3\tweb\n')
+})
