@@ -13,6 +13,7 @@ import {
 } from '../object/node.ts'
 import { agentOf, levelFault } from '../store/level.ts'
 import type { View } from '../store/view.ts'
+import { formatChoices } from './choices.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { groupMark } from './groups.ts'
 import { findAffectedServices } from './quorum-services.ts'
@@ -194,7 +195,7 @@ export function pairNotes(view: View, context: StatusContext): readonly string[]
   if (context.alone !== undefined || context.leaderlessSinceMs !== undefined) return []
   if (view.all('node').filter(({ memberId }) => memberId !== undefined).length !== 2) return []
   return [
-    'The cluster has two managers. If one of them fails, the other keeps running its own tasks, but no task moves and you cannot make changes. To tolerate a failure, add a third machine with "agent join --availability drain" and the manager token.',
+    'The cluster has two managers. If either fails, no task moves and you cannot make changes. To prevent that, add a third with "agent join --availability drain" and the manager token.',
   ]
 }
 
@@ -256,24 +257,28 @@ function noLeader(
     const help = 'The only manager is still starting or is overloaded. Check its load and its disk.'
     return { ...head, help }
   }
-  const unlock = isLocking
-    ? 'A locked manager has no vote, so run "agent unlock" on each manager that has restarted. '
-    : ''
+  const unlock =
+    'A locked manager has no vote, so run "agent unlock" on each manager that has restarted.'
   const [first] = locked
   // A recovery would be the wrong advice while unlocking restores the quorum.
   if (
     first !== undefined &&
     managers.length - (silentManagers?.size ?? 0) >= quorumOf(managers.length)
   )
-    return { ...head, help: unlock.trimEnd(), ...commandOn(first, 'unlock') }
+    return { ...head, help: unlock, ...commandOn(first, 'unlock') }
   // Both managers of a pair show this advice when only the link between them has failed.
   const recovery =
     managers.length === 2
-      ? 'If the other manager is permanently lost, make sure that it is switched off, and continue with this manager alone. NEVER RECOVER ON BOTH MANAGERS, because that creates two clusters that cannot be merged. To preview the recovery safely, run:'
+      ? 'If the other manager is permanently lost, make sure that it is switched off, and continue alone. NEVER RECOVER ON BOTH MANAGERS. To preview the recovery safely, run:'
       : 'If the other managers are permanently lost, you can continue with this manager alone, WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED. To preview that safely, run:'
   return {
     ...head,
-    help: `${unlock}${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If their addresses have changed, run "agent reconnect ADDRESS..." on this node with the new addresses of the other managers. ${recovery}`,
+    help: formatChoices([
+      ...(isLocking ? [unlock] : []),
+      `${remedy} The cluster recovers automatically with ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')}.`,
+      'If the other managers have new addresses, run "agent reconnect ADDRESS..." here.',
+      recovery,
+    ]),
     command: 'agent recover --dry-run',
   }
 }

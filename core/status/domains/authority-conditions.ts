@@ -6,6 +6,7 @@ import { minuteMs } from '../../base/time.ts'
 import { authorityName } from '../../control/domains/certificate-trouble.ts'
 import { type Cluster, isOfRoot } from '../../object/cluster.ts'
 import type { View } from '../../store/view.ts'
+import { formatChoices } from '../choices.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 
 /** Reissuing the certificates of a thousand host names normally takes less than this. */
@@ -32,7 +33,10 @@ export function findAuthorityConditions(
       title: 'the rotation of the internal CA is not finished',
       message:
         'The rotation of the internal CA is not finished. The old root still signs all certificates.',
-      help: 'Install both root certificates from "agent host ca" on every client device, and then run "agent host ca --finish". To keep the old root instead, run "agent host ca --abort".',
+      help: formatChoices([
+        'Install both root certificates from "agent host ca" on every client device, and then run "agent host ca --finish".',
+        'To keep the old root instead, run "agent host ca --abort".',
+      ]),
     })
   }
   const outdatedCount = countOutdated(view, cluster)

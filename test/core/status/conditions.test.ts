@@ -577,7 +577,7 @@ t.test('without a leader, the first advice for an autolocked cluster is to unloc
   const helpOf = (...more: readonly ClusterObject[]) =>
     conditionsOf(viewOf([...three, ...more]), { nowMs, leaderlessSinceMs: minutesAgo(1) })
       .conditions[0]?.help
-  t.match(helpOf(autolocked), /^A locked manager .* run "agent unlock"/)
+  t.match(helpOf(autolocked), /^- A locked manager .* run "agent unlock"/)
   t.notMatch(helpOf(), /agent unlock/)
 })
 

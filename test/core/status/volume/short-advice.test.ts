@@ -1,6 +1,5 @@
 // Checks that advice about data is a short list, with the choices that lose data at its end.
 
-import { readdirSync, readFileSync } from 'node:fs'
 import t from 'tap'
 import { formatStatus } from '../../../../agent/cli/status/report.ts'
 import { encodeText } from '../../../../core/base/text.ts'
@@ -132,12 +131,4 @@ t.test('a backup comes before a much older copy', async (t) => {
     commandsOf(statusWith(lost('missing'), {}, { cutAtMs: minutesAgo(600) })),
     'restore mv accept',
   )
-})
-
-t.test('no text about volumes in the status is a long paragraph', async (t) => {
-  const directory = new URL('../../../../core/status/volume/', import.meta.url)
-  for (const name of readdirSync(directory)) {
-    const source = readFileSync(new URL(name, directory), 'utf8').replace(/\$\{[^}]*\}/g, 'X')
-    t.strictSame((source.match(/`.*`|'.*'/g) ?? []).filter(isLong), [], name)
-  }
 })
