@@ -1,7 +1,9 @@
 // Tests `stack deploy --only`, `stack promote`, and the rollback of a pilot.
 
 import t from 'tap'
+import { isPromoted } from '../../../core/command/stack/pilot.ts'
 import { withoutStop, withStop } from '../../../core/spec/stopped.ts'
+import { requireHistory } from '../../../core/stack/proposal.ts'
 import { everywhere, release } from './support/fleet.ts'
 import { onEachNode, only, Shops, shop, shopWithDatabase, withLabels } from './support/shops.ts'
 
@@ -318,4 +320,16 @@ t.test('a failed pilot box prevents the promotion even after it has gone offline
   const fleet = new Shops().settle(shop(1)).fail('a job 2')
   fleet.settle(shop(2), { only: ['node.id!=c'] })
   t.throws(() => fleet.cut('a').run(60).promote(), /has failed on the pilot node a/)
+})
+
+t.test('a promotion can be repeated, but not after the pilot was rolled back', async (t) => {
+  const isRepeatable = ({ cluster }: ReturnType<typeof piloted>): boolean => {
+    const history = requireHistory(cluster.view, 'shop')
+    return isPromoted(history, history.current)
+  }
+  const undone = piloted()
+  t.notOk(isRepeatable(undone))
+  undone.rollBack()
+  t.notOk(isRepeatable(undone.run(60)))
+  t.ok(isRepeatable(piloted().promote().run(60)))
 })
