@@ -185,14 +185,27 @@ export function floatingNotes(view: View, context: StatusContext): readonly stri
   }
   return currentStatuses(view, context).flatMap((status) => {
     const { address, holders, excluded } = status
-    if (holders.length !== 1) return []
+    const misuses = advertiserNotes(view, address)
+    if (holders.length !== 1) return misuses
     const verb = leaderlessSinceMs === undefined ? 'is' : 'was last'
     const old = excluded.filter(({ node }) => !supports(node, 'floating-holder'))
     return [
       `The floating address ${address} ${verb} held by ${formatNames(holders.map(nodeName))}.`,
       ...explainExclusions({ ...status, excluded: old }),
+      ...misuses,
     ]
   })
+}
+
+/** `address add` refuses the address of a node, but a node may join with a floating address later. */
+function advertiserNotes(view: View, address: string): readonly string[] {
+  return view
+    .all('node')
+    .filter(({ status }) => status.address === address)
+    .map(
+      (node) =>
+        `${nodeName(node)} advertises the floating address ${address}, so other nodes may be unable to reach it. Give the node its own --advertise-addr.`,
+    )
 }
 
 /** A locked manager knows only its own part in the election. */

@@ -71,6 +71,16 @@ t.test('bad input is rejected with its reason, and nothing is stored', async (t)
   t.throws(() => cluster.submit({ type: 'address.remove', address }), { code: 'not-found' })
 })
 
+t.test('status notes a node that advertises a floating address', async (t) => {
+  const cluster = openSite()
+  const notes = (): string => notesOf(cluster.view, { nowMs: cluster.nowMs }).join()
+  add(cluster)
+  t.notMatch(notes(), 'advertises')
+  const description = present(nodeOf(cluster, 'n2').description, 'a description')
+  cluster.submit({ type: 'node.describe', id: asId('n2'), address, description })
+  t.match(notes(), `n2 advertises the floating address ${address}`)
+})
+
 t.test('an address is added once, and a cluster has at most 16', async (t) => {
   const cluster = openSite()
   t.match(add(cluster).warnings, [/upgraded: old\.$/])
