@@ -223,7 +223,7 @@ export const errorEvents = {
   'runtime.volumes-left': {
     text: 'the runtime was switched, so tasks cannot use the volumes of the former runtime',
     remedy:
-      'restore the former --runtime, and move the volumes away with "agent volume move"; if you do not need them, "agent restart" clears this problem',
+      'restore the former --runtime, and move the volumes away with "agent volume mv"; if you do not need them, "agent restart" clears this problem',
     endsWith: ['cluster.left'],
   },
   'snapshot.damaged': damagedSnapshot,
