@@ -438,7 +438,8 @@ t.test('logs include both streams and timestamps, and support tail, since and un
     await waitFor({ what: `pair ${pair} in the log`, timeoutMs: 30_000 }, async () => {
       return (await logsOf(executor, task)).length === 2 * pair
     })
-    await mustDocker(cli, 'exec', taskName(task), 'touch', `/go${pair}`)
+    // The last file ends the container, which can kill `touch` before it exits.
+    await mustDocker(cli, 'exec', '--detach', taskName(task), 'touch', `/go${pair}`)
   }
   await executor.wait(task.id, soon())
   const all = await logsOf(executor, task)
