@@ -27,7 +27,9 @@ export function findMemberConditions(
   const upgrade = view.get('upgrade', upgradeId)
   const batch = unknown.filter((node) => isRestarting(node) && trialOf(upgrade, node.id))
   return [
-    ...unknown.filter((node) => batch.length < 2 || !batch.includes(node)).map(nodeUnknown),
+    ...unknown
+      .filter((node) => batch.length < 2 || !batch.includes(node))
+      .map((node) => nodeUnknown(node, context)),
     ...inService.filter(hasLeft).map(nodeLeft),
     ...nodes.flatMap((node) => replacing(view, node)),
     ...nodesUnconfirmed(inService.filter(isReady), context),
@@ -75,7 +77,7 @@ function replacing(view: View, node: Node): readonly FoundCondition[] {
   ]
 }
 
-function nodeUnknown(node: Node): FoundCondition {
+function nodeUnknown(node: Node, { leaderlessSinceMs }: StatusContext): FoundCondition {
   const name = displayName(node)
   const groupOf = (key: string, predicate: string): Pick<FoundCondition, 'group'> =>
     node.memberId === undefined
@@ -98,11 +100,15 @@ function nodeUnknown(node: Node): FoundCondition {
     }
   }
   if (isRestarting(node)) {
+    const fate =
+      leaderlessSinceMs === undefined
+        ? ', and its tasks are replaced if the agent is not back within a minute'
+        : ''
     return {
       ...common(node, 'node-unknown'),
       title: `${name} is restarting its agent`,
       ...groupOf('restarting', 'are restarting their agents'),
-      message: `${name} is restarting its agent. Its containers keep running, and its tasks are replaced if the agent is not back within a minute.`,
+      message: `${name} is restarting its agent. Its containers keep running${fate}.`,
       // The leader marks the node as down if the agent does not return.
       expectedUntilMs: Infinity,
     }
