@@ -16,6 +16,7 @@ import { backupPolicyOf } from '../object/volume/storage-labels.ts'
 import { alertTargetWarnings } from '../spec/alert-target.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
+import { targetIn } from '../store/backup-targets.ts'
 import type { Draft } from '../store/draft.ts'
 import { newTargetWarnings, removedTargetWarnings } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
@@ -165,9 +166,11 @@ function refuseInUse({ kind, spec }: Secret | Config, services: readonly string[
   )
 }
 
-function isBackupTarget({ kind, spec }: Secret | Config, { labels }: ServiceSpec): boolean {
+/** An invalid target does not count, so that the user can remove it and create it again. */
+function isBackupTarget(object: Secret | Config, { labels }: ServiceSpec): boolean {
   const { schedule, targetName } = backupPolicyOf(labels)
-  return kind === 'secret' && schedule !== undefined && targetName === spec.name
+  const isNamed = schedule !== undefined && targetName === object.spec.name
+  return isNamed && object.kind === 'secret' && targetIn(object) !== undefined
 }
 
 function refersTo(spec: ServiceSpec, kind: Kind, id: string): boolean {

@@ -62,6 +62,7 @@ import { changeWarnings } from '../stack/change-warnings.ts'
 import { openPilotText } from '../stack/pilot.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
+import { unusableTargetWarnings } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
 import { formatGrants, missingGrants } from './access/grants.ts'
 import { serviceNeeds } from './access/needs.ts'
@@ -161,6 +162,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     ...lanWarnings(view, spec),
     ...leaseWarnings(view, spec),
     ...volumeWarnings(view, spec),
+    ...unusableTargetWarnings(view, spec),
     ...dockerPathWarnings(view, spec),
     ...updaterWarnings(spec),
     ...serviceLabelWarnings(spec),

@@ -1,10 +1,12 @@
-// Warns about the creation or removal of a backup target's secret if that endangers backups.
+// Warns if a backup target's secret is unusable, or if its creation or removal endangers backups.
 
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Secret } from '../object/secret.ts'
+import type { ServiceSpec } from '../object/service.ts'
 import type { StackContent } from '../object/stack-revision.ts'
 import { type BackupTarget, locationOf } from '../object/volume/backup-target.ts'
-import { targetIn } from './backup-targets.ts'
+import { backupPolicyOf } from '../object/volume/storage-labels.ts'
+import { checkTarget, targetIn } from './backup-targets.ts'
 import { partsOf } from './stack-history.ts'
 import type { View } from './view.ts'
 
@@ -63,4 +65,16 @@ function otherPasswords(view: View, secret: Secret, target: BackupTarget): reado
     .flatMap((other) => targetIn(other) ?? [])
     .filter((other) => locationOf(other, '') === locationOf(target, ''))
     .map(({ password }) => password)
+}
+
+export function unusableTargetWarnings(
+  view: View,
+  { name, labels }: ServiceSpec,
+): readonly string[] {
+  const { schedule, targetName } = backupPolicyOf(labels)
+  const target = schedule === undefined ? undefined : checkTarget(view, targetName)
+  if (target?.type !== 'unusable') return []
+  const remedy =
+    target.cause === 'secret' ? ' That secret must set RESTIC_REPOSITORY and RESTIC_PASSWORD.' : ''
+  return [`Service ${name} cannot be backed up, because ${target.reason}.${remedy}`]
 }
