@@ -9,8 +9,9 @@ import { type VolumeUse, volumeUses } from '../../control/volume/volume-uses.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import { type Node, nodeName } from '../../object/node.ts'
 import { slotName, type Task } from '../../object/task.ts'
-import { describeVolume } from '../../object/volume/volume.ts'
+import { describeVolume, pinLabel } from '../../object/volume/volume.ts'
 import { stackHomeOf } from '../../spec/project-home.ts'
+import { unpinnedPaths } from '../../spec/writers.ts'
 import type { View } from '../../store/view.ts'
 import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
@@ -36,7 +37,22 @@ export function drainWarnings(view: View, node: Node): readonly string[] {
   const others = soleDataOn(view, node).filter(
     ({ type, name }) => type === 'backups' || !described.includes(name),
   )
-  return describeSoleData(node, others)
+  return [...describeSoleData(node, others), ...describeUnpinned(view, node)]
+}
+
+function describeUnpinned(view: View, node: Node): readonly string[] {
+  const ids = new Set(
+    view
+      .tasksOfNode(node.id)
+      .filter(isActive)
+      .map(({ serviceId }) => serviceId),
+  )
+  return [...ids].flatMap((id) => {
+    const spec = view.get('service', id)?.spec
+    const paths = spec === undefined ? [] : unpinnedPaths(spec)
+    if (paths.length === 0) return []
+    return `${spec?.name} can start on another node without its data in ${formatNames(paths)}, which stays on ${nodeName(node)}. The label ${pinLabel}=true prevents this.`
+  })
 }
 
 export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {

@@ -372,3 +372,12 @@ t.test('a move has ended well only if the volume is on its destination', async (
     Message: /now on n2.*copy that was 5 s old when n3 was lost or the move began/,
   })
 })
+
+t.test('a drain names a bind mount that its task leaves behind', async (t) => {
+  const mounts = [{ type: 'bind', source: '/srv/up', target: '/up' }]
+  const app = service('app', { container: { image: 'app:1', mounts } })
+  const running = task(app, { state: 'running' }, { nodeId: 'n2' })
+  const view = viewOf([cluster(), manager('n1'), worker('n2'), app, running])
+  t.match(drainNotices(view, view.get('node', 'n2')), [/^app .* without its data in \/srv\/up/])
+  t.strictSame(drainNotices(view, view.get('node', 'n1')), [])
+})
