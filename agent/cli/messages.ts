@@ -82,3 +82,12 @@ export interface WarningsJson {
 export function writeWarnings(io: CliIo, answer: WarningsJson | undefined): void {
   for (const warning of answer?.Warnings ?? []) writeWarning(io, warning)
 }
+
+/** Writes the daemon's remarks on a change. As in Docker, they have no prefix, so a terminal colours them. */
+export function writeRemarks(io: CliIo, texts: readonly string[]): void {
+  const lines = texts.flatMap((text) => wrapLine(text, io.stderr.columns ?? Infinity))
+  writeLines(
+    io.stderr,
+    lines.map((text) => paint(io, io.stderr, { text, colour: 'yellow' })),
+  )
+}

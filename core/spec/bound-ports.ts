@@ -168,9 +168,13 @@ export function openedPorts(from: ServiceSpec, to: ServiceSpec): readonly string
 
 /** Warns if a change opens a port that was bound to an address, or binds it to a further address. */
 export function openingWarnings(from: ServiceSpec, to: ServiceSpec): readonly string[] {
+  const isDropped = portsOf(to).every(({ hostAddress }) => hostAddress === undefined)
+  const advice = isDropped
+    ? ' To restrict it, publish it with an address. Use "agent" for that, because "docker stack deploy" drops addresses.'
+    : ''
   const opened = openedPorts(from, to).map(
     (port) =>
-      `Port ${port} of service ${to.name} was published only on specific addresses, and is now open on all addresses. To restrict it, publish it with an address. Use "agent" for that, because "docker stack deploy" drops addresses.`,
+      `Port ${port} of service ${to.name} was published only on specific addresses, and is now open on all addresses.${advice}`,
   )
   const byTarget = (spec: ServiceSpec) =>
     Map.groupBy(portsOf(spec), ({ targetPort, protocol }) => `${targetPort}/${protocol}`)

@@ -16,7 +16,7 @@ import { parseUint } from '../flags/number.ts'
 import { parseCredentialSpec, parseFileReference, parseNetwork } from '../flags/reference.ts'
 import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
 import { registryAuth } from '../images/registry-auth.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { writeLine, writeRemarks, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { shouldWait } from '../wait-limit.ts'
 import { resolveImage } from './image-digest.ts'
@@ -82,7 +82,11 @@ export async function createService(context: CommandContext): Promise<undefined>
     body: spec,
     headers: headersOf(auth),
   })
-  for (const warning of [...warnings, ...(answer.Warnings ?? [])]) writeLine(io.stderr, warning)
+  // Docker's warning about an unreachable registry has several lines.
+  writeRemarks(
+    io,
+    [...warnings, ...(answer.Warnings ?? [])].flatMap((each) => each.split('\n')),
+  )
   warnOfIgnoredLogOptions(context)
   writeLine(io.stdout, answer.ID)
   await follow(context, { name: answer.ID ?? '' }, { ID: answer.ID ?? '', Spec: spec })

@@ -13,7 +13,7 @@ import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { exitError } from '../command.ts'
-import { writeLines } from '../messages.ts'
+import { writeRemarks } from '../messages.ts'
 import { type Colour, paint } from '../output/colour.ts'
 import { asLines } from '../output/terminal-text.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
@@ -124,5 +124,5 @@ export function writeChanges(io: CliIo, output: CliOutput, plan: PlanJson): numb
 }
 
 export function writePlanWarnings(io: CliIo, { Warnings }: Pick<PlanJson, 'Warnings'>): void {
-  writeLines(io.stderr, Warnings)
+  writeRemarks(io, Warnings)
 }

@@ -81,7 +81,7 @@ async function checkEmpty(api: ApiClient): Promise<void> {
   const info = await api.get<InfoJson>('/info')
   if ((info.Swarm?.LocalNodeState ?? 'inactive') === 'inactive') return
   throw exitError(
-    'this node is part of a cluster, perhaps from an earlier restore: see "agent status"; to erase its cluster state, run "agent leave --force" first',
+    'this node is part of a cluster, perhaps from an earlier restore: restore on another machine, or, to ERASE the cluster state on this one, run "agent leave --force" first',
     1,
   )
 }

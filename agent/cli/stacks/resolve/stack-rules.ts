@@ -20,7 +20,7 @@ import { editionLabel, rulesLabel } from '../../../../core/object/stack.ts'
 import type { CliIo } from '../../cli-io.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import type { FlagValues } from '../../flags/flags.ts'
-import { writeLine } from '../../messages.ts'
+import { writeLine, writeWarning } from '../../messages.ts'
 import { stackServices } from '../stack-list.ts'
 import { formatFinding, hasPlace, type Source } from './source-file.ts'
 
@@ -82,8 +82,15 @@ export function decideRules(io: CliIo, subject: string, from: RulesSources): Rul
   // Under Swarm's rules, the nodes of a fleet would not get the project's files.
   const isSettled = rules === 'compose' && sources.some(({ data }) => hasPlace(data, [eachNodeKey]))
   const hint =
-    from.asked === undefined && !isSettled ? ` Use --rules ${other} to change this${loss}.` : ''
+    (from.asked ?? from.stored) === undefined && !isSettled
+      ? ` Use --rules ${other} to change this${loss}.`
+      : ''
   writeLine(io.stderr, `${subject} follows ${rulesTitles[rules]} because ${reason}.${hint}`)
+  if (from.asked === undefined && stated !== undefined && stated.rules !== rules)
+    writeWarning(
+      io,
+      `${rulesKey} does not change a deployed stack. To switch, deploy it once with --rules ${other}.`,
+    )
   return choice
 }
 

@@ -35,8 +35,10 @@ t.test('a deployed stack keeps its rules until --rules switches them', async (t)
   for (const verb of ['diff', 'config', 'deploy']) {
     const { rules, err } = await stack(`${verb} -c a.yml shop`, files)
     t.match(rules, "Compose's rules because it was deployed with them")
-    t.notMatch(err, 'switches')
+    t.notMatch(rules + err, /switch|--rules/)
   }
+  const stated = await stack('diff -c a.yml shop', { 'a.yml': `x-skep-rules: swarm\n${global}` })
+  t.match(stated.err, /x-skep-rules does not change a deployed stack.*--rules swarm/)
   t.equal((await stack('diff --exit-code -c a.yml shop', files)).exitCode, 0)
   const switched = await stack('deploy --rules swarm -c a.yml shop', files)
   t.match(switched.err, /switches from Compose's rules to Swarm's rules.*\n~ service shop_web\n/)
