@@ -18,7 +18,7 @@ const otherFiles = [
   'volume/retention.ts',
 ]
 const otherFields = [
-  ...['monitorMs', 'turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
+  ...['monitorMs', 'turnMs', 'startsMs', 'builtDateMs', 'goneAtMs', 'againAtMs'],
   ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
   ...['lifetimeMs', 'removeAfterMs', 'retryAfterMs', 'timeoutMs', 'leadingSinceMs'],
   ...['intervalMs', 'failoverMs', 'limitMs', 'ageMs', 'copyAgeMs', 'shrankAgoMs', 'longestMs'],

@@ -68,7 +68,7 @@ for (const commit of ['crashes', 'hangs']) {
     const [problem] = statusOf(fleet).problems
     t.match(problem, {
       message: /paused, because it failed on w1, which was rolled back: the new agent ended\./,
-      help: /--resume.*--skip w1.*--rollback/,
+      help: /--resume.*--skip w1.*--rollback/s,
       command: 'agent node logs w1',
     })
     t.equal(problem && delayOf(fleet.view, problem), 0)
@@ -101,7 +101,7 @@ t.test('a crash of an upgraded node pauses the upgrade after the current trial',
   t.equal(fleet.trials.length, 2)
   t.match(statusOf(fleet), {
     problems: [
-      { message: `failed on ${first}: after its trial, ${crashed}`, help: /--rollback.*--resume/ },
+      { message: `failed on ${first}: after its trial, ${crashed}`, help: /--rollback.*--resume/s },
     ],
     notes: { length: 0 },
   })

@@ -159,7 +159,7 @@ t.test('the last report of a holder that may have lost power is not a broken lin
   ] as const) {
     const context = { nowMs: nowMs + 90_000, ...more }
     t.notOk(conditionsOf(seen, context).conditions.some(({ kind }) => kind === 'address'))
-    t.match(notesOf(seen, context), [/is held by n1\.$/])
+    t.match(notesOf(seen, context).join('\n'), /is held by n1\.$/m)
   }
 })
 

@@ -223,7 +223,7 @@ function repair(notifier: Scenario): string | undefined {
   change(
     notifier,
     { container: { image: 'good:3' }, placement: {}, resources: {} },
-    { endpoint: {} },
+    { endpoint: { mode: 'vip', ports: [] } },
   )
   cluster.advance(300_000)
   const { spec: last, updateStatus } = service(cluster, id)
