@@ -1,5 +1,6 @@
 // Mounts the VOLUME paths of an image as replica volumes (core/object/volume/replica-volumes.ts), and
-// adopts the data that an earlier container of the slot has in anonymous volumes.
+// adopts the data that an earlier container of the slot has in anonymous volumes. An empty named volume
+// at a database's path adopts such data too (core/schedule/inherited-data.ts).
 //
 //   ANONYMOUS/_data  --one rename-->  NAME/adopting  --a rename for each entry-->  NAME/_data
 //
@@ -9,6 +10,7 @@
 
 import { chmod, chown, rename, rmdir, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import { present } from '../../core/base/assert.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { Mount } from '../../core/object/service.ts'
@@ -21,6 +23,7 @@ import {
   replicaVolumeName,
 } from '../../core/object/volume/replica-volumes.ts'
 import { cleanPath, storagePathsMax } from '../../core/object/volume/task-storage.ts'
+import { inheritingMounts } from '../../core/spec/image-volumes.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import { drainDirectory, pathIn } from '../base/large-directories.ts'
 import { isEmptyDirectory } from '../base/path-files.ts'
@@ -63,7 +66,7 @@ export class ReplicaVolumes {
     const added = impliedMounts(serviceName, spec, task.keepsImageVolumes ? unkept : [])
       .slice(0, storagePathsMax)
       .map((mount) => ({ ...mount, source: replicaVolumeName(task, mount.target) }))
-    if (added.length + replicaPaths(serviceName, spec).length === 0) return task
+    if (added.length + adoptingVolumes(task).size === 0) return task
     // The volume of an earlier image must not hide the files of an image without that VOLUME.
     const wanted = [...(spec.container.mounts ?? []), ...added].filter(
       (mount) => !isImpliedMount(serviceName, mount) || paths.includes(mount.target),
@@ -107,23 +110,24 @@ export class ReplicaVolumes {
     return decideDestruction({ type: 'remove-task', hasReplicaData })
   }
 
-  /** Lists the slot's containers with only the anonymous volumes that replica volumes replace. */
+  /** Lists the slot's containers with only the anonymous volumes that the task's volumes replace. */
   async #containersOf(task: Task, signal: AbortSignal): Promise<readonly SlotContainer[]> {
-    const paths = replicaPaths(task.serviceName, task.spec)
-    const all = paths.length === 0 ? [] : await this.#options.containersOf(task, signal)
+    const names = adoptingVolumes(task)
+    const all = names.size === 0 ? [] : await this.#options.containersOf(task, signal)
     return all.map((container) => ({
       ...container,
       anonymous: container.anonymous
         .map((each) => ({ ...each, target: cleanPath(each.target) }))
-        .filter(({ target }) => paths.includes(target)),
+        .filter(({ target }) => names.has(target)),
     }))
   }
 
   async #adopt(task: Task, { anonymous }: SlotContainer, signal: AbortSignal): Promise<void> {
     for (const from of anonymous) {
-      const name = replicaVolumeName(task, from.target)
+      const name = present(adoptingVolumes(task).get(from.target), 'the adopting volume')
+      const isReplica = name === replicaVolumeName(task, from.target)
       try {
-        await this.#mutex.run(() => this.#move(from, name, signal), signal)
+        await this.#mutex.run(() => this.#move(from, { name, isReplica }, signal), signal)
       } catch (error) {
         if (error instanceof CodedError || signal.aborted) throw error
         const text = `the previous task's data in ${from.directory} cannot be moved to volume ${name}: ${reasonOf(error)}; move the files manually, and the task will start`
@@ -132,13 +136,14 @@ export class ReplicaVolumes {
     }
   }
 
-  async #move(from: EarlierVolume, name: string, signal: AbortSignal): Promise<void> {
+  async #move(from: EarlierVolume, { name, isReplica }: { readonly name: string; readonly isReplica: boolean }, signal: AbortSignal): Promise<void> {
     const { keeper, log } = this.#options
     const isReserved = keeper.reservations().some((each) => each.name === name)
     const source = await inspectDirectory(from.directory)
+    // Any other volume is created with its task's container, and may be missing for a good reason.
     const { directory } =
       (await keeper.find(name, signal)) ??
-      (source.type === 'seen' ? await keeper.create({ name }, signal) : {})
+      (isReplica && source.type === 'seen' ? await keeper.create({ name }, signal) : {})
     if (directory === undefined) return
     const fields = { from: from.name, volume: name }
     const staging = join(dirname(directory), 'adopting')
@@ -153,6 +158,15 @@ export class ReplicaVolumes {
     await moveEntries(staging, directory)
     log('info', 'volume.data-moved', fields)
   }
+}
+
+/** Returns the names of the task's volumes that adopt data, by their paths. */
+function adoptingVolumes(task: Task): ReadonlyMap<string, string> {
+  const names = new Map<string, string>()
+  for (const [path, { source = '' }] of inheritingMounts(task)) names.set(path, source)
+  for (const path of replicaPaths(task.serviceName, task.spec))
+    names.set(path, replicaVolumeName(task, path))
+  return names
 }
 
 /** Gives the entries, owner and mode of a directory to another one, and removes the first. */

@@ -16,7 +16,8 @@ import {
   withMounts,
 } from '../object/volume/replica-volumes.ts'
 import { hiddenMount } from '../object/volume/task-storage.ts'
-import { claimsOf } from '../object/volume/volume.ts'
+import { claimsOf, hasVolumes } from '../object/volume/volume.ts'
+import { inheritingVolume } from '../schedule/inherited-data.ts'
 import { putPlace, slotOf } from '../schedule/volumes.ts'
 import { keepsNested } from '../spec/image-volumes.ts'
 import type { Draft } from '../store/draft.ts'
@@ -94,6 +95,21 @@ export function claimReplicaVolumes(pass: ControlPass, service: Service): void {
     // The data can be adopted only after the container has stopped, even with skep.volume.shared.
     if (unadopted.length > 0 && successors.some((each) => mayRun(each) && isPlaced(each))) {
       putShutdown(pass, claimed)
+    }
+  }
+}
+
+/** Places a new volume on the node whose anonymous volume has its data, before the scheduler chooses. */
+export function placeInheritingVolumes({ draft }: ControlPass, { id, spec }: Service): void {
+  if (spec.mode.type !== 'replicated' || !hasVolumes(spec.task)) return
+  for (const { tasks, active } of slotsOf(draft.tasksOfService(id))) {
+    const successor = active.find(({ nodeId }) => nodeId === undefined)
+    const task = successor && currentOf(tasks)
+    if (successor === undefined || task?.nodeId === undefined) continue
+    for (const { target: path } of task.status.storage?.anonymous ?? []) {
+      const name = inheritingVolume(draft, task, { path, successor })
+      if (name !== undefined && trackVolumes(draft))
+        putPlace(draft, { name, nodeId: task.nodeId, slot: slotOf(task), isMade: false })
     }
   }
 }

@@ -42,6 +42,8 @@ export const agentCapabilities = {
   'dns-challenge': level(4, 'the DNS challenge'),
   /** Managers distribute floating addresses. Nodes need `floating-holder`. */
   'floating-addresses': level(4, 'floating addresses'),
+  /** The agent moves a database from an anonymous volume into a named volume at the same path. */
+  'inherited-data': level(5, 'the move of data from anonymous volumes'),
   /** The agent applies all fields of `Middleware`. An older agent applies only `basicAuth`. */
   middleware: level(4, 'this proxy feature'),
   /** The agent keeps a VOLUME path in the named volume above it. */

@@ -16,7 +16,7 @@ import {
   isDataMount,
   isWithin,
 } from '../object/volume/task-storage.ts'
-import { isNodeVolume } from '../object/volume/volume.ts'
+import { isNodeVolume, isSoleWriter } from '../object/volume/volume.ts'
 
 export type UnkeptVolume =
   /** The VOLUME path is below a data mount, and the anonymous volume hides that part of the mount. */
@@ -123,6 +123,21 @@ export function isMovedOnRestart(node: Node | undefined, unkept: UnkeptVolume): 
   return isPlainVolume(unkept.mount) && keepsNested(node, unkept.mount)
 }
 
+/**
+ * Returns, by their paths, the named volumes that receive a database from the previous task's anonymous
+ * volume if they are empty. Only a sole writer waits for that task to stop. At other paths, a new volume
+ * gets the files of the image, as it does in Swarm.
+ */
+export function inheritingMounts(task: Task): ReadonlyMap<string, Mount> {
+  const mounts = isSoleWriter(task) ? (task.spec.container.mounts ?? []) : []
+  return new Map(
+    mounts
+      .filter((mount) => isDataMount(mount) && isPlainVolume(mount) && !mount.volume?.subpath)
+      .map((mount) => [cleanPath(mount.target), mount] as const)
+      .filter(([path]) => databasePaths.test(path)),
+  )
+}
+
 function isPlainVolume(mount: Mount): boolean {
   return isNodeVolume(mount) && Object.keys(mount.volume?.driver?.options ?? {}).length === 0
 }
@@ -144,14 +159,14 @@ export function adviseUnkept(unkept: UnkeptVolume): string {
   const { path } = unkept
   const waive = `If the data is disposable, add the mount ${shellWord(`type=volume,dst=${path}`)}.`
   if (unkept.type === 'unmounted')
-    return `To keep the data, mount a named volume at ${path}. ${waive}`
+    return `To keep the data, mount a new named volume at ${path}. ${waive}`
   const { type, source = '' } = unkept.mount
   if (unkept.type === 'moved')
     return `To use ${source}, return to the earlier image. To continue without its data, remove that mount.`
   if (unkept.type === 'nested' && type === 'bind') {
     const directory = cleanPath(`${source}/${unkept.relativePath}`)
     const mount = shellWord(`type=bind,src=${directory},dst=${path}`)
-    return `To keep the data, create ${directory} on the node and add the mount ${mount}. ${waive}`
+    return `To keep future data, create ${directory} on the node and add the mount ${mount}. ${waive}`
   }
-  return `To keep the data, mount ${source} at ${path} instead. ${waive}`
+  return `To keep future data, mount ${source} at ${path} instead. ${waive}`
 }

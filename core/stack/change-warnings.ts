@@ -9,6 +9,7 @@ import { databaseOf } from '../spec/databases.ts'
 import { imageName, parseImage } from '../spec/image.ts'
 import { unpinnedPaths } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
+import { anonymousDataWarnings } from './anonymous-data.ts'
 import type { StackPlan } from './steps.ts'
 
 /** `before` is absent for a new service. */
@@ -19,6 +20,7 @@ export function changeWarnings(
 ): readonly string[] {
   return [
     ...movableDataWarnings(view, before?.spec, spec),
+    ...(before ? anonymousDataWarnings(view, before, spec) : []),
     ...followedFormatWarnings(before?.spec, spec),
     ...(before ? [...formatWarnings(before, spec), ...downgradeWarnings(before, spec)] : []),
   ]

@@ -2,9 +2,7 @@
 // created or updated.
 
 import { namespaceLabel } from '../../object/name-scope.ts'
-import { nodeName } from '../../object/node.ts'
 import type { ServiceSpec } from '../../object/service.ts'
-import { isEnded, slotName } from '../../object/task.ts'
 import { copiesLabel } from '../../object/volume/storage-labels.ts'
 import {
   describeVolume,
@@ -14,14 +12,13 @@ import {
   sharedVolumesLabel,
 } from '../../object/volume/volume.ts'
 import { writesDatabase } from '../../spec/databases.ts'
-import { isMovedOnRestart, unkeptVolumesOf } from '../../spec/image-volumes.ts'
 import { replicaSharingOf } from '../../store/replica-sharing.ts'
 import type { View } from '../../store/view.ts'
 
 export function volumeWarnings(view: View, spec: ServiceSpec): readonly string[] {
   const { name, labels, task, update } = spec
   const owner = { spec: task, serviceLabels: labels }
-  const warnings = [...replicaWarnings(view, spec), ...anonymousDataWarnings(view, spec)]
+  const warnings = [...replicaWarnings(view, spec)]
   const hasCopies = view.all('volume-group').some(({ wanted }) => wanted?.serviceName === name)
   if (hasCopies && !labels[copiesLabel] && labels[namespaceLabel]) {
     warnings.push(
@@ -61,21 +58,4 @@ function replicaWarnings(view: View, spec: ServiceSpec): readonly string[] {
     )
   }
   return warnings
-}
-
-/** Warns if a current task has data below a mount that the task's replacement will not find. */
-function anonymousDataWarnings(view: View, { name }: ServiceSpec): readonly string[] {
-  const service = view.named('service', name)
-  for (const task of service === undefined ? [] : view.tasksOfService(service.id)) {
-    const node = view.get('node', task.nodeId ?? '')
-    if (node === undefined || isEnded(task.status.state)) continue
-    const lost = unkeptVolumesOf(task).find(
-      (each) => each.type !== 'unmounted' && !isMovedOnRestart(node, each),
-    )
-    if (lost === undefined) continue
-    return [
-      `The data that ${slotName(task)} has written to ${lost.path} is in the anonymous volume ${lost.name} on ${nodeName(node)}, and a replacement task starts without it. To keep the data, copy it from that volume before the old task leaves the task history.`,
-    ]
-  }
-  return []
 }

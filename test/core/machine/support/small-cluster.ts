@@ -852,7 +852,7 @@ function startedFacts(task: Task): {
     .filter((source) => !source.startsWith('/nfs/'))
   // The image "volume" declares a VOLUME, which is anonymous unless the spec mounts it.
   const { image, mounts = [] } = task.spec.container
-  const target = '/var/my-db'
+  const target = image === 'volume:mysql' ? '/var/lib/mysql' : '/var/my-db'
   const anonymous =
     /^volume(:|$)/.test(image) && !mounts.some((each) => each.target === target)
       ? [{ name: task.id, target }]

@@ -255,3 +255,34 @@ t.test('a label is lifted only within the grants of a stack with a deploy key', 
   t.strictSame(deploy(), [])
   t.equal(site.stored.labels[schedule], '@daily')
 })
+
+t.test("a change says whether a database's anonymous volume passes on its data", async (t) => {
+  const base = { image: 'volume:mysql', labels: { 'io.skep.stack.rules': 'swarm:2' } }
+  const named: Mount = { type: 'volume', source: 'data', target: '/var/lib/mysql' }
+  const lost = /anonymous volume \w+ on n2, and the new task .* WITHOUT THAT DATA/
+  const cases: readonly (readonly [Given, RegExp, string?])[] = [
+    [{ mounts: [named] }, /moves into the new volume data/, 'n2'],
+    [{ mounts: [named], constraints: ['node.id==n3'] }, lost, 'n3'],
+    [{ mounts: [{ ...named, source: 'used' }] }, lost],
+    [{ mounts: [{ ...named, type: 'bind', source: '/srv/db' }] }, lost],
+    [{ ofContainer: { a: 'b' } }, lost],
+    [{ ofContainer: { a: 'b' }, labels: {} }, /^$/],
+    [{}, /^$/],
+  ]
+  for (const [change, expected, node] of cases) {
+    const site = new Site(base)
+    const { cluster, id } = site
+    // This service makes n3 the scheduler's first choice.
+    const other = { name: 'other', mounts: [volume('used')], constraints: ['node.id==n2'] }
+    site.settle(create(cluster, spec(other)))
+    const { warnings } = cluster.submit({
+      type: 'service.update',
+      id,
+      version: service(cluster, id).version,
+      spec: spec({ ...base, ...change }),
+      rollback: false,
+    })
+    t.match(warnings.join(), expected)
+    if (node !== undefined) t.equal(site.settle(), node)
+  }
+})
