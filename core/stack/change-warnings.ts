@@ -22,7 +22,8 @@ export function changeWarnings(
     ...movableDataWarnings(view, before?.spec, spec),
     ...(before ? anonymousDataWarnings(view, before, spec) : []),
     ...followedFormatWarnings(before?.spec, spec),
-    ...(before ? [...formatWarnings(before, spec), ...downgradeWarnings(before, spec)] : []),
+    ...formatWarnings(view, before, spec),
+    ...(before ? [...passwordWarnings(before, spec), ...downgradeWarnings(before, spec)] : []),
   ]
 }
 
@@ -57,14 +58,27 @@ function movablePaths(view: View, spec: ServiceSpec): readonly string[] {
 }
 
 /** Warns if a database's files pass to a version that has another format. */
-function formatWarnings(before: Service, spec: ServiceSpec): readonly string[] {
-  const [from, to] = [databaseOf(before.spec), databaseOf(spec)]
-  if (!from?.version || !to?.version || from.title !== to.title) return []
-  const source = to.sources.find((each) => from.sources.includes(each))
+function formatWarnings(
+  view: View,
+  before: Service | undefined,
+  spec: ServiceSpec,
+): readonly string[] {
+  const [running, to] = [before && databaseOf(before.spec), databaseOf(spec)]
+  const writerOf = (source: string) =>
+    running?.sources.includes(source) ? running : view.get('volume', source)?.database
+  const source = to?.sources.find(writerOf)
+  if (to === undefined || source === undefined) return []
+  const from = writerOf(source)
+  if (!from?.version || from.title !== to.title) return []
+  if (to.version === undefined) {
+    return [
+      `Service ${spec.name} changes from ${to.title} ${from.version} to an image whose tag has no version. Another major version ${to.isConverting ? 'may irreversibly convert' : 'cannot open'} the database in ${describeVolume(source)}, so use a tag of version ${from.version}.`,
+    ]
+  }
   const order = compareVersions(to.version, from.version)
-  if (source === undefined || order === 0) return []
+  if (order === 0) return []
   // The newer version could not open the files, so the return to the earlier one is the remedy.
-  const previous = before.previousSpec && databaseOf(before.previousSpec)
+  const previous = before?.previousSpec && databaseOf(before.previousSpec)
   if (!to.isConverting && order < 0 && previous?.version === to.version) return []
   const change = `Service ${spec.name} changes from ${to.title} ${from.version} to ${to.version}`
   return [
@@ -72,6 +86,44 @@ function formatWarnings(before: Service, spec: ServiceSpec): readonly string[] {
       ? `${change}, which may convert the files in ${describeVolume(source)}. A rollback does not convert them back, so keep a backup from version ${from.version}.`
       : `${change}, which ${to.isConverting ? 'may be unable to' : 'cannot'} open the existing database in ${describeVolume(source)}. Run version ${from.version}, dump the database, and load the dump into a new volume.`,
   ]
+}
+
+/** Matches the passwords that the images of databases apply only to an empty data directory. */
+const initialPassword =
+  /^((?:POSTGRES|MYSQL|MARIADB|MONGO_INITDB)(?:_ROOT)?_PASSWORD)(_FILE)?=(.*)/s
+
+function passwordWarnings(
+  { spec: before, previousSpec }: Service,
+  spec: ServiceSpec,
+): readonly string[] {
+  const source = databaseOf(spec)?.sources.find((each) =>
+    databaseOf(before)?.sources.includes(each),
+  )
+  // `service rollback` has its own warning.
+  if (source === undefined || spec === previousSpec) return []
+  const old = initialPasswords(before)
+  const names = [...initialPasswords(spec)].flatMap(([name, value]) =>
+    (old.get(name) ?? value) === value ? [] : name,
+  )
+  if (names.length === 0) return []
+  return [
+    `Service ${spec.name} changes the password in ${names.join(' and ')}, which the existing database in ${describeVolume(source)} ignores. Unless you have already done so, set it in the database too, or logins with it will fail.`,
+  ]
+}
+
+/** Returns the value of each variable, or the name of the secret in its file. An edited secret has a new name. */
+function initialPasswords({ task: { container } }: ServiceSpec): ReadonlyMap<string, string> {
+  const passwords = new Map<string, string>()
+  for (const entry of container.env ?? []) {
+    const [, name, suffix = '', value = ''] = initialPassword.exec(entry) ?? []
+    if (name === undefined) continue
+    const secret = container.secrets?.find(({ file }) =>
+      [file?.name, `/run/secrets/${file?.name}`].includes(value),
+    )
+    const identity = suffix === '' ? value : secret?.secretName
+    if (identity !== undefined) passwords.set(`${name}${suffix}`, identity)
+  }
+  return passwords
 }
 
 function followedFormatWarnings(

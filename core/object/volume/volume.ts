@@ -73,6 +73,8 @@ export interface Volume extends Meta<VolumeId> {
    * True if a node has reported that the data is not on a local disk, so tasks can run on any node.
    */
   readonly isRemote?: boolean
+  /** The database that a removed service has left. Only a warning depends on it, so it may be dropped. */
+  readonly database?: { readonly title: string; readonly version: string }
 }
 
 /** The volume of a global service has as many places as the cluster has nodes. */

@@ -1,8 +1,12 @@
 // Tests which changes to a service are reported as a danger to its data, and that each is reported once.
 
 import t from 'tap'
+import { asId, type SecretId } from '../../../core/base/id.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
+import { withContainer } from '../../../core/spec/same-service.ts'
 import { changeWarnings } from '../../../core/stack/change-warnings.ts'
+import { create } from '../machine/support/one-service.ts'
+import { StorageNodes } from '../machine/support/storage-nodes.ts'
 import { type WriterPlan, writer } from '../spec/writer-objects.ts'
 import { Site } from './support/site.ts'
 
@@ -59,6 +63,8 @@ t.test("another format of a database's files causes a warning", async (t) => {
     ['mysql:8.0.40', 'mysql:8.4', /may convert/],
     ['mariadb:11.4', 'mariadb:10.11', /may be unable to open/],
     ['postgres:16.4', 'postgres:16.6', /^$/],
+    ['postgres:16.4', 'postgres:latest', /tag has no version/],
+    ['postgres:latest', 'postgres:17', /^$/],
     ['mysql:8', 'mysql:8.4', /^$/],
     ['postgres-exporter:1', 'postgres-exporter:2', /^$/],
   ] as const)
@@ -92,4 +98,42 @@ t.test('a file that is older than the followed image causes a warning', async (t
   t.match(warn(updated, web('1.2', '1.2', '')), 'older tag 1.2')
   t.equal(warn(updated, web('1.11', '1.11')), '')
   t.equal(warn(web('1.10', '1.10'), web('1.3', '1.3')), '', 'the file had the newer tag')
+})
+
+t.test('a volume remembers the version of a removed database', async (t) => {
+  const nodes = new StorageNodes(['n1'])
+  const { cluster } = nodes
+  const id = create(cluster, database('postgres:16').spec)
+  nodes.advance(60_000)
+  cluster.submit({ type: 'service.remove', id })
+  nodes.advance(60_000)
+  const deploy = (image: string) => changeWarnings(cluster.view, undefined, database(image).spec)
+  t.match(deploy('postgres:17'), ['16 to 17, which cannot open'])
+  t.strictSame(deploy('postgres:16.6'), [])
+})
+
+t.test('a password that an existing database ignores causes a warning', async (t) => {
+  for (const fieldsOf of [
+    (value: string) => ({ env: [`POSTGRES_PASSWORD=${value}`] }),
+    (value: string) => ({
+      env: ['POSTGRES_PASSWORD_FILE=/run/secrets/p'],
+      secrets: [
+        {
+          secretId: asId<SecretId>(value),
+          secretName: value,
+          file: { name: 'p', uid: '0', gid: '0', mode: 0o444 },
+        },
+      ],
+    }),
+  ]) {
+    const using = (value: string, source?: string): Service => {
+      const service = database('postgres:16', source)
+      return { ...service, spec: withContainer(service.spec, fieldsOf(value)) }
+    }
+    const text = warn(using('hunter1'), using('hunter2'))
+    t.match(text, /POSTGRES_PASSWORD.* volume data ignores/)
+    t.notMatch(text, 'hunter')
+    t.equal(warn(using('hunter1'), using('hunter1')), '')
+    t.equal(warn(using('hunter1'), using('hunter2', 'new')), '')
+  }
 })
