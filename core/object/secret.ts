@@ -52,3 +52,8 @@ export interface Config extends Meta<ConfigId> {
   readonly kind: 'config'
   readonly spec: ConfigSpec
 }
+
+/** Removes the digest that a deployment appends to the name of an edited secret. */
+export function unversionedName(name: string): string {
+  return name.replace(/\.[0-9a-f]{10}$/, '')
+}

@@ -9,8 +9,9 @@ import { hasHostLabel } from '../object/domains/host-labels.ts'
 import type { Labels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { hasNodeScope, scopeLabel } from '../object/node-scope.ts'
+import { unversionedName } from '../object/secret.ts'
 import { isAnyAddress, type PortConfig, type ServiceSpec } from '../object/service.ts'
-import { copiesLabel } from '../object/volume/storage-labels.ts'
+import { backupTargetLabel, copiesLabel } from '../object/volume/storage-labels.ts'
 import { pinLabel } from '../object/volume/volume.ts'
 import { openedPorts, openingWarnings, portsOf, withPorts } from './bound-ports.ts'
 import { describeLabel, isQuotable, type LabelRow, labelsWhere, labelTable } from './label-table.ts'
@@ -125,6 +126,8 @@ export function protectionWarnings(
     if (kind === 'scope' && !hasNodeScope(had)) return []
     const [old = '', now = ''] = [had[label], has[label]]
     const values = isQuotable(label, old, now) ? ` from "${old}" to "${now}"` : ''
+    if (label === backupTargetLabel && values && unversionedName(old) === unversionedName(now))
+      return `The backups of service ${to.name} use the changed contents of secret ${unversionedName(now)}.`
     if (now !== '') return `Service ${to.name} changes ${label}${values}.`
     // The copies of a stack's service outlive their label, and volume-warnings.ts says so.
     if (label === copiesLabel && has[namespaceLabel]) return []

@@ -6,6 +6,7 @@ import { asId, type NetworkId } from '../base/id.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import type { ContainerSpec, ServiceSpec } from '../object/service.ts'
 import { isImpliedMount, keepsImageVolumes } from '../object/volume/replica-volumes.ts'
+import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import { writtenLabels } from './lifted-labels.ts'
 import { isSamePorts, isSameTask } from './same-task.ts'
 
@@ -18,8 +19,16 @@ export function isSameService(a: ServiceSpec, b: ServiceSpec): boolean {
   return (
     equal(settings(a), settings(b)) &&
     isSamePorts(a.endpoint?.ports ?? [], b.endpoint?.ports ?? []) &&
-    isSameTask(a.task, b.task)
+    isSameTask(a.task, b.task) &&
+    equal(backupTargets(a), backupTargets(b))
   )
+}
+
+/** Another version of a target's secret changes the service, although it changes no task. */
+function backupTargets({ task: { container } }: ServiceSpec): readonly string[] {
+  return [container, ...(container.mounts ?? []).map(({ volume }) => volume)]
+    .flatMap((each) => each?.labels?.[backupTargetLabel] ?? [])
+    .sort()
 }
 
 /**

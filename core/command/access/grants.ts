@@ -6,6 +6,7 @@ import { memoized } from '../../base/maps.ts'
 import { shellWord } from '../../base/shell-word.ts'
 import { sanitizeText } from '../../base/text.ts'
 import { parseHostName } from '../../object/domains/host-labels.ts'
+import { unversionedName } from '../../object/secret.ts'
 import { normalCapability } from '../../spec/capabilities.ts'
 
 /** For each kind of grant, whether it gives access to a node's files, devices or kernel. */
@@ -89,7 +90,7 @@ const indexGrants = memoized((granted: readonly string[]) => ({
 
 /** A stack that may write its own target may write any version of that secret. */
 function withoutVersion(grant: string): string {
-  return grant.startsWith('backup-own:') ? grant.replace(/\.[0-9a-f]{10}$/, '') : grant
+  return grant.startsWith('backup-own:') ? unversionedName(grant) : grant
 }
 
 /** Returns the normal form of a grant that a user has typed. Throws `invalid-argument`. */

@@ -6,6 +6,8 @@ import { groupPolicyOf } from '../../../../core/control/volume/group-policy.ts'
 import type { Labels } from '../../../../core/object/meta.ts'
 import type { Mount, ServiceSpec } from '../../../../core/object/service.ts'
 import { backupPolicyOf } from '../../../../core/object/volume/storage-labels.ts'
+import { protectionWarnings } from '../../../../core/spec/protections.ts'
+import { isSameService } from '../../../../core/spec/same-service.ts'
 import { conditionsOf } from '../../../../core/status/conditions.ts'
 import { by, keyAuthor, keyCommand, socket } from '../../command/access/support.ts'
 import { create, running, service, setNode, update } from '../support/one-service.ts'
@@ -284,5 +286,28 @@ t.test("a change says whether a database's anonymous volume passes on its data",
     })
     t.match(warnings.join(), expected)
     if (node !== undefined) t.equal(site.settle(), node)
+  }
+})
+
+t.test('an edited backup secret takes effect without a new task', async (t) => {
+  for (const place of [
+    (labels: Labels): Given => ({ mounts: [volume('a')], ofContainer: labels }),
+    (labels: Labels): Given => ({ mounts: [volume('a', labels)] }),
+  ]) {
+    const given = (name: string) => place({ [schedule]: '@daily', 'skep.backup.target': name })
+    const site = new Site(given('b'))
+    const { cluster, id } = site
+    const [task] = running(cluster, id)
+    const edited = spec(given('b.0123456789'))
+    t.notOk(isSameService(spec(given('b')), edited), 'a deployment sends the change')
+    t.match(protectionWarnings(site.stored, edited), ['changed contents of secret b.'])
+    update(cluster, id, edited)
+    site.settle()
+    t.equal(running(cluster, id)[0]?.id, task?.id)
+    const targets = cluster.view
+      .all('volume-group')
+      .flatMap((group) => groupPolicyOf(cluster.view, group).backups)
+      .map(({ use }) => backupPolicyOf(use.task.serviceLabels).targetName)
+    t.strictSame(targets, ['b.0123456789'])
   }
 })
