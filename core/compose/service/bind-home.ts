@@ -176,6 +176,20 @@ export interface Placed {
   readonly use: BindUse
   readonly delivery: Delivery
   readonly home: HostNode | undefined
+  /** The node that still has the data, although the service's constraints now exclude it. */
+  readonly holder?: HostNode
+}
+
+/** Notes where the data is if it has not followed the service to its home. There is then nothing to compare. */
+export function withHolder(placed: Placed, nodes: readonly HostNode[]): Placed {
+  const { use, delivery, home } = placed
+  if (delivery.type !== 'kept' || delivery.copy === 'make' || !isState(use)) return placed
+  const { source } = delivery
+  if (home === undefined || home.recorded.has(source)) return placed
+  const holder = nodes.find(
+    ({ recorded, allowed }) => recorded.has(source) && !allowed.has(use.key),
+  )
+  return holder ? { use, delivery: { type: 'kept', source }, home, holder } : placed
 }
 
 /** A path of the project of which a node has, or gets, its own copy at `source`. */

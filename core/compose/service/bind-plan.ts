@@ -43,6 +43,7 @@ import {
   nodeCopies,
   optionalDevices,
   type Placed,
+  withHolder,
 } from './bind-home.ts'
 import {
   deliveryFindings,
@@ -240,7 +241,12 @@ function placeGroups(
       else if (home.state !== '')
         warnings.push(finding(held.key, held.index, waitText(keys, held, home)))
     }
-    const group = all.map(([use, delivery]) => ({ use, delivery, home }))
+    const group = all.map(([use, delivery]) => {
+      const isHeld =
+        around.deployed.has(use.key) &&
+        storageLabelsOf(file, use.key).every((labels) => labels[pinLabel] !== 'false')
+      return withHolder({ use, delivery, home }, isHeld ? around.nodes : [])
+    })
     if (hasCopies) warnings.push(...uncopiedWarnings(group))
     return group
   })

@@ -22,10 +22,11 @@ interface TextContext extends Omit<DeliveryContext, 'home' | 'hasCopies'> {
 
 /** Returns a line such as "Kept on n1: ./data (new). Sent read-only: ./nginx.conf." */
 export function summaryOf(placed: readonly Placed[]): string {
-  const items = placed.flatMap(({ use, delivery, home }) => {
+  const items = placed.flatMap(({ use, delivery, home, holder }) => {
     const { name, path } = use
     if (delivery.type === 'sent') return [{ lead: 'Sent as read-only copies', text: name ?? path }]
     if (delivery.type !== 'kept') return []
+    if (holder !== undefined) return [{ lead: `Still on ${holder.name}`, text: name ?? path }]
     const { source } = delivery
     if (delivery.initial?.tree.files.length || (delivery.copy === 'make' && hasContent(use))) {
       return [
@@ -54,12 +55,19 @@ export function deliveryFindings(
     texts.map((text) => findingAt(placed.use, text))
   return {
     warnings: findings([
-      ...keptWarnings(placed, around),
+      ...(placed.holder ? heldWarnings(placed) : keptWarnings(placed, around)),
       ...switchWarnings(placed, around),
       ...sentWarnings(placed, around),
     ]),
     problems: findings(problemsOf(placed, around)),
   }
+}
+
+function heldWarnings({ use, delivery, home, holder }: Placed): readonly string[] {
+  if (delivery.type !== 'kept' || home === undefined || holder === undefined) return []
+  return [
+    `The new task waits, because ${use.name ?? use.path} is on ${holder.name}, which the constraints exclude. Allow ${holder.name} again, or run "agent volume mv ${shellWord(delivery.source)} ${shellWord(home.name)}".`,
+  ]
 }
 
 function problemsOf(placed: Placed, around: TextContext): readonly string[] {

@@ -384,3 +384,16 @@ t.test(
     t.equal(shown(plan({ app: ['./d:/d:ro'] }, given)), `any ${data}/d+`)
   },
 )
+
+t.test('a changed constraint does not pretend that the data has moved', async (t) => {
+  const lists = { app: ['./d:/d'] }
+  const { summary, compared, warnings } = plan(lists, {
+    before: plan(lists),
+    isCopying: true,
+    local: { d: 'directory' },
+    n1: { allowed: new Set(), recorded: new Set(['/p/shop/d']) },
+  })
+  t.equal(summary, 'Still on n1: ./d.')
+  t.strictSame(compared, [])
+  t.match(warnings, [{ message: 'agent volume mv /p/shop/d n2' }])
+})
