@@ -136,7 +136,11 @@ export class ReplicaVolumes {
     }
   }
 
-  async #move(from: EarlierVolume, { name, isReplica }: { readonly name: string; readonly isReplica: boolean }, signal: AbortSignal): Promise<void> {
+  async #move(
+    from: EarlierVolume,
+    { name, isReplica }: { readonly name: string; readonly isReplica: boolean },
+    signal: AbortSignal,
+  ): Promise<void> {
     const { keeper, log } = this.#options
     const isReserved = keeper.reservations().some((each) => each.name === name)
     const source = await inspectDirectory(from.directory)

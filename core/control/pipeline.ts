@@ -23,7 +23,11 @@ import { admitPilotNodes } from './pilot.ts'
 import { followHome } from './project-home.ts'
 import { reapTasks } from './reap.ts'
 import { rebalanceTasks } from './rebalance.ts'
-import { claimReplicaVolumes, followImageVolumes, placeInheritingVolumes } from './replica-volumes.ts'
+import {
+  claimReplicaVolumes,
+  followImageVolumes,
+  placeInheritingVolumes,
+} from './replica-volumes.ts'
 import { scaleReplicas } from './replicated.ts'
 import { restartTasks } from './restart.ts'
 import { endLingering } from './stop-order.ts'

@@ -47,7 +47,8 @@ async function check(t: Test, hasDocker: boolean): Promise<void> {
   await t.resolves(awaitRows(2), 'the data is moved')
   await agent.mustCli('service', 'update', ...flags, '--force', 'db')
   await t.resolves(awaitRows(3), 'the data is kept')
-  const change = (...words: readonly string[]) => agent.cli('service', 'update', ...flags, ...words, 'db')
+  const change = (...words: readonly string[]) =>
+    agent.cli('service', 'update', ...flags, ...words, 'db')
   await change('--mount-rm', '/var/lib/pg')
   await awaitRows(1)
   const { stderr } = await change('--mount-add', `src=new-{{.Task.Slot}},dst=${data}`)
