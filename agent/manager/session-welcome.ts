@@ -9,6 +9,7 @@ import { isBeforeRestore } from '../../core/dispatch/lost-history.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import { followsFrom } from '../../core/raft/bootstrap.ts'
+import { isVoter } from '../../core/raft/membership.ts'
 import { agentOf, levelFault } from '../../core/store/level.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
@@ -53,6 +54,14 @@ export function sessionWelcome(
       ...renewedCertificate(id, open.trustedKey, options),
     }),
     awaitMember: async (id, open) => {
+      // The state may never reach a new manager, and the node needs its time to try another manager.
+      if (
+        machine.view.cluster() === undefined &&
+        !isVoter(machine.raft.membership, machine.raft.id)
+      ) {
+        const text = `manager ${options.nodeId} has not received the cluster state yet`
+        throw new CodedError('unavailable', text)
+      }
       const deadlineMs = clock.steadyMs() + memberMsMax
       while (!isRoleKnown(id, open, trust) || machine.view.cluster() === undefined) {
         if (clock.steadyMs() > deadlineMs) {

@@ -24,6 +24,7 @@ import type {
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { Task } from '../../core/object/task.ts'
 import { heartbeatMsOf } from '../../core/object/traffic-profile.ts'
+import { isVoter } from '../../core/raft/membership.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { View } from '../../core/store/view.ts'
 import type { IsStale } from '../../net/cluster/open-connections.ts'
@@ -739,8 +740,8 @@ export class ClusterNode {
       onKeyRefused: (id, address) => this.#epochs.start(id, address),
       onDialed: (id, address, ip) => this.#addresses.noteDialed(id, address, ip),
       onPeerUp: () => this.#clones.noteAdmission(),
-      onPeerDown: (id) => {
-        this.#session.peerDown(id)
+      onPeerDown: (id, error) => {
+        this.#session.peerDown(id, error)
         this.#manager?.peerDown(id)
       },
       onFault: (error, streamKind) => {
@@ -815,6 +816,10 @@ export class ClusterNode {
         ...new Set([...this.trust.managers().map(({ id }) => id), ...newManagers(this.#peers)]),
       ],
       router: () => this.#manager?.router,
+      isLearner: () => {
+        const raft = this.#manager?.machine.raft
+        return raft !== undefined && !isVoter(raft.membership, raft.id)
+      },
       openRequest: () => this.#openRequest(),
       onWelcome: (welcome) => this.#membership.welcomed(welcome),
       onAssign: (assignments) => {
@@ -955,7 +960,7 @@ export class ClusterNode {
       log,
       onFatal,
       openManager: (start) => this.#openManager(start),
-      renewSession: () => this.#session.renew(),
+      renewSession: () => this.#session.moved(),
       followConnections: () => {
         this.#memberTable.distribute()
         this.#addresses.followTable()

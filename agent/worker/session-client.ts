@@ -1,6 +1,6 @@
 // The node's side of its session with the managers. A node has one session at a time. If the node
-// is itself a manager, it opens the session with that local manager. The node switches to another
-// manager immediately if the current manager disconnects or does not respond in time.
+// is itself a voting manager, it opens the session with that local manager. The node switches to
+// another manager immediately if the current manager disconnects or does not respond in time.
 //
 //   choose a manager --> open --> heartbeats --lost, leader changed, missed message--> choose again
 //        ^                |fails
@@ -55,6 +55,8 @@ export interface SessionClientOptions {
   readonly managers: () => readonly NodeId[]
   /** Returns this node's session router, or undefined if this node is not a manager. */
   readonly router: () => LocalRouter | undefined
+  /** Reports whether this node's manager has no vote, so that it may lack the cluster state. */
+  readonly isLearner?: () => boolean
   /**
    * Returns the contents of the request that opens a session, or undefined if they are not known
    * yet.
@@ -91,6 +93,8 @@ export interface SessionClientOptions {
 interface Session {
   readonly id: string
   readonly gateway: NodeId
+  /** True if the session moves to this node's manager as soon as that manager votes. */
+  readonly isInterim: boolean
   seq: number
   /**
    * Task status reports that were produced while the session was opening. They are held back
@@ -247,8 +251,8 @@ export class SessionClient {
   }
 
   /**
-   * Handles a change of leader. An attempt that is in progress is abandoned, because it may be
-   * waiting for the old leader.
+   * Handles a change of leader or of this node's role. An attempt that is in progress is abandoned,
+   * because it may be waiting for the old leader or on an old connection.
    */
   moved(): void {
     this.renew()
@@ -286,9 +290,11 @@ export class SessionClient {
    * Handles a lost connection to another node. The session is closed if that node is the manager
    * that holds the session.
    */
-  peerDown(nodeId: NodeId): void {
+  peerDown(nodeId: NodeId, error?: CodedError): void {
     if (this.#session?.gateway !== nodeId) return
     this.#lose(nodeId, 'the connection was closed')
+    // A manager that has revoked this node's key is alive, which the others may not be.
+    if (error?.code === 'not-a-member') this.#choice.noteAlive(nodeId)
     this.#endWait()
   }
 
@@ -347,11 +353,16 @@ export class SessionClient {
   #chooseGateway(): NodeId | undefined {
     const { ownId, peers, router, clock } = this.#options
     return this.#choice.choose({
-      own: router() === undefined ? undefined : ownId,
+      own: router() === undefined || this.#isOwnSkipped() ? undefined : ownId,
       others: this.#otherManagers(),
       isConnected: (id) => peers.peer(id) !== undefined,
       random: clock.randomBytes(1)[0] ?? 0,
     })
+  }
+
+  /** A promotion may take arbitrarily long, so the session must not depend on it. */
+  #isOwnSkipped(): boolean {
+    return this.#options.isLearner?.() === true && this.#otherManagers().length > 0
   }
 
   #otherManagers(): readonly NodeId[] {
@@ -369,7 +380,7 @@ export class SessionClient {
     this.#slowMs = slowMsOf(early.startCpuMs ?? 0)
     const id = Buffer.from(clock.randomBytes(8)).toString('hex')
     const heldReports = new Map<TaskId, TaskReport>()
-    this.#session = { id, gateway, seq: 0, heldReports }
+    this.#session = { id, gateway, isInterim: this.#isOwnSkipped(), seq: 0, heldReports }
     let sent: SentAt | undefined
     // Build the request only after the connection is open, so that the request is up to date. A
     // task may exit and be restarted locally while the node is dialing. A request that was built
@@ -450,10 +461,13 @@ export class SessionClient {
     const { onRefused, log } = this.#options
     const refusal = refusalIn(error)
     if (refusal !== undefined) onRefused(gateway, refusal, refusal.detail['isExpelled'] === true)
+    // `onRefused` renews the session if the node has another key to present to the same manager.
+    const hasOtherKey = refusal !== undefined && this.#session === undefined
     if (this.#failures === 0 && !this.#isOpen) {
       log('info', 'session.refused', { manager: gateway, reason: error.message })
     }
     this.#lose(gateway, error)
+    if (hasOtherKey) this.#choice.noteAlive(gateway)
     this.#options.onFailed?.(error)
     if (error.code === 'timeout') void this.#revive(gateway)
     this.#failures++
@@ -493,6 +507,7 @@ export class SessionClient {
       const sent = this.#now()
       const pulse = await this.#heartbeat(session, heartbeatMs)
       this.#answered(sent, pulse, heartbeatMs)
+      if (this.#session === session && session.isInterim && !this.#isOwnSkipped()) this.renew()
       if (clock.steadyMs() >= stableAtMs) this.#backoff.reset()
       slotAtMs = pulse.lateMs === undefined ? undefined : sent.steadyMs - pulse.lateMs
       if (session.seq >= pulse.seq || session.seq > complete.seq || peers.isReceiving()) {

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { GatewayChoice } from '../../../agent/worker/gateway-choice.ts'
-import { SessionClient } from '../../../agent/worker/session-client.ts'
+import { SessionClient, type SessionClientOptions } from '../../../agent/worker/session-client.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
@@ -47,15 +47,18 @@ t.test('the manager that responded last is preferred to other connected managers
  * Starts a client whose requests to `dead` never end. The other manager has no leader until `elect`
  * is called. Only short timers fire, so the client cannot be rescued by a timeout.
  */
-function startClient(isManager: boolean) {
+function startClient(isManager: boolean, overrides: Partial<SessionClientOptions> = {}) {
   const asked: NodeId[] = []
   let hasLeader = false
+  const refusals: CodedError[] = []
   const open = async () => {
+    if (refusals.length > 0) throw refusals.shift()
     if (hasLeader) return welcome
     throw new CodedError('no-leader', 'the cluster currently has no leader')
   }
   const ignore = () => undefined
-  const router = { open, heartbeat: ignore, report: ignore, leave: ignore } as never
+  const pulse = { seq: 0, isQuorate: true }
+  const router = { open, heartbeat: () => pulse, report: ignore, leave: ignore } as never
   const client = new SessionClient({
     ownId: own,
     peers: {
@@ -65,7 +68,8 @@ function startClient(isManager: boolean) {
       deliveredBytes: () => 0,
       isReceiving: () => false,
       revive: async () => false,
-      request: (manager) => {
+      request: (manager, kind) => {
+        if (kind === 'session.beat') return Promise.resolve(pulse)
         asked.push(manager)
         return manager === dead ? new Promise(ignore) : open()
       },
@@ -85,12 +89,13 @@ function startClient(isManager: boolean) {
       after: (ms, run) => (ms < 1_000 ? systemClock.after(ms, run) : ignore),
     },
     log: ignore,
+    ...overrides,
   })
   client.start()
   const elect = () => {
     hasLeader = true
   }
-  return { client, asked, elect }
+  return { client, asked, elect, refusals }
 }
 
 t.test('a manager stops waiting for the dead leader when it learns of a new one', async (t) => {
@@ -118,4 +123,33 @@ t.test('a worker returns to the manager that announces a new leader', async (t) 
   handle({ nodeId: alive }, { session: 'earlier' })
   await waitFor({ what: 'a session', timeoutMs: 10_000 }, () => client.isOpen)
   t.equal(client.gateway, alive)
+})
+
+t.test('a promoted node uses its own manager only when that manager votes', async (t) => {
+  let isLearner = true
+  const { client, elect } = startClient(true, {
+    managers: () => [own, alive],
+    isLearner: () => isLearner,
+    clock: { ...systemClock, after: (_ms, run) => systemClock.after(10, run) },
+  })
+  t.teardown(() => client.close())
+  elect()
+  client.moved()
+  await waitFor({ what: 'a session', timeoutMs: 10_000 }, () => client.isOpen)
+  t.equal(client.gateway, alive)
+  isLearner = false
+  await waitFor({ what: 'a local session', timeoutMs: 10_000 }, () => client.gateway === own)
+})
+
+t.test('a demoted node returns to the manager that has revoked its key', async (t) => {
+  const { client, asked, elect, refusals } = startClient(false, { onRefused: () => client.moved() })
+  t.teardown(() => client.close())
+  elect()
+  client.moved()
+  await waitFor({ what: 'a session', timeoutMs: 10_000 }, () => client.isOpen)
+  const revoked = new CodedError('not-a-member', 'the key is revoked')
+  refusals.push(revoked)
+  client.peerDown(alive, revoked)
+  await waitFor({ what: 'a new session', timeoutMs: 10_000 }, () => client.isOpen)
+  t.notOk(asked.includes(dead))
 })
