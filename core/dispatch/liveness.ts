@@ -131,6 +131,8 @@ interface Watched {
   isAwaited: boolean
   /** True if the node's current silence has the grace period of a busy node. */
   isBusy: boolean
+  /** The last time at which a change of the node's role advanced. */
+  roleChangedAtMs: number
 }
 
 /** Describes one run of a node's agent. */
@@ -261,6 +263,15 @@ export class Liveness {
     this.#caughtUpAtMs = nowMs + Math.min(reconnectMs, leftMs)
   }
 
+  /**
+   * Excuses the node's silence for a while. In a new role, a node writes keys, opens or closes its
+   * manager and replaces all its connections, which takes seconds on a slow machine or link.
+   */
+  noteRoleChange(id: NodeId, nowMs: number): void {
+    const watched = this.#nodes.get(id)
+    if (watched !== undefined) watched.roleChangedAtMs = nowMs
+  }
+
   /** Stops watching a node that has left or was removed. */
   forget(id: NodeId): void {
     this.#nodes.delete(id)
@@ -352,8 +363,9 @@ export class Liveness {
   }
 
   /** The excuse is limited, so that a leader that always lags still replaces the tasks of a dead node. */
-  #excusedUntilMs({ heardAtMs }: Watched): number {
-    const untilMs = Math.max(this.#stalls.excusedUntilMs, this.#caughtUpAtMs)
+  #excusedUntilMs({ heardAtMs, roleChangedAtMs, slowMs }: Watched): number {
+    const inRoleAtMs = roleChangedAtMs + reconnectMs + slowReconnects * slowMs
+    const untilMs = Math.max(this.#stalls.excusedUntilMs, this.#caughtUpAtMs, inRoleAtMs)
     return Math.min(untilMs, heardAtMs + graceMsMax)
   }
 
@@ -412,6 +424,7 @@ export class Liveness {
       watched.heardAtMs = Math.min(nowMs, watched.heardAtMs + shiftMs)
       watched.unknownSinceMs = Math.min(nowMs, watched.unknownSinceMs + shiftMs)
       watched.stretchedAtMs = Math.min(nowMs, watched.stretchedAtMs + shiftMs)
+      watched.roleChangedAtMs = Math.min(nowMs, watched.roleChangedAtMs + shiftMs)
     }
     this.#cameAtMs = Math.min(nowMs, this.#cameAtMs + shiftMs)
     this.#caughtUpAtMs = Math.min(this.#caughtUpAtMs, nowMs + reconnectMs)
@@ -456,6 +469,7 @@ function fresh(incarnation: string, nowMs: number): Watched {
     unknownSinceMs: -Infinity,
     isAwaited: false,
     isBusy: false,
+    roleChangedAtMs: -Infinity,
   }
 }
 

@@ -374,6 +374,11 @@ export class Sessions {
 
   /** Handles changes that were applied to the store. */
   follow(applied: readonly Applied[], nowMs: number): void {
+    for (const { before, after } of applied) {
+      if (before?.kind !== 'node' || after?.kind !== 'node') continue
+      if (before.spec.role !== after.spec.role || before.memberId !== after.memberId)
+        this.#liveness.noteRoleChange(after.id, nowMs)
+    }
     this.#retiredKeys.follow(applied)
     this.#assigner.follow(applied, nowMs)
   }

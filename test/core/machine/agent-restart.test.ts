@@ -2,6 +2,7 @@
 // announce a restart nor track volumes.
 
 import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
 import { asId, type NetworkId, type ServiceId } from '../../../core/base/id.ts'
 import { shownStateOf } from '../../../core/object/agent-restart.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
@@ -215,4 +216,19 @@ t.test('a replacement that has not started is withdrawn when tracking begins', a
   cluster.repair('n2')
   cluster.advance(30_000)
   t.ok(tasksOf(cluster, id).includes('n2 running'))
+})
+
+t.test('a node may be silent for a limited time after each change of its role', async (t) => {
+  const cluster = open()
+  const id = create(cluster, spec('web'))
+  cluster.worker('n2').isCut = true
+  for (const role of ['manager', 'worker'] as const) {
+    const node = present(cluster.view.get('node', 'n2'), 'the node')
+    const { version } = node
+    cluster.submit({ type: 'node.update', id: node.id, version, spec: { ...node.spec, role } })
+    cluster.advance(12_000)
+    t.same([stateOf(cluster, 'n2'), tasksOf(cluster, id)], ['ready', ['n2 running']], role)
+  }
+  cluster.advance(5_000)
+  t.equal(stateOf(cluster, 'n2'), 'down')
 })
