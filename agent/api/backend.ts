@@ -136,6 +136,8 @@ export interface ControlApi {
    * is unknown.
    */
   readonly managerStatus: (id: NodeId) => ManagerStatus | undefined
+  /** Returns the remote address of the connection to a node, if there is a connection. */
+  readonly peerHost: (id: NodeId) => string | undefined
   /**
    * Calls the listener with each committed batch of changes. Returns a function that unsubscribes.
    */

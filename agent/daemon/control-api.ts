@@ -341,6 +341,10 @@ export class LocalControlApi implements ControlApi {
     return { key, signature }
   }
 
+  peerHost(id: NodeId): string | undefined {
+    return this.#local.node?.peerHost(id)
+  }
+
   managerStatus(id: NodeId): ReturnType<ControlApi['managerStatus']> {
     return this.#local.node?.managerStatus(id)
   }

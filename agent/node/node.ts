@@ -526,6 +526,11 @@ export class ClusterNode {
     })
   }
 
+  /** Returns the remote address of the connection to a node, if there is a connection. */
+  peerHost(id: NodeId): string | undefined {
+    return this.#peers.peer(id)?.host
+  }
+
   managerStatus(id: NodeId): ManagerStatus | undefined {
     return this.#lifecycle.statusOf(id)
   }

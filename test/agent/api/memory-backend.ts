@@ -205,6 +205,7 @@ export function createMemoryBackend(): MemoryBackend {
       const token = (secret: string): string => `SWMTKN-1-${'d'.repeat(50)}-${secret}`
       return { worker: token(secrets?.worker ?? ''), manager: token(secrets?.manager ?? '') }
     },
+    peerHost: () => undefined,
     managerStatus: (id) =>
       id === nodeId
         ? { isLeader: true, reachability: 'reachable', address: '127.0.0.1:2377' }
