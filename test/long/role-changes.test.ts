@@ -42,12 +42,20 @@ async function holdAll(): Promise<() => Promise<readonly string[]>> {
   return async () => (await Promise.all(ends.map((end) => end()))).flat()
 }
 
-async function changeRole(verb: 'promote' | 'demote', place: number): Promise<void> {
+/** Returns the command's warnings. */
+async function changeRole(verb: 'promote' | 'demote', place: number): Promise<string> {
   const event = verb === 'promote' ? 'manager.opened' : 'manager.closed'
   const count = (): number => cluster.agent(place).log().split(event).length
   const before = count()
-  await cluster.must(1 - place, 'node', verb, lab.host(place).name)
+  const { code, stderr } = await cluster.cli(
+    place === 0 ? 1 : 0,
+    'node',
+    verb,
+    lab.host(place).name,
+  )
+  if (code !== 0) throw new Error(stderr)
   await waitFor({ what: event, timeoutMs: 60_000 }, () => count() > before)
+  return stderr
 }
 
 async function awaitHealthy(place: number): Promise<void> {
@@ -75,4 +83,26 @@ for (const place of [0, 1]) {
 
 await t.test('a connection survives all these changes', async (t) => {
   t.same(await endOldest(), [])
+})
+
+await t.test('promotions that cannot finish, and their demotions, lose no task', async (t) => {
+  await changeRole('demote', 1)
+  await awaitHealthy(0)
+  const listTasks = (): Promise<string> => cluster.must(0, 'service', 'ps', '-q', 'on-n3')
+  const before = await listTasks()
+  // Large entries replace the log with a snapshot, which the leader cannot send through a router.
+  for (let round = 0; round < 4; round++) {
+    await cluster.agent(0).cliWith('x'.repeat(400_000), 'config', 'create', 'large', '-')
+    await cluster.must(0, 'config', 'rm', 'large')
+  }
+  const logOffset = cluster.agent(0).log().length
+  for (const place of [2, 3]) t.match(await changeRole('promote', place), 'is behind NAT')
+  await waitFor({ what: 'a snapshot for n3', timeoutMs: 60_000 }, () =>
+    cluster.agent(0).log().includes('raft.snapshot-sending', logOffset),
+  )
+  for (const place of [3, 2]) await changeRole('demote', place)
+  await awaitHealthy(0)
+  t.equal(await listTasks(), before)
+  t.notMatch(cluster.agent(0).log().slice(logOffset), 'node.silent')
+  for (const agent of agents) t.notMatch(agent.log(), 'is not in the member table')
 })
