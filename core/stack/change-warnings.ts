@@ -3,6 +3,7 @@
 
 import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
+import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { describeVolume, pinLabel } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { databaseOf } from '../spec/databases.ts'
@@ -23,7 +24,13 @@ export function changeWarnings(
     ...(before ? anonymousDataWarnings(view, before, spec) : []),
     ...followedFormatWarnings(before?.spec, spec),
     ...formatWarnings(view, before, spec),
-    ...(before ? [...passwordWarnings(before, spec), ...downgradeWarnings(before, spec)] : []),
+    ...(before
+      ? [
+          ...unmountWarnings(before, spec),
+          ...passwordWarnings(before, spec),
+          ...downgradeWarnings(before, spec),
+        ]
+      : []),
   ]
 }
 
@@ -78,13 +85,31 @@ function formatWarnings(
   const order = compareVersions(to.version, from.version)
   if (order === 0) return []
   // The newer version could not open the files, so the return to the earlier one is the remedy.
-  const previous = before?.previousSpec && databaseOf(before.previousSpec)
+  const previous = before?.previousSpec
+    ? databaseOf(before.previousSpec)
+    : view.get('volume', source)?.database
   if (!to.isConverting && order < 0 && previous?.version === to.version) return []
   const change = `Service ${spec.name} changes from ${to.title} ${from.version} to ${to.version}`
   return [
     to.isConverting && order > 0
       ? `${change}, which may convert the files in ${describeVolume(source)}. A rollback does not convert them back, so keep a backup from version ${from.version}.`
       : `${change}, which ${to.isConverting ? 'may be unable to' : 'cannot'} open the existing database in ${describeVolume(source)}. Run version ${from.version}, dump the database, and load the dump into a new volume.`,
+  ]
+}
+
+/** A rollback can also remove the mount of a database, whose data has meanwhile moved there. */
+function unmountWarnings(before: Service, spec: ServiceSpec): readonly string[] {
+  const [source] = databaseOf(before.spec)?.sources ?? []
+  const isMounted = spec.task.container.mounts?.some((each) => each.source === source)
+  if (
+    source === undefined ||
+    isMounted ||
+    databaseOf(spec)?.sources.length !== 0 ||
+    keepsImageVolumes(spec)
+  )
+    return []
+  return [
+    `Service ${spec.name} starts with an EMPTY DATABASE, because it no longer mounts ${describeVolume(source)}. The data stays there, so add that mount again to use it.`,
   ]
 }
 

@@ -71,7 +71,15 @@ t.test("another format of a database's files causes a warning", async (t) => {
     t.match(warn(database(from), database(to)), expected, `${from} to ${to}`)
   const old = database('postgres:16')
   t.equal(warn(old, database('postgres:17', 'data17')), '', 'a new volume')
-  t.equal(warn({ ...database('postgres:17'), previousSpec: old.spec }, old), '', 'the way back')
+  t.equal(warn({ ...database('postgres:17'), previousSpec: old.spec }, old), '', 'a rollback')
+  const recorded = { ...view, get: () => ({ database: { title: 'PostgreSQL', version: '16' } }) }
+  t.strictSame(changeWarnings(recorded, database('postgres:17'), old.spec), [], 'after a removal')
+})
+
+t.test('a database that loses its mount causes a warning', async (t) => {
+  const bare = writer('db', { container: { image: 'postgres:16', mounts: [] } })
+  t.match(warn(database('postgres:16'), bare), /EMPTY DATABASE.* volume data\./)
+  t.equal(warn(bare, bare), '')
 })
 
 t.test('a database is warned once if it follows all major versions', async (t) => {
