@@ -24,7 +24,7 @@ const ca =
  */
 export const descriptions: Readonly<Record<string, string>> = {
   audit:
-    'Lists the newest 200 changes of each author, oldest first. A record names the changed fields, but contains no values except images. Recording begins with --start, or with the first feature that needs state version 4, such as a stack or an access key.',
+    'Lists the newest 200 changes of each author, oldest first. A record names the changed fields, but contains no values except images. Recording begins with --start, or with the first use of a feature such as a stack or an access key.',
   backup:
     'Saves the cluster state, including services, secrets and configs. Run this command on a manager. The backup contains neither volume data nor images, so back up your volumes separately. It is encrypted with the key in --key-file, or else with the unlock key if autolock is enabled, or else with a new key that is printed once. "ls" lists the scheduled backups, and "inspect" shows their schedule. With --schedule instead of FILE, the leader stores backups in a backup target, encrypted with the key in --key-file or with a new key. Use "agent restore" to restore a backup.',
   ca,

@@ -58,7 +58,7 @@ export interface Daemon {
   readonly close: (why?: {
     readonly isMachineStopping: boolean
     readonly fate?: Fate
-    /** Reports whether the agent will start again by itself, which is the default. */
+    /** Reports whether the agent will start again automatically, which is the default. */
     readonly willReturn?: () => Promise<boolean>
   }) => Promise<void>
   /** Returns the unlock key of an unlocked manager with autolock. It also works after `close`. */

@@ -25,7 +25,7 @@ export interface AlertsOptions {
 
 export interface Alerts {
   readonly tell: (effect: NotifyEffect) => void
-  /** Sends an alert if this is the only manager, unless its agent will return by itself. */
+  /** Sends an alert if this is the only manager, unless its agent will return automatically. */
   readonly announceStop: (willReturn: () => Promise<boolean>) => Promise<void>
   readonly close: () => void
 }

@@ -624,7 +624,7 @@ export class ClusterNode {
     if (isRecorded) await this.#worker.lease.extendForRestart(sentAtMs)
   }
 
-  /** Sends an alert if this node is the only manager, unless its agent will return by itself. */
+  /** Sends an alert if this node is the only manager, unless its agent will return automatically. */
   async announceStop(willReturn: () => Promise<boolean>): Promise<void> {
     await this.#manager?.announceStop(willReturn)
   }

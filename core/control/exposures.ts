@@ -121,7 +121,7 @@ const privateName: Check = ({ spec, routes, publicNodes }) => {
     isInScope(scopeOf(spec), node) && matchesNode(parseConstraints(route.nodes), node)
   if (!publicNodes().some(isServing)) return undefined
   return {
-    text: `Service ${spec.name} has the private name ${route.name}, but a node with a public address serves that name to anyone who asks for it. To restrict it, add an allow list, such as skep.host.allow=192.168.0.0/16.`,
+    text: `Service ${spec.name} has the private name ${route.name}, but a node with a public address serves that name to any client. To restrict it, add an allow list, such as skep.host.allow=192.168.0.0/16.`,
     isLasting: false,
   }
 }

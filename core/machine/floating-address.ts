@@ -17,7 +17,7 @@
 // candidate wins. As the holder, it sends an offer with each claim, and yields to a candidate that
 // responds with a bid. Older agents ignore both packets.
 //
-// A node cannot tell its own dropout from the failure of the others, so a split link has a holder on
+// A node cannot distinguish its own dropout from the failure of the others, so a split link has a holder on
 // each side, and the address is not a lock. When two holders hear each other again, they exchange
 // their ranks (`rankOf`), and the one that has the clients stays. They overlap for at most 1.5
 // seconds, or for the lifetime of the address if one agent hangs.

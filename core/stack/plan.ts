@@ -113,7 +113,7 @@ export function planStack(
   }
 }
 
-/** Names the passwords and ports that a rollback restores, and tells its user how to avoid that. */
+/** Names the passwords and ports that a rollback restores, and explains how to avoid that. */
 function accessWarnings(
   state: StackState,
   content: StackContent,

@@ -35,7 +35,7 @@ export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<
     `Changes that only the other managers had received ${isDryRun ? 'would be' : 'are'} lost.`,
     others.length === 0
       ? 'There is no other manager.'
-      : `These nodes ${will} no longer be managers: ${others.join(', ')}. If one of them returns, it becomes a worker by itself, keeps its volumes, and moves its old Raft log, which contains all secrets, to former-manager-N in its state directory. Do not run "agent recover" there. To make it a manager again, run "agent node promote".`,
+      : `These nodes ${will} no longer be managers: ${others.join(', ')}. If one of them returns, it becomes a worker automatically, keeps its volumes, and moves its old Raft log, which contains all secrets, to former-manager-N in its state directory. Do not run "agent recover" there. To make it a manager again, run "agent node promote".`,
     `A worker ${will} reconnect automatically. If a worker on another network does not, run "agent reconnect ADDRESS" on it with the address of this node.`,
   ]
   for (const line of lines) writeLine(io.stdout, line)
