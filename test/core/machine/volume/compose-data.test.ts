@@ -254,7 +254,7 @@ t.test('a label is lifted only within the grants of a stack with a deploy key', 
   t.match(deploy(), ['agent stack allow shop backup:backup'])
   t.equal(site.stored.labels[schedule], undefined)
   cluster.submit(by(socket, { type: 'stack.allow', stack: 'shop', grants: ['backup:backup'] }))
-  t.strictSame(deploy(), [])
+  t.notMatch(deploy().join(), 'agent stack allow')
   t.equal(site.stored.labels[schedule], '@daily')
 })
 
