@@ -77,7 +77,7 @@ t.test('an unhealthy container serves under all its names, and status reports it
   t.match(await deploy('shop', services), { code: 0 })
   await until('the client', async () => read('client') !== '')
   t.equal(read('client'), 'example.com\n')
-  await until('the report', async () => /is unhealthy\. It keeps running/.test(await status()))
+  await until('the report', async () => /is unhealthy\.\s+It keeps running/.test(await status()))
   const answer = await host.run(['curl', '--silent', '--http0.9', 'http://127.0.0.1:8080'])
   t.equal(answer.stdout, 'hello\n')
   t.equal(read('waiter'), '')
