@@ -108,6 +108,17 @@ export class Membership {
     return this.#isRejectedAsManager
   }
 
+  /**
+   * Whether a demotion may be about to delete the manager key. A session must not offer such a key,
+   * because a promotion that follows immediately would register it.
+   */
+  get isLosingManagerKey(): boolean {
+    const { nodeId, manager } = this.#identity
+    const isListed = this.#options.trust.member(nodeId) !== undefined
+    const isDemoted = manager !== undefined && isListed && !this.#isStillManager()
+    return isDemoted || this.#isRejectedAsManager || this.#isSteppingDown
+  }
+
   /** Clears earlier rejections after this manager has recovered the cluster. */
   recovered(): void {
     this.managerTrouble = undefined
@@ -297,6 +308,8 @@ export class Membership {
     const { nodeId, manager } = this.#identity
     const member = trust.member(nodeId)
     if (manager !== undefined || member?.role !== 'manager') return
+    // A demotion has deleted the key for which this certificate was issued.
+    if (lifecycle.keys === undefined) return
     const memberId = memberIdOf(member)
     const epoch = present(this.#identity.epoch, 'the epoch of the cluster')
     await lifecycle.beginLog(joinState(epoch))

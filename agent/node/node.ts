@@ -1051,7 +1051,7 @@ export class ClusterNode {
       tableIndex: this.#tableIndex(),
       trustedKey: this.#certificates.signer(),
       ...defined({ fault, epoch }),
-      ...(keys === undefined || keys.isLocked
+      ...(keys === undefined || keys.isLocked || this.#membership.isLosingManagerKey
         ? {}
         : { manager: { key: keys.managerKey.publicKey, address: managerAddress } }),
     }

@@ -426,3 +426,22 @@ t.test('a node that is leaving ignores the member table', async (t) => {
   t.equal(membership.trouble, undefined)
   t.equal(counts.drops, 0)
 })
+
+t.test('a promotion during a demotion does not use the deleted key', async (t) => {
+  const late = { table: new Uint8Array(0), epoch, managerCertificate: new Uint8Array(1) }
+  const during: boolean[] = []
+  const stage = await openStage(t, {
+    isManager: true,
+    onDemoted: (membership) => {
+      during.push(membership.isLosingManagerKey)
+      membership.welcomed(late)
+    },
+  })
+  t.equal(stage.membership.isLosingManagerKey, false)
+  await stage.table({ role: 'manager', generation: 2 })
+  t.strictSame(during, [true])
+  t.equal(stage.identity().manager, undefined, 'the late certificate is ignored')
+  t.equal(stage.membership.isLosingManagerKey, false)
+  await stage.welcome({ isManager: true })
+  t.ok(stage.lifecycle.manager, 'the promotion finishes with a new key')
+})

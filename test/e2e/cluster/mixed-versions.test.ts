@@ -170,6 +170,10 @@ async function sendDatagrams(t: Test): Promise<void> {
 async function useNewerLeader(t: Test): Promise<void> {
   await cluster.must(1, 'node', 'demote', 'n1')
   await cluster.awaitManager('n1', undefined, 1)
+  // A released agent can crash if it is promoted before it has deleted its former key.
+  await waitFor({ what: 'the end of the demotion', timeoutMs: 60_000 }, () =>
+    cluster.agent(0).log().includes('manager.closed'),
+  )
   await cluster.must(1, 'node', 'promote', 'n1')
   await cluster.awaitManager('n1', 'reachable', 0)
   await awaitSnapshot(0)
