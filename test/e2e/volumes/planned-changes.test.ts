@@ -42,8 +42,9 @@ t.test('a copy takes over although a volume was added while its node was off', a
   t.equal(await site.awaitCounting(n2, 'db'), 'n2 stopped n3 n2')
   await site.agent(n3).start()
   const [aside = ''] = await site.awaitStatus(/added_diverged-\w+-\d+(?= on n3)/)
-  t.equal(await site.inVolume(n3, aside, 'cat file'), 'new')
+  // The node records the set-aside volume before it moves the files, and receives the copy afterwards.
   await site.awaitCopy(n3, 'added')
+  t.equal(await site.inVolume(n3, aside, 'cat file'), 'new')
 })
 
 t.test('a copy keeps its files when other volumes come and go', async (t) => {
