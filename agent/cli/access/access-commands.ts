@@ -77,7 +77,7 @@ export const auditCommand: CliCommand = {
   type: 'command',
   name: 'audit',
   usage: '[OPTIONS]',
-  short: 'Show who has changed the cluster',
+  short: 'List the changes to the cluster and their authors',
   arguments: none,
   flags: [
     { ...filterFlag, help: 'Provide filter values ("who=", "from=", "action=", "kind=", "name=")' },
