@@ -440,7 +440,7 @@ function startingAgent(
       await checkMetricsAddress(config)
       const { findPublicMetrics } = await import('../doctor/public-metrics.ts')
       for (const { text, remedy } of findPublicMetrics(config.metricsAddress))
-        writeLine(call.io.stderr, `WARNING: ${text}; ${remedy}`)
+        writeWarning(call.io, `${text}; ${remedy}`)
       const { worstProblem: worstFault } = await import('./doctor.ts')
       const worst = await worstFault(await placesOf(config))
       if (worst !== undefined) writeLine(call.io.stderr, `WARNING: ${worst}`)

@@ -121,9 +121,8 @@ function passwordWarnings(
   { spec: before, previousSpec }: Service,
   spec: ServiceSpec,
 ): readonly string[] {
-  const source = databaseOf(spec)?.sources.find((each) =>
-    databaseOf(before)?.sources.includes(each),
-  )
+  const running = databaseOf(before)
+  const source = databaseOf(spec)?.sources.find((each) => running?.sources.includes(each))
   // `service rollback` has its own warning.
   if (source === undefined || spec === previousSpec) return []
   const old = initialPasswords(before)

@@ -1,12 +1,13 @@
 // Forwards the archive of `docker cp` to Docker only when it has arrived completely. Docker deletes each
 // destination before it writes the new file, so an interrupted upload would leave a truncated file.
 
-import { type FileHandle, open, statfs, unlink } from 'node:fs/promises'
+import { type FileHandle, open, unlink } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { partialName } from '../../base/partial-name.ts'
+import { spaceAt } from '../../containers/disk-reclaimer.ts'
 import type { RequestContext } from '../http/request-context.ts'
 import type { EngineProxy } from './engine.ts'
 import { passBody, passThrough } from './pass-through.ts'
@@ -26,9 +27,9 @@ export async function passArchive(
   if (file === undefined) return await passThrough(engine, request, response)
   try {
     await unlink(path)
-    const { bavail, bsize } = await statfs(directory)
+    const { freeBytes } = await spaceAt(directory)
     if (request.headers.expect !== undefined) response.writeContinue()
-    const body = await holdBack(request, file, bavail * bsize * freeShareMax)
+    const body = await holdBack(request, file, freeBytes * freeShareMax)
     // Unlike `passThrough`, this lets Docker finish if the client goes away.
     await passBody(engine, { request, response }, body)
   } catch (error) {

@@ -5,7 +5,7 @@ import { describeRetention, parseRetention } from '../../../core/object/volume/s
 import { type CommandContext, exitError, isListVerb } from '../command.ts'
 import { acceptanceQuery } from '../flags/acceptance-flags.ts'
 import { explainOldAgent } from '../hosts/host-api.ts'
-import { writeWarning } from '../messages.ts'
+import { writeWarning, writeWarnings } from '../messages.ts'
 import { type ListForm, writeFormatted } from '../output/list.ts'
 import { type BackupJson, writeBackups } from '../volumes/volume-backups.ts'
 import { backupSwarm, readKeyFile } from './backup.ts'
@@ -106,8 +106,8 @@ async function setSchedule({ api, flags, io }: CommandContext): Promise<void> {
     Keep: flags.text('keep'),
     Key: flags.isSet('key-file') ? await readKeyFile(io, flags.text('key-file')) : '',
   }
-  const { Key, Warnings } = await api.post<{ readonly Key?: string } & JobJson>(path, { body })
-  for (const warning of Warnings ?? []) writeWarning(io, warning)
+  const { Key, ...answer } = await api.post<{ readonly Key?: string } & JobJson>(path, { body })
+  writeWarnings(io, answer)
   io.stdout.write(
     'Scheduled the backups of the cluster state. They contain neither volume data nor images.\n',
   )
