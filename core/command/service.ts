@@ -71,7 +71,6 @@ import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { dockerPathWarnings } from './docker-paths.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
-import { leaseQuorumWarnings } from './lease-quorum.ts'
 import { localNetworkWarnings } from './network.ts'
 import { scopeWarnings } from './scope-warnings.ts'
 import { followHold, withoutHoldLabel } from './swarm-hold.ts'
@@ -120,7 +119,6 @@ export function createService(
       ...warnings,
       ...scheduleNotes(serviceOf(draft, id)),
       ...serviceWarnings(draft, spec),
-      ...leaseQuorumWarnings(draft, spec),
       ...ofWriters,
       ...changeWarnings(draft, undefined, spec),
     ],
@@ -267,7 +265,6 @@ export function changeService(
     ...serviceWarnings(draft, spec),
     ...protectionWarnings(service.spec, spec),
     ...retentionNotes(spec, service.spec),
-    ...leaseQuorumWarnings(draft, spec, service.spec),
     ...checkWriters(draft, {
       id: service.id,
       before: service.spec,

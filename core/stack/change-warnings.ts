@@ -1,5 +1,5 @@
-// Warns about a change to a service that endangers its data. Each warning appears only for the change that
-// introduces the danger, so a user who accepts it is not warned again.
+// Warns about a change to a service that endangers it or its data. Each warning appears only for the change
+// that introduces the danger, so a user who accepts it is not warned again.
 
 import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
@@ -11,6 +11,7 @@ import { imageName, parseImage } from '../spec/image.ts'
 import { unpinnedPaths } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import { anonymousDataWarnings } from './anonymous-data.ts'
+import { leaseQuorumWarnings } from './lease-quorum.ts'
 import type { StackPlan } from './steps.ts'
 
 /** `before` is absent for a new service. */
@@ -20,6 +21,7 @@ export function changeWarnings(
   spec: ServiceSpec,
 ): readonly string[] {
   return [
+    ...leaseQuorumWarnings(view, spec, before?.spec),
     ...movableDataWarnings(view, before?.spec, spec),
     ...(before ? anonymousDataWarnings(view, before, spec) : []),
     ...followedFormatWarnings(before?.spec, spec),

@@ -1,14 +1,15 @@
 // Tests the warning about leases in a cluster that cannot lose a manager.
 
 import t from 'tap'
-import { leaseQuorumWarnings } from '../../../core/command/lease-quorum.ts'
-import { Site } from '../stack/support/site.ts'
+import { leaseQuorumWarnings } from '../../../core/stack/lease-quorum.ts'
+import { Site } from './support/site.ts'
 
 t.test('only the deployment that introduces a lease warns', async (t) => {
   const site = new Site().settle({ web: 'good:1' })
   const labels = { 'skep.on-disconnect': 'stop' }
   const deploy = (image: string) =>
     site.run(30).deploy({ web: { image, labels }, db: { image, labels } })
+  t.match(site.propose({ web: { labels } }).plan.warnings, [/the only manager fails/], 'a preview')
   t.match(deploy('good:2'), [/the only manager fails/, /the only manager fails/])
   t.same(deploy('good:3'), [])
 })
