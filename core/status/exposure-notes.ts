@@ -2,10 +2,11 @@
 // no warning for a new service. They are not problems, because a firewall may cover them.
 
 import { defined } from '../base/defined.ts'
-import { exposuresOf } from '../control/exposures.ts'
+import { type Exposure, exposuresOf } from '../control/exposures.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
+import { formatNames } from './wording.ts'
 
 /** One mistake in a template can affect every service, and must not hide the other notes. */
 const notesMax = 5
@@ -18,10 +19,8 @@ export function findExposureNotes(view: View, context: StatusContext): readonly 
     .all('service')
     .map(({ spec }) => spec)
     .filter(({ labels }) => view.get('stack', labels[namespaceLabel] ?? '')?.source === undefined)
-  return exposuresOf(view, specs)
-    .filter(({ isLasting }) => isLasting)
-    .slice(0, notesMax)
-    .map(({ serviceName, text }) => ({
+  return abridge(exposuresOf(view, specs).filter(({ isLasting }) => isLasting)).map(
+    ({ serviceName, text }) => ({
       id: `exposure:${serviceName}`,
       kind: 'service',
       subject: serviceName,
@@ -32,5 +31,14 @@ export function findExposureNotes(view: View, context: StatusContext): readonly 
       follows: [],
       isNote: true,
       ...defined({ serviceId: view.named('service', serviceName)?.id }),
-    }))
+    }),
+  )
+}
+
+function abridge(all: readonly Exposure[]): readonly Exposure[] {
+  const next = all[notesMax]
+  if (next === undefined || all.length === notesMax + 1) return all
+  const names = new Set(all.slice(notesMax).map(({ serviceName }) => serviceName))
+  const text = `Other settings expose ${formatNames([...names])}. The next deployment or update names each setting.`
+  return [...all.slice(0, notesMax), { ...next, text }]
 }

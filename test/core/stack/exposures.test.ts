@@ -82,6 +82,17 @@ for (const [name, [web, pattern, lasting]] of Object.entries(cases)) {
   )
 }
 
+t.test('the last note counts the exposed services that have no note of their own', async (t) => {
+  const labels = { ...router, ...tls, ...middleware }
+  const services = Array.from({ length: 12 }, (_, index) => [
+    `web${index}`,
+    { labels, ports: [8001 + index] },
+  ])
+  const notes = open().settle(Object.fromEntries(services)).notes()
+  t.equal(notes.filter((text) => bypass.test(text)).length, 5)
+  t.match(notes.join('\n'), /Other settings expose (\w+,? ){3}and 4 others\./)
+})
+
 t.test('a preview finds a password that another new service defines', async (t) => {
   const web = { labels: { ...router, ...tls }, ports: [8001] }
   t.match(open().propose({ web, proxy: { labels: middleware } }).plan.warnings, [bypass])
