@@ -149,6 +149,9 @@ t.test('a task that requires a lease never has two running containers', async (t
   )
   await awaitCopies('one', 3)
   let isWatching = true
+  t.teardown(() => {
+    isWatching = false
+  })
   let scene = ''
   const twice: string[] = []
   let looks = 0
@@ -184,8 +187,10 @@ t.test('a task that requires a lease never has two running containers', async (t
     }
     scene = name
   }
+  // Each dropout doubles the node's grace period, up to a minute. The leader then waits another 15 seconds,
+  // because the other replicas still serve.
   const replaced = (): Promise<unknown> =>
-    waitFor({ what: 'replacement elsewhere', timeoutMs: 40_000 }, async () => {
+    waitFor({ what: `replacement in the scene "${scene}"`, timeoutMs: 120_000 }, async () => {
       const list = await cluster.copies('one')
       return list.length === 3 && list.every(({ place }) => place !== field)
     })
