@@ -61,7 +61,7 @@ for (const runtime of selectVariants(runtimes, ['the built-in runtime'])) {
     ] as const) {
       // Each event builds on the previous one, so an exception ends the whole test.
       await cause(t, site).catch(async (error: unknown) => {
-        t.comment(await describe(cluster))
+        t.comment(await describe(cluster).catch(String))
         throw error
       })
       values.push(`after-${event}`)
