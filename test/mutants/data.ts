@@ -56,6 +56,7 @@ export const writers: Subject = {
     'test/core/machine/volume/task-volumes.test.ts',
     'test/core/schedule/writer-waits.test.ts',
     'test/core/spec/writers.test.ts',
+    'test/core/stack/change-warnings.test.ts',
   ],
   harmless: [
     {
@@ -92,6 +93,12 @@ export const writers: Subject = {
       file: 'core/spec/writers.ts',
       condition: 'gained.length > 0',
       value: true,
+      reason: 'It saves reading the labels. The result is empty either way.',
+    },
+    {
+      file: 'core/spec/writers.ts',
+      condition: 'paths.length === 0',
+      value: false,
       reason: 'It saves reading the labels. The result is empty either way.',
     },
     {

@@ -75,3 +75,14 @@ for (const [name, owner, used, wanted, want] of [
     t.equal(hasLostClaims(view, web, { ...web.spec, endpoint: { ports: [wanted] } }), want)
   })
 }
+
+t.test('a port is not lost to a service that publishes it on other nodes', async (t) => {
+  const endpoint = { ports: [port('ingress')] }
+  const labels = { 'skep.ingress.scope': 'node' }
+  const on = (name: string, kind: string): Service =>
+    writer(name, { labels, endpoint, placement: { constraints: [`node.labels.kind==${kind}`] } })
+  const web = on('web', 'shop')
+  const isLostTo = (kind: string): boolean =>
+    hasLostClaims(viewOf([web, on('stock', kind)]), web, { ...web.spec, endpoint })
+  t.same(['shop', 'depot'].map(isLostTo), [true, false])
+})

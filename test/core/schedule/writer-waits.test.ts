@@ -1,6 +1,7 @@
 // Tests when a stack's task stays unscheduled because another service still writes to its data.
 
 import t from 'tap'
+import { eachNodeLabel } from '../../../core/object/node-scope.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Service } from '../../../core/object/service.ts'
 import type { Task, TaskStatus } from '../../../core/object/task.ts'
@@ -119,4 +120,17 @@ for (const [name, service, objects, want] of cases) {
 
 t.test('the task of a removed service does not wait', async (t) => {
   t.equal(writerWaits(viewOf([stopping]))(task(db, { state: 'pending' })), undefined)
+})
+
+t.test('only the task of a box in a fleet ignores the writers on other nodes', async (t) => {
+  const onBox = writer('shop_db', { labels: { [eachNodeLabel]: 'true' } })
+  const isWaiting = (service: Service, nodeId: string | undefined): boolean => {
+    const view = viewOf([service, { ...stopping, nodeId: 'a' }])
+    const pending = { ...task(service, { state: 'pending' }), nodeId }
+    return writerWaits(view)(pending) !== undefined
+  }
+  t.ok(isWaiting(onBox, 'a'))
+  t.notOk(isWaiting(onBox, 'b'))
+  t.ok(isWaiting(onBox, undefined), 'a task without a node')
+  t.ok(isWaiting(db, 'b'), 'an ordinary stack')
 })

@@ -34,6 +34,7 @@ t.test('a change warns if it lets a replica leave its bind mount', async (t) => 
     constrained,
     files({ labels: { 'skep.volume.pin': 'false' } }),
     files({ container: { labels: { 'skep.volume.pin': 'true' } } }),
+    files({ labels: { 'io.skep.stack.rules': 'compose' } }),
     files({ mode: { type: 'global' } }),
     files({ data: ['/srv/a', 'named'] }),
     files({ data: ['/var/run/docker.sock'] }),

@@ -5,7 +5,6 @@ import { fatalBugs } from '../../../../core/base/bugs.ts'
 import { GroupRunner } from '../../../../core/machine/volume/group-runner.ts'
 import { backupOrderOf, OrderFeed } from '../../../../core/machine/volume/order-feed.ts'
 import { objectKinds } from '../../../../core/object/object.ts'
-import { isOfNeighbour } from '../../../../core/object/volume/retention.ts'
 import { conditionsOf } from '../../../../core/status/conditions.ts'
 import { Store } from '../../../../core/store/store.ts'
 import { Visits } from '../../../support/visits.ts'
@@ -68,7 +67,7 @@ t.test("a box gets neither the identity nor the group of another box's data", as
   t.same(shops.view.groupsOfNode('b'), [])
 })
 
-t.test('boxes that already share a repository see only their own backups', async (t) => {
+t.test('boxes that already share a repository are each named as its owner', async (t) => {
   const { view } = new Shops(['a', 'b', 'c'])
   const [store, { description }] = [new Store(), view.get('node', 'a')]
   store.restore(
@@ -79,15 +78,6 @@ t.test('boxes that already share a repository see only their own backups', async
   const ownerOf = (nodeId: string) =>
     backupOrderOf(store.committed, { name: 'data', task: { ...task, nodeId } }).ownerId
   t.same(['a', 'b', 'c'].map(ownerOf), ['a', 'b', undefined])
-  const isHidden = (clusterId: string, id: string, nodeId: string) =>
-    isOfNeighbour(
-      { stamp: { origin: { clusterId, id, nodeId } } },
-      { asker: { clusterId: 'here', id: 'x' }, ownerId: 'a' },
-    )
-  t.ok(isHidden('here', 'y', 'b'))
-  t.notOk(isHidden('here', 'y', 'a'), 'its earlier data')
-  t.notOk(isHidden('here', 'x', 'old'), 'the box that it has replaced')
-  t.notOk(isHidden('former', 'y', 'b'), 'the cluster before a rebuild')
 })
 
 t.test('the overdue backups of many absent boxes take one line of the status', async (t) => {

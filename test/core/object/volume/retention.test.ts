@@ -9,6 +9,7 @@ import {
   backupBeforeShrink,
   compareBackups,
   expiredOf,
+  isOfNeighbour,
   latestOf,
   nextStamp,
 } from '../../../../core/object/volume/retention.ts'
@@ -279,4 +280,16 @@ t.test("a predecessor's backups expire only beside a newer backup of their kind"
   t.strictSame(repositoryOf({}, {}, { origin }, { origin }).expire('1', origin), [1, 3])
   t.strictSame(repositoryOf({}, {}, { origin, isStream: true }).expire('1', origin), [0, 1, 2])
   t.strictSame(repositoryOf({}, {}).expire('1', origin), [0, 1])
+})
+
+t.test('a box that shares its repository ignores only the backups of other boxes', async (t) => {
+  const isHidden = (fields: Fields | undefined, ownerId?: NodeId): boolean =>
+    isOfNeighbour(repositoryOf(fields).backups[0], { asker: own, ownerId })
+  const neighbour = { ...moved, id: 'other' }
+  t.ok(isHidden({ origin: neighbour }, own.nodeId))
+  t.notOk(isHidden({ origin: neighbour }), 'a repository without an owner')
+  t.notOk(isHidden(undefined, own.nodeId), 'an untagged backup')
+  t.notOk(isHidden({ origin: replaced }, own.nodeId), 'its earlier data')
+  t.notOk(isHidden({ origin: moved }, own.nodeId), 'the box that it has replaced')
+  t.notOk(isHidden({ origin: { ...neighbour, clusterId: 'b' } }, own.nodeId), 'an earlier cluster')
 })
