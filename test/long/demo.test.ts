@@ -15,15 +15,13 @@ const path = (process.env['PATH'] ?? '')
   .filter((each) => !each.startsWith(cacheDirectory))
 const env = { ...process.env, PATH: path.join(':') }
 
+/** The demo exports the root certificate of a cluster without autolock, and gives it only to its own client. */
+const unlockedRoot = /can impersonate any website/
+/** Managers join one at a time, and the demo's next command follows this advice. */
+const twoManagers = /A cluster with 2 managers/
 const stories = [
-  { words: ['demo'], expected: [] },
-  {
-    words: ['demo', 'CLUSTER=1'],
-    // Managers join one at a time, and the demo's next command follows this advice.
-    expected: [
-      'WARNING: A cluster with 2 managers cannot tolerate a manager failure. Add a third manager.',
-    ],
-  },
+  { words: ['demo'], expected: [unlockedRoot] },
+  { words: ['demo', 'CLUSTER=1'], expected: [twoManagers, unlockedRoot] },
 ]
 
 for (const { words, expected } of stories) {
@@ -36,8 +34,9 @@ for (const { words, expected } of stories) {
     const output = stdout + stderr
     t.equal(code, 0, 'the demo succeeds', { output })
     t.match(stdout, /^Verified in /m)
+    const warnings = output.split('\n').filter((line) => warning.test(line))
     t.same(
-      output.split('\n').filter((line) => warning.test(line)),
+      warnings.map((line) => expected.find((pattern) => pattern.test(line)) ?? line),
       expected,
     )
   })
