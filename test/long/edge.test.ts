@@ -20,18 +20,22 @@ const cluster = await openCluster(t, {
 const edge = 3
 const edgeHost = cluster.lab.host(edge)
 
-/** Polls `agent node ls` for the given time and returns every unhealthy node state that it saw. */
-async function trouble(seconds: number): Promise<readonly string[]> {
-  const found: string[] = []
+/** Polls `agent node ls` for the given time, and returns the unhealthy node states of each poll. */
+async function pollTrouble(seconds: number): Promise<readonly (readonly string[])[]> {
+  const polls: string[][] = []
   const until = Date.now() + seconds * 1_000
   while (Date.now() < until) {
-    for (const { hostname, status, manager } of await cluster.nodes()) {
-      if (status !== 'Ready' || manager === 'Unreachable') {
-        found.push(`${hostname} ${status} ${manager}`)
-      }
-    }
+    polls.push(
+      (await cluster.nodes())
+        .filter(({ status, manager }) => status !== 'Ready' || manager === 'Unreachable')
+        .map(({ hostname, status, manager }) => `${hostname} ${status} ${manager}`),
+    )
   }
-  return found
+  return polls
+}
+
+async function trouble(seconds: number): Promise<readonly string[]> {
+  return (await pollTrouble(seconds)).flat()
 }
 
 /** Creates a config with the given amount of incompressible data. */
@@ -173,7 +177,14 @@ t.test('a manager on a slow link causes no election', async (t) => {
   const leader = await cluster.leader()
   const mark = [0, 1, 2].map((index) => cluster.agent(index).log().length)
   for (let count = 0; count < 10; count++) await createConfig(`c${count}`, 200_000)
-  t.same(await trouble(20), [])
+  // If a retransmission is lost too, TCP delivers nothing for seconds, and the leader rightly says so.
+  const silent = `${cluster.lab.host(place).name} Ready Unreachable`
+  const polls = await pollTrouble(20)
+  t.same(
+    polls.flat().filter((state) => state !== silent),
+    [],
+  )
+  t.ok(polls.flat().length < polls.length / 4, 'the transfer does not block the heartbeats')
   await waitFor({ what: 'the last config on the slow manager', timeoutMs: 60_000 }, async () => {
     return (await cluster.must(place, 'config', 'ls', '--format', '{{.Name}}')).includes('c9')
   })
