@@ -63,7 +63,11 @@ t.test('a dropout replaces no task, and leaves a note', async (t) => {
 })
 
 t.test('a worker whose connections a NAT has forgotten keeps its tasks', async (t) => {
-  const { stdout } = await worker.host.run(['ss', '-Htn', 'state', 'established'])
+  // A dial from the previous dropout could otherwise replace the connection without a new session.
+  const stdout = await waitFor({ what: 'the end of all dials', timeoutMs }, async () => {
+    const sockets = await worker.host.run(['ss', '-Htn'])
+    return !sockets.stdout.includes('SYN-') && sockets.stdout
+  })
   const ports = [...stdout.matchAll(/:(\d+)\s+\S+:(\d+)/g)].map((each) => each.slice(1))
   t.not(ports.length, 0)
   const logged = worker.log().length
@@ -71,8 +75,9 @@ t.test('a worker whose connections a NAT has forgotten keeps its tasks', async (
     const rule = `iptables -I INPUT -p tcp --sport ${other} --dport ${own} -j DROP`
     await worker.host.run(rule.split(' '))
   }
-  await waitFor({ what: 'a new session', timeoutMs }, () =>
-    worker.log().slice(logged).includes('session.open'),
+  const describe = (): string => worker.log().slice(logged)
+  await waitFor({ what: 'a new session', timeoutMs, describe }, () =>
+    describe().includes('session.open'),
   )
   await awaitWorker('Ready')
   t.equal(await listTasks(), tasks)
@@ -91,10 +96,7 @@ t.test('a displaced replica returns to its node', async (t) => {
   await awaitOutput(format, /^(n[12]\n){3}$/)
   worker.host.repair()
   await awaitWorker('Ready')
-  await waitFor({ what: 'the return', timeoutMs }, async () => {
-    const now = await listTasks()
-    return now.split('\n').length === 3 && now.includes('n3')
-  })
+  await awaitOutput(format, /^(?=.*n3)(n\d\n){3}$/s)
   await cluster.awaitRunning('web', 3, { timeoutMs })
   t.same((await manager.mustCli(...format)).split('\n').sort(), ['n1', 'n2', 'n3'])
 })
