@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { emulatorOf } from '../../scripts/build/build.ts'
 import { architectures, must } from '../../scripts/build/node-binary.ts'
+import { machineParts, machineSkipReason } from '../../scripts/lab/machines.ts'
 import { rootDirectory } from '../../scripts/lab/root-directory.ts'
 import { run } from '../../scripts/process.ts'
 import {
@@ -17,6 +18,7 @@ import {
   shell,
 } from '../build/install-lab.ts'
 import { openLab } from '../support/lab.ts'
+import { startMachine } from '../support/machines/machine.ts'
 import { scratchDirectory } from '../support/scratch.ts'
 
 const root = join(import.meta.dirname, '../..')
@@ -91,6 +93,20 @@ t.test('the install script creates a cluster of bare machines', async (t) => {
     manager,
     'agent uninstall --force; apt-get purge --yes skep; test ! -e /usr/bin/agent',
   )
+})
+
+const skip = machineSkipReason() ?? false
+
+t.test('the install script creates a cluster on an emulated arm64 machine', { skip }, async (t) => {
+  const parts = await machineParts('arm64')
+  const lab = await openLab({ hosts: 0 })
+  t.teardown(() => lab.close())
+  const url = await serveDirectory(lab, release)
+  const machine = await startMachine(lab, { number: 1, parts })
+  const said = await machine.must(`wget -qO- ${url}/install.sh | sh -s -- ${url} init`, timeoutMs)
+  t.match(said, `Installing skep-${version}-linux-arm64 `)
+  const format = '{{.Description.Platform.Architecture}} {{.Status.State}}'
+  t.equal(await machine.must(`agent node inspect self --format '${format}'`), 'aarch64 ready')
 })
 
 t.test('the npm package names the commit of the release', async (t) => {
