@@ -16,6 +16,30 @@ export const revisions: Subject = {
   tests: ['test/core/stack', 'test/core/object/rollout-phase.test.ts'],
   harmless: [
     {
+      file: 'core/command/stack/apply.ts',
+      condition: 'unchecked.delete(id)',
+      value: true,
+      reason: 'It saves a second check of the same part.',
+    },
+    {
+      file: 'core/command/stack/rollout.ts',
+      condition: 'isBackward(intent)',
+      value: true,
+      reason: 'It saves a second check of the content that a deployment has just stored.',
+    },
+    {
+      file: 'core/command/stack/rollout.ts',
+      condition: "author.type === 'key'",
+      value: true,
+      reason: 'It narrows the type. No other author has the ID of a credential.',
+    },
+    {
+      file: 'core/stack/verdict.ts',
+      condition: 'first !== undefined',
+      value: true,
+      reason: 'It narrows the type. A version without failures is not at fault.',
+    },
+    {
       file: 'core/stack/awaited.ts',
       condition: 'before.specVersion === service.specVersion',
       value: false,

@@ -10,6 +10,7 @@ import { secretSpec } from '../command/access/support.ts'
 import { SmallCluster } from '../machine/support/small-cluster.ts'
 import { FollowedSite } from './support/followed-site.ts'
 import { count, historyJson, many, outcomeOf } from './support/outcome.ts'
+import { only, Shops, shop } from './support/shops.ts'
 import { Site, stack } from './support/site.ts'
 
 const outdated = { code: 'out-of-sequence' }
@@ -160,4 +161,21 @@ t.test('the later batches of a commit are applied after its child process has en
   site.cluster.submit({ type: 'source.ended', stack, attempt, result: { type: 'deployed' } })
   site.cluster.advance(1_000)
   t.equal(count(site, 'good:1'), 110)
+})
+
+t.test('only the first deployment of a fleet warns about state version 5', async (t) => {
+  const fleet = new Shops('a')
+  t.match(fleet.deploy(shop(1)).join(), /state version 5/)
+  t.notMatch(fleet.deploy(shop(2)).join(), /state version/)
+})
+
+t.test('a pilot needs an earlier revision, and only a rollback to that one ends it', async (t) => {
+  const fleet = new Shops('ab')
+  t.throws(() => fleet.apply(edited(fleet.propose(shop(1)), { only })), outdated)
+  const proposal = fleet.settle(shop(1)).settle(shop(2), { only }).propose(shop(3), { only })
+  const apply = (fields: object) => fleet.apply(edited(proposal, { revisions: [], ...fields }))
+  t.throws(() => apply({ only: undefined, target: 1 }), /is a pilot/)
+  t.throws(() => apply({ only: undefined, target: 2, intent: 'rollback' }), /is a pilot/)
+  apply({ target: 1 })
+  t.ok(fleet.history.pilot)
 })

@@ -169,3 +169,36 @@ for (const [registry, isKept] of [
     )
   })
 }
+
+t.test("an administrator's return restores a service that lacks the stack's prefix", async (t) => {
+  const site = new SharedSite()
+  const boss = keyAuthor(site.cluster.submit(keyCommand('boss', { role: 'admin' })).id)
+  const monitor = (image: string) => ({ monitor: { image, rest: { name: 'monitor' } } })
+  for (const author of [socket, boss]) {
+    site
+      .settle(monitor('good:1'))
+      .apply(site.propose(monitor('crash:100'), { isGuarded: true }), author)
+    t.equal(count(site.run(30), 'good:1'), 1, author.type)
+  }
+})
+
+t.test('a return needs grants only if it could bring back something that has gone', async (t) => {
+  const site = new SharedSite()
+  const services = { web: { image: 'good:1', imageId: 'sha256:1' }, vpn: privileged }
+  const needsGrants = (author = site.author): boolean => {
+    site.deploy({ web: 'good:2' }, { author, isPruning: false })
+    return site.history.rollout.hadDrifted === true
+  }
+  const { id, version, spec } = site.settle(services).service('web')
+  const imageId = 'sha256:2'
+  site.cluster.submit({ type: 'service.update', id, version, spec, imageId, rollback: false })
+  t.ok(site.settle(services).history.rollout.hadDrifted, 'a rebuilt image')
+  t.notOk(needsGrants(), 'the next deployment')
+  site.settle(services, { networks: [labelledNetwork('lan', subnet)] })
+  t.notOk(needsGrants(), 'a network that the key does not own')
+  const file = site.file('config', 'shop_file')
+  site.settle(services, { files: [file] }).cluster.submit({ type: 'config.remove', id: file.id })
+  t.notOk(needsGrants(), 'a removed config')
+  update(site.cluster, site.service('vpn').id, withStop(site.settle(services).service('vpn').spec))
+  t.notOk(needsGrants(socket), 'a stopped service that the author may start')
+})

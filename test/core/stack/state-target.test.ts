@@ -9,6 +9,7 @@ import { judgeStateBackup } from '../../../core/schedule/usable-backup.ts'
 import { missedVersionOf } from '../../../core/store/backup-targets.ts'
 import { by, secretSpec } from '../command/access/support.ts'
 import { targetText } from '../machine/support/backup-site.ts'
+import { many } from './support/outcome.ts'
 import { Site } from './support/site.ts'
 
 const family = 'shop_backup'
@@ -193,4 +194,12 @@ t.test('a new or removed target warns only if it endangers backups', async (t) =
   t.same(site.run(30).deploy({ web: 'good:2' }, { files }), [])
   t.same(remove(twin), [])
   t.match(remove(first), [/Keep your copy/])
+})
+
+t.test('the backups move only after the last batch of a deployment', async (t) => {
+  const { site, backup } = scheduled()
+  site.deploy(many('good:1'), { files: [upload(site, `${family}.2`)] })
+  t.equal(backup().targetName, family)
+  site.run(10)
+  t.equal(backup().targetName, `${family}.2`)
 })
