@@ -152,10 +152,12 @@ function formatCommand(
   const aliases = (command.aliases ?? []).map((alias) => `\`${alias}\``)
   const aliasNote = aliases.length === 0 ? '' : ` Alias: ${aliases.join(', ')}.`
   const description = escapeText(descriptionOf(path))
+  // An example without arguments would only repeat the heading.
+  const examples = examplesOf(path).filter((example) => example !== path)
   return [
     `### ${path}`,
     `${escapeText(command.short.replace(/\.$/, ''))}.${description && ` ${description}`}${aliasNote}`,
-    ['```', `Usage: ${usageLine(entry)}`, '', ...examplesOf(path), '```'].join('\n'),
+    ['```', `Usage: ${usageLine(entry)}\n\n${examples.join('\n')}`.trim(), '```'].join('\n'),
     ...(own.length === 0 ? [] : [formatFlags(own)]),
     ...(references === '' ? [] : [references]),
   ]
