@@ -133,7 +133,14 @@ function run(call: Call, idle: Child | undefined): void {
     })
     child.call = call
     sendSharedFile(child.socket, call.request.args)
-    child.process.send(call.request)
+    child.process.send(call.request, (error) => {
+      if (error === null || child.state !== 'busy' || !children.has(child)) return
+      // An idle child can die unnoticed during a stall. It has not received the request, so a new one may run it.
+      child.call = undefined
+      if (idle === undefined) finish(call, crashOf(call, reasonOf(error)))
+      else run(call, undefined)
+      kill(child)
+    })
   } catch (error) {
     finish(call, crashOf(call, reasonOf(error)))
   }

@@ -37,6 +37,16 @@ t.test('a child returns results and errors, and exits when it is idle', async (t
   await awaitNoChildren()
 })
 
+t.test('a child that has died unnoticed while it was idle fails no operation', async (t) => {
+  await accessPath('realpath', [healthy])
+  const [pid] = children()
+  process.kill(Number(pid), 'SIGKILL')
+  // This wait blocks the event loop, as a stall of the agent does.
+  while (!/^State:\tZ.*^Threads:\t1$/ms.test(readFileSync(`/proc/${pid}/status`, 'utf8')));
+  t.equal(await accessPath('realpath', [healthy]), healthy)
+  await awaitNoChildren()
+})
+
 t.test('a waiting operation never uses the file that has taken over its descriptor', async (t) => {
   writeFileSync(`${healthy}/source`, 'x')
   const fd = openSync(`${healthy}/first`, 'w')
