@@ -51,13 +51,17 @@ t.test('the rollback of a pilot runs a job that it restores on all boxes', async
 t.test(
   'one crash fails a replaced revision, unless it works on another box of a fleet',
   async (t) => {
-    const verdicts = [shop, release].map((project) => {
-      const fleet = new Shops('ab').fail('a web 1', 'crash:4000')
+    const verdicts = [
+      [shop, 'ab'],
+      [shop, 'a'],
+      [release, 'ab'],
+    ].map(([project, boxes]) => {
+      const fleet = new Shops(boxes).fail('a web 1', 'crash:4000')
       fleet.deploy(project(1))
       fleet.run(12).deploy(project(2))
       return fleet.history.revisions[0].verdict
     })
-    t.same(verdicts, ['unproven', 'failed'])
+    t.same(verdicts, ['unproven', 'failed', 'failed'])
   },
 )
 
