@@ -70,5 +70,17 @@ t.test('a rollout that waits for absent boxes does not change its history', asyn
   const { history } = fleet
   t.ok(history.rollout.isAwaitingNodes)
   t.same(fleet.run(30).history, history)
-  t.notOk(fleet.repair('a').run(30).history.rollout.isAwaitingNodes)
+  t.equal(fleet.repair('a').run(30).history.rollout.isAwaitingNodes, undefined)
 })
+
+t.test(
+  "a key's failing second pilot returns to an administrator's privileged version",
+  async (t) => {
+    const fleet = new Shops('ab')
+    const author = fleet.createKey()
+    const web = { ...shop(1).web, container: { capabilityAdd: ['CAP_SYS_ADMIN'] } }
+    fleet.settle({ ...shop(1), web }).settle(shop(2), { author, only })
+    fleet.settle(shop(3, { job: 'crash:500' }), { author, only, isGuarded: true })
+    t.equal(fleet.run(30).versions(), '1 1')
+  },
+)
