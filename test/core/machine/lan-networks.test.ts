@@ -339,7 +339,7 @@ t.test('a lease that the running task does not have causes a warning', async (t)
     const spec = { ...leased, task: { ...leased.task, forceUpdate } }
     return cluster.submit({ type: 'service.update', id, version, spec, rollback: false }).warnings
   }
-  t.match(warningsOf(0), [/applies only to new tasks/])
+  t.match(warningsOf(0), [/needs a leader/, /applies only to new tasks/])
   t.same(warningsOf(1), [])
 })
 
