@@ -16,12 +16,17 @@ const path = (process.env['PATH'] ?? '')
 const env = { ...process.env, PATH: path.join(':') }
 
 /** The demo exports the root certificate of a cluster without autolock, and gives it only to its own client. */
-const unlockedRoot = /can impersonate any website/
-/** Managers join one at a time, and the demo's next command follows this advice. */
-const twoManagers = /A cluster with 2 managers/
+const unlockedRoot = `WARNING: Anyone with a manager's disk can impersonate any website to the devices that trust this root. Before you install it on a device, consider "agent swarm update --autolock=true", after which managers need a key at every boot.`
 const stories = [
   { words: ['demo'], expected: [unlockedRoot] },
-  { words: ['demo', 'CLUSTER=1'], expected: [twoManagers, unlockedRoot] },
+  {
+    words: ['demo', 'CLUSTER=1'],
+    // Managers join one at a time, and the demo's next command follows this advice.
+    expected: [
+      'WARNING: A cluster with 2 managers cannot tolerate a manager failure. Add a third manager.',
+      unlockedRoot,
+    ],
+  },
 ]
 
 for (const { words, expected } of stories) {
@@ -34,9 +39,8 @@ for (const { words, expected } of stories) {
     const output = stdout + stderr
     t.equal(code, 0, 'the demo succeeds', { output })
     t.match(stdout, /^Verified in /m)
-    const warnings = output.split('\n').filter((line) => warning.test(line))
     t.same(
-      warnings.map((line) => expected.find((pattern) => pattern.test(line)) ?? line),
+      output.split('\n').filter((line) => warning.test(line)),
       expected,
     )
   })
