@@ -4,7 +4,7 @@ import type { StatsFs } from 'node:fs'
 import { mkdir, realpath, rmdir, stat, statfs } from 'node:fs/promises'
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
-import { libc } from '../../net/native/ffi.ts'
+import { terminateAfter } from '../../net/linux/alarm.ts'
 import { statIfAny } from './async-files.ts'
 import { readConfined } from './confined-path.ts'
 import { placeOfPath } from './data-place.ts'
@@ -95,9 +95,12 @@ export function servePathOperations(): Promise<never> {
   process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'))
   process.on('message', async (request: PathRequest) => {
     // The alarm ends a process that is still blocked after its parent has exited.
-    libc().alarm(Math.ceil(request.timeoutMs / 1000) + 60)
+    terminateAfter(Math.ceil(request.timeoutMs / 1000) + 60)
     process.send?.('started')
-    process.send?.(await answer(request))
+    const reply = await answer(request)
+    // Zero cancels the alarm, which would end an idle process while its parent is stalled.
+    terminateAfter(0)
+    process.send?.(reply)
   })
   return new Promise(() => undefined)
 }

@@ -42,7 +42,10 @@ t.test('a child that has died unnoticed while it was idle fails no operation', a
   const [pid] = children()
   process.kill(Number(pid), 'SIGKILL')
   // This wait blocks the event loop, as a stall of the agent does.
-  while (!/^State:\tZ.*^Threads:\t1$/ms.test(readFileSync(`/proc/${pid}/status`, 'utf8')));
+  const deadlineMs = performance.now() + 60_000
+  while (!/^State:\tZ.*^Threads:\t1$/ms.test(readFileSync(`/proc/${pid}/status`, 'utf8'))) {
+    if (performance.now() > deadlineMs) throw new Error(`process ${pid} has not ended`)
+  }
   t.equal(await accessPath('realpath', [healthy]), healthy)
   await awaitNoChildren()
 })
