@@ -15,6 +15,7 @@ import { isRestarting } from '../object/agent-restart.ts'
 import {
   type Dropouts,
   dropoutNoteMs,
+  evenManagersPrefix,
   hasLeft,
   memberIdOf,
   type Node,
@@ -275,8 +276,8 @@ function managerWarnings(draft: Draft): readonly string[] {
   const count = managersOf(draft).length
   const even =
     count === 2
-      ? 'A cluster with 2 managers cannot tolerate a manager failure. Add a third manager.'
-      : `A cluster with ${count} managers tolerates no more manager failures than a cluster with ${count - 1}. Use an odd number of managers.`
+      ? `${evenManagersPrefix} 2 managers cannot tolerate a manager failure. Add a third manager.`
+      : `${evenManagersPrefix} ${count} managers tolerates no more manager failures than a cluster with ${count - 1}. Use an odd number of managers.`
   const many = `The cluster has ${count} managers, and more than 7 slow down every change. Use 3 or 5 managers.`
   return [...(count % 2 === 0 && count > 0 ? [even] : []), ...(count > 7 ? [many] : [])]
 }

@@ -390,3 +390,6 @@ export function nodeOfMember(memberId: string): NodeId {
   const at = memberId.indexOf('.')
   return (at < 0 ? memberId : memberId.slice(0, at)) as NodeId
 }
+
+/** Begins the warnings about an even number of managers, which the next change of a role outdates. */
+export const evenManagersPrefix = 'A cluster with'

@@ -1,5 +1,6 @@
 // Implements `node ps`, `inspect`, `update`, `promote`, `demote` and `rm`.
 
+import { evenManagersPrefix } from '../../../core/object/node.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { NodeJson, NodeSpecJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName, messageOf, throwAll } from '../command.ts'
@@ -67,7 +68,8 @@ export async function updateNode(context: CommandContext): Promise<undefined> {
     throw exitError('--wait requires --availability drain', 1)
   }
   if (!isWaiting && flags.isSet('timeout')) throw exitError('--timeout requires --wait', 1)
-  await changeNode(context, name, (node) => changedSpec(context, node.Spec ?? {}))
+  const warnings = await changeNode(context, name, (node) => changedSpec(context, node.Spec ?? {}))
+  writeWarnings(io, { Warnings: warnings ?? [] })
   if (isWaiting) {
     const { ID } = await getNode(api, name)
     await (await import('./drain-wait.ts')).waitUntilDrained(context, ID)
@@ -96,57 +98,61 @@ function changedSpec({ flags }: CommandContext, spec: NodeSpecJson): NodeSpecJso
 }
 
 /**
- * Updates a node to the spec that `change` returns. If `change` returns undefined, nothing is sent
- * and the result is false.
+ * Updates a node to the spec that `change` returns, and returns the warnings. If `change` returns
+ * undefined, nothing is sent and the result is undefined.
  */
 function changeNode(
-  { api, io }: CommandContext,
+  { api }: CommandContext,
   name: string,
   change: (node: NodeJson) => NodeSpecJson | undefined,
-): Promise<boolean> {
+): Promise<readonly string[] | undefined> {
   return retryOnConflict(async () => {
     const node = await getNode(api, name)
     const spec = change(node)
-    if (spec === undefined) return false
+    if (spec === undefined) return undefined
     const path = `/nodes/${encodeURIComponent(node.ID)}/update`
     const answer = await api.post<WarningsJson | undefined>(path, {
       query: { version: String(node.Version?.Index ?? 0) },
       body: spec,
     })
-    writeWarnings(io, answer)
-    return true
+    return answer?.Warnings ?? []
   })
 }
 
-export async function promoteNodes(context: CommandContext): Promise<undefined> {
-  for (const name of context.args) {
-    if (await setRole(context, name, 'manager')) {
-      writeLine(context.io.stdout, `Node ${name} promoted to a manager in the swarm.`)
-    }
-  }
-  return undefined
+export function promoteNodes(context: CommandContext): Promise<undefined> {
+  return setRoles(context, 'manager', (name) => `Node ${name} promoted to a manager in the swarm.`)
 }
 
-export async function demoteNodes(context: CommandContext): Promise<undefined> {
-  for (const name of context.args) {
-    if (await setRole(context, name, 'worker')) {
-      writeLine(context.io.stdout, `Manager ${name} demoted in the swarm.`)
-    }
-  }
-  return undefined
+export function demoteNodes(context: CommandContext): Promise<undefined> {
+  return setRoles(context, 'worker', (name) => `Manager ${name} demoted in the swarm.`)
 }
 
-function setRole(
+/** Changes the roles in order. Only the final number of managers deserves a warning. */
+async function setRoles(
   context: CommandContext,
-  name: string,
   role: 'manager' | 'worker',
-): Promise<boolean> {
+  describe: (name: string) => string,
+): Promise<undefined> {
   const { io } = context
-  return changeNode(context, name, (node) => {
-    if (node.Spec?.Role !== role) return { ...node.Spec, Role: role }
-    writeLine(io.stdout, `Node ${name} is already a ${role}.`)
-    return undefined
-  })
+  const isAboutCount = (warning: string): boolean => warning.startsWith(evenManagersPrefix)
+  let ofCount: readonly string[] = []
+  try {
+    for (const name of context.args) {
+      const warnings = await changeNode(context, name, (node) =>
+        node.Spec?.Role === role ? undefined : { ...node.Spec, Role: role },
+      )
+      if (warnings === undefined) {
+        writeLine(io.stdout, `Node ${name} is already a ${role}.`)
+        continue
+      }
+      ofCount = warnings.filter(isAboutCount)
+      writeWarnings(io, { Warnings: warnings.filter((each) => !isAboutCount(each)) })
+      writeLine(io.stdout, describe(name))
+    }
+  } finally {
+    writeWarnings(io, { Warnings: ofCount })
+  }
+  return undefined
 }
 
 export async function removeNodes({ api, args, flags, io }: CommandContext): Promise<undefined> {

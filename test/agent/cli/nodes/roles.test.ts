@@ -1,0 +1,37 @@
+// Tests the warnings of `node promote` with several nodes.
+
+import t from 'tap'
+import { evenManagersPrefix } from '../../../../core/object/node.ts'
+import { startApiServer } from '../support/api-server.ts'
+import { run } from '../support/memory-io.ts'
+
+const even = `${evenManagersPrefix} 2 managers is fragile.`
+const behindNat = 'n2 is behind NAT.'
+
+t.test('only the final number of managers causes a warning', async (t) => {
+  const node = (ID: string, Role: string) => () => ({ body: { ID, Spec: { Role } } })
+  const server = await startApiServer({
+    'GET /nodes/n1': node('n1', 'manager'),
+    'GET /nodes/n2': node('n2', 'worker'),
+    'GET /nodes/n3': node('n3', 'worker'),
+    'GET /nodes/absent': () => ({ status: 404, body: { message: 'node absent not found' } }),
+    'POST /nodes/n2/update': () => ({ body: { Warnings: [behindNat, even] } }),
+    'POST /nodes/n3/update': () => ({ body: { Warnings: [] } }),
+  })
+  t.teardown(server.close)
+  for (const [names, expected] of [
+    [['n2', 'n3'], [behindNat]],
+    [['n2'], [behindNat, even]],
+    [
+      ['n2', 'n1'],
+      [behindNat, even],
+    ],
+    [
+      ['n2', 'absent'],
+      [behindNat, even],
+    ],
+  ]) {
+    const { err } = await run(['-H', server.host, 'node', 'promote', ...names])
+    t.strictSame(err.match(/(?<=^WARNING: ).*/gm), expected, names.join(' '))
+  }
+})
