@@ -112,3 +112,17 @@ for (const [name, service, others, change, warnings, written] of [
 t.test('the same project under another stack name is refused', async (t) => {
   t.throws(() => check(writer('copy_db'), [db]), { code: 'conflict' })
 })
+
+t.test('equal paths on different nodes are a danger only on shared storage', async (t) => {
+  const on = (name: string, node: string, data: string): Service =>
+    writer(name, { data: [data], placement: { constraints: [`node.hostname==${node}`] } })
+  for (const [node, data, expected] of [
+    ['n2', '/srv/db', /only if the path is on shared storage/],
+    ['n1', '/srv/db', /Two writers can corrupt/],
+    ['n2', 'volume', /Two writers can corrupt/],
+  ] as const) {
+    const service = on('a', 'n1', data)
+    const draft = draftOf([service, on('b', node, data)])
+    t.match(checkWriters(draft, { id: service.id, listedIndex: undefined }), [expected])
+  }
+})
