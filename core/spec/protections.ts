@@ -137,6 +137,12 @@ export function protectionWarnings(
   return kinds.includes('ports') ? [...warnings, ...openingWarnings(from, to)] : warnings
 }
 
+/** Returns the labels of Traefik's and Caddy's access control that the change adds or alters. */
+export function newForeignGuards(from: ServiceSpec, to: ServiceSpec): readonly string[] {
+  const [had, has] = [effectiveLabels(from), effectiveLabels(to)]
+  return Object.keys(has).filter((key) => has[key] !== had[key] && foreignGuard.test(key))
+}
+
 /** Returns the service's labels together with those that the leader lifts to it. */
 export const effectiveLabels = memoized(
   (spec: ServiceSpec): Labels =>

@@ -2,12 +2,15 @@
 // that introduces the danger, so a user who accepts it is not warned again.
 
 import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
-import type { Service, ServiceSpec } from '../object/service.ts'
+import type { Service, ServiceSpec, TaskSpec } from '../object/service.ts'
 import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { describeVolume, pinLabel } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { databaseOf } from '../spec/databases.ts'
 import { imageName, parseImage } from '../spec/image.ts'
+import { newForeignGuards } from '../spec/protections.ts'
+import { withContainer } from '../spec/same-service.ts'
+import { isSameTask } from '../spec/same-task.ts'
 import { unpinnedPaths } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import { anonymousDataWarnings } from './anonymous-data.ts'
@@ -31,6 +34,7 @@ export function changeWarnings(
           ...unmountWarnings(before, spec),
           ...passwordWarnings(before, spec),
           ...downgradeWarnings(before, spec),
+          ...foreignGuardWarnings(before, spec),
         ]
       : []),
   ]
@@ -43,6 +47,18 @@ export function plannedChangeWarnings(view: View, { steps }: StackPlan): readonl
       ? changeWarnings(view, step.before && view.get('service', step.before.id), step.wanted.spec)
       : [],
   )
+}
+
+/** A rollback keeps only Skep's own access control, because a proxy's labels depend on each other. */
+function foreignGuardWarnings(before: Service, spec: ServiceSpec): readonly string[] {
+  if (spec.update?.failureAction !== 'rollback' || spec === before.previousSpec) return []
+  const [label] = newForeignGuards(before.spec, spec)
+  if (label === undefined) return []
+  const taskOf = (each: ServiceSpec): TaskSpec => withContainer(each, { labels: {} }).task
+  if (isSameTask(taskOf(before.spec), taskOf(spec))) return []
+  return [
+    `If this update of service ${spec.name} fails, its automatic rollback also undoes the label ${label}, which may control who can reach it. Deploy access control on its own, before other changes.`,
+  ]
 }
 
 function movableDataWarnings(

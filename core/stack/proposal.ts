@@ -37,6 +37,7 @@ import { lanRefusals } from './networks.ts'
 import { createPacker } from './parts.ts'
 import { pilotRefusals, withinPilot } from './pilot.ts'
 import { hasOtherImage, isChangingStep } from './plan.ts'
+import { plannedTargetWarnings } from './planned-targets.ts'
 import { renameWarnings } from './renamed-volumes.ts'
 import { runningRevision } from './running-revision.ts'
 import type { StackState } from './state.ts'
@@ -132,6 +133,8 @@ export function proposeDeployment(
       ...ofKept,
       ...plannedExposureWarnings(view, full),
       ...deployedTargetWarnings(view, stack, content),
+      // A preview must not let the role `deploy` probe the secrets of other stacks.
+      ...(state.isConfined ? [] : plannedTargetWarnings(view, content)),
       ...options.imageWarnings,
     ],
   }

@@ -3,11 +3,12 @@
 import t from 'tap'
 import { asId } from '../../../core/base/id.ts'
 import type { Labels } from '../../../core/object/meta.ts'
+import { newFileId } from '../../../core/object/stack-revision.ts'
 import { labelsWhere, labelTable } from '../../../core/spec/label-table.ts'
 import { protectionWarnings } from '../../../core/spec/protections.ts'
 import { notesOf } from '../../../core/status/notes.ts'
 import { hostSecret } from '../../../core/store/hosts.ts'
-import { type Entry, Site, specOf } from './support/site.ts'
+import { type Entry, type Options, Site, specOf } from './support/site.ts'
 
 /** A value for each protection, and the end of the warning about its removal. */
 const examples: Readonly<Record<string, readonly [string, string]>> = {
@@ -205,6 +206,23 @@ t.test('a manual rollback names what it reopens or restores, and the safe way', 
   }
 })
 
+t.test('an update warns if its automatic rollback would remove a Traefik guard', async (t) => {
+  const labels = { 'traefik.http.routers.a.middlewares': 'sso' }
+  const open = (failureAction: 'rollback' | 'pause'): Site => {
+    const update = { parallelism: 1, failureAction, maxFailureRatio: 0 }
+    return new Site().settle({ web: { rest: { update } } })
+  }
+  t.match(open('rollback').change('web', { image: 'good:2', labels }), [/undoes the label traefik/])
+  t.strictSame(open('pause').change('web', { image: 'good:2', labels }), [])
+  const site = open('rollback')
+  t.strictSame(site.change('web', { labels }), [], 'the advised first step')
+  t.strictSame(site.run(30).change('web', { image: 'crash:100' }), [], 'the second step')
+  t.has(site.run(60).service('web'), {
+    spec: { labels },
+    updateStatus: { state: 'rollback_completed' },
+  })
+})
+
 t.test(
   "status notes that a service's automatic rollback has removed a Traefik guard",
   async (t) => {
@@ -218,3 +236,12 @@ t.test(
     t.match(notesOf(view, { nowMs }).join(), 'loses the label traefik.http.routers.a.middlewares')
   },
 )
+
+t.test('a preview reports a missing backup target, unless the deployment uploads it', async (t) => {
+  const labels = { 'skep.backup.schedule': '@daily', 'skep.backup.target': 'shop_target' }
+  const preview = (options: Options): string =>
+    new Site().propose({ db: { labels, data: ['data'] } }, options).plan.warnings.join()
+  const file = { kind: 'secret', id: newFileId, name: 'shop_target', labels: {} } as const
+  t.match(preview({}), /shop_db cannot be backed up, because the secret shop_target does not exist/)
+  t.notMatch(preview({ files: [file] }), /cannot be backed up/)
+})
