@@ -344,7 +344,9 @@ class PeerTable implements Peers {
   async revive(nodeId: NodeId): Promise<boolean> {
     const { connections, dialer } = this.#ensurePeer(nodeId)
     const control = connections.usable('control')
-    return control !== undefined && isPathSilent(control.socket) && (await dialer.redial())
+    if (control === undefined || !(await isPathSilent(control.socket, this.#options.clock)))
+      return false
+    return connections.usable('control') === control && (await dialer.redial())
   }
 
   drop(isStale: IsStale): void {

@@ -34,6 +34,8 @@ const lookupMsMax = 5_000
 const keepAliveMs = 30_000
 /** The value of TCP_USER_TIMEOUT. It equals the timeout in keepalive.ts. dropout-guard.ts overrides it. */
 const userTimeoutMs = 12_000
+/** This covers a satellite link's round trip and a delayed acknowledgement. */
+const acknowledgementMsMax = 1_000
 /**
  * The maximum amount of unsent data in the socket's kernel buffer. The limit is small because a new
  * heartbeat must wait until that data has been sent. On a slow network, this wait can be long.
@@ -91,8 +93,14 @@ export function roundTripMs(socket: Socket, kind: 'smoothed' | 'shortest' = 'smo
 }
 
 /** Reports whether packets are being lost. The kernel of a peer that is only busy still acknowledges them. */
-export function isPathSilent(socket: Socket): boolean {
-  return withDescriptor(socket, isRetransmitting) ?? false
+export async function isPathSilent(socket: Socket, timers: Timers): Promise<boolean> {
+  if (withDescriptor(socket, isRetransmitting)) return true
+  // A handshake that a dropout has delayed counts as a long round trip, so the kernel may wait for many
+  // seconds before its first retransmission.
+  const before = progressOf(socket)
+  if (before === undefined || before.pendingBytes === 0) return false
+  await new Promise<void>((resolve) => void timers.after(acknowledgementMsMax, resolve))
+  return progressOf(socket)?.deliveredBytes === before.deliveredBytes
 }
 
 export function progressOf(socket: Socket): TcpProgress | undefined {

@@ -62,14 +62,15 @@ t.test('a dropout replaces no task, and leaves a note', async (t) => {
   t.equal(await listTasks(), tasks)
 })
 
-t.test('a worker whose connections a NAT has forgotten keeps its tasks', async (t) => {
+/** Drops the packets of the worker's present connections, and waits for its next session. */
+async function forgetConnections(): Promise<void> {
   // A dial from the previous dropout could otherwise replace the connection without a new session.
   const stdout = await waitFor({ what: 'the end of all dials', timeoutMs }, async () => {
     const sockets = await worker.host.run(['ss', '-Htn'])
     return !sockets.stdout.includes('SYN-') && sockets.stdout
   })
   const ports = [...stdout.matchAll(/:(\d+)\s+\S+:(\d+)/g)].map((each) => each.slice(1))
-  t.not(ports.length, 0)
+  if (ports.length === 0) throw new Error('the worker has no connection')
   const logged = worker.log().length
   for (const [own, other] of ports) {
     const rule = `iptables -I INPUT -p tcp --sport ${other} --dport ${own} -j DROP`
@@ -80,6 +81,24 @@ t.test('a worker whose connections a NAT has forgotten keeps its tasks', async (
     describe().includes('session.open'),
   )
   await awaitWorker('Ready')
+}
+
+t.test('a worker whose connections a NAT has forgotten keeps its tasks', async (t) => {
+  await forgetConnections()
+  t.equal(await listTasks(), tasks)
+})
+
+t.test('the worker dials again without waiting for a retransmission', async (t) => {
+  // A connection that opens during a dropout has a long timeout. This route gives one to the next connection.
+  const { stdout } = await worker.host.run(['ip', 'route', 'get', manager.host.address])
+  const route = [manager.host.address, 'dev', /dev (\S+)/.exec(stdout)?.[1] ?? '']
+  await worker.host.run(['ip', 'route', 'add', ...route, 'rto_min', '120s'])
+  await forgetConnections()
+  await worker.host.run(['ip', 'route', 'del', ...route])
+  t.match((await worker.host.run(['ss', '-Htni'])).stdout, /rto:120000/)
+  const logged = worker.log().length
+  await forgetConnections()
+  t.notMatch(worker.log().slice(logged), 'peer.down', 'the old connection has not timed out')
   t.equal(await listTasks(), tasks)
 })
 
