@@ -106,7 +106,7 @@ t.test('the project survives a power cut, and a rollback restores the code', asy
   await host.powerOn()
   await manager.start()
   await awaitShop('two', ' migrated')
-  await agent('stack', 'rollback', '--detach')
+  await agent('stack', 'rollback')
   await awaitShop('one', ' migrated')
 })
 
