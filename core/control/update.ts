@@ -492,9 +492,11 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
     return
   }
   const isRollback = service.updateStatus?.state === 'rollback_started'
+  const describe = ({ length }: readonly unknown[], fate: string): readonly string[] =>
+    length === 0 ? [] : [`${length} ${length === 1 ? 'task' : 'tasks'} that ${fate}`]
   const left = [
-    ...(failed.length === 0 ? [] : [`${failed.length} tasks that failed`]),
-    ...(placeless.length === 0 ? [] : [`${placeless.length} tasks that could not be scheduled`]),
+    ...describe(failed, 'failed'),
+    ...describe(placeless, 'could not be scheduled'),
   ].join(' and ')
   pass.draft.put<Service>({
     ...service,

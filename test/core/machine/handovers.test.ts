@@ -319,7 +319,7 @@ t.test('an update whose tasks cannot be scheduled finishes and reports the reaso
 t.test('replicas that were never scheduled do not block an update', async (t) => {
   const cluster = open('n2')
   const task = { placement: { maxReplicas: 1 } }
-  const more = { mode: { type: 'replicated', replicas: 4 } } as const
+  const more = { mode: { type: 'replicated', replicas: 3 } } as const
   const id = create(cluster, spec('good', task, more))
   cluster.advance(10_000)
   update(cluster, id, spec('good:2', task, more))
@@ -328,7 +328,7 @@ t.test('replicas that were never scheduled do not block an update', async (t) =>
   t.match(service(cluster, id).updateStatus, {
     state: /^completed$/,
     message:
-      'update completed, except for 2 tasks that could not be scheduled: see "agent service ps" for the reason',
+      'update completed, except for 1 task that could not be scheduled: see "agent service ps" for the reason',
   })
 })
 
