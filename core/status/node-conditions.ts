@@ -124,7 +124,7 @@ function nodeDown(
     : `${name} rejoins automatically when it has power and a network connection.`
   const help =
     message === notRestartedMessage
-      ? `Start the agent on ${name}, for example with "systemctl start skep".`
+      ? `Its containers may still run beside their replacements. Start the agent on ${name}, for example with "systemctl start skep".`
       : `${comeback}${afterStop}`
   return {
     id: `node:${node.id}`,

@@ -89,6 +89,8 @@ t.test('an agent that does not return is marked down, however often it announces
   const message = 'agent was stopped and has not started again'
   t.match(cluster.view.get('node', 'n2')?.status, { state: /^down$/, message })
   t.same(tasksOf(cluster, id), ['n2 orphaned', 'n3 running'])
+  const { conditions } = conditionsOf(cluster.view, { nowMs: cluster.nowMs })
+  t.match(conditions.find(({ id }) => id === 'node:n2')?.help, /containers may still run/)
   cluster.stopAgent('n2')
   t.equal(stateOf(cluster, 'n2'), 'down')
 })
