@@ -3,19 +3,24 @@
 
 import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
 import type { Service, ServiceSpec, TaskSpec } from '../object/service.ts'
-import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
+import {
+  keepsImageVolumes,
+  replicaPaths,
+  withImpliedMounts,
+} from '../object/volume/replica-volumes.ts'
 import { describeVolume, pinLabel } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { databaseOf } from '../spec/databases.ts'
 import { imageName, parseImage } from '../spec/image.ts'
-import { newForeignGuards } from '../spec/protections.ts'
-import { withContainer } from '../spec/same-service.ts'
+import { effectiveLabels, newForeignGuards } from '../spec/protections.ts'
+import { withContainer, withNetworks } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import { unpinnedPaths } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import { anonymousDataWarnings } from './anonymous-data.ts'
 import { leaseQuorumWarnings } from './lease-quorum.ts'
-import type { StackPlan } from './steps.ts'
+import { sentSpec } from './plan.ts'
+import type { ServiceStep, StackPlan } from './steps.ts'
 
 /** `before` is absent for a new service. */
 export function changeWarnings(
@@ -44,9 +49,20 @@ export function changeWarnings(
 export function plannedChangeWarnings(view: View, { steps }: StackPlan): readonly string[] {
   return steps.flatMap((step) =>
     step.type === 'service' && step.action !== 'keep'
-      ? changeWarnings(view, step.before && view.get('service', step.before.id), step.wanted.spec)
+      ? changeWarnings(
+          view,
+          step.before && view.get('service', step.before.id),
+          storedSpec(view, step),
+        )
       : [],
   )
+}
+
+/** Predicts the spec that the leader stores. Its written form differs from any running service. */
+function storedSpec(view: View, step: ServiceStep): ServiceSpec {
+  const sent = withNetworks(sentSpec(step), (name) => view.named('network', name)?.id)
+  const { name, task } = step.before?.stored ?? sent
+  return withImpliedMounts({ ...sent, labels: effectiveLabels(sent) }, replicaPaths(name, task))
 }
 
 /** A rollback keeps only Skep's own access control, because a proxy's labels depend on each other. */

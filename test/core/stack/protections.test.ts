@@ -214,6 +214,9 @@ t.test('an update warns if its automatic rollback would remove a Traefik guard',
   }
   t.match(open('rollback').change('web', { image: 'good:2', labels }), [/undoes the label traefik/])
   t.strictSame(open('pause').change('web', { image: 'good:2', labels }), [])
+  const rest = { update: open('rollback').service('web').spec.update }
+  const networked = new Site().settle({ web: { rest } }, { isInternal: false })
+  t.strictSame(networked.deploy({ web: { rest, labels } }, { isInternal: false }), [], 'a stack')
   const site = open('rollback')
   t.strictSame(site.change('web', { labels }), [], 'the advised first step')
   t.strictSame(site.run(30).change('web', { image: 'crash:100' }), [], 'the second step')
