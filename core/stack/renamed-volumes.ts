@@ -13,7 +13,9 @@ export function renameWarnings(
   stack: string,
   specs: readonly ServiceSpec[],
 ): readonly string[] {
-  const created = specs.flatMap((spec) =>
+  // A service that already runs has its own data, and must not be led to that of another stack.
+  const added = specs.filter(({ name }) => view.named('service', name) === undefined)
+  const created = added.flatMap((spec) =>
     volumesOf(spec)
       .filter((name) => name.startsWith(`${stack}_`) && view.get('volume', name) === undefined)
       .map((name) => ({ name, key: keyOf(stack, spec.name, name) })),

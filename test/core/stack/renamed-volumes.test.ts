@@ -24,7 +24,9 @@ t.test(
     t.same(warningsOf({ cache: db }), [], 'another service')
     t.same(warningsOf({ db: { data: ['shop_data'] } }), [], 'another volume')
     t.same(warningsOf({ db }, { author: site.createKey() }), [], 'a deploy key')
-    site.settle({ db })
+    site.settle({ db: { data: ['shop_data'] } })
+    t.same(warningsOf({ db }), [], 'the service already runs')
+    site.settle({ db }).settle({ web: {} })
     t.same(warningsOf({ db }), [], 'the volume exists')
   },
 )
