@@ -3,11 +3,7 @@
 
 import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
 import type { Service, ServiceSpec, TaskSpec } from '../object/service.ts'
-import {
-  keepsImageVolumes,
-  replicaPaths,
-  withImpliedMounts,
-} from '../object/volume/replica-volumes.ts'
+import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { describeVolume, pinLabel } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { databaseOf } from '../spec/databases.ts'
@@ -21,6 +17,7 @@ import { anonymousDataWarnings } from './anonymous-data.ts'
 import { leaseQuorumWarnings } from './lease-quorum.ts'
 import { sentSpec } from './plan.ts'
 import type { ServiceStep, StackPlan } from './steps.ts'
+import { unmountWarnings } from './unmounted-databases.ts'
 
 /** `before` is absent for a new service. */
 export function changeWarnings(
@@ -36,7 +33,7 @@ export function changeWarnings(
     ...formatWarnings(view, before, spec),
     ...(before
       ? [
-          ...unmountWarnings(before, spec),
+          ...unmountWarnings(view, before.spec, spec),
           ...passwordWarnings(before, spec),
           ...downgradeWarnings(before, spec),
           ...foreignGuardWarnings(before, spec),
@@ -128,22 +125,6 @@ function formatWarnings(
     to.isConverting && order > 0
       ? `${change}, which may convert the files in ${describeVolume(source)}. A rollback does not convert them back, so keep a backup from version ${from.version}.`
       : `${change}, which ${to.isConverting ? 'may be unable to' : 'cannot'} open the existing database in ${describeVolume(source)}. Run version ${from.version}, dump the database, and load the dump into a new volume.`,
-  ]
-}
-
-/** A rollback can also remove the mount of a database, whose data has meanwhile moved there. */
-function unmountWarnings(before: Service, spec: ServiceSpec): readonly string[] {
-  const [source] = databaseOf(before.spec)?.sources ?? []
-  const isMounted = spec.task.container.mounts?.some((each) => each.source === source)
-  if (
-    source === undefined ||
-    isMounted ||
-    databaseOf(spec)?.sources.length !== 0 ||
-    keepsImageVolumes(spec)
-  )
-    return []
-  return [
-    `Service ${spec.name} starts with an EMPTY DATABASE, because it no longer mounts ${describeVolume(source)}. The data stays there, so add that mount again to use it.`,
   ]
 }
 

@@ -3,12 +3,13 @@
 import t from 'tap'
 import { asId, type SecretId } from '../../../core/base/id.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
+import { replicaPrefix, slotSuffix } from '../../../core/object/volume/replica-volumes.ts'
 import { withContainer } from '../../../core/spec/same-service.ts'
 import { changeWarnings } from '../../../core/stack/change-warnings.ts'
 import { create } from '../machine/support/one-service.ts'
 import { StorageNodes } from '../machine/support/storage-nodes.ts'
 import { type WriterPlan, writer } from '../spec/writer-objects.ts'
-import { Site } from './support/site.ts'
+import { type Services, Site } from './support/site.ts'
 
 const { view } = new Site().cluster
 const warn = (before: Service | undefined, { spec }: Service): string =>
@@ -71,7 +72,7 @@ t.test("another format of a database's files causes a warning", async (t) => {
   ] as const)
     t.match(warn(database(from), database(to)), expected, `${from} to ${to}`)
   const old = database('postgres:16')
-  t.equal(warn(old, database('postgres:17', 'data17')), '', 'a new volume')
+  t.notMatch(warn(old, database('postgres:17', 'data17')), '16 to 17', 'a new volume')
   t.equal(warn({ ...database('postgres:17'), previousSpec: old.spec }, old), '', 'a rollback')
   const recorded = { ...view, get: () => ({ database: { title: 'PostgreSQL', version: '16' } }) }
   t.strictSame(changeWarnings(recorded, database('postgres:17'), old.spec), [], 'after a removal')
@@ -79,8 +80,35 @@ t.test("another format of a database's files causes a warning", async (t) => {
 
 t.test('a database that loses its mount causes a warning', async (t) => {
   const bare = writer('db', { container: { image: 'postgres:16', mounts: [] } })
-  t.match(warn(database('postgres:16'), bare), /EMPTY DATABASE.* volume data\./)
+  t.match(warn(database('postgres:16'), bare), /mounts volume data, .*EMPTY DATABASE\./)
   t.equal(warn(bare, bare), '')
+  const renamed = database('postgres:16', 'other')
+  t.match(warn(database('postgres:16'), renamed), /EMPTY DATABASE unless volume other has/)
+})
+
+t.test("a project's database warns if it changes to a volume that does not exist", async (t) => {
+  const path = '/var/lib/postgresql/data'
+  const project = (source?: string, env: readonly string[] = []): Services => ({
+    db: {
+      labels: { 'io.skep.stack.rules': 'compose' },
+      container: {
+        image: 'postgres:16',
+        env,
+        mounts: source === undefined ? [] : [{ type: 'volume', source, target: path, volume: {} }],
+      },
+    },
+  })
+  const preview = (site: Site, services: Services): string =>
+    site.propose(services).plan.warnings.join()
+  const site = new Site().settle(project(`${replicaPrefix('shop_db', path)}${slotSuffix}`))
+  const replica = 'shop_db.var.lib.postgresql.data.1'
+  t.match(preview(site, project('shop_pg')), `declare the volume with "name: ${replica}"`)
+  t.equal(preview(site, project(undefined, ['A=1'])), '', 'the replica volume is inherited')
+  t.equal(site.deploy(project('shop_pg')).length, 1, 'the leader gives the same warning')
+  t.notMatch(site.run(30).deploy(project(replica)).join(), 'EMPTY', 'the advice')
+  site.settle(project('shop_pg'))
+  t.notMatch(preview(site, project()), 'EMPTY', 'the replica volume still exists')
+  t.match(preview(new Site().settle(project('shop_pg')), project()), /EMPTY DATABASE\./)
 })
 
 t.test('a database is warned once if it follows all major versions', async (t) => {
@@ -143,6 +171,6 @@ t.test('a password that an existing database ignores causes a warning', async (t
     t.match(text, /POSTGRES_PASSWORD.* volume data ignores/)
     t.notMatch(text, 'hunter')
     t.equal(warn(using('hunter1'), using('hunter1')), '')
-    t.equal(warn(using('hunter1'), using('hunter2', 'new')), '')
+    t.notMatch(warn(using('hunter1'), using('hunter2', 'new')), 'password')
   }
 })
