@@ -7,11 +7,17 @@ import { type Node, nodeName } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
 import { failoverLabel } from '../object/volume/storage-labels.ts'
-import { describeVolume, isDirectoryName, type VolumePlace } from '../object/volume/volume.ts'
+import {
+  describeVolume,
+  isDirectoryName,
+  serviceOfSlot,
+  type VolumePlace,
+} from '../object/volume/volume.ts'
 import { copiedNames } from '../object/volume/volume-copy.ts'
 import type { VolumeGroup, VolumeMove } from '../object/volume/volume-group.ts'
-import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { areDisjoint, matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { homeOf, writtenConstraints } from '../spec/project-home.ts'
+import { heldData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import {
   completeCopies,
@@ -136,8 +142,14 @@ function explainPlace(
       const other = nameOfNode(view, asId<NodeId>(homeOf(task.serviceLabels) ?? ''))
       return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${other}".`
     }
+    const lead = `waits for ${name}, ${which} but is excluded by ${by.join(', ')}.`
+    const holder = findHolder(view, task, { place, names })
+    if (holder !== undefined) {
+      const own = names.every(isDirectoryName) ? 'path' : 'volume'
+      return `${lead}\nService ${holder} uses that data, and its constraints keep the two services apart. To share the data, let both run on ${name}. To give ${task.serviceName} its own data, mount another ${own}.`
+    }
     const allow = `To keep the data, change the constraints to allow ${name}, or run "${move}".`
-    return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}.\n${explain(allow, `If you no longer need the data on ${name}`)}`
+    return `${lead}\n${explain(allow, `If you no longer need the data on ${name}`)}`
   }
   if (isRestarting(node)) {
     return `waits for ${name} (restarting), ${which}. The task starts automatically when the agent of ${name} is running again.`
@@ -151,6 +163,19 @@ function explainPlace(
   }
   const { availability } = node.spec
   return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${name}", or move the data with "${move}".`
+}
+
+/** Names a service that prevents both a move of the data to the task's nodes and its removal. */
+function findHolder(
+  view: View,
+  task: Task,
+  { place, names }: { readonly place: VolumePlace; readonly names: readonly string[] },
+): string | undefined {
+  return place.slots.map(serviceOfSlot).find((name) => {
+    const spec = name === task.serviceName ? undefined : view.named('service', name)?.spec
+    if (spec === undefined || heldData(spec, names) === undefined) return false
+    return areDisjoint(spec.task.placement?.constraints, task.spec.placement?.constraints)
+  })
 }
 
 /**

@@ -92,6 +92,13 @@ export function whyUnsatisfiable({ key, value }: Constraint): string | undefined
   return `'${key}' is not a node attribute; the attributes are ${known.sort().join(', ')}`
 }
 
+/** Reports whether each list can be satisfied, but no node can satisfy both. */
+export function areDisjoint(a: readonly string[] = [], b: readonly string[] = []): boolean {
+  const isImpossible = (list: readonly string[]): boolean =>
+    findContradiction(parseConstraints(list)) !== undefined
+  return !isImpossible(a) && !isImpossible(b) && isImpossible([...a, ...b])
+}
+
 /** Returns two constraints that no node can satisfy together, whatever its name and labels are. */
 export function findContradiction(
   constraints: readonly Constraint[],

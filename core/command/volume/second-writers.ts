@@ -10,7 +10,7 @@ import type { ServiceId } from '../../base/id.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
 import { describeVolume, isDirectoryName } from '../../object/volume/volume.ts'
-import { findContradiction, parseConstraints } from '../../spec/constraint.ts'
+import { areDisjoint } from '../../spec/constraint.ts'
 import {
   gainedData,
   heldData,
@@ -63,17 +63,13 @@ export function checkWriters(
       : isDirectoryName(name) && !isSameProgram(spec, other.spec)
     if (isIntended) return []
     const danger =
-      isDirectoryName(name) && hasDisjointNodes(spec, other.spec)
+      isDirectoryName(name) &&
+      areDisjoint(spec.task.placement?.constraints, other.spec.task.placement?.constraints)
         ? 'They run on different nodes, so this endangers a database only if the path is on shared storage.'
         : 'Two writers can corrupt a database.'
     return `${fact} ${danger} ${sharingAdvice}.`
   })
   return warnings.slice(0, 1)
-}
-
-function hasDisjointNodes(...specs: readonly ServiceSpec[]): boolean {
-  const constraints = specs.flatMap(({ task }) => task.placement?.constraints ?? [])
-  return findContradiction(parseConstraints(constraints)) !== undefined
 }
 
 /** Lets the services that wait for this writer start, because the stack's files list it too. */

@@ -1,0 +1,26 @@
+// Tests the advice for two services that need the same data, but are constrained to different nodes.
+
+import t from 'tap'
+import { type Entry, Site } from './support/site.ts'
+
+function on(node: string, source: string): Entry {
+  const placement = { constraints: [`node.hostname==${node}`] }
+  return { data: [source], labels: { 'skep.volume.pin': 'true' }, task: { placement } }
+}
+
+function waitOf(site: Site, key: string): string | undefined {
+  return site.cluster.view.tasksOfService(site.service(key).id).at(-1)?.status.error
+}
+
+t.test('the advice offers no move of data that another service must keep', async (t) => {
+  const site = new Site().settle({ a: on('n1', 'shop_data') })
+  site.settle({ a: on('n1', 'shop_data'), b: on('w1', 'shop_data') })
+  t.match(waitOf(site, 'b'), /Service shop_a uses that data.*mount another volume\.$/)
+  site.settle({ a: on('n1', 'shop_data'), b: on('w1', 'shop_own') })
+  t.equal(waitOf(site, 'b'), undefined, 'the advice works')
+})
+
+t.test('the advice offers a move if both services can follow it', async (t) => {
+  const both = (node: string) => ({ a: on(node, 'shop_data'), b: on(node, 'shop_data') })
+  t.match(waitOf(new Site().settle(both('n1')).settle(both('w1')), 'b'), 'agent volume mv')
+})
