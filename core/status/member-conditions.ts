@@ -186,7 +186,16 @@ function roleChanging(
         ? `${name} is being promoted and does not vote as a manager yet.`
         : `${name} is being demoted and is still a manager.`,
       expectedUntilMs,
-      ...(nowMs < expectedUntilMs ? {} : commandOn(node, 'status')),
+      ...(nowMs < expectedUntilMs ? {} : stalledRoleAdvice(node)),
     },
   ]
+}
+
+/** A worker needs no open port, so its promotion is often the first thing that does. */
+function stalledRoleAdvice(node: Node): Pick<FoundCondition, 'help' | 'command'> {
+  if (node.spec.role !== 'manager') return commandOn(node, 'status')
+  return {
+    help: `The other managers must be able to connect to ${displayName(node)}. If NAT or a firewall prevents that, demote the node. Otherwise, run:`,
+    ...commandOn(node, 'status'),
+  }
 }

@@ -147,6 +147,11 @@ t.test('a transition that makes no progress becomes a problem that sends an aler
   t.ok(conditions.every((condition) => delayOf(view, condition) !== undefined))
 })
 
+t.test('a promotion that does not finish names NAT as a possible cause', async (t) => {
+  const view = viewOf([n1, worker('n2', { spec: { role: 'manager' }, updatedAtMs: nowMs })])
+  t.match(conditionsOf(view, { nowMs: nowMs + 11 * 60_000 }).conditions, [{ help: /If NAT/ }])
+})
+
 t.test('the start period of a health check does not count as a stall', async (t) => {
   const health = { startPeriodNs: 3_600e9 }
   const slow = service('slow', { container: { image: 'slow', health } })
