@@ -3,7 +3,14 @@
 import { evenManagersPrefix } from '../../../core/object/node.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { NodeJson, NodeSpecJson, TaskJson } from '../api-json.ts'
-import { type CommandContext, exitError, forEachName, messageOf, throwAll } from '../command.ts'
+import {
+  type CommandContext,
+  exitError,
+  forEachName,
+  messageOf,
+  throwAll,
+  unlessFailing,
+} from '../command.ts'
 import { filtersOf, recordOf } from '../flags/key-value.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 import { inspectAll } from '../output/inspect.ts'
@@ -123,8 +130,18 @@ export function promoteNodes(context: CommandContext): Promise<undefined> {
   return setRoles(context, 'manager', (name) => `Node ${name} promoted to a manager in the swarm.`)
 }
 
-export function demoteNodes(context: CommandContext): Promise<undefined> {
-  return setRoles(context, 'worker', (name) => `Manager ${name} demoted in the swarm.`)
+export async function demoteNodes(context: CommandContext): Promise<undefined> {
+  const args = await withSelfLast(context)
+  return setRoles({ ...context, args }, 'worker', (name) => `Manager ${name} demoted in the swarm.`)
+}
+
+/** After its own demotion, the connected node cannot demote the others. */
+async function withSelfLast({ api, args }: CommandContext): Promise<readonly string[]> {
+  if (args.length < 2) return args
+  const ownId = await nodeReference(api, 'self')
+  const nodes = await Promise.all(args.map((name) => unlessFailing(getNode(api, name))))
+  const own = args.filter((_, at) => nodes[at]?.ID === ownId)
+  return [...args.filter((name) => !own.includes(name)), ...own]
 }
 
 /** Changes the roles in order. Only the final number of managers deserves a warning. */

@@ -1,4 +1,4 @@
-// Tests the warnings of `node promote` with several nodes.
+// Tests `node promote` and `node demote` with several nodes.
 
 import t from 'tap'
 import { evenManagersPrefix } from '../../../../core/object/node.ts'
@@ -34,4 +34,17 @@ t.test('only the final number of managers causes a warning', async (t) => {
     const { err } = await run(['-H', server.host, 'node', 'promote', ...names])
     t.strictSame(err.match(/(?<=^WARNING: ).*/gm), expected, names.join(' '))
   }
+})
+
+t.test('the connected node is demoted last', async (t) => {
+  const server = await startApiServer({
+    'GET /info': () => ({ body: { Swarm: { NodeID: 'id1' } } }),
+    'GET /nodes/n1': () => ({ body: { ID: 'id1', Spec: { Role: 'manager' } } }),
+    'GET /nodes/n2': () => ({ body: { ID: 'id2', Spec: { Role: 'manager' } } }),
+    'POST /nodes/id1/update': () => ({ body: {} }),
+    'POST /nodes/id2/update': () => ({ body: {} }),
+  })
+  t.teardown(server.close)
+  const { out } = await run(['-H', server.host, 'node', 'demote', 'n1', 'n2'])
+  t.strictSame(out.match(/n\d/g), ['n2', 'n1'])
 })
