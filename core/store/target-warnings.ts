@@ -5,7 +5,7 @@ import type { Secret } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { StackContent } from '../object/stack-revision.ts'
 import { type BackupTarget, locationOf } from '../object/volume/backup-target.ts'
-import { backupPolicyOf } from '../object/volume/storage-labels.ts'
+import { backupPolicyOf, backupTargetLabel } from '../object/volume/storage-labels.ts'
 import { checkTarget, targetIn } from './backup-targets.ts'
 import { partsOf } from './stack-history.ts'
 import type { View } from './view.ts'
@@ -74,7 +74,11 @@ export function unusableTargetWarnings(
   const { schedule, targetName } = backupPolicyOf(labels)
   const target = schedule === undefined ? undefined : checkTarget(view, targetName)
   if (target?.type !== 'unusable') return []
-  const remedy =
-    target.cause === 'secret' ? ' That secret must set RESTIC_REPOSITORY and RESTIC_PASSWORD.' : ''
-  return [`Service ${name} cannot be backed up, because ${target.reason}.${remedy}`]
+  const lead = `Service ${name} cannot be backed up, because ${target.reason}.`
+  if (target.cause !== 'secret') return [lead]
+  const isKeyPossible = labels[namespaceLabel] && view.named('secret', targetName) === undefined
+  const ofFile = isKeyPossible
+    ? ` To use a secret of the Compose file, set ${backupTargetLabel} to secret:NAME.`
+    : ''
+  return [`${lead} That secret must set RESTIC_REPOSITORY and RESTIC_PASSWORD.${ofFile}`]
 }

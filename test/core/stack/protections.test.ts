@@ -246,5 +246,6 @@ t.test('a preview reports a missing backup target, unless the deployment uploads
     new Site().propose({ db: { labels, data: ['data'] } }, options).plan.warnings.join()
   const file = { kind: 'secret', id: newFileId, name: 'shop_target', labels: {} } as const
   t.match(preview({}), /shop_db cannot be backed up, because the secret shop_target does not exist/)
+  t.match(preview({}), 'set skep.backup.target to secret:NAME')
   t.notMatch(preview({ files: [file] }), /cannot be backed up/)
 })

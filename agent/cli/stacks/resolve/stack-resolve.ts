@@ -26,6 +26,7 @@ import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { warnOfDoubtfulRules } from './doubtful-rules.ts'
 import { checkExternalNetworks } from './external-networks.ts'
 import { warnOfKeyModes } from './file-checks.ts'
+import { warnOfInvalidTargets } from './new-targets.ts'
 import { findExternalObjects, findVersions, type StackFile } from './secret-versions.ts'
 import { withPlannedBinds } from './stack-binds.ts'
 import { supplyImages, withoutHandledBuilds } from './stack-builds.ts'
@@ -99,6 +100,7 @@ export async function resolveStack(
       throw explain(error)
     },
   )
+  if (isPreview) warnOfInvalidTargets(io, file, files)
   const question = { specOf, logins, isPreview, isDeploying }
   const { supplied, pendingImages, services } = await supplyImages(context, loaded, question)
   const images = await pinImages(context, { ...question, stack, file, supplied })

@@ -490,3 +490,21 @@ t.test('nothing is created or pruned if a service would change its mode', async 
   )
   t.strictSame(changes(server.requests), before)
 })
+
+t.test('stack diff reports a backup target whose new contents are invalid', async (t) => {
+  const server = await startApiServer(stackRoutes())
+  t.teardown(server.close)
+  const preview = async (repository: string, labels = '{}'): Promise<string> => {
+    const text = `services:
+  db: {image: a, volumes: ["d:/d"], labels: {skep.backup.target: "secret:target"}}
+volumes: {d: }
+secrets: {target: {file: ./target, labels: ${labels}}}
+`
+    const target = `RESTIC_REPOSITORY=${repository}\nRESTIC_PASSWORD=x\n`
+    const files = { 'a.yml': text, '/home/me/target': target }
+    return (await run(['-H', server.host, 'stack', 'diff', '-c', 'a.yml', 'shop'], { files })).err
+  }
+  t.match(await preview('ftp:a'), 'secret target is not a valid backup target')
+  t.notMatch(await preview('/srv/backups'), 'not a valid')
+  t.notMatch(await preview('ftp:a', '{skep.encrypted: age}'), 'not a valid')
+})
