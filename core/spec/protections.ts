@@ -113,7 +113,7 @@ export function protectionWarnings(
   to: ServiceSpec,
   kinds: readonly Protection[] = allProtections,
 ): readonly string[] {
-  const [had, has] = [effectiveLabels(from), effectiveLabels(to)]
+  const [had, has] = [protectingLabels(from), protectingLabels(to)]
   const changed = Object.keys(had).filter((label) => had[label] && had[label] !== has[label])
   const warnings = changed.flatMap((label) => {
     const isForeign = foreignGuard.test(label)
@@ -139,8 +139,15 @@ export function protectionWarnings(
 
 /** Returns the labels of Traefik's and Caddy's access control that the change adds or alters. */
 export function newForeignGuards(from: ServiceSpec, to: ServiceSpec): readonly string[] {
-  const [had, has] = [effectiveLabels(from), effectiveLabels(to)]
+  const [had, has] = [protectingLabels(from), protectingLabels(to)]
   return Object.keys(has).filter((key) => has[key] !== had[key] && foreignGuard.test(key))
+}
+
+/** A project's own Traefik or Caddy reads its access control from the labels of containers. */
+function protectingLabels(spec: ServiceSpec): Labels {
+  const ofContainer = Object.entries(spec.task.container.labels ?? {})
+  const guards = ofContainer.filter(([key]) => foreignGuard.test(key))
+  return { ...Object.fromEntries(guards), ...effectiveLabels(spec) }
 }
 
 /** Returns the service's labels together with those that the leader lifts to it. */

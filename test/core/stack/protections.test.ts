@@ -226,6 +226,18 @@ t.test('an update warns if its automatic rollback would remove a Traefik guard',
   })
 })
 
+t.test("a proxy's guards among the container labels cause the same warnings", async (t) => {
+  const container = { labels: { 'caddy.basicauth.me': 'hash' } }
+  const rest = {
+    update: { parallelism: 1, failureAction: 'rollback', maxFailureRatio: 0 },
+  } as const
+  const site = new Site().settle({ web: { rest } })
+  const preview = (web: Entry): readonly string[] => site.propose({ web }).plan.warnings
+  t.match(preview({ rest, container, image: 'good:2' }), [/undoes the label caddy.basicauth.me/])
+  t.strictSame(site.deploy({ web: { rest, container } }), [], 'the advised first step')
+  t.match(site.run(30).rollBackService('web').join(), 'loses the label caddy.basicauth.me')
+})
+
 t.test(
   "status notes that a service's automatic rollback has removed a Traefik guard",
   async (t) => {
