@@ -4,6 +4,7 @@
 // "traefik"} changes the setting.
 
 import { readHostLabels } from '../../../core/command/domains/host-labels.ts'
+import { containerLabelWarnings } from '../../../core/proxy-labels/foreign-routes.ts'
 import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readSettings, sendJson, sendWarnings } from '../http/request-context.ts'
@@ -16,6 +17,11 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
   const readings = (proxy === 'none' ? [] : [...readingsIf(view, proxy)]).map(([id, reading]) => ({
     ...reading,
     ServiceName: view.get('service', id)?.spec.name,
+  }))
+  const unread = view.all('service').map(({ spec }) => ({
+    ServiceName: spec.name,
+    sentences: [],
+    warnings: proxy === 'none' ? [] : containerLabelWarnings(proxy, spec),
   }))
   const problem = proxy === 'none' ? '' : (hostLabelsObstacle(view) ?? '')
   sendJson(call, 200, {
@@ -33,7 +39,7 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
         ForwardAuth: forwardAuth !== undefined,
       })),
     ),
-    Warnings: readings.flatMap(({ sentences, warnings, ServiceName }) =>
+    Warnings: [...readings, ...unread].flatMap(({ sentences, warnings, ServiceName }) =>
       [...sentences, ...warnings].map((Message) => ({ ServiceName, Message })),
     ),
     Problem: problem,

@@ -126,3 +126,22 @@ t.test('a locked manager knows that a site without HTTPS lacks its passwords', a
   cluster.repair('n2')
   t.notOk(machine.lacksSiteSecrets)
 })
+
+t.test("a service is told that its container's proxy labels are not served", async (t) => {
+  const cases = [
+    ['traefik', labelsOf(shop), {}, true],
+    ['caddy', { caddy: 'shop.lan' }, {}, true],
+    ['none', labelsOf(shop), {}, false],
+    ['caddy', labelsOf(shop), {}, false],
+    ['traefik', { 'traefik.enable': 'false' }, {}, false],
+    ['traefik', labelsOf(shop), labelsOf(shop), false],
+    ['traefik', labelsOf(shop), { 'skep.host': 'shop.lan' }, false],
+  ] as const
+  for (const [index, [proxy, ofContainer, labels, isTold]] of cases.entries()) {
+    const cluster = open()
+    set(cluster, proxy)
+    const wanted = spec('good', { container: { image: 'good', labels: ofContainer } }, { labels })
+    const { warnings } = cluster.submit({ type: 'service.create', spec: wanted })
+    t.equal(warnings.join().includes(`container's ${proxy} labels`), isTold, `case ${index}`)
+  }
+})

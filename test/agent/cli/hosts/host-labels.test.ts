@@ -92,3 +92,10 @@ t.test('an unknown value of --host-labels is rejected', async (t) => {
     t.match(await api.ask('POST', '/skep/host-labels', body), { status: 400 })
   }
 })
+
+t.test('--host-labels names a service that has the labels only on its container', async (t) => {
+  const { api, agent } = await start(t)
+  const ContainerSpec = { Image: 'blog', Labels: labelsOf('R.b.rule=Host(`blog.example`)') }
+  await api.json('POST', '/services/create', { Name: 'blog', TaskTemplate: { ContainerSpec } })
+  t.match((await agent(turnOn)).err, /service blog: .* the container's traefik labels/)
+})
