@@ -30,7 +30,6 @@ import { type Claim, pathOfPrefix, refusal, type Served, shown, unserved } from 
 import { hasGuard, lostProtection } from './middleware.ts'
 import { traefikClaims } from './traefik.ts'
 import { traefikContainer } from './traefik-arguments.ts'
-import { sortTraefikLabels } from './traefik-labels.ts'
 
 export interface ForeignReading {
   readonly routes: readonly HostRoute[]
@@ -70,19 +69,6 @@ export function mayAffectHosts(spec: ServiceSpec): boolean {
 export function mayNameHosts(labels: Labels): boolean {
   if (hasHostLabel(labels)) return true
   return Object.keys(labels).some((label) => /^traefik\./i.test(label) || isCaddyLabel(label))
-}
-
-/** Warns if only the container has the proxy's labels, as is usual in a file for Docker Compose. */
-export function containerLabelWarnings(proxy: HostLabels, spec: ServiceSpec): readonly string[] {
-  const labels = spec.task.container.labels ?? {}
-  const hasLabels =
-    proxy === 'traefik'
-      ? sortTraefikLabels(labels) !== undefined
-      : Object.keys(labels).some(isCaddyLabel)
-  if (!hasLabels || mayNameHosts(spec.labels)) return []
-  return [
-    `Skep serves no routes from the container's ${proxy} labels. Set them on the service instead (--label, or deploy.labels in a Compose file).`,
-  ]
 }
 
 /**

@@ -44,7 +44,7 @@ const losses: Readonly<Record<string, string>> = {
 }
 
 /** Matches the labels of Traefik and Caddy that define access control or attach it to a route. */
-const foreignGuard =
+export const foreignGuard =
   /^(traefik\.|caddy[._]).*(basic_?auth|forward_?auth|auth\.(basic|forward)|(allow|white)list|(remote|client)_ip|\.(middlewares|(\d+_)?import(_\d+)?|not)$)/i
 
 export interface Retention {

@@ -11,6 +11,7 @@ import { imageName, parseImage } from '../spec/image.ts'
 import { effectiveLabels, newForeignGuards } from '../spec/protections.ts'
 import { withContainer, withNetworks } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
+import { unreadLabelWarnings } from '../spec/unread-proxy-labels.ts'
 import { unpinnedPaths } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import { anonymousDataWarnings } from './anonymous-data.ts'
@@ -31,6 +32,7 @@ export function changeWarnings(
     ...(before ? anonymousDataWarnings(view, before, spec) : []),
     ...followedFormatWarnings(before?.spec, spec),
     ...formatWarnings(view, before, spec),
+    ...newUnreadLabelWarnings(view, before?.spec, spec),
     ...(before
       ? [
           ...unmountWarnings(view, before.spec, spec),
@@ -60,6 +62,19 @@ function storedSpec(view: View, step: ServiceStep): ServiceSpec {
   const sent = withNetworks(sentSpec(step), (name) => view.named('network', name)?.id)
   const { name, task } = step.before?.stored ?? sent
   return withImpliedMounts({ ...sent, labels: effectiveLabels(sent) }, replicaPaths(name, task))
+}
+
+function newUnreadLabelWarnings(
+  view: View,
+  before: ServiceSpec | undefined,
+  spec: ServiceSpec,
+): readonly string[] {
+  const proxy = view.cluster()?.hostLabels
+  if (proxy === undefined) return []
+  const known = before === undefined ? [] : unreadLabelWarnings(proxy, before)
+  return unreadLabelWarnings(proxy, spec)
+    .filter((warning) => !known.includes(warning))
+    .map((warning) => `Service ${spec.name}: ${warning}`)
 }
 
 /** A rollback keeps only Skep's own access control, because a proxy's labels depend on each other. */

@@ -4,7 +4,7 @@
 // "traefik"} changes the setting.
 
 import { readHostLabels } from '../../../core/command/domains/host-labels.ts'
-import { containerLabelWarnings } from '../../../core/proxy-labels/foreign-routes.ts'
+import { unreadLabelWarnings } from '../../../core/spec/unread-proxy-labels.ts'
 import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readSettings, sendJson, sendWarnings } from '../http/request-context.ts'
@@ -21,7 +21,7 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
   const unread = view.all('service').map(({ spec }) => ({
     ServiceName: spec.name,
     sentences: [],
-    warnings: proxy === 'none' ? [] : containerLabelWarnings(proxy, spec),
+    warnings: proxy === 'none' ? [] : unreadLabelWarnings(proxy, spec),
   }))
   const problem = proxy === 'none' ? '' : (hostLabelsObstacle(view) ?? '')
   sendJson(call, 200, {

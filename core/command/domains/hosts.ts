@@ -18,7 +18,6 @@ import { isReservedByWebUi } from '../../object/domains/web-ui.ts'
 import { nodeName } from '../../object/node.ts'
 import type { Secret } from '../../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../../object/service.ts'
-import { containerLabelWarnings } from '../../proxy-labels/foreign-routes.ts'
 import { sharedRouteAdvice } from '../../spec/serving-nodes.ts'
 import type { Draft } from '../../store/draft.ts'
 import {
@@ -105,10 +104,7 @@ function checkHostLimits(
 
 /** Returns warnings about host name labels that will not work as the user expects. */
 export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
-  if (hostRoutesOf(spec.labels).length === 0) {
-    const proxy = view.cluster()?.hostLabels
-    return proxy === undefined ? [] : containerLabelWarnings(proxy, spec)
-  }
+  if (hostRoutesOf(spec.labels).length === 0) return []
   const outdated = view.all('node').filter((node) => node.description && !supports(node, 'domains'))
   const warnings = overrideWarnings(view, spec)
   if (outdated.length === 0) return warnings

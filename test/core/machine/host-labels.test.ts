@@ -5,6 +5,7 @@ import t from 'tap'
 import { agentCapabilities } from '../../../core/object/agent-capability.ts'
 import type { HostLabels } from '../../../core/object/cluster.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
+import { changeWarnings } from '../../../core/stack/change-warnings.ts'
 import { foreignTroubles } from '../../../core/store/foreign-hosts.ts'
 import { hash, labelsOf } from '../proxy-labels/reading.ts'
 import { backendsOn, named, siteOn } from './support/host-story.ts'
@@ -127,21 +128,30 @@ t.test('a locked manager knows that a site without HTTPS lacks its passwords', a
   t.notOk(machine.lacksSiteSecrets)
 })
 
-t.test("a service is told that its container's proxy labels are not served", async (t) => {
+t.test("a service is told once that its container's proxy labels are ignored", async (t) => {
+  const [ignored, unguarded, quiet] = [
+    /^Service web: Skep ignores [^,]*\. Set/,
+    /access control/,
+    /^$/,
+  ]
+  const guard = labelsOf('R.r.middlewares=m')
   const cases = [
-    ['traefik', labelsOf(shop), {}, true],
-    ['caddy', { caddy: 'shop.lan' }, {}, true],
-    ['none', labelsOf(shop), {}, false],
-    ['caddy', labelsOf(shop), {}, false],
-    ['traefik', { 'traefik.enable': 'false' }, {}, false],
-    ['traefik', labelsOf(shop), labelsOf(shop), false],
-    ['traefik', labelsOf(shop), { 'skep.host': 'shop.lan' }, false],
+    ['traefik', labelsOf(shop), {}, ignored],
+    ['caddy', { caddy: 'shop.lan' }, {}, ignored],
+    ['traefik', guard, labelsOf(shop), unguarded],
+    ['traefik', guard, { 'skep.host': 'shop.lan' }, unguarded],
+    ['none', labelsOf(shop), {}, quiet],
+    ['caddy', labelsOf(shop), {}, quiet],
+    ['traefik', { 'traefik.enable': 'false' }, {}, quiet],
+    ['traefik', labelsOf(shop), labelsOf(shop), quiet],
+    ['traefik', labelsOf(shop), { 'skep.host': 'shop.lan' }, quiet],
   ] as const
-  for (const [index, [proxy, ofContainer, labels, isTold]] of cases.entries()) {
+  for (const [index, [proxy, ofContainer, labels, expected]] of cases.entries()) {
     const cluster = open()
     set(cluster, proxy)
     const wanted = spec('good', { container: { image: 'good', labels: ofContainer } }, { labels })
-    const { warnings } = cluster.submit({ type: 'service.create', spec: wanted })
-    t.equal(warnings.join().includes(`container's ${proxy} labels`), isTold, `case ${index}`)
+    const { id, warnings } = cluster.submit({ type: 'service.create', spec: wanted })
+    t.match(warnings.join(), expected, `case ${index}`)
+    t.strictSame(changeWarnings(cluster.view, cluster.view.get('service', id), wanted), [])
   }
 })

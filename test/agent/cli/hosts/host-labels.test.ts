@@ -97,5 +97,5 @@ t.test('--host-labels names a service that has the labels only on its container'
   const { api, agent } = await start(t)
   const ContainerSpec = { Image: 'blog', Labels: labelsOf('R.b.rule=Host(`blog.example`)') }
   await api.json('POST', '/services/create', { Name: 'blog', TaskTemplate: { ContainerSpec } })
-  t.match((await agent(turnOn)).err, /service blog: .* the container's traefik labels/)
+  t.match((await agent(turnOn)).err, /service blog: Skep ignores the container's label/)
 })

@@ -1,0 +1,27 @@
+// Finds Traefik's or Caddy's labels that are on a container, as is usual in a file for Docker Compose.
+// Skep serves routes only from the labels of the service itself.
+
+import type { HostLabels } from '../object/cluster.ts'
+import { hasHostLabel } from '../object/domains/host-labels.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import { isCaddyLabel } from '../proxy-labels/caddy-labels.ts'
+import { shown } from '../proxy-labels/claim.ts'
+import { sortTraefikLabels } from '../proxy-labels/traefik-labels.ts'
+import { foreignGuard } from './protections.ts'
+
+/** Returns at most one warning. A label for access control takes precedence. */
+export function unreadLabelWarnings(proxy: HostLabels, spec: ServiceSpec): readonly string[] {
+  const labels = spec.task.container.labels ?? {}
+  const isOfProxy = (label: string): boolean =>
+    proxy === 'caddy' ? isCaddyLabel(label) : /^traefik\./i.test(label)
+  const unread = Object.keys(labels).filter((key) => isOfProxy(key) && !spec.labels[key])
+  const guard = unread.find((label) => foreignGuard.test(label))
+  const isUnwanted =
+    hasHostLabel(spec.labels) || (proxy === 'traefik' && sortTraefikLabels(labels) === undefined)
+  const label = guard ?? (isUnwanted ? undefined : unread[0])
+  if (label === undefined) return []
+  const danger = guard === undefined ? '' : ', so the service may be served without access control'
+  return [
+    `Skep ignores the container's label ${shown(label)}${danger}. Set all ${proxy} labels on the service (--label, or deploy.labels in a Compose file).`,
+  ]
+}
