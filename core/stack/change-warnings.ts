@@ -2,14 +2,14 @@
 // that introduces the danger, so a user who accepts it is not warned again.
 
 import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
-import type { Service, ServiceSpec, TaskSpec } from '../object/service.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { describeVolume, pinLabel } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { databaseOf } from '../spec/databases.ts'
 import { imageName, parseImage } from '../spec/image.ts'
 import { effectiveLabels, newForeignGuards } from '../spec/protections.ts'
-import { withContainer, withNetworks } from '../spec/same-service.ts'
+import { withNetworks } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import { unreadLabelWarnings } from '../spec/unread-proxy-labels.ts'
 import { unpinnedPaths } from '../spec/writers.ts'
@@ -81,11 +81,13 @@ function newUnreadLabelWarnings(
 function foreignGuardWarnings(before: Service, spec: ServiceSpec): readonly string[] {
   if (spec.update?.failureAction !== 'rollback' || spec === before.previousSpec) return []
   const [label] = newForeignGuards(before.spec, spec)
-  if (label === undefined) return []
-  const taskOf = (each: ServiceSpec): TaskSpec => withContainer(each, { labels: {} }).task
-  if (isSameTask(taskOf(before.spec), taskOf(spec))) return []
+  if (label === undefined || isSameTask(before.spec.task, spec.task)) return []
+  // A container's label replaces the tasks, even if nothing else changes.
+  const remedy = spec.labels[label]
+    ? 'Deploy access control on its own, before other changes.'
+    : 'Deploy access control with the failure action "pause".'
   return [
-    `If this update of service ${spec.name} fails, its automatic rollback also undoes the label ${label}, which may control who can reach it. Deploy access control on its own, before other changes.`,
+    `If this update of service ${spec.name} fails, its automatic rollback also undoes the label ${label}, which may control who can reach it. ${remedy}`,
   ]
 }
 

@@ -233,8 +233,9 @@ t.test("a proxy's guards among the container labels cause the same warnings", as
   } as const
   const site = new Site().settle({ web: { rest } })
   const preview = (web: Entry): readonly string[] => site.propose({ web }).plan.warnings
-  t.match(preview({ rest, container, image: 'good:2' }), [/undoes the label caddy.basicauth.me/])
-  t.strictSame(site.deploy({ web: { rest, container } }), [], 'the advised first step')
+  t.match(preview({ rest, container }), [/undoes the label caddy.basicauth.me.*"pause"/])
+  const pausing = { update: { ...rest.update, failureAction: 'pause' } } as const
+  t.strictSame(site.deploy({ web: { rest: pausing, container } }), [], 'the advice')
   t.match(site.run(30).rollBackService('web').join(), 'loses the label caddy.basicauth.me')
 })
 
@@ -242,13 +243,13 @@ t.test(
   "status notes that a service's automatic rollback has removed a Traefik guard",
   async (t) => {
     const update = { parallelism: 1, failureAction: 'rollback', maxFailureRatio: 0 } as const
-    const site = new Site().settle({ web: { rest: { update } } })
-    site.change('web', {
-      image: 'crash:100',
-      labels: { 'traefik.http.routers.a.middlewares': 'sso' },
-    })
-    const { view, nowMs } = site.run(60).cluster
-    t.match(notesOf(view, { nowMs }).join(), 'loses the label traefik.http.routers.a.middlewares')
+    const labels = { 'traefik.http.routers.a.middlewares': 'sso' }
+    for (const guard of [{ labels }, { container: { labels } }]) {
+      const site = new Site().settle({ web: { rest: { update } } })
+      site.deploy({ web: { rest: { update }, image: 'crash:100', ...guard } })
+      const { view, nowMs } = site.run(60).cluster
+      t.match(notesOf(view, { nowMs }).join(), 'loses the label traefik.http.routers.a.middlewares')
+    }
   },
 )
 
