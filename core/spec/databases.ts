@@ -50,25 +50,38 @@ export interface Database extends Product {
   readonly version: string | undefined
   /** The volumes and host paths that are mounted at, above or below the data directory. */
   readonly sources: readonly string[]
+  /** The directory in the container in which the server looks for its files. */
+  readonly filesPath: string
 }
 
 /** Returns undefined for any other image, and for a client of the database, such as a dump. */
-export function databaseOf({ task: { container } }: ServiceSpec): Database | undefined {
+export function databaseOf(spec: ServiceSpec): Database | undefined {
+  const { command = [], args = [] } = spec.task.container
+  // The entrypoints of these images pass flags on to the server.
+  const [program = '-'] = [...command, ...args]
+  const database = databaseOfImage(spec)
+  const isServer =
+    program.startsWith('-') || database?.servers.includes(program.replace(/.*\//, ''))
+  return isServer ? database : undefined
+}
+
+/** Also recognizes a server that a script starts. It may be a client, so only warnings may depend on this. */
+export function databaseOfImage({ task: { container } }: ServiceSpec): Database | undefined {
   const image = parseImage(container.image)
   const product = image && products.find(({ images }) => images.test(imageName(image)))
   if (product === undefined) return undefined
-  const { command = [], args = [], env = [], mounts = [] } = container
-  // The entrypoints of these images pass flags on to the server.
-  const [program = '-'] = [...command, ...args]
-  if (!program.startsWith('-') && !product.servers.includes(program.replace(/.*\//, '')))
-    return undefined
+  const { env = [], mounts = [] } = container
   const configured = env.findLast((entry) => entry.startsWith('PGDATA='))?.slice('PGDATA='.length)
   const directory = cleanPath(configured ?? product.directory)
   const sources = mounts.filter(isDataMount).flatMap(({ source = '', target }) => {
     const path = cleanPath(target)
     return isWithin(directory, path) || path === `${directory}/data` ? source : []
   })
-  return { ...product, version: product.format.exec(image?.tag ?? '')?.[1], sources }
+  const version = product.format.exec(image?.tag ?? '')?.[1]
+  const isDefaultOfPostgres = configured === undefined && product.title === postgres.title
+  const below = Number(version) >= 18 ? `${version}/docker` : 'data'
+  const filesPath = isDefaultOfPostgres ? `${directory}/${below}` : directory
+  return { ...product, version, sources, filesPath }
 }
 
 /** Returns the VOLUME path of a database server that has no mount for its data. */

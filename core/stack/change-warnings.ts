@@ -35,7 +35,7 @@ export function changeWarnings(
     ...newUnreadLabelWarnings(view, before?.spec, spec),
     ...(before
       ? [
-          ...unmountWarnings(view, before.spec, spec),
+          ...unmountWarnings(view, before, spec),
           ...passwordWarnings(before, spec),
           ...downgradeWarnings(before, spec),
           ...foreignGuardWarnings(before, spec),

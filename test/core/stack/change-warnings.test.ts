@@ -86,6 +86,31 @@ t.test('a database that loses its mount causes a warning', async (t) => {
   t.match(warn(database('postgres:16'), renamed), /EMPTY DATABASE unless volume other has/)
 })
 
+t.test('a database that a script starts is warned if it loses its volume', async (t) => {
+  const scripted = (source: string): Service => {
+    const service = database('postgres:16', source)
+    return { ...service, spec: withContainer(service.spec, { args: ['sh', '-c', 'start'] }) }
+  }
+  t.match(warn(scripted('data'), scripted('other')), 'EMPTY DATABASE')
+})
+
+t.test('a database is warned if it looks in another directory of its volume', async (t) => {
+  const home = '/var/lib/postgresql'
+  const at = (target: string, env: readonly string[] = [], version = 16, subpath = ''): Service => {
+    const mounts = [{ type: 'volume', source: 'data', target, volume: { subpath } }] as const
+    return writer('db', { container: { image: `postgres:${version}`, env, mounts } })
+  }
+  const usual = at(`${home}/data`)
+  t.match(warn(usual, at(home)), /in \/data instead of \/ of volume data, .*EMPTY DATABASE/)
+  t.match(warn(usual, at(`${home}/data`, [`PGDATA=${home}/data/pg`])), 'in /pg instead of / ')
+  t.match(warn(usual, at(`${home}/data`, [], 16, 'pg')), 'in /pg instead of / ')
+  t.equal(warn(usual, at('/db', ['PGDATA=/db/'])), '', 'both paths change')
+  t.equal(warn(at(home), at(`${home}/data`, [], 16, 'data')), '', 'the subpath compensates')
+  t.equal(warn(at(home, [], 18), at(home, [`PGDATA=${home}/18/docker`], 18)), '', 'the default')
+  t.equal(warn({ ...at(home), previousSpec: usual.spec }, usual), '', 'the advice')
+  t.notMatch(warn(usual, at(home, [], 18)), 'EMPTY', 'a new version')
+})
+
 t.test("a project's database warns if it changes to a volume that does not exist", async (t) => {
   const path = '/var/lib/postgresql/data'
   const project = (source?: string, env: readonly string[] = []): Services => ({
@@ -102,7 +127,7 @@ t.test("a project's database warns if it changes to a volume that does not exist
     site.propose(services).plan.warnings.join()
   const site = new Site().settle(project(`${replicaPrefix('shop_db', path)}${slotSuffix}`))
   const replica = 'shop_db.var.lib.postgresql.data.1'
-  t.match(preview(site, project('shop_pg')), `declare the volume with "name: ${replica}"`)
+  t.match(preview(site, project('shop_pg')), `declare with "name: ${replica}"`)
   t.equal(preview(site, project(undefined, ['A=1'])), '', 'the replica volume is inherited')
   t.equal(site.deploy(project('shop_pg')).length, 1, 'the leader gives the same warning')
   t.notMatch(site.run(30).deploy(project(replica)).join(), 'EMPTY', 'the advice')
