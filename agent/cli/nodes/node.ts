@@ -131,15 +131,24 @@ export function promoteNodes(context: CommandContext): Promise<undefined> {
 }
 
 export async function demoteNodes(context: CommandContext): Promise<undefined> {
-  const args = await withSelfLast(context)
+  const args = await planDemotions(context)
   return setRoles({ ...context, args }, 'worker', (name) => `Manager ${name} demoted in the swarm.`)
 }
 
-/** After its own demotion, the connected node cannot demote the others. */
-async function withSelfLast({ api, args }: CommandContext): Promise<readonly string[]> {
+/**
+ * Puts the connected node last, because it cannot demote others after its own demotion. Throws if the last
+ * demotion would be refused, which would leave a single manager that the user has not chosen.
+ */
+async function planDemotions({ api, args }: CommandContext): Promise<readonly string[]> {
   if (args.length < 2) return args
   const ownId = await nodeReference(api, 'self')
   const nodes = await Promise.all(args.map((name) => unlessFailing(getNode(api, name))))
+  const query = { filters: formatFilters({ role: ['manager'] }) }
+  const managers = await api.get<readonly NodeJson[]>('/nodes', { query })
+  if (managers.length > 1 && managers.every(({ ID }) => nodes.some((node) => node?.ID === ID))) {
+    const text = `cannot demote all ${managers.length} managers, because the cluster needs one: leave one out, or promote another node first`
+    throw exitError(text, 1)
+  }
   const own = args.filter((_, at) => nodes[at]?.ID === ownId)
   return [...args.filter((name) => !own.includes(name)), ...own]
 }

@@ -36,15 +36,23 @@ t.test('only the final number of managers causes a warning', async (t) => {
   }
 })
 
-t.test('the connected node is demoted last', async (t) => {
+t.test('the connected node is demoted last, and only if a manager remains', async (t) => {
+  const managers = [{ ID: 'id1' }, { ID: 'id2' }, { ID: 'id3' }]
   const server = await startApiServer({
     'GET /info': () => ({ body: { Swarm: { NodeID: 'id1' } } }),
     'GET /nodes/n1': () => ({ body: { ID: 'id1', Spec: { Role: 'manager' } } }),
     'GET /nodes/n2': () => ({ body: { ID: 'id2', Spec: { Role: 'manager' } } }),
+    'GET /nodes': () => ({ body: managers }),
     'POST /nodes/id1/update': () => ({ body: {} }),
     'POST /nodes/id2/update': () => ({ body: {} }),
   })
   t.teardown(server.close)
   const { out } = await run(['-H', server.host, 'node', 'demote', 'n1', 'n2'])
   t.strictSame(out.match(/n\d/g), ['n2', 'n1'])
+  managers.pop()
+  t.match(await run(['-H', server.host, 'node', 'demote', 'n1', 'n2']), {
+    exitCode: 1,
+    out: /^$/,
+    err: /cannot demote all 2 managers/,
+  })
 })
