@@ -78,7 +78,7 @@ export function unusableTargetWarnings(
   if (target.cause !== 'secret') return [lead]
   const isKeyPossible = labels[namespaceLabel] && view.named('secret', targetName) === undefined
   const ofFile = isKeyPossible
-    ? ` To use a secret of the Compose file, set ${backupTargetLabel} to secret:NAME.`
+    ? ` To use a secret of the Compose file, declare it under "secrets", and set ${backupTargetLabel} to secret:NAME.`
     : ''
   return [`${lead} That secret must set RESTIC_REPOSITORY and RESTIC_PASSWORD.${ofFile}`]
 }
