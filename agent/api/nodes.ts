@@ -81,7 +81,7 @@ export async function updateNode(call: ClusterRequestContext): Promise<void> {
   const isDrain = spec.availability === 'drain' && node.spec.availability !== 'drain'
   const notices = isDrain ? drainNotices(view, node) : []
   const isPromotion = spec.role === 'manager' && node.spec.role === 'worker'
-  const obstacles = isPromotion ? promotionWarnings(node, backend.peerHost(id)) : []
+  const obstacles = isPromotion ? promotionWarnings(view, node, backend.peerHost(id)) : []
   const answer = await submitNodeUpdate(call, { type: 'node.update', id, version, spec })
   const warnings = [...obstacles, ...answer.warnings]
   for (const warning of warnings) call.api.log('warn', 'node.warning', { node: id, warning })

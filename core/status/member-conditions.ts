@@ -34,6 +34,7 @@ export function findMemberConditions(
     ...nodes.flatMap((node) => replacing(view, node)),
     ...nodesUnconfirmed(inService.filter(isReady), context),
     ...nodes.filter(isReady).flatMap((node) => roleChanging(node, context)),
+    ...nodes.flatMap(promotedWhileDown),
   ]
 }
 
@@ -187,6 +188,22 @@ function roleChanging(
         : `${name} is being demoted and is still a manager.`,
       expectedUntilMs,
       ...(nowMs < expectedUntilMs ? {} : stalledRoleAdvice(node)),
+    },
+  ]
+}
+
+/** The node becomes a manager whenever it returns, which may be long after the command. */
+function promotedWhileDown(node: Node): readonly FoundCondition[] {
+  const isWaiting = node.spec.role === 'manager' && node.memberId === undefined
+  if (!isWaiting || node.status.state !== 'down' || hasLeft(node)) return []
+  const name = displayName(node)
+  return [
+    {
+      ...common(node, 'role'),
+      title: `${name} has not finished changing its role`,
+      message: `${name} becomes a manager when it returns.`,
+      help: 'To cancel its promotion, run:',
+      command: `agent node demote ${node.id}`,
     },
   ]
 }

@@ -16,6 +16,7 @@ import type { View } from '../store/view.ts'
 import { formatChoices } from './choices.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { groupMark } from './groups.ts'
+import { natAdvice } from './promotion-warnings.ts'
 import { findAffectedServices } from './quorum-services.ts'
 import { watchedServices } from './watched-services.ts'
 import { formatClock, formatCount } from './wording.ts'
@@ -187,7 +188,9 @@ function silentManager(
       ...commandOn(node, 'unlock'),
     }
   }
-  return { ...unreachable, ...commandOn(node, 'status') }
+  const [nat] = natAdvice(view, node)
+  const help = nat === undefined ? {} : { help: `${nat} Otherwise, run:` }
+  return { ...unreachable, ...help, ...commandOn(node, 'status') }
 }
 
 /** Returns a note for a working cluster with two managers, which tolerates no manager failure. */

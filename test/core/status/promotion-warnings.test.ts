@@ -1,7 +1,10 @@
-// Tests the warnings of "node promote".
+// Tests the warnings of "node promote", and what "status" says about a promoted node.
 
 import t from 'tap'
+import type { Node } from '../../../core/object/node.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import { promotionWarnings } from '../../../core/status/promotion-warnings.ts'
+import { downFor, manager, minutesAgo, nowMs, viewOf, worker } from './objects.ts'
 
 const cases = [
   ['down', '192.168.1.10', undefined, /^s1 is down.*"agent node demote s1"/],
@@ -18,6 +21,45 @@ t.test('only a node that is down or advertises an address behind NAT is warned o
   const description = { hostname: 's1', network: { addresses: ['192.168.1.10', '10.8.0.2'] } }
   for (const [state, address, seen, expected] of cases) {
     const node = { id: 'n', spec: {}, description, status: { state, address } } as never
-    t.match(promotionWarnings(node, seen).join(), expected, `${state}, ${address}, ${seen}`)
+    t.match(
+      promotionWarnings(viewOf([]), node, seen).join(),
+      expected,
+      `${state}, ${address}, ${seen}`,
+    )
   }
+})
+
+const at = (address: string): Pick<Node, 'status'> => ({ status: { state: 'ready', address } })
+
+t.test('without a connection, a private address on another network is suspected', async (t) => {
+  const network = { addresses: [], routes: [{ destination: '192.168.1.0/24', interface: 'wg0' }] }
+  for (const [address, other, expected] of [
+    ['192.168.1.10', manager('m1', at('203.0.114.1')), /^If s1 is behind NAT.* at 192.168.1.10/],
+    ['192.168.1.10', manager('m1', at('10.0.0.1')), /^If s1 is behind NAT/],
+    ['192.168.1.10', manager('m1', { ...at('10.0.0.1'), says: { network } }), /^$/],
+    ['192.168.1.10', worker('w1', at('10.0.0.1')), /^$/],
+    ['10.0.2.10', manager('m1', at('10.0.1.1')), /^$/],
+    ['203.0.114.2', manager('m1', at('10.0.0.1')), /^$/],
+  ] as const) {
+    const node = worker('s1', at(address))
+    t.match(promotionWarnings(viewOf([other, node]), node, undefined).join(), expected, address)
+  }
+})
+
+t.test('status names NAT as a possible cause of an unreachable manager', async (t) => {
+  const s1 = manager('s1', at('192.168.1.10'))
+  const view = viewOf([manager('m1'), manager('m2'), s1])
+  const silentManagers = new Map([[s1.id, minutesAgo(1)]])
+  t.match(conditionsOf(view, { nowMs, silentManagers }).conditions, [{ help: /behind NAT/ }])
+})
+
+t.test('status shows the promotion of a node that is down', async (t) => {
+  const commandsOf = (role: 'manager' | 'worker'): string => {
+    const view = viewOf([manager('m1'), worker('s1', { ...downFor(5), spec: { role } })])
+    return conditionsOf(view, { nowMs })
+      .conditions.map(({ command }) => command)
+      .join()
+  }
+  t.match(commandsOf('manager'), 'agent node demote s1')
+  t.notMatch(commandsOf('worker'), 'demote')
 })
