@@ -5,7 +5,7 @@
 import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
 import { memoized, setOf } from '../base/maps.ts'
-import { hasHostLabel } from '../object/domains/host-labels.ts'
+import { foreignGuard, hasHostLabel } from '../object/domains/host-labels.ts'
 import type { Labels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { hasNodeScope, scopeLabel } from '../object/node-scope.ts'
@@ -42,10 +42,6 @@ const losses: Readonly<Record<string, string>> = {
   'skep.host.forward-auth': 'its host names no longer ask the authentication service',
   [scopeLabel]: 'its ports and domains are open on all nodes, and lead to the tasks of all nodes',
 }
-
-/** Matches the labels of Traefik and Caddy that define access control or attach it to a route. */
-export const foreignGuard =
-  /^(traefik\.|caddy[._]).*(basic_?auth|forward_?auth|auth\.(basic|forward)|(allow|white)list|(remote|client)_ip|\.(middlewares|(\d+_)?import(_\d+)?|not)$)/i
 
 export interface Retention {
   readonly kinds: readonly Protection[]

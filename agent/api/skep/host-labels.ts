@@ -4,8 +4,8 @@
 // "traefik"} changes the setting.
 
 import { readHostLabels } from '../../../core/command/domains/host-labels.ts'
-import { unreadLabelWarnings } from '../../../core/spec/unread-proxy-labels.ts'
 import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'
+import { unreadLabelWarnings } from '../../../core/store/unread-proxy-labels.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readSettings, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'

@@ -187,3 +187,7 @@ function unlessInvalid<Value>(read: () => Value): Value | undefined {
 function invalid(text: string): CodedError {
   return new CodedError('invalid-argument', text)
 }
+
+/** Matches the labels of Traefik and Caddy that define access control or attach it to a route. */
+export const foreignGuard =
+  /^(traefik\.|caddy[._]).*(basic_?auth|forward_?auth|auth\.(basic|forward)|(allow|white)list|(remote|client)_ip|\.(middlewares|(\d+_)?import(_\d+)?|not)$)/i

@@ -2,12 +2,11 @@
 // Skep serves routes only from the labels of the service itself.
 
 import type { HostLabels } from '../object/cluster.ts'
-import { hasHostLabel } from '../object/domains/host-labels.ts'
+import { foreignGuard, hasHostLabel } from '../object/domains/host-labels.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { isCaddyLabel } from '../proxy-labels/caddy-labels.ts'
 import { shown } from '../proxy-labels/claim.ts'
 import { sortTraefikLabels } from '../proxy-labels/traefik-labels.ts'
-import { foreignGuard } from './protections.ts'
 
 /** Returns at most one warning. A label for access control takes precedence. */
 export function unreadLabelWarnings(proxy: HostLabels, spec: ServiceSpec): readonly string[] {
