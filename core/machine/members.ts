@@ -187,14 +187,21 @@ export class Members {
     }
   }
 
-  /** Reports whether the reachable managers would still form a quorum if this node were removed. */
+  /**
+   * Reports whether the reachable managers would still form a quorum if this node were removed, both now and
+   * after the demotions that have not finished.
+   */
   hasQuorumWithout(id: NodeId): boolean {
     const { raft, store } = this.#context
     const memberId = store.newest.get('node', id)?.memberId
     const voters = raft.membership.members.filter((member) => member.isVoter)
     const left = voters.filter((member) => member.id !== memberId)
-    const reachable = left.filter((member) => this.isReachable(member.id))
-    return left.length > 0 && reachable.length >= Math.floor(left.length / 2) + 1
+    const staying = left.filter(
+      (member) => store.newest.get('node', nodeOfMember(member.id))?.spec.role !== 'worker',
+    )
+    return [left, staying].every(
+      (members) => 2 * members.filter((each) => this.isReachable(each.id)).length > members.length,
+    )
   }
 
   /**

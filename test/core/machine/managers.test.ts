@@ -382,3 +382,17 @@ t.test(
     t.same(ids, ['n1', 'n2', 'n8', 'n9'])
   },
 )
+
+t.test('the last voter cannot be demoted while earlier demotions are unfinished', async (t) => {
+  const made = new SeveralManagers(['n1', 'n2'])
+  made.submit('n1', joinOf('n3'))
+  made.advance(1_000)
+  t.same(membersOf(made), ['n1', 'n2'], 'n3 does not vote')
+  const answers = ['n2', 'n1'].map((id) => made.post('n1', setRole(made, id, 'worker')))
+  made.advance(3_000)
+  t.match(
+    answers.map((each) => made.answer('n1', each)),
+    [{ id: 'n2' }, { code: 'failed-precondition' }],
+  )
+  t.same(membersOf(made), ['n1'])
+})
