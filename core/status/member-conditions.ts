@@ -10,8 +10,12 @@ import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { groupMark } from './groups.ts'
 import { commandOn, displayName } from './node-conditions.ts'
+import { natAdvice } from './promotion-warnings.ts'
 import { patienceMs } from './service-progress.ts'
 import { formatNames } from './wording.ts'
+
+/** A promotion that NAT prevents never finishes, whereas most others take seconds. */
+const natPatienceMs = 30_000
 
 export function findMemberConditions(
   view: View,
@@ -33,7 +37,7 @@ export function findMemberConditions(
     ...inService.filter(hasLeft).map(nodeLeft),
     ...nodes.flatMap((node) => replacing(view, node)),
     ...nodesUnconfirmed(inService.filter(isReady), context),
-    ...nodes.filter(isReady).flatMap((node) => roleChanging(node, context)),
+    ...nodes.filter(isReady).flatMap((node) => roleChanging(view, node, context)),
     ...nodes.flatMap(promotedWhileDown),
   ]
 }
@@ -170,6 +174,7 @@ function nodesUnconfirmed(
 }
 
 function roleChanging(
+  view: View,
   node: Node,
   { leaderReport, nowMs }: StatusContext,
 ): readonly FoundCondition[] {
@@ -178,7 +183,8 @@ function roleChanging(
   const isPromoted = node.spec.role === 'manager'
   if (isPromoted ? isMember && !isLearner : !isMember) return []
   const name = displayName(node)
-  const expectedUntilMs = node.updatedAtMs + patienceMs
+  const isSuspect = isPromoted && natAdvice(view, node).length > 0
+  const expectedUntilMs = node.updatedAtMs + (isSuspect ? natPatienceMs : patienceMs)
   return [
     {
       ...common(node, 'role'),

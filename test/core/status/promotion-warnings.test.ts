@@ -63,3 +63,12 @@ t.test('status shows the promotion of a node that is down', async (t) => {
   t.match(commandsOf('manager'), 'agent node demote s1')
   t.notMatch(commandsOf('worker'), 'demote')
 })
+
+t.test('an unfinished promotion is a problem sooner if NAT is suspected', async (t) => {
+  const helpOf = (address: string): string | undefined => {
+    const plan = { ...at(address), spec: { role: 'manager' }, updatedAtMs: minutesAgo(1) } as const
+    return conditionsOf(viewOf([manager('m1'), worker('s1', plan)]), { nowMs }).conditions[0]?.help
+  }
+  t.match(helpOf('192.168.1.10'), 'If NAT')
+  t.equal(helpOf('10.0.0.10'), undefined)
+})
