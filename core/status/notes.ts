@@ -39,9 +39,6 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
       `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps ${names.slice(0, 4).join(' ')}" to see why. The next update removes this note.`,
     )
   }
-  for (const { losses } of view.all('service')) {
-    if (losses) notes.push(`${losses.join(' ')} The next update of the service removes this note.`)
-  }
   // The notes that need no action come last, because the report may only count them.
   return [
     ...notes,
@@ -51,6 +48,15 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
     ...floatingNotes(view, context),
     ...strainNotes(view, context),
   ]
+}
+
+/** A lost protection precedes all other notes, because the report may show only the first few. */
+export function lossNotesOf(view: View): readonly string[] {
+  return view
+    .all('service')
+    .flatMap(({ losses }) =>
+      losses ? `${losses.join(' ')} The next update of the service removes this note.` : [],
+    )
 }
 
 /** A blocked port is not reported as a problem, because the operator may have closed it on purpose. */

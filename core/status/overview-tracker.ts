@@ -15,7 +15,7 @@ import { clusterName } from '../store/cluster-name.ts'
 import type { View } from '../store/view.ts'
 import type { Note, Status, StatusContext } from './condition.ts'
 import { conditionsOf } from './conditions.ts'
-import { notesOf } from './notes.ts'
+import { lossNotesOf, notesOf } from './notes.ts'
 import {
   type ClusterRow,
   type ConditionRow,
@@ -220,7 +220,8 @@ function clusterRow(input: OverviewInput, foundNotes: readonly Note[]): ClusterR
   const { bugs = fatalBugs } = input
   const findNotes = () => (input.findStatus === undefined ? notesOf(view, input) : [])
   const own = contain(bugs, 'the notes of the status', findNotes) ?? []
-  const notes = [...foundNotes.map(({ text }) => text), ...own]
+  const losses = input.findStatus === undefined ? lossNotesOf(view) : []
+  const notes = [...losses, ...foundNotes.map(({ text }) => text), ...own]
   const ServiceNotes = foundNotes.flatMap(({ text, serviceId }) =>
     serviceId === undefined ? [] : [{ ServiceID: shortId(serviceId), Text: text }],
   )

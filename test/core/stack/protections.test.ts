@@ -6,7 +6,7 @@ import type { Labels } from '../../../core/object/meta.ts'
 import { newFileId } from '../../../core/object/stack-revision.ts'
 import { labelsWhere, labelTable } from '../../../core/spec/label-table.ts'
 import { protectionWarnings } from '../../../core/spec/protections.ts'
-import { notesOf } from '../../../core/status/notes.ts'
+import { OverviewTracker } from '../../../core/status/overview-tracker.ts'
 import { hostSecret } from '../../../core/store/hosts.ts'
 import { type Entry, type Options, Site, specOf } from './support/site.ts'
 
@@ -248,7 +248,9 @@ t.test(
       const site = new Site().settle({ web: { rest: { update } } })
       site.deploy({ web: { rest: { update }, image: 'crash:100', ...guard } })
       const { view, nowMs } = site.run(60).cluster
-      t.match(notesOf(view, { nowMs }).join(), 'loses the label traefik.http.routers.a.middlewares')
+      const tracker = new OverviewTracker()
+      tracker.look({ view, nowMs, ownName: '' }, 0)
+      t.match(JSON.stringify(tracker.whole()), '"Notes":["Service shop_web loses the label traefik')
     }
   },
 )
