@@ -71,7 +71,8 @@ export function databaseOfImage({ task: { container } }: ServiceSpec): Database 
   const product = image && products.find(({ images }) => images.test(imageName(image)))
   if (product === undefined) return undefined
   const { env = [], mounts = [] } = container
-  const configured = env.findLast((entry) => entry.startsWith('PGDATA='))?.slice('PGDATA='.length)
+  const variable = env.findLast((entry) => entry.startsWith('PGDATA='))?.slice('PGDATA='.length)
+  const configured = (product.title === postgres.title && variable) || undefined
   const directory = cleanPath(configured ?? product.directory)
   const sources = mounts.filter(isDataMount).flatMap(({ source = '', target }) => {
     const path = cleanPath(target)

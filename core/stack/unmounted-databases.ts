@@ -1,13 +1,13 @@
 // Warns if a change, including a rollback, separates a database from its files.
 
-import type { Service, ServiceSpec } from '../object/service.ts'
+import { isJob, type Service, type ServiceSpec } from '../object/service.ts'
 import {
   impliedMounts,
   isReplicaMount,
   keepsImageVolumes,
   slotSuffix,
 } from '../object/volume/replica-volumes.ts'
-import { cleanPath, enclosingMount } from '../object/volume/task-storage.ts'
+import { cleanPath, enclosingMount, isWithin } from '../object/volume/task-storage.ts'
 import { describeVolume } from '../object/volume/volume.ts'
 import { databaseOfImage } from '../spec/databases.ts'
 import type { View } from '../store/view.ts'
@@ -52,8 +52,27 @@ function otherDirectoryWarnings(before: Service, spec: ServiceSpec): readonly st
   if (to.path === from.path || (to.source === earlier?.source && to.path === earlier.path))
     return []
   return [
-    `Service ${spec.name} looks for its files in ${to.path} instead of ${from.path} of ${describeVolume(to.source)}, so it starts with an EMPTY DATABASE unless you have moved them. The existing data is not deleted. To use it, restore the earlier mount and variables.`,
+    `Service ${spec.name} looks for its files in another directory of ${describeVolume(to.source)}, so it starts with an EMPTY DATABASE unless you have moved them. The existing data is not deleted. To use it, restore the earlier mount and variables.`,
   ]
+}
+
+/** Warns if PGDATA names a directory that is neither in a mount nor in the image's own volume. */
+export function unsavedDatabaseWarnings(
+  before: ServiceSpec | undefined,
+  spec: ServiceSpec,
+): readonly string[] {
+  const path = unsavedPathOf(spec)
+  if (path === undefined || (before && unsavedPathOf(before)) === path) return []
+  return [
+    `Service ${spec.name} keeps its database in ${path}, which is in no volume, so every new container starts with an EMPTY DATABASE. Set PGDATA to a directory in a volume, or remove that variable.`,
+  ]
+}
+
+function unsavedPathOf(spec: ServiceSpec): string | undefined {
+  const database = isJob(spec.mode) ? undefined : databaseOfImage(spec)
+  if (database === undefined || isWithin(database.filesPath, database.directory)) return undefined
+  const mount = enclosingMount(spec.task.container.mounts ?? [], database.filesPath)
+  return mount === undefined ? database.filesPath : undefined
 }
 
 interface Place {

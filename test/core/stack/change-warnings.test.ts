@@ -101,14 +101,26 @@ t.test('a database is warned if it looks in another directory of its volume', as
     return writer('db', { container: { image: `postgres:${version}`, env, mounts } })
   }
   const usual = at(`${home}/data`)
-  t.match(warn(usual, at(home)), /in \/data instead of \/ of volume data, .*EMPTY DATABASE/)
-  t.match(warn(usual, at(`${home}/data`, [`PGDATA=${home}/data/pg`])), 'in /pg instead of / ')
-  t.match(warn(usual, at(`${home}/data`, [], 16, 'pg')), 'in /pg instead of / ')
+  t.match(warn(usual, at(home)), /another directory of volume data, .*EMPTY DATABASE/)
+  t.match(warn(usual, at(`${home}/data`, [`PGDATA=${home}/data/pg`])), 'another directory')
+  t.match(warn(usual, at(`${home}/data`, [], 16, 'pg')), 'another directory')
   t.equal(warn(usual, at('/db', ['PGDATA=/db/'])), '', 'both paths change')
   t.equal(warn(at(home), at(`${home}/data`, [], 16, 'data')), '', 'the subpath compensates')
   t.equal(warn(at(home, [], 18), at(home, [`PGDATA=${home}/18/docker`], 18)), '', 'the default')
   t.equal(warn({ ...at(home), previousSpec: usual.spec }, usual), '', 'the advice')
   t.notMatch(warn(usual, at(home, [], 18)), 'EMPTY', 'a new version')
+})
+
+t.test('a database is warned once if PGDATA is in no volume', async (t) => {
+  const at = (path: string, image = 'postgres:17'): Service => {
+    const service = database(image)
+    return { ...service, spec: withContainer(service.spec, { env: [`PGDATA=${path}`] }) }
+  }
+  for (const before of [undefined, database('postgres:17')])
+    t.match(warn(before, at('/pgdata')), /^[^\n]* in \/pgdata, which is in no volume[^\n]*$/)
+  t.equal(warn(at('/pgdata'), at('/pgdata')), '')
+  for (const safe of [at('/dumps/pg'), at(''), at('/pgdata', 'mysql:8')])
+    t.equal(warn(undefined, safe), '')
 })
 
 t.test("a project's database warns if it changes to a volume that does not exist", async (t) => {
