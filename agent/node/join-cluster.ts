@@ -75,6 +75,8 @@ export interface JoiningNode {
 
 /** Only a manager that is slow takes this long. An unreachable one fails the connection after 3 s. */
 const joinMsMax = 15_000
+/** A manager reports a missing leader within this time. A shorter attempt would replace that cause with a timeout. */
+const leaderlessAnswerMs = 5_000
 const backoffLimits = { firstMs: 250, maxMs: 2_000 }
 
 /** Generates the ID and keys of a joining node. */
@@ -252,8 +254,8 @@ async function listenBefore(peers: Peers, address: string): Promise<CodedError |
 }
 
 /**
- * Sends the join request. If the response is lost, the request is repeated with the same identity
- * until the deadline passes.
+ * Sends the join request. If the response is lost or the managers are electing a leader, the request is
+ * repeated with the same identity until the deadline passes.
  */
 export async function askUntilAnswered(
   peers: Peers,
@@ -275,7 +277,9 @@ export async function askUntilAnswered(
         throw withNatAdvice(error, call)
       const isLost = error instanceof CodedError && error.detail['isLost'] === true
       const pauseMs = backoff.nextMs()
-      if (!isLost || clock.steadyMs() + pauseMs * 2 > deadlineMs) throw error
+      if (!isLost && !hasCode(error, 'no-leader')) throw error
+      const attemptMs = isLost ? pauseMs : leaderlessAnswerMs
+      if (clock.steadyMs() + pauseMs + attemptMs > deadlineMs) throw error
       await clock.sleep(pauseMs)
     }
   }
