@@ -192,7 +192,9 @@ export async function collectViews(node: ProbedNode, timeoutMs: number): Promise
   }
   const all = Object.keys(services).join(' ')
   const describe = (): Promise<string> => docker(`service ps --no-trunc ${all}`)
-  await waitFor({ what: 'reports of the probe', timeoutMs, everyMs: 300, describe }, async () => {
+  // On an emulated machine, continuous polling would take a third of the processor.
+  const everyMs = timeoutMs / 60
+  await waitFor({ what: 'reports of the probe', timeoutMs, everyMs, describe }, async () => {
     const present = (await shell(`ls ${directory}`)).split('\n')
     return names.every((name) => name in execs || present.includes(name))
   })
