@@ -95,13 +95,15 @@ t.test(
 
     await whileServing('process leak', async () => {
       await start('forker')
-      await awaitReport(/m1: a container cannot start more processes.* container forker\./)
+      await awaitReport(/m1: a container cannot start more processes.*\scontainer forker\./s)
     })
     await remove('forker')
 
     await whileServing('memory leak', async () => {
       await start('leaker')
-      await awaitReport(/m1: the machine ran out of memory.* awk \(PID \d+\) in container leaker\./)
+      await awaitReport(
+        /m1: the machine ran out of memory.*\sawk \(PID \d+\) in container leaker\./s,
+      )
     })
     const kills = await machine.must('dmesg | grep -o "oom-kill:.*"')
     t.match(kills, /^[^\n]*oom_memcg=\/skep,[^\n]*$/, "the only kill was at the containers' limit")
