@@ -190,7 +190,7 @@ t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t
     const { stdout } = await first.run('agent status')
     return stdout.includes('m3: the machine ran out of memory') && stdout
   })
-  t.match(status, 'the kernel killed a process: tail', 'the status reports an OOM kill')
+  t.match(status, /the kernel killed a process:\s+tail/, 'the status reports an OOM kill')
   t.notMatch(status, 'm2: the machine ran out', "a kill at a cgroup's limit is not reported")
 })
 
