@@ -12,6 +12,8 @@ import { type WriterPlan, writer } from '../spec/writer-objects.ts'
 import { type Services, Site } from './support/site.ts'
 
 const { view } = new Site().cluster
+const startsEmpty = (source: string): string =>
+  `Service db no longer mounts volume data, so it starts with an EMPTY DATABASE unless volume ${source} has its files. The existing data is not deleted. To use it, restore the earlier mount.`
 const warn = (before: Service | undefined, { spec }: Service): string =>
   changeWarnings(view, before, spec).join('\n')
 
@@ -72,7 +74,7 @@ t.test("another format of a database's files causes a warning", async (t) => {
   ] as const)
     t.match(warn(database(from), database(to)), expected, `${from} to ${to}`)
   const old = database('postgres:16')
-  t.notMatch(warn(old, database('postgres:17', 'data17')), '16 to 17', 'a new volume')
+  t.equal(warn(old, database('postgres:17', 'data17')), startsEmpty('data17'), 'a new volume')
   t.equal(warn({ ...database('postgres:17'), previousSpec: old.spec }, old), '', 'a rollback')
   const recorded = { ...view, get: () => ({ database: { title: 'PostgreSQL', version: '16' } }) }
   t.strictSame(changeWarnings(recorded, database('postgres:17'), old.spec), [], 'after a removal')
@@ -208,6 +210,6 @@ t.test('a password that an existing database ignores causes a warning', async (t
     t.match(text, /POSTGRES_PASSWORD.* volume data ignores/)
     t.notMatch(text, 'hunter')
     t.equal(warn(using('hunter1'), using('hunter1')), '')
-    t.notMatch(warn(using('hunter1'), using('hunter2', 'new')), 'password')
+    t.equal(warn(using('hunter1'), using('hunter2', 'new')), startsEmpty('new'))
   }
 })
