@@ -218,9 +218,9 @@ export class OverviewTracker {
 function clusterRow(input: OverviewInput, foundNotes: readonly Note[]): ClusterRow {
   const { view, ownName, utcOffsetMs = 0, nowMs, leaderlessSinceMs, alone } = input
   const { bugs = fatalBugs } = input
-  const findNotes = () => (input.findStatus === undefined ? notesOf(view, input) : [])
-  const own = contain(bugs, 'the notes of the status', findNotes) ?? []
-  const losses = input.findStatus === undefined ? lossNotesOf(view) : []
+  const findNotes = () =>
+    input.findStatus === undefined ? [lossNotesOf(view), notesOf(view, input)] : []
+  const [losses = [], own = []] = contain(bugs, 'the notes of the status', findNotes) ?? []
   const notes = [...losses, ...foundNotes.map(({ text }) => text), ...own]
   const ServiceNotes = foundNotes.flatMap(({ text, serviceId }) =>
     serviceId === undefined ? [] : [{ ServiceID: shortId(serviceId), Text: text }],
