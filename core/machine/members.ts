@@ -9,7 +9,7 @@ import { nextPendingJoins, pendingJoinMsMax } from '../dispatch/pending-joins.ts
 import { type Node, nodeOfMember } from '../object/node.ts'
 import { upgradeId } from '../object/upgrade.ts'
 import { trialOf } from '../object/upgrade-state.ts'
-import { isVoter } from '../raft/membership.ts'
+import { hasQuorum, isVoter } from '../raft/membership.ts'
 import type { Membership } from '../raft/types.ts'
 import type { Applied } from '../store/change.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -199,8 +199,8 @@ export class Members {
     const staying = left.filter(
       (member) => store.newest.get('node', nodeOfMember(member.id))?.spec.role !== 'worker',
     )
-    return [left, staying].every(
-      (members) => 2 * members.filter((each) => this.isReachable(each.id)).length > members.length,
+    return [left, staying].every((members) =>
+      hasQuorum({ ...raft.membership, members }, (each) => this.isReachable(each)),
     )
   }
 

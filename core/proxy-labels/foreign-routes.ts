@@ -30,6 +30,7 @@ import { type Claim, pathOfPrefix, refusal, type Served, shown, unserved } from 
 import { hasGuard, lostProtection } from './middleware.ts'
 import { traefikClaims } from './traefik.ts'
 import { traefikContainer } from './traefik-arguments.ts'
+import { isTraefikLabel } from './traefik-labels.ts'
 
 export interface ForeignReading {
   readonly routes: readonly HostRoute[]
@@ -68,7 +69,7 @@ export function mayAffectHosts(spec: ServiceSpec): boolean {
 /** Reports whether the labels include `skep.host` or any Traefik or Caddy label. */
 export function mayNameHosts(labels: Labels): boolean {
   if (hasHostLabel(labels)) return true
-  return Object.keys(labels).some((label) => /^traefik\./i.test(label) || isCaddyLabel(label))
+  return Object.keys(labels).some((label) => isTraefikLabel(label) || isCaddyLabel(label))
 }
 
 /**

@@ -35,6 +35,10 @@ export interface TraefikLabels {
 
 const segmentPattern = /^(?:(.+?)\.)??(port|protocol|(?:frontend|backend)\..+)$/
 
+export function isTraefikLabel(label: string): boolean {
+  return /^traefik\./i.test(label)
+}
+
 /**
  * Groups the Traefik labels. Returns undefined if there are none or if `traefik.enable` is false.
  */

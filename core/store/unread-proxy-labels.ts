@@ -6,13 +6,12 @@ import { foreignGuard, hasHostLabel } from '../object/domains/host-labels.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { isCaddyLabel } from '../proxy-labels/caddy-labels.ts'
 import { shown } from '../proxy-labels/claim.ts'
-import { sortTraefikLabels } from '../proxy-labels/traefik-labels.ts'
+import { isTraefikLabel, sortTraefikLabels } from '../proxy-labels/traefik-labels.ts'
 
 /** Returns at most one warning. A label for access control takes precedence. */
 export function unreadLabelWarnings(proxy: HostLabels, spec: ServiceSpec): readonly string[] {
   const labels = spec.task.container.labels ?? {}
-  const isOfProxy = (label: string): boolean =>
-    proxy === 'caddy' ? isCaddyLabel(label) : /^traefik\./i.test(label)
+  const isOfProxy = proxy === 'caddy' ? isCaddyLabel : isTraefikLabel
   const unread = Object.keys(labels).filter((key) => isOfProxy(key) && !spec.labels[key])
   const guard = unread.find((label) => foreignGuard.test(label))
   const isUnwanted =
