@@ -65,8 +65,15 @@ export function databaseOf(spec: ServiceSpec): Database | undefined {
   return isServer ? database : undefined
 }
 
-/** Also recognizes a server that a script starts. It may be a client, so only warnings may depend on this. */
-export function databaseOfImage({ task: { container } }: ServiceSpec): Database | undefined {
+/**
+ * Also recognizes a server that a script starts, except in a job, whose script may be a migration. The
+ * service may still be a client, so only warnings may depend on this.
+ */
+export function likelyDatabaseOf(spec: ServiceSpec): Database | undefined {
+  return isJob(spec.mode) ? databaseOf(spec) : databaseOfImage(spec)
+}
+
+function databaseOfImage({ task: { container } }: ServiceSpec): Database | undefined {
   const image = parseImage(container.image)
   const product = image && products.find(({ images }) => images.test(imageName(image)))
   if (product === undefined) return undefined

@@ -6,7 +6,7 @@ import type { Service, ServiceSpec } from '../object/service.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { describeVolume, pinLabel } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
-import { databaseOf } from '../spec/databases.ts'
+import { likelyDatabaseOf } from '../spec/databases.ts'
 import { imageName, parseImage } from '../spec/image.ts'
 import { effectiveLabels, newForeignGuards } from '../spec/protections.ts'
 import { withNetworks } from '../spec/same-service.ts'
@@ -119,7 +119,7 @@ function formatWarnings(
   before: Service | undefined,
   spec: ServiceSpec,
 ): readonly string[] {
-  const [running, to] = [before && databaseOf(before.spec), databaseOf(spec)]
+  const [running, to] = [before && likelyDatabaseOf(before.spec), likelyDatabaseOf(spec)]
   const writerOf = (source: string) =>
     running?.sources.includes(source) ? running : view.get('volume', source)?.database
   const source = to?.sources.find(writerOf)
@@ -135,7 +135,7 @@ function formatWarnings(
   if (order === 0) return []
   // The newer version could not open the files, so the return to the earlier one is the remedy.
   const previous = before?.previousSpec
-    ? databaseOf(before.previousSpec)
+    ? likelyDatabaseOf(before.previousSpec)
     : view.get('volume', source)?.database
   if (!to.isConverting && order < 0 && previous?.version === to.version) return []
   const change = `Service ${spec.name} changes from ${to.title} ${from.version} to ${to.version}`
@@ -154,8 +154,8 @@ function passwordWarnings(
   { spec: before, previousSpec }: Service,
   spec: ServiceSpec,
 ): readonly string[] {
-  const running = databaseOf(before)
-  const source = databaseOf(spec)?.sources.find((each) => running?.sources.includes(each))
+  const running = likelyDatabaseOf(before)
+  const source = likelyDatabaseOf(spec)?.sources.find((each) => running?.sources.includes(each))
   // `service rollback` has its own warning.
   if (source === undefined || spec === previousSpec) return []
   const old = initialPasswords(before)
@@ -197,7 +197,7 @@ function followedFormatWarnings(
 /** Returns the data of a database whose automatic updates are not limited to one major version. */
 function exposedToNewFormats(spec: ServiceSpec): string | undefined {
   const policy = imagePolicyOf(spec.labels)
-  const database = policy === undefined ? undefined : databaseOf(spec)
+  const database = policy === undefined ? undefined : likelyDatabaseOf(spec)
   if (policy === undefined || database === undefined) return undefined
   const isLimited = policy === 'tag' ? database.version !== undefined : database.format.test(policy)
   return isLimited ? undefined : database.sources[0]

@@ -9,7 +9,7 @@ import {
 } from '../object/volume/replica-volumes.ts'
 import { cleanPath, enclosingMount, isWithin } from '../object/volume/task-storage.ts'
 import { describeVolume } from '../object/volume/volume.ts'
-import { databaseOfImage } from '../spec/databases.ts'
+import { likelyDatabaseOf } from '../spec/databases.ts'
 import type { View } from '../store/view.ts'
 
 export function unmountWarnings(view: View, before: Service, spec: ServiceSpec): readonly string[] {
@@ -22,9 +22,9 @@ function otherVolumeWarnings(
   before: ServiceSpec,
   spec: ServiceSpec,
 ): readonly string[] {
-  const [source] = databaseOfImage(before)?.sources ?? []
+  const [source] = likelyDatabaseOf(before)?.sources ?? []
   const old = before.task.container.mounts?.find((each) => each.source === source)
-  const sources = databaseOfImage(spec)?.sources
+  const sources = likelyDatabaseOf(spec)?.sources
   if (source === undefined || old === undefined || sources === undefined) return []
   if (spec.task.container.mounts?.some((each) => each.source === source)) return []
   const [next] = sources
@@ -69,7 +69,7 @@ export function unsavedDatabaseWarnings(
 }
 
 function unsavedPathOf(spec: ServiceSpec): string | undefined {
-  const database = isJob(spec.mode) ? undefined : databaseOfImage(spec)
+  const database = isJob(spec.mode) ? undefined : likelyDatabaseOf(spec)
   if (database === undefined || isWithin(database.filesPath, database.directory)) return undefined
   const mount = enclosingMount(spec.task.container.mounts ?? [], database.filesPath)
   return mount === undefined ? database.filesPath : undefined
@@ -83,7 +83,7 @@ interface Place {
 }
 
 function placeOfFiles(spec: ServiceSpec): Place | undefined {
-  const database = databaseOfImage(spec)
+  const database = likelyDatabaseOf(spec)
   const mount = database && enclosingMount(spec.task.container.mounts ?? [], database.filesPath)
   if (database === undefined || !mount?.source || !database.sources.includes(mount.source))
     return undefined

@@ -4,17 +4,17 @@ import { defined } from '../../base/defined.ts'
 import { isHealthy } from '../../control/healthy-spec.ts'
 import type { Service } from '../../object/service.ts'
 import type { Volume } from '../../object/volume/volume.ts'
-import { databaseOf } from '../../spec/databases.ts'
+import { likelyDatabaseOf } from '../../spec/databases.ts'
 import type { Draft } from '../../store/draft.ts'
 
 export function recordLeftDatabase(draft: Draft, service: Service): void {
-  const { sources = [] } = databaseOf(service.spec) ?? {}
+  const { sources = [] } = likelyDatabaseOf(service.spec) ?? {}
   for (const source of sources) {
     const volume = draft.get('volume', source)
     if (volume === undefined) continue
     // A version that has failed may never have opened the files.
     const proven = isHealthy(draft, service, draft.nowMs) ? service.spec : service.healthySpec
-    const found = proven && databaseOf(proven)
+    const found = proven && likelyDatabaseOf(proven)
     const database =
       found?.version && found.sources.includes(source)
         ? { title: found.title, version: found.version }

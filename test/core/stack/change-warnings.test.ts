@@ -88,12 +88,18 @@ t.test('a database that loses its mount causes a warning', async (t) => {
   t.match(warn(database('postgres:16'), renamed), /EMPTY DATABASE unless volume other has/)
 })
 
-t.test('a database that a script starts is warned if it loses its volume', async (t) => {
-  const scripted = (source: string): Service => {
-    const service = database('postgres:16', source)
-    return { ...service, spec: withContainer(service.spec, { args: ['sh', '-c', 'start'] }) }
+t.test('a database that a script starts gets the same warnings', async (t) => {
+  const scripted = (image: string, source = 'data', password = 'a'): Service => {
+    const service = database(image, source)
+    const fields = { args: ['sh', '-c', 'start'], env: [`POSTGRES_PASSWORD=${password}`] }
+    return { ...service, spec: withContainer(service.spec, fields) }
   }
-  t.match(warn(scripted('data'), scripted('other')), 'EMPTY DATABASE')
+  const [old, newer] = [scripted('postgres:16'), scripted('postgres:17')]
+  t.match(warn(old, scripted('postgres:16', 'other')), 'EMPTY DATABASE')
+  t.match(warn(old, newer), '16 to 17, which cannot open')
+  t.match(warn(old, scripted('postgres:16', 'data', 'b')), 'changes the password')
+  const mode = { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 } as const
+  t.equal(warn(old, { ...newer, spec: { ...newer.spec, mode } }), '', 'a migration')
 })
 
 t.test('a database is warned if it looks in another directory of its volume', async (t) => {
