@@ -1,7 +1,7 @@
 // Recognizes the services that run a well-known database, from the name of the image alone. This works
 // before any node has pulled the image.
 
-import { isJob, type ServiceSpec } from '../object/service.ts'
+import { type ContainerSpec, isJob, type ServiceSpec } from '../object/service.ts'
 import { cleanPath, isDataMount, isWithin } from '../object/volume/task-storage.ts'
 import { imageName, parseImage } from './image.ts'
 import { databasePaths } from './image-volumes.ts'
@@ -13,6 +13,8 @@ interface Product {
   readonly format: RegExp
   readonly servers: readonly string[]
   readonly directory: string
+  /** The variable or flag that selects another directory. */
+  readonly setting: string
   /** True if a newer version converts the files of an older one. */
   readonly isConverting: boolean
 }
@@ -21,12 +23,14 @@ const postgres = {
   title: 'PostgreSQL',
   servers: ['postgres'],
   directory: '/var/lib/postgresql',
+  setting: 'PGDATA',
   isConverting: false,
 }
 const mysql = {
   format: /^(\d+(?:\.\d+)?)/,
   servers: ['mysqld', 'mariadbd'],
   directory: '/var/lib/mysql',
+  setting: '--datadir',
   isConverting: true,
 }
 
@@ -41,6 +45,7 @@ const products: readonly Product[] = [
     format: /^(\d+(?:\.\d+)?)/,
     servers: ['mongod'],
     directory: '/data/db',
+    setting: '--dbpath',
     isConverting: true,
   },
 ]
@@ -77,9 +82,8 @@ function databaseOfImage({ task: { container } }: ServiceSpec): Database | undef
   const image = parseImage(container.image)
   const product = image && products.find(({ images }) => images.test(imageName(image)))
   if (product === undefined) return undefined
-  const { env = [], mounts = [] } = container
-  const variable = env.findLast((entry) => entry.startsWith('PGDATA='))?.slice('PGDATA='.length)
-  const configured = (product.title === postgres.title && variable) || undefined
+  const { mounts = [] } = container
+  const configured = configuredDirectory(container, product)
   const directory = cleanPath(configured ?? product.directory)
   const sources = mounts.filter(isDataMount).flatMap(({ source = '', target }) => {
     const path = cleanPath(target)
@@ -90,6 +94,17 @@ function databaseOfImage({ task: { container } }: ServiceSpec): Database | undef
   const below = Number(version) >= 18 ? `${version}/docker` : 'data'
   const filesPath = isDefaultOfPostgres ? `${directory}/${below}` : directory
   return { ...product, version, sources, filesPath }
+}
+
+/** A flag may be part of a script. Its value counts only if it is a literal absolute path. */
+function configuredDirectory(container: ContainerSpec, { setting }: Product): string | undefined {
+  const { env = [], command = [], args = [] } = container
+  if (!setting.startsWith('-'))
+    return (
+      env.findLast((each) => each.startsWith(`${setting}=`))?.slice(setting.length + 1) || undefined
+    )
+  const flag = new RegExp(`(?<=^|\\s)${setting}[= ](/[\\w./-]*)(?=$|[\\s;])`, 'g')
+  return [...[...command, ...args].join(' ').matchAll(flag)].at(-1)?.[1]
 }
 
 /** Returns the VOLUME path of a database server that has no mount for its data. */

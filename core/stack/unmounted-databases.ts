@@ -9,7 +9,7 @@ import {
 } from '../object/volume/replica-volumes.ts'
 import { cleanPath, enclosingMount, isWithin } from '../object/volume/task-storage.ts'
 import { describeVolume } from '../object/volume/volume.ts'
-import { likelyDatabaseOf } from '../spec/databases.ts'
+import { type Database, likelyDatabaseOf } from '../spec/databases.ts'
 import type { View } from '../store/view.ts'
 
 export function unmountWarnings(view: View, before: Service, spec: ServiceSpec): readonly string[] {
@@ -52,27 +52,29 @@ function otherDirectoryWarnings(before: Service, spec: ServiceSpec): readonly st
   if (to.path === from.path || (to.source === earlier?.source && to.path === earlier.path))
     return []
   return [
-    `Service ${spec.name} looks for its files in another directory of ${describeVolume(to.source)}, so it starts with an EMPTY DATABASE unless you have moved them. The existing data is not deleted. To use it, restore the earlier mount and variables.`,
+    `Service ${spec.name} looks for its files in another directory of ${describeVolume(to.source)}, so it starts with an EMPTY DATABASE unless you have moved them. The existing data is not deleted. To use it, restore the earlier mount and settings.`,
   ]
 }
 
-/** Warns if PGDATA names a directory that is neither in a mount nor in the image's own volume. */
+/** Warns if a setting such as PGDATA names a directory that is neither in a mount nor in the image's own volume. */
 export function unsavedDatabaseWarnings(
   before: ServiceSpec | undefined,
   spec: ServiceSpec,
 ): readonly string[] {
-  const path = unsavedPathOf(spec)
-  if (path === undefined || (before && unsavedPathOf(before)) === path) return []
+  const database = unsavedDatabaseOf(spec)
+  if (database === undefined) return []
+  const { filesPath: path, setting } = database
+  if ((before && unsavedDatabaseOf(before))?.filesPath === path) return []
   return [
-    `Service ${spec.name} keeps its database in ${path}, which is in no volume, so every new container starts with an EMPTY DATABASE. Set PGDATA to a directory in a volume, or remove that variable.`,
+    `Service ${spec.name} keeps its database in ${path}, which is in no volume, so every new container starts with an EMPTY DATABASE. Set ${setting} to a directory in a volume, or remove that setting.`,
   ]
 }
 
-function unsavedPathOf(spec: ServiceSpec): string | undefined {
+function unsavedDatabaseOf(spec: ServiceSpec): Database | undefined {
   const database = isJob(spec.mode) ? undefined : likelyDatabaseOf(spec)
   if (database === undefined || isWithin(database.filesPath, database.directory)) return undefined
   const mount = enclosingMount(spec.task.container.mounts ?? [], database.filesPath)
-  return mount === undefined ? database.filesPath : undefined
+  return mount === undefined ? database : undefined
 }
 
 interface Place {

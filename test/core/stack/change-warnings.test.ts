@@ -131,6 +131,20 @@ t.test('a database is warned once if PGDATA is in no volume', async (t) => {
     t.equal(warn(undefined, safe), '')
 })
 
+t.test("a server's flag selects the directory of its files", async (t) => {
+  const at = (image: string, ...args: readonly string[]): Service => {
+    const mounts = [{ type: 'volume', source: 'data', target: '/db' }] as const
+    return writer('db', { container: { image, args, mounts } })
+  }
+  const mysql = at('mysql:8.0', '--datadir=/db')
+  t.equal(warn(undefined, mysql), '')
+  t.match(warn(mysql, at('mysql:8.4', 'sh', '-c', 'exec mysqld --datadir /db')), 'may convert')
+  t.match(warn(mysql, at('mysql:8.0', '--datadir=/db/new')), 'another directory')
+  t.match(warn(undefined, at('mongo:7', '--dbpath', '/mongo')), /in no volume.* Set --dbpath /)
+  for (const unknown of ['--datadir=/$DIR', '--datadir=db', '--dbpath=/mongo'])
+    t.equal(warn(undefined, at('mysql:8.0', unknown)), '', unknown)
+})
+
 t.test("a project's database warns if it changes to a volume that does not exist", async (t) => {
   const path = '/var/lib/postgresql/data'
   const project = (source?: string, env: readonly string[] = []): Services => ({
