@@ -34,7 +34,7 @@ export function anonymousDataWarnings(
       if (volume === undefined || !hasHistory || moves.has(key)) {
         const isNamed = enclosingMount(spec.task.container.mounts ?? [], path)?.type === 'volume'
         return [
-          `${lead}, and the new task ${isNamed ? 'may start' : 'starts'} WITHOUT THAT DATA. Copy it from the directory that "agent volume inspect" shows, before the old task leaves the task history and that volume is deleted.`,
+          `${lead}, and the new task ${isNamed ? 'may start' : 'starts'} WITHOUT THAT DATA. Stop the service, and copy the data from the directory that "agent volume inspect" shows, before the old task leaves the task history and that volume is deleted.`,
         ]
       }
       moves.set(key, `${lead}, and moves into the new volume ${volume}.`)
