@@ -139,6 +139,12 @@ t.test('without quorum, a join fails and reports the reason', async (t) => {
   const ended = await cluster.cli(2, 'join', manager)
   t.equal(ended.code, 1)
   t.match(ended.stderr, /The swarm does not have a leader/)
+  const refusals =
+    cluster
+      .agent(0)
+      .log()
+      .match(/peer\.refused.*no-leader/g) ?? []
+  t.ok(refusals.length > 1, 'the node has waited for an election')
   await spare.start()
   // The managers are electing a leader and may still process the first attempt. Both attempts use
   // the same node ID and keys, so their order does not matter.
