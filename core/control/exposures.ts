@@ -5,6 +5,7 @@
 // is to write its address, which may be 0.0.0.0.
 
 import { isLoopback, parseIp } from '../base/address.ts'
+import type { HostLabels } from '../object/cluster.ts'
 import { hostRoutesOf, routeName } from '../object/domains/host-labels.ts'
 import { anyHost, isPrivateName } from '../object/domains/host-name.ts'
 import { type HostRoute, hasPassword, isGuarded } from '../object/domains/host-route.ts'
@@ -20,6 +21,7 @@ import { databasePorts, writesDatabase } from '../spec/databases.ts'
 import { isInScope } from '../spec/serving-nodes.ts'
 import { foreignRouteFinder } from '../store/foreign-hosts.ts'
 import { outsideHostsOf } from '../store/outside-addresses.ts'
+import { findUnreadLabel } from '../store/unread-proxy-labels.ts'
 import type { View } from '../store/view.ts'
 
 export interface Exposure {
@@ -31,6 +33,7 @@ export interface Exposure {
 interface Subject {
   readonly spec: ServiceSpec
   readonly routes: readonly HostRoute[]
+  readonly proxy: HostLabels | undefined
   readonly findNetwork: (target: string) => NetworkSpec | undefined
   readonly publicNodes: () => readonly Node[]
 }
@@ -44,6 +47,7 @@ export function exposuresOf(
   networks: readonly NetworkSpec[] = [],
 ): readonly Exposure[] {
   const foreignRoutesOf = foreignRouteFinder(view, specs)
+  const proxy = view.cluster()?.hostLabels
   const planned = new Map(networks.map((each) => [each.name, each]))
   const findNetwork: Subject['findNetwork'] = (target) =>
     planned.get(target) ?? (view.get('network', target) ?? view.named('network', target))?.spec
@@ -52,7 +56,7 @@ export function exposuresOf(
   return specs.flatMap((spec) => {
     const routes = [...hostRoutesOf(spec.labels), ...foreignRoutesOf(spec)]
     return checks
-      .flatMap((check) => check({ spec, routes, findNetwork, publicNodes }) ?? [])
+      .flatMap((check) => check({ spec, routes, proxy, findNetwork, publicNodes }) ?? [])
       .map((found) => ({ ...found, serviceName: spec.name }))
   })
 }
@@ -112,6 +116,15 @@ const plainPassword: Check = ({ spec, routes }) => {
   }
 }
 
+const unreadLabel: Check = ({ spec, routes, proxy }) => {
+  const found = proxy && findUnreadLabel(proxy, spec)
+  if (found === undefined) return undefined
+  return {
+    text: `Service ${spec.name}: ${found.warning}`,
+    isLasting: found.isGuard && !routes.every(isGuarded),
+  }
+}
+
 const privateName: Check = ({ spec, routes, publicNodes }) => {
   const route = routes.find(
     (each) => each.name !== anyHost && !isGuarded(each) && isPrivateName(each.name),
@@ -150,6 +163,7 @@ const checks: readonly Check[] = [
   bypassingPort,
   bypassingLan,
   plainPassword,
+  unreadLabel,
   privateName,
   databasePort,
   sharedDatabase,

@@ -12,7 +12,6 @@ import { effectiveLabels, newForeignGuards } from '../spec/protections.ts'
 import { withNetworks } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import { unpinnedPaths } from '../spec/writers.ts'
-import { unreadLabelWarnings } from '../store/unread-proxy-labels.ts'
 import type { View } from '../store/view.ts'
 import { anonymousDataWarnings } from './anonymous-data.ts'
 import { leaseQuorumWarnings } from './lease-quorum.ts'
@@ -33,7 +32,6 @@ export function changeWarnings(
     ...followedFormatWarnings(before?.spec, spec),
     ...formatWarnings(view, before, spec),
     ...unsavedDatabaseWarnings(before?.spec, spec),
-    ...newUnreadLabelWarnings(view, before?.spec, spec),
     ...(before
       ? [
           ...unmountWarnings(view, before, spec),
@@ -63,19 +61,6 @@ function storedSpec(view: View, step: ServiceStep): ServiceSpec {
   const sent = withNetworks(sentSpec(step), (name) => view.named('network', name)?.id)
   const { name, task } = step.before?.stored ?? sent
   return withImpliedMounts({ ...sent, labels: effectiveLabels(sent) }, replicaPaths(name, task))
-}
-
-function newUnreadLabelWarnings(
-  view: View,
-  before: ServiceSpec | undefined,
-  spec: ServiceSpec,
-): readonly string[] {
-  const proxy = view.cluster()?.hostLabels
-  if (proxy === undefined) return []
-  const known = before === undefined ? [] : unreadLabelWarnings(proxy, before)
-  return unreadLabelWarnings(proxy, spec)
-    .filter((warning) => !known.includes(warning))
-    .map((warning) => `Service ${spec.name}: ${warning}`)
 }
 
 /** A rollback keeps only Skep's own access control, because a proxy's labels depend on each other. */

@@ -8,8 +8,13 @@ import { isCaddyLabel } from '../proxy-labels/caddy-labels.ts'
 import { shown } from '../proxy-labels/claim.ts'
 import { isTraefikLabel, sortTraefikLabels } from '../proxy-labels/traefik-labels.ts'
 
-/** Returns at most one warning. A label for access control takes precedence. */
-export function unreadLabelWarnings(proxy: HostLabels, spec: ServiceSpec): readonly string[] {
+export interface UnreadLabel {
+  readonly warning: string
+  /** True if the label may control who can reach the service. Such a label takes precedence. */
+  readonly isGuard: boolean
+}
+
+export function findUnreadLabel(proxy: HostLabels, spec: ServiceSpec): UnreadLabel | undefined {
   const labels = spec.task.container.labels ?? {}
   const isOfProxy = proxy === 'caddy' ? isCaddyLabel : isTraefikLabel
   const unread = Object.keys(labels).filter((key) => isOfProxy(key) && !spec.labels[key])
@@ -17,9 +22,10 @@ export function unreadLabelWarnings(proxy: HostLabels, spec: ServiceSpec): reado
   const isUnwanted =
     hasHostLabel(spec.labels) || (proxy === 'traefik' && sortTraefikLabels(labels) === undefined)
   const label = guard ?? (isUnwanted ? undefined : unread[0])
-  if (label === undefined) return []
+  if (label === undefined) return undefined
   const danger = guard === undefined ? '' : ', so the service may be served without access control'
-  return [
-    `Skep ignores the container's label ${shown(label)}${danger}. Set all ${proxy} labels on the service (--label, or deploy.labels in a Compose file).`,
-  ]
+  return {
+    warning: `Skep ignores the container's label ${shown(label)}${danger}. Set all ${proxy} labels on the service (--label, or deploy.labels in a Compose file).`,
+    isGuard: guard !== undefined,
+  }
 }

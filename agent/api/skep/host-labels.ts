@@ -5,7 +5,7 @@
 
 import { readHostLabels } from '../../../core/command/domains/host-labels.ts'
 import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'
-import { unreadLabelWarnings } from '../../../core/store/unread-proxy-labels.ts'
+import { findUnreadLabel } from '../../../core/store/unread-proxy-labels.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readSettings, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
@@ -18,11 +18,13 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
     ...reading,
     ServiceName: view.get('service', id)?.spec.name,
   }))
-  const unread = view.all('service').map(({ spec }) => ({
-    ServiceName: spec.name,
-    sentences: [],
-    warnings: proxy === 'none' ? [] : unreadLabelWarnings(proxy, spec),
-  }))
+  const unread = view.all('service').flatMap(({ spec }) => {
+    const found = proxy === 'none' ? undefined : findUnreadLabel(proxy, spec)
+    return found ? { ServiceName: spec.name, Message: found.warning } : []
+  })
+  const warnings = readings.flatMap(({ sentences, warnings, ServiceName }) =>
+    [...sentences, ...warnings].map((Message) => ({ ServiceName, Message })),
+  )
   const problem = proxy === 'none' ? '' : (hostLabelsObstacle(view) ?? '')
   sendJson(call, 200, {
     Proxy: proxy,
@@ -39,9 +41,7 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
         ForwardAuth: forwardAuth !== undefined,
       })),
     ),
-    Warnings: [...readings, ...unread].flatMap(({ sentences, warnings, ServiceName }) =>
-      [...sentences, ...warnings].map((Message) => ({ ServiceName, Message })),
-    ),
+    Warnings: [...warnings, ...unread],
     Problem: problem,
     // This is the former name of `Problem`.
     Obstacle: problem,

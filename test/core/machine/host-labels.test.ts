@@ -5,11 +5,11 @@ import t from 'tap'
 import { agentCapabilities } from '../../../core/object/agent-capability.ts'
 import type { HostLabels } from '../../../core/object/cluster.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
-import { changeWarnings } from '../../../core/stack/change-warnings.ts'
+import { findExposureNotes } from '../../../core/status/exposure-notes.ts'
 import { foreignTroubles } from '../../../core/store/foreign-hosts.ts'
 import { hash, labelsOf } from '../proxy-labels/reading.ts'
 import { backendsOn, named, siteOn } from './support/host-story.ts'
-import { create, open, spec, update } from './support/one-service.ts'
+import { create, open, service, spec, update } from './support/one-service.ts'
 import type { SmallCluster } from './support/small-cluster.ts'
 
 const shop = 'R.r.rule=Host(`shop.lan`)\nS.s.loadbalancer.server.port=81'
@@ -128,7 +128,7 @@ t.test('a locked manager knows that a site without HTTPS lacks its passwords', a
   t.notOk(machine.lacksSiteSecrets)
 })
 
-t.test("a service is told once that its container's proxy labels are ignored", async (t) => {
+t.test("a service is told that its container's proxy labels are ignored", async (t) => {
   const [ignored, unguarded, quiet] = [
     /^Service web: Skep ignores [^,]*\. Set/,
     /access control/,
@@ -152,6 +152,17 @@ t.test("a service is told once that its container's proxy labels are ignored", a
     const wanted = spec('good', { container: { image: 'good', labels: ofContainer } }, { labels })
     const { id, warnings } = cluster.submit({ type: 'service.create', spec: wanted })
     t.match(warnings.join(), expected, `case ${index}`)
-    t.strictSame(changeWarnings(cluster.view, cluster.view.get('service', id), wanted), [])
+    const lasting = expected === unguarded ? unguarded : quiet
+    const { version } = service(cluster, id)
+    const next = cluster.submit({
+      type: 'service.update',
+      id,
+      version,
+      spec: wanted,
+      rollback: false,
+    })
+    t.match(next.warnings.join(), lasting, 'the next update')
+    const notes = findExposureNotes(cluster.view, { nowMs: 0 })
+    t.match(notes.map(({ message }) => message).join(), lasting, 'the status')
   }
 })
