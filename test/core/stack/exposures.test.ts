@@ -49,6 +49,10 @@ const cases: Readonly<Record<string, readonly [Entry, RegExp?, 'lasting'?]>> = {
   'a database port on 0.0.0.0': [{ labels: { 'skep.ports': '0.0.0.0:5432:5432' } }],
   'a shared volume': [shared],
   'a shared database': [{ ...shared, image: 'mariadb:11' }, /appears to be a database/],
+  'a database whose container is labelled as shared': [
+    { data: shared.data, image: 'mariadb:11', container: { labels: shared.labels } },
+    /appears to be a database/,
+  ],
   'a shared database with start-first': [
     { ...shared, image: 'postgres:17', rest: { update } },
     /appears to be a database/,
