@@ -17,7 +17,7 @@ import type { PortConfig, ServiceSpec } from '../object/service.ts'
 import { sharedVolumesLabel } from '../object/volume/volume.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
-import { databasePorts, writesDatabase } from '../spec/databases.ts'
+import { databaseOf, databasePorts, unsavedDatabaseOf, writesDatabase } from '../spec/databases.ts'
 import { isInScope } from '../spec/serving-nodes.ts'
 import { foreignRouteFinder } from '../store/foreign-hosts.ts'
 import { outsideHostsOf } from '../store/outside-addresses.ts'
@@ -159,7 +159,18 @@ const sharedDatabase: Check = ({ spec }) => {
   }
 }
 
+const unsavedDatabase: Check = ({ spec }) => {
+  const database = unsavedDatabaseOf(spec)
+  if (database === undefined) return undefined
+  return {
+    text: `Service ${spec.name} keeps its database in ${database.filesPath}, which is in no volume, so every new container starts with an EMPTY DATABASE. Dump any existing data, and mount a volume there or correct ${database.setting}.`,
+    // A script may only run a client that shares the server's variables.
+    isLasting: databaseOf(spec) !== undefined,
+  }
+}
+
 const checks: readonly Check[] = [
+  unsavedDatabase,
   bypassingPort,
   bypassingLan,
   plainPassword,

@@ -2,7 +2,7 @@
 // before any node has pulled the image.
 
 import { type ContainerSpec, isJob, type ServiceSpec } from '../object/service.ts'
-import { cleanPath, isDataMount, isWithin } from '../object/volume/task-storage.ts'
+import { cleanPath, enclosingMount, isDataMount, isWithin } from '../object/volume/task-storage.ts'
 import { imageName, parseImage } from './image.ts'
 import { databasePaths } from './image-volumes.ts'
 
@@ -112,8 +112,19 @@ export function unmountedDatabasePath(spec: ServiceSpec): string | undefined {
   // Other publishers, such as Bitnami, keep the data elsewhere.
   const isOfficial = /^(docker\.io\/)?(library\/)?[^/]+$/.test(spec.task.container.image)
   const database = isOfficial ? databaseOf(spec) : undefined
-  if (database === undefined || database.sources.length > 0) return undefined
-  const { title, version, directory } = database
+  return database?.sources.length === 0 ? imageVolumeOf(database) : undefined
+}
+
+/** Returns a database whose files are neither in a mount nor in the image's own volume. */
+export function unsavedDatabaseOf(spec: ServiceSpec): Database | undefined {
+  const database = isJob(spec.mode) ? undefined : databaseOfImage(spec)
+  if (database === undefined || isWithin(database.filesPath, imageVolumeOf(database)))
+    return undefined
+  const mount = enclosingMount(spec.task.container.mounts ?? [], database.filesPath)
+  return mount === undefined ? database : undefined
+}
+
+function imageVolumeOf({ title, version, directory }: Database): string {
   return title === postgres.title && Number(version) < 18 ? `${directory}/data` : directory
 }
 

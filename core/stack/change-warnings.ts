@@ -17,7 +17,7 @@ import { anonymousDataWarnings } from './anonymous-data.ts'
 import { leaseQuorumWarnings } from './lease-quorum.ts'
 import { sentSpec } from './plan.ts'
 import type { ServiceStep, StackPlan } from './steps.ts'
-import { unmountWarnings, unsavedDatabaseWarnings } from './unmounted-databases.ts'
+import { unmountWarnings } from './unmounted-databases.ts'
 
 /** `before` is absent for a new service. */
 export function changeWarnings(
@@ -31,7 +31,6 @@ export function changeWarnings(
     ...(before ? anonymousDataWarnings(view, before, spec) : []),
     ...followedFormatWarnings(before?.spec, spec),
     ...formatWarnings(view, before, spec),
-    ...unsavedDatabaseWarnings(before?.spec, spec),
     ...(before
       ? [
           ...unmountWarnings(view, before, spec),

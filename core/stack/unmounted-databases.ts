@@ -1,15 +1,15 @@
 // Warns if a change, including a rollback, separates a database from its files.
 
-import { isJob, type Service, type ServiceSpec } from '../object/service.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
 import {
   impliedMounts,
   isReplicaMount,
   keepsImageVolumes,
   slotSuffix,
 } from '../object/volume/replica-volumes.ts'
-import { cleanPath, enclosingMount, isWithin } from '../object/volume/task-storage.ts'
+import { cleanPath, enclosingMount } from '../object/volume/task-storage.ts'
 import { describeVolume } from '../object/volume/volume.ts'
-import { type Database, likelyDatabaseOf } from '../spec/databases.ts'
+import { likelyDatabaseOf } from '../spec/databases.ts'
 import type { View } from '../store/view.ts'
 
 export function unmountWarnings(view: View, before: Service, spec: ServiceSpec): readonly string[] {
@@ -54,27 +54,6 @@ function otherDirectoryWarnings(before: Service, spec: ServiceSpec): readonly st
   return [
     `Service ${spec.name} looks for its files in another directory of ${describeVolume(to.source)}, so it starts with an EMPTY DATABASE unless you have moved them. The existing data is not deleted. To use it, restore the earlier mount and settings.`,
   ]
-}
-
-/** Warns if a setting such as PGDATA names a directory that is neither in a mount nor in the image's own volume. */
-export function unsavedDatabaseWarnings(
-  before: ServiceSpec | undefined,
-  spec: ServiceSpec,
-): readonly string[] {
-  const database = unsavedDatabaseOf(spec)
-  if (database === undefined) return []
-  const { filesPath: path, setting } = database
-  if ((before && unsavedDatabaseOf(before))?.filesPath === path) return []
-  return [
-    `Service ${spec.name} keeps its database in ${path}, which is in no volume, so every new container starts with an EMPTY DATABASE. Set ${setting} to a directory in a volume, or remove that setting.`,
-  ]
-}
-
-function unsavedDatabaseOf(spec: ServiceSpec): Database | undefined {
-  const database = isJob(spec.mode) ? undefined : likelyDatabaseOf(spec)
-  if (database === undefined || isWithin(database.filesPath, database.directory)) return undefined
-  const mount = enclosingMount(spec.task.container.mounts ?? [], database.filesPath)
-  return mount === undefined ? database : undefined
 }
 
 interface Place {

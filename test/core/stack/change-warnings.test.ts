@@ -119,30 +119,14 @@ t.test('a database is warned if it looks in another directory of its volume', as
   t.notMatch(warn(usual, at(home, [], 18)), 'EMPTY', 'a new version')
 })
 
-t.test('a database is warned once if PGDATA is in no volume', async (t) => {
-  const at = (path: string, image = 'postgres:17'): Service => {
-    const service = database(image)
-    return { ...service, spec: withContainer(service.spec, { env: [`PGDATA=${path}`] }) }
-  }
-  for (const before of [undefined, database('postgres:17')])
-    t.match(warn(before, at('/pgdata')), /^[^\n]* in \/pgdata, which is in no volume[^\n]*$/)
-  t.equal(warn(at('/pgdata'), at('/pgdata')), '')
-  for (const safe of [at('/dumps/pg'), at(''), at('/pgdata', 'mysql:8')])
-    t.equal(warn(undefined, safe), '')
-})
-
 t.test("a server's flag selects the directory of its files", async (t) => {
   const at = (image: string, ...args: readonly string[]): Service => {
     const mounts = [{ type: 'volume', source: 'data', target: '/db' }] as const
     return writer('db', { container: { image, args, mounts } })
   }
   const mysql = at('mysql:8.0', '--datadir=/db')
-  t.equal(warn(undefined, mysql), '')
   t.match(warn(mysql, at('mysql:8.4', 'sh', '-c', 'exec mysqld --datadir /db')), 'may convert')
   t.match(warn(mysql, at('mysql:8.0', '--datadir=/db/new')), 'another directory')
-  t.match(warn(undefined, at('mongo:7', '--dbpath', '/mongo')), /in no volume.* Set --dbpath /)
-  for (const unknown of ['--datadir=/$DIR', '--datadir=db', '--dbpath=/mongo'])
-    t.equal(warn(undefined, at('mysql:8.0', unknown)), '', unknown)
 })
 
 t.test("a project's database warns if it changes to a volume that does not exist", async (t) => {

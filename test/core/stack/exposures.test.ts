@@ -25,6 +25,16 @@ const hostPort = (targetPort: number): Entry => ({
   rest: { endpoint: { ports: [{ protocol: 'tcp', targetPort, publishMode: 'host' }] } },
 })
 
+const pgdata = (path: string, image = 'postgres:17', args: readonly string[] = []): Entry => {
+  const mounts = [{ type: 'volume', source: 'pg', target: '/var/lib/postgresql/data' }] as const
+  return { image, container: { env: [`PGDATA=${path}`], args, mounts } }
+}
+const flagged = (image: string, ...args: readonly string[]): Entry => ({
+  image,
+  container: { args },
+})
+
+const unsaved = /which is in no volume/
 const bypass = /bypass the password of shop\.lan\. Remove the port/
 const cases: Readonly<Record<string, readonly [Entry, RegExp?, 'lasting'?]>> = {
   'a password': [guarded({})],
@@ -58,6 +68,16 @@ const cases: Readonly<Record<string, readonly [Entry, RegExp?, 'lasting'?]>> = {
     /appears to be a database/,
     'lasting',
   ],
+  'PGDATA outside its volume': [pgdata('/pgdata'), unsaved, 'lasting'],
+  'PGDATA beside its volume': [pgdata('/var/lib/postgresql/pgdata'), unsaved, 'lasting'],
+  "PGDATA in the image's volume": [pgdata('/var/lib/postgresql/pgdata', 'postgres:18')],
+  'PGDATA in its volume': [pgdata('/var/lib/postgresql/data/pg')],
+  'an empty PGDATA': [pgdata('')],
+  'PGDATA and MySQL': [pgdata('/pgdata', 'mysql:8')],
+  'PGDATA and a script': [pgdata('/pgdata', 'postgres:17', ['sh', '-c', 'run']), unsaved],
+  'an unmounted --dbpath': [flagged('mongo:7', '--dbpath', '/db'), /correct --dbpath/, 'lasting'],
+  'a variable in --datadir': [flagged('mysql:8', '--datadir=/$DIR')],
+  'a relative --datadir': [flagged('mysql:8', '--datadir=db')],
   'shared dumps': [{ ...shared, image: 'postgres:17', container: { args: ['pg_dump'] } }],
 }
 
