@@ -6,7 +6,7 @@ import { list, record, text } from '../../core/base/loose-json.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Node } from '../../core/object/node.ts'
 import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
-import { promotionWarnings } from '../../core/status/promotion-warnings.ts'
+import { demotionWarnings, promotionWarnings } from '../../core/status/promotion-warnings.ts'
 import { drainNotices } from '../../core/status/volume/drain-notices.ts'
 import { departureWarnings } from '../../core/status/volume/sole-data.ts'
 import { findNode, nodesOf, parseFilters } from '../../core/store/query.ts'
@@ -80,12 +80,21 @@ export async function updateNode(call: ClusterRequestContext): Promise<void> {
   const { id } = node
   const isDrain = spec.availability === 'drain' && node.spec.availability !== 'drain'
   const notices = isDrain ? drainNotices(view, node) : []
-  const isPromotion = spec.role === 'manager' && node.spec.role === 'worker'
-  const obstacles = isPromotion ? promotionWarnings(view, node, backend.peerHost(id)) : []
+  const obstacles = spec.role === node.spec.role ? [] : roleWarnings(call, view, node)
   const answer = await submitNodeUpdate(call, { type: 'node.update', id, version, spec })
   const warnings = [...obstacles, ...answer.warnings]
   for (const warning of warnings) call.api.log('warn', 'node.warning', { node: id, warning })
   sendWarnings(call, [...warnings, ...notices])
+}
+
+function roleWarnings(
+  { api: { backend } }: ClusterRequestContext,
+  view: View,
+  node: Node,
+): readonly string[] {
+  return node.spec.role === 'worker'
+    ? promotionWarnings(view, node, backend.peerHost(node.id))
+    : demotionWarnings(view, node, (id) => backend.peerHost(id))
 }
 
 /**

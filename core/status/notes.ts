@@ -13,13 +13,19 @@ import { lanNotes } from './lan-notes.ts'
 import { metricsNotes } from './metrics-notes.ts'
 import { pairNotes } from './node-conditions.ts'
 import { outboundNotes } from './outbound-notes.ts'
+import { hiddenManagerNotes } from './promotion-warnings.ts'
 import { strainNotes } from './strain-notes.ts'
 import { upgradeNotes } from './upgrade-conditions.ts'
 import { formatNames } from './wording.ts'
 
 export function notesOf(view: View, context: StatusContext): readonly string[] {
   const { alone, managerVerdict, leaderReport } = context
-  const notes = [...metricsNotes(view), ...firewallNotes(view), ...lanNotes(view)]
+  const notes = [
+    ...hiddenManagerNotes(view, context),
+    ...metricsNotes(view),
+    ...firewallNotes(view),
+    ...lanNotes(view),
+  ]
   if (alone?.type === 'worker' && managerVerdict?.type === 'unsupported') {
     notes.push(
       'The other nodes and their tasks were not checked, because the manager of this node runs an older version. Run "agent status" on a manager.',

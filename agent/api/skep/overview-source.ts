@@ -185,12 +185,15 @@ function clusterOverviewInput(
   const { nowMs, wrongClocks } = backend.leaderTime()
   const own = view.get('node', backend.state().nodeId ?? '')
   const silentManagers = new Map<NodeId, number>()
+  const managerHosts = new Map<NodeId, string>()
   const isLed = ageMs === 0 && isLeaderHeard
   const workerKeyIds: NodeId[] = []
   let leaderId: NodeId | undefined
   for (const { id, memberId } of view.all('node')) {
     const status = memberId === undefined ? undefined : backend.managerStatus(id)
     if (status?.isLeader === true) leaderId = id
+    const host = memberId === undefined ? undefined : backend.peerHost(id)
+    if (host !== undefined) managerHosts.set(id, host)
     const isSilent = isLed ? status?.reachability === 'unreachable' : unreachable?.has(id) === true
     if (isSilent) silentManagers.set(id, since(id, nowMs - ageMs))
     else if (!isLed && memberId !== undefined && backend.usesWorkerKey(id)) workerKeyIds.push(id)
@@ -200,6 +203,7 @@ function clusterOverviewInput(
       examined !== undefined && own !== undefined ? withMachineOf(view, own, examined.node) : view,
     ownName: own === undefined ? '' : nodeName(own),
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
+    managerHosts,
     untrustedNodes: backend
       .untrustedNodes()
       .map((id) => ({ id, sinceMs: since(`untrusted:${id}`, nowMs) })),

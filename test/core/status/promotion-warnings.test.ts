@@ -3,7 +3,8 @@
 import t from 'tap'
 import type { Node } from '../../../core/object/node.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
-import { promotionWarnings } from '../../../core/status/promotion-warnings.ts'
+import { notesOf } from '../../../core/status/notes.ts'
+import { demotionWarnings, promotionWarnings } from '../../../core/status/promotion-warnings.ts'
 import { downFor, manager, minutesAgo, nowMs, viewOf, worker } from './objects.ts'
 
 const cases = [
@@ -71,4 +72,39 @@ t.test('an unfinished promotion is a problem sooner if NAT is suspected', async 
   }
   t.match(helpOf('192.168.1.10'), 'If NAT')
   t.equal(helpOf('10.0.0.10'), undefined)
+})
+
+const box = (name: string): Node =>
+  manager(name, { ...at('192.168.1.10'), says: { network: { addresses: ['192.168.1.10'] } } })
+
+t.test('status notes managers that are behind different NATs', async (t) => {
+  const [s1, s2] = [{ ...box('s1'), managerAddress: '192.168.1.10:2377' }, box('s2')]
+  const noteOf = (hostOfS2: string, m1 = manager('m1')): string => {
+    const managerHosts = new Map([
+      [s1.id, '203.0.114.1'],
+      [s2.id, hostOfS2],
+    ])
+    return notesOf(viewOf([m1, s1, s2]), { nowMs, managerHosts }).join()
+  }
+  t.match(noteOf('203.0.114.2'), /^Managers s1 and s2 are behind different NATs/)
+  t.equal(noteOf('203.0.114.1'), '', 'one LAN')
+  t.equal(noteOf('192.168.1.10'), '', 'only one is behind NAT')
+  const outsideAddresses = [{ id: s1.id, address: '203.0.114.1:2377' }]
+  t.equal(
+    noteOf('203.0.114.2', manager('m1', { says: { outsideAddresses } })),
+    '',
+    'a forwarded port',
+  )
+})
+
+t.test('a demotion warns if it leaves only managers behind NAT', async (t) => {
+  const [m1, s1] = [manager('m1'), box('s1')]
+  const warn = (nodes: readonly Node[], demoted: Node): string =>
+    demotionWarnings(viewOf(nodes), demoted, (id) =>
+      id === s1.id ? '203.0.114.1' : undefined,
+    ).join()
+  t.match(warn([m1, s1], m1), /\(s1\) is behind NAT.*"agent node promote m1"/)
+  t.equal(warn([m1, s1], s1), '')
+  t.equal(warn([m1, s1, manager('m2')], m1), '')
+  t.equal(warn([m1], m1), '')
 })
