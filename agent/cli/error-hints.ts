@@ -68,6 +68,12 @@ const hints: readonly Hint[] = [
     text: (node) => `Run "agent node demote ${node}" first.`,
   },
   {
+    commands: ['node demote', 'node update'],
+    pattern: /would result in a loss of quorum/,
+    text: () =>
+      'Too few of the other managers can vote. First demote those that are unreachable or still being promoted, which "agent status" names.',
+  },
+  {
     commands: ['network rm'],
     pattern: /network (\S+) is in use by service (\S+)/,
     text: (network, service) =>

@@ -112,6 +112,11 @@ t.test('errors identify nodes, networks, services and tasks by name', async (t) 
       'node n3 is a cluster manager\nRun "agent node demote n3" first.\n',
     ],
     [
+      'node demote n3',
+      'this would result in a loss of quorum',
+      'this would result in a loss of quorum\nToo few of the other managers can vote. First demote those that are unreachable or still being promoted, which "agent status" names.\n',
+    ],
+    [
       'network rm front',
       `${inUse} service ${service}`,
       'network front is in use by service web\nRemove the service first, or detach it with "agent service update --network-rm front web".\nexit status 1\n',
