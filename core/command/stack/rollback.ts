@@ -57,7 +57,7 @@ export function proposeRollback(
     verdict === 'good'
       ? []
       : [
-          `Revision ${number} ${verdict === 'failed' ? 'has failed before' : 'has never proved itself'}.${other}`,
+          `Revision ${number} ${verdict === 'failed' ? 'has failed before' : 'has never been confirmed as healthy'}.${other}`,
         ]
   return {
     plan: {
