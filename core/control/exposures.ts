@@ -152,8 +152,9 @@ const databasePort: Check = ({ spec }) => {
 
 const sharedDatabase: Check = ({ spec }) => {
   if (spec.labels[sharedVolumesLabel] !== 'true' || !writesDatabase(spec)) return undefined
+  const owner = spec.task.container.labels?.[sharedVolumesLabel] ? "container's " : ''
   return {
-    text: `Service ${spec.name} appears to be a database, but ${sharedVolumesLabel}=true lets a second container write to its files, which can corrupt them. Remove the label.`,
+    text: `Service ${spec.name} appears to be a database, but ${sharedVolumesLabel}=true lets a second container write to its files, which can corrupt them. Remove the ${owner}label.`,
     // With this order, every update starts a second writer.
     isLasting: spec.update?.order === 'start-first',
   }

@@ -61,7 +61,7 @@ const cases: Readonly<Record<string, readonly [Entry, RegExp?, 'lasting'?]>> = {
   'a shared database': [{ ...shared, image: 'mariadb:11' }, /appears to be a database/],
   'a database whose container is labelled as shared': [
     { data: shared.data, image: 'mariadb:11', container: { labels: shared.labels } },
-    /appears to be a database/,
+    /appears to be a database.*Remove the container's label/,
   ],
   'a shared database with start-first': [
     { ...shared, image: 'postgres:17', rest: { update } },
