@@ -9,11 +9,15 @@ import {
 } from '../object/volume/replica-volumes.ts'
 import { cleanPath, enclosingMount } from '../object/volume/task-storage.ts'
 import { describeVolume } from '../object/volume/volume.ts'
-import { likelyDatabaseOf } from '../spec/databases.ts'
+import { databaseOf, likelyDatabaseOf, unsavedDatabaseOf } from '../spec/databases.ts'
 import type { View } from '../store/view.ts'
 
 export function unmountWarnings(view: View, before: Service, spec: ServiceSpec): readonly string[] {
-  return [...otherVolumeWarnings(view, before.spec, spec), ...otherDirectoryWarnings(before, spec)]
+  return [
+    ...otherVolumeWarnings(view, before.spec, spec),
+    ...otherDirectoryWarnings(before, spec),
+    ...lateMountWarnings(before.spec, spec),
+  ]
 }
 
 /** A change to a volume that already exists is taken as a deliberate choice of its data. */
@@ -53,6 +57,15 @@ function otherDirectoryWarnings(before: Service, spec: ServiceSpec): readonly st
     return []
   return [
     `Service ${spec.name} looks for its files in another directory of ${describeVolume(to.source)}, so it starts with an EMPTY DATABASE unless you have moved them. The existing data is not deleted. To use it, restore the earlier mount and settings.`,
+  ]
+}
+
+/** The change that gives a database a volume also replaces the container that has its files. */
+function lateMountWarnings(before: ServiceSpec, spec: ServiceSpec): readonly string[] {
+  const lost = databaseOf(before) && unsavedDatabaseOf(before)
+  if (lost === undefined || unsavedDatabaseOf(spec) !== undefined) return []
+  return [
+    `Service ${spec.name} starts WITHOUT THE DATA that its old container has in ${lost.filesPath}. Dump the database before this change, and load the dump afterwards.`,
   ]
 }
 

@@ -119,6 +119,16 @@ t.test('a database is warned if it looks in another directory of its volume', as
   t.notMatch(warn(usual, at(home, [], 18)), 'EMPTY', 'a new version')
 })
 
+t.test('a database is warned that its first volume does not receive its files', async (t) => {
+  const saved = database('postgres:16')
+  const unsaved = { ...saved, spec: withContainer(saved.spec, { env: ['PGDATA=/pgdata'] }) }
+  t.match(
+    warn(unsaved, saved),
+    /^[^\n]*WITHOUT THE DATA that its old container has in \/pgdata[^\n]*$/,
+  )
+  t.equal(warn(unsaved, unsaved), '', 'the exposure has its own warning')
+})
+
 t.test("a server's flag selects the directory of its files", async (t) => {
   const at = (image: string, ...args: readonly string[]): Service => {
     const mounts = [{ type: 'volume', source: 'data', target: '/db' }] as const
