@@ -74,6 +74,12 @@ const hints: readonly Hint[] = [
       'Too few of the other managers can vote. First demote those that are unreachable or still being promoted, which "agent status" names.',
   },
   {
+    commands: ['node demote', 'node update'],
+    pattern: /demote the last manager/,
+    text: () =>
+      'First promote another node that all nodes can reach, with "agent node promote NODE".',
+  },
+  {
     commands: ['network rm'],
     pattern: /network (\S+) is in use by service (\S+)/,
     text: (network, service) =>

@@ -41,8 +41,9 @@ export function demotionWarnings(
     .all('node')
     .filter(({ id, spec }) => spec.role === 'manager' && id !== demoted.id)
   if (left.length === 0 || !left.every((node) => isHidden(view, node, peerHost(node.id)))) return []
+  const names = left.map(nodeName)
   return [
-    `Every remaining manager (${formatNames(left.map(nodeName))}) is behind NAT, so nodes on other networks may lose contact with the cluster. To prevent that, run "agent node promote ${shellWord(nodeName(demoted))}" on a manager.`,
+    `Every remaining manager (${formatNames(names)}) is behind NAT, so nodes on other networks may lose contact with the cluster. To undo the demotion, run "agent node promote ${shellWord(nodeName(demoted))}" on ${names[0]}.`,
   ]
 }
 

@@ -117,6 +117,11 @@ t.test('errors identify nodes, networks, services and tasks by name', async (t) 
       'this would result in a loss of quorum\nToo few of the other managers can vote. First demote those that are unreachable or still being promoted, which "agent status" names.\n',
     ],
     [
+      'node demote n3',
+      'attempting to demote the last manager',
+      'attempting to demote the last manager\nFirst promote another node that all nodes can reach, with "agent node promote NODE".\n',
+    ],
+    [
       'network rm front',
       `${inUse} service ${service}`,
       'network front is in use by service web\nRemove the service first, or detach it with "agent service update --network-rm front web".\nexit status 1\n',

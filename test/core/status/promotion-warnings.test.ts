@@ -103,7 +103,7 @@ t.test('a demotion warns if it leaves only managers behind NAT', async (t) => {
     demotionWarnings(viewOf(nodes), demoted, (id) =>
       id === s1.id ? '203.0.114.1' : undefined,
     ).join()
-  t.match(warn([m1, s1], m1), /\(s1\) is behind NAT.*"agent node promote m1"/)
+  t.match(warn([m1, s1], m1), /\(s1\) is behind NAT.*"agent node promote m1" on s1/)
   t.equal(warn([m1, s1], s1), '')
   t.equal(warn([m1, s1, manager('m2')], m1), '')
   t.equal(warn([m1], m1), '')

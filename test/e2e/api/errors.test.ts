@@ -177,6 +177,9 @@ Scale one or multiple replicated services`),
   },
   {
     args: ['node', 'demote', 'n1'],
+    wantOurs: daemon(
+      'rpc error: code = FailedPrecondition desc = attempting to demote the last manager of the swarm\nFirst promote another node that all nodes can reach, with "agent node promote NODE".',
+    ),
     want: daemon(
       'rpc error: code = FailedPrecondition desc = attempting to demote the last manager of the swarm',
     ),

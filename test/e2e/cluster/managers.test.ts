@@ -288,7 +288,7 @@ t.test('a manager that leaves by force no longer counts toward quorum', async (t
   const demoted = await cluster.cli(other, 'node', 'demote', cluster.lab.host(other).name)
   t.equal(
     demoted.stderr.trim(),
-    'Error response from daemon: rpc error: code = FailedPrecondition desc = attempting to demote the last manager of the swarm',
+    'Error response from daemon: rpc error: code = FailedPrecondition desc = attempting to demote the last manager of the swarm\nFirst promote another node that all nodes can reach, with "agent node promote NODE".',
   )
   const leave = await cluster.cli(other, 'leave')
   t.equal(
