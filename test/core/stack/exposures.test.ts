@@ -26,7 +26,10 @@ const hostPort = (targetPort: number): Entry => ({
 })
 
 const pgdata = (path: string, image = 'postgres:17', args: readonly string[] = []): Entry => {
-  const mounts = [{ type: 'volume', source: 'pg', target: '/var/lib/postgresql/data' }] as const
+  const mounts = [
+    { type: 'volume', source: 'dumps', target: '/dumps' },
+    { type: 'volume', source: 'pg', target: '/var/lib/postgresql/data' },
+  ] as const
   return { image, container: { env: [`PGDATA=${path}`], args, mounts } }
 }
 const flagged = (image: string, ...args: readonly string[]): Entry => ({
@@ -72,6 +75,7 @@ const cases: Readonly<Record<string, readonly [Entry, RegExp?, 'lasting'?]>> = {
   'PGDATA beside its volume': [pgdata('/var/lib/postgresql/pgdata'), unsaved, 'lasting'],
   "PGDATA in the image's volume": [pgdata('/var/lib/postgresql/pgdata', 'postgres:18')],
   'PGDATA in its volume': [pgdata('/var/lib/postgresql/data/pg')],
+  'PGDATA in another volume': [pgdata('/dumps/pg')],
   'an empty PGDATA': [pgdata('')],
   'PGDATA and MySQL': [pgdata('/pgdata', 'mysql:8')],
   'PGDATA and a script': [pgdata('/pgdata', 'postgres:17', ['sh', '-c', 'run']), unsaved],
