@@ -136,8 +136,9 @@ export async function demoteNodes(context: CommandContext): Promise<undefined> {
 }
 
 /**
- * Puts the connected node last, because it cannot demote others after its own demotion. Throws if the last
- * demotion would be refused, which would leave a single manager that the user has not chosen.
+ * Puts unreachable nodes first, because the quorum may need the others until then. The connected node comes
+ * last, because it cannot demote others after its own demotion. Throws if the last demotion would be
+ * refused, which would leave a single manager that the user has not chosen.
  */
 async function planDemotions({ api, args }: CommandContext): Promise<readonly string[]> {
   if (args.length < 2) return args
@@ -149,8 +150,12 @@ async function planDemotions({ api, args }: CommandContext): Promise<readonly st
     const text = `cannot demote all ${managers.length} managers, because the cluster needs one: leave one out, or promote another node first`
     throw exitError(text, 1)
   }
-  const own = args.filter((_, at) => nodes[at]?.ID === ownId)
-  return [...args.filter((name) => !own.includes(name)), ...own]
+  const turnOf = (name: string): number => {
+    const node = nodes[args.indexOf(name)]
+    if (node?.ID === ownId) return 2
+    return node === undefined || node.ManagerStatus?.Reachability === 'reachable' ? 1 : 0
+  }
+  return args.toSorted((a, b) => turnOf(a) - turnOf(b))
 }
 
 /** Changes the roles in order. Only the final number of managers deserves a warning. */

@@ -56,3 +56,24 @@ t.test('the connected node is demoted last, and only if a manager remains', asyn
     err: /cannot demote all 2 managers/,
   })
 })
+
+t.test('managers without a vote are demoted before those that the quorum needs', async (t) => {
+  const managers = [
+    { ID: 'n1', ManagerStatus: { Reachability: 'reachable' } },
+    { ID: 'n2', ManagerStatus: { Reachability: 'reachable' } },
+    { ID: 'n3', ManagerStatus: { Reachability: 'unreachable' } },
+    { ID: 'n4' },
+  ]
+  const routes = managers.flatMap((node) => [
+    [`GET /nodes/${node.ID}`, () => ({ body: { ...node, Spec: { Role: 'manager' } } })],
+    [`POST /nodes/${node.ID}/update`, () => ({ body: {} })],
+  ])
+  const server = await startApiServer({
+    'GET /info': () => ({ body: { Swarm: { NodeID: 'n1' } } }),
+    ...Object.fromEntries(routes),
+    'GET /nodes': () => ({ body: managers }),
+  })
+  t.teardown(server.close)
+  const { out } = await run(['-H', server.host, 'node', 'demote', 'n2', 'n3', 'n4'])
+  t.strictSame(out.match(/n\d/g), ['n3', 'n4', 'n2'])
+})
