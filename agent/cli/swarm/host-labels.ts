@@ -35,8 +35,13 @@ export async function prepareHostLabels(context: CommandContext): Promise<() => 
   const { api, flags, io } = context
   const proxy = flags.text('host-labels')
   const found = await explainOldAgent(api.get<HostLabelsJson>(path, { query: { proxy } }))
-  const set = async (): Promise<void> =>
-    writeWarnings(io, await api.post<WarningsJson | undefined>(path, { body: { Proxy: proxy } }))
+  const shown = new Set(
+    found.Warnings.map((each) => `Service ${each.ServiceName}: ${each.Message}`),
+  )
+  const set = async (): Promise<void> => {
+    const answer = await api.post<WarningsJson | undefined>(path, { body: { Proxy: proxy } })
+    writeWarnings(io, { Warnings: (answer?.Warnings ?? []).filter((each) => !shown.has(each)) })
+  }
   if (proxy === 'none') return set
   if (found.Routes.length > 0) io.stdout.write(formatRoutes(found))
   else writeLine(io.stdout, `No service has ${proxy} labels that Skep would serve.`)

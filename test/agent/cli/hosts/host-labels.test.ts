@@ -99,3 +99,13 @@ t.test('--host-labels names a service that has the labels only on its container'
   await api.json('POST', '/services/create', { Name: 'blog', TaskTemplate: { ContainerSpec } })
   t.match((await agent(turnOn)).err, /service blog: Skep ignores the container's label/)
 })
+
+t.test('--host-labels warns once about an ignored guard of a served route', async (t) => {
+  const { api, agent } = await start(t)
+  await api.json('POST', '/services/create', {
+    Name: 'blog',
+    Labels: labelsOf('R.b.rule=Host(`blog.example`)'),
+    TaskTemplate: { ContainerSpec: { Image: 'blog', Labels: labelsOf('R.b.middlewares=m') } },
+  })
+  t.equal((await agent(turnOn)).err.match(/blog: Skep ignores/g)?.length, 1)
+})
