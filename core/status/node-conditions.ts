@@ -16,10 +16,10 @@ import type { View } from '../store/view.ts'
 import { formatChoices } from './choices.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { groupMark } from './groups.ts'
-import { natAdvice } from './promotion-warnings.ts'
+import { mayBeBehindNat, natAdvice } from './promotion-warnings.ts'
 import { findAffectedServices } from './quorum-services.ts'
 import { watchedServices } from './watched-services.ts'
-import { formatClock, formatCount } from './wording.ts'
+import { formatClock, formatCount, formatNames } from './wording.ts'
 
 export function findNodeConditions(
   view: View,
@@ -40,8 +40,7 @@ export function findNodeConditions(
   // Only a leader marks nodes as down. Without a leader, the store therefore does not show how many
   // managers remain.
   if (leaderlessSinceMs !== undefined) {
-    const isLocking = view.cluster()?.spec.encryption.autoLockManagers === true
-    const leader = noLeader(managers, { ...circumstances, sinceMs: leaderlessSinceMs }, isLocking)
+    const leader = noLeader(view, managers, { ...circumstances, sinceMs: leaderlessSinceMs })
     return [...down, { ...leader, follows: findAffectedServices(view, circumstances) }]
   }
   const silent = managers.flatMap((node) => {
@@ -239,10 +238,11 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
 }
 
 function noLeader(
+  view: View,
   managers: readonly Node[],
   { sinceMs, ...circumstances }: StatusContext & { readonly sinceMs: number },
-  isLocking: boolean,
 ): FoundCondition {
+  const isLocking = view.cluster()?.spec.encryption.autoLockManagers === true
   const { silentManagers, workerKeyIds = [] } = circumstances
   const locked = managers.filter(({ id }) => isLocking && workerKeyIds.includes(id))
   const { detail, remedy } = explainQuorum(managers, silentManagers, locked)
@@ -269,6 +269,13 @@ function noLeader(
     managers.length - (silentManagers?.size ?? 0) >= quorumOf(managers.length)
   )
     return { ...head, help: unlock, ...commandOn(first, 'unlock') }
+  const hidden = managers.filter(
+    (each) => silentManagers?.has(each.id) && mayBeBehindNat(view, each),
+  )
+  const elsewhere =
+    hidden.length === 0
+      ? 'If the other managers have new addresses'
+      : `NAT may hide ${formatNames(hidden.map(displayName))} from this manager. If other managers have forwarded ports or new addresses`
   // Both managers of a pair show this advice when only the link between them has failed.
   const recovery =
     managers.length === 2
@@ -279,7 +286,7 @@ function noLeader(
     help: formatChoices([
       ...(isLocking ? [unlock] : []),
       `${remedy} The cluster recovers automatically with ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')}.`,
-      'If the other managers have new addresses, run "agent reconnect ADDRESS..." here.',
+      `${elsewhere}, run "agent reconnect ADDRESS..." here.`,
       recovery,
     ]),
     command: 'agent recover --dry-run',

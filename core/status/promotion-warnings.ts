@@ -68,20 +68,24 @@ function isHidden(view: View, node: Node, seenHost: string | undefined): boolean
  * Suspects NAT if the node advertises a private address, and a manager is on another network. Only a
  * manager that is connected to the node can be certain.
  */
-export function natAdvice(view: View, node: Node): readonly string[] {
+export function mayBeBehindNat(view: View, node: Node): boolean {
   const { address = '' } = node.status
   const ip = parseIp(address)
-  if (ip === undefined || !isRemoteUnicast(ip) || !isPrivateName(address)) return []
+  if (ip === undefined || !isRemoteUnicast(ip) || !isPrivateName(address)) return false
   const site = { ip, prefix: sitePrefix[ip.version] }
   const isFar = (manager: Node): boolean => {
     const own = parseIp(manager.status.address ?? '')
     const isRouted = routesOf(manager).some(({ subnet }) => containsIp(subnet, ip))
     return own !== undefined && !containsIp(site, own) && !isRouted
   }
-  if (!view.all('node').some((each) => each.memberId !== undefined && isFar(each))) return []
+  return view.all('node').some((each) => each.memberId !== undefined && isFar(each))
+}
+
+export function natAdvice(view: View, node: Node): readonly string[] {
+  if (!mayBeBehindNat(view, node)) return []
   const name = nodeName(node)
   return [
-    `If ${name} is behind NAT, other managers cannot reach it at ${address}. Forward its port and advertise its public address, or run "agent node demote ${shellWord(name)}".`,
+    `If ${name} is behind NAT, other managers cannot reach it at ${node.status.address}. Forward its port and advertise its public address, or run "agent node demote ${shellWord(name)}".`,
   ]
 }
 

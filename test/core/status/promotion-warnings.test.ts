@@ -54,6 +54,17 @@ t.test('status names NAT as a possible cause of an unreachable manager', async (
   t.match(conditionsOf(view, { nowMs, silentManagers }).conditions, [{ help: /behind NAT/ }])
 })
 
+t.test('without a leader, status names the managers that NAT may hide', async (t) => {
+  const helpOf = (address: string): string | undefined => {
+    const [m1, s1] = [manager('m1', at('203.0.114.1')), manager('s1', at(address))]
+    const silentManagers = new Map([m1, s1].map(({ id }) => [id, minutesAgo(1)]))
+    const context = { nowMs, silentManagers, leaderlessSinceMs: minutesAgo(1) }
+    return conditionsOf(viewOf([m1, manager('s2', at(address)), s1]), context).conditions[0]?.help
+  }
+  t.match(helpOf('192.168.1.10'), 'NAT may hide s1 from')
+  t.match(helpOf('203.0.114.2'), '- If the other managers have new addresses')
+})
+
 t.test('status shows the promotion of a node that is down', async (t) => {
   const commandsOf = (role: 'manager' | 'worker'): string => {
     const view = viewOf([manager('m1'), worker('s1', { ...downFor(5), spec: { role } })])
