@@ -110,6 +110,11 @@ for (const [name, [web, pattern, lasting]] of Object.entries(cases)) {
   )
 }
 
+t.test('an update that moves a database out of its volume warns', async (t) => {
+  const site = open().settle({ db: pgdata('/var/lib/postgresql/data') })
+  t.match(site.deploy({ db: pgdata('/pgdata') }).join(), unsaved)
+})
+
 t.test('the last note counts the exposed services that have no note of their own', async (t) => {
   const labels = { ...router, ...tls, ...middleware }
   const services = Array.from({ length: 12 }, (_, index) => [
