@@ -14,7 +14,7 @@ import {
   mayBeSameProject,
   type NamedWrite,
 } from '../../core/spec/aliased-writers.ts'
-import { allHeldData, isSharing, sharingAdvice } from '../../core/spec/writers.ts'
+import { allHeldData, sharingAdvice } from '../../core/spec/writers.ts'
 import { type ClusterRequestContext, isRestricted, unscoped } from './cluster-context.ts'
 import type { ServiceWrite } from './compose-writers.ts'
 import { mapPaced } from './http/paced.ts'
@@ -36,7 +36,7 @@ export async function checkAliasedWriters(
   question: Question,
 ): Promise<void> {
   const { node } = question
-  const writes = question.writes.filter(({ spec }) => !isSharing(spec) && !isOneOff(spec.labels))
+  const writes = question.writes.filter(({ spec }) => !isOneOff(spec.labels))
   const held = await findHeld(call, { ...question, writes })
   const locations = [...writes, ...held].map(locate)
   if (held.length === 0 || !locations.some(isDirectoryName)) return

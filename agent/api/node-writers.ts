@@ -5,10 +5,10 @@ import { namespaceLabel } from '../../core/object/name-scope.ts'
 import type { Node } from '../../core/object/node.ts'
 import type { ServiceSpec } from '../../core/object/service.ts'
 import { cleanPath, isDataMount } from '../../core/object/volume/task-storage.ts'
-import { sharedVolumesLabel } from '../../core/object/volume/volume.ts'
 import { isAvailable } from '../../core/schedule/filters.ts'
 import { isAllowedOn, trialTask } from '../../core/schedule/placement-check.ts'
 import { mayHaveVolumes } from '../../core/schedule/volumes.ts'
+import { isSharing } from '../../core/spec/writers.ts'
 import type { View } from '../../core/store/view.ts'
 import { maySeeStorage } from './access/stack-view.ts'
 import { checkAliasedWriters } from './aliased-writers.ts'
@@ -59,7 +59,7 @@ function isChecked(call: ClusterRequestContext, spec: ServiceSpec): boolean {
   const stack = spec.labels[namespaceLabel]
   if (!stack || stack !== (stackOf(call) ?? stack)) return false
   const { mounts = [] } = spec.task.container
-  return spec.labels[sharedVolumesLabel] !== 'true' && mounts.some(isDataMount) && isValid(spec)
+  return mounts.some(isDataMount) && isValid(spec) && !isSharing(spec)
 }
 
 function newWritesOn(view: View, node: Node, { spec, before }: SpecChange): ServiceWrite[] {

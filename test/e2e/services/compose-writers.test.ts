@@ -57,7 +57,7 @@ let count = 0
 async function create(
   stack: string,
   Source: string,
-  { mount = {}, labels = {}, node = 'n2', name = `s${++count}` } = {},
+  { mount = {}, labels = {}, container = {}, node = 'n2', name = `s${++count}` } = {},
 ): Promise<string> {
   const Mounts = [
     { Type: Source.startsWith('/') ? 'bind' : 'volume', Source, Target: '/x', ...mount },
@@ -66,7 +66,7 @@ async function create(
     Name: `${stack}_${name}`,
     Labels: { [namespace]: stack, ...labels },
     TaskTemplate: {
-      ContainerSpec: { Image: image, Mounts },
+      ContainerSpec: { Image: image, Mounts, ...container },
       Placement: { Constraints: [`node.hostname==${node}`] },
       Resources: { Reservations: { MemoryBytes: 2 ** 50 } },
     },
@@ -91,6 +91,8 @@ await t.test("a project's data is refused under any stack name", async (t) => {
 await t.test('deliberate sharing, readers and other nodes are accepted', async (t) => {
   for (const source of ['/srv/media', '/srv', 'films']) t.match(await create('tv', source), created)
   t.match(await create('shop', '/srv/shop/conf'), created)
+  const container = { Labels: { 'skep.volume.shared': 'true' } }
+  t.match(await create('shop', 'shop_data', { container }), created)
   t.match(await create('shop', 'shop_data', { mount: { ReadOnly: true } }), created)
   t.match(await create('shop', '/srv/shop/pg', { node: 'n1' }), created)
 })
