@@ -126,7 +126,9 @@ export async function loseNode({ shop }: RoundContext): Promise<void> {
 
 /** Requires that the task waits, and that the status lists the remedies with the safest one first. */
 async function requireWaiting(shop: Shop, store: Store, primary: Machine): Promise<void> {
-  const remedies = /volume mv --force.*volume restore.*volume accept/s
+  // Accepting other files deletes nothing, but accepting an empty directory gives up the data.
+  const remedies =
+    /volume accept[^\n]*deletes nothing.*volume mv --force.*volume restore|volume mv --force.*volume restore.*volume accept/s
   const outcome = await shop.until(`advice for ${store.volume}`, async () => {
     if (await store.read().catch(() => false)) return 'started'
     const { text } = await shop.status()
