@@ -3,7 +3,7 @@
 // strings. Errors have an errno name as their `code`, as the errors of node:fs do.
 
 import { getSystemErrorName } from 'node:util'
-import { bindFunctions, errno } from '../native/ffi.ts'
+import { bindFunctions, resultOrErrno } from '../native/ffi.ts'
 
 const signatures = {
   llistxattr: { arguments: ['pointer', 'pointer', 'uint64'], return: 'int64' },
@@ -38,9 +38,9 @@ export function readXattrs(path: Uint8Array, isWanted: (name: string) => boolean
   return listNames(calls.llistxattr, file)
     .filter(isWanted)
     .flatMap((name): Xattr[] => {
-      const size = calls.lgetxattr(file, nameOf(name), scratch, BigInt(scratch.length))
-      if (!succeeded(`reading the attribute ${name}`, size, 'ENODATA')) return []
-      return [[name, new Uint8Array(scratch.subarray(0, Number(size)))]]
+      const read = () => calls.lgetxattr(file, nameOf(name), scratch, BigInt(scratch.length))
+      const size = run(`reading the attribute ${name}`, read, 'ENODATA')
+      return size === undefined ? [] : [[name, new Uint8Array(scratch.subarray(0, size))]]
     })
 }
 
@@ -52,11 +52,12 @@ export function replaceXattrs(
 ): void {
   const file = terminated(path)
   for (const name of listNames(calls.listxattr, file).filter(isWanted)) {
-    succeeded(`removing the attribute ${name}`, calls.removexattr(file, nameOf(name)), 'ENODATA')
+    run(`removing the attribute ${name}`, () => calls.removexattr(file, nameOf(name)), 'ENODATA')
   }
   for (const [name, value] of xattrs.filter(([name]) => isWanted(name))) {
-    const result = calls.setxattr(file, nameOf(name), terminated(value), BigInt(value.length), 0)
-    succeeded(`setting the attribute ${name}`, result)
+    run(`setting the attribute ${name}`, () =>
+      calls.setxattr(file, nameOf(name), terminated(value), BigInt(value.length), 0),
+    )
   }
 }
 
@@ -73,28 +74,24 @@ export function setModificationTime(path: Uint8Array, timeNs: bigint): void {
     (timeNs - nanoseconds) / 1_000_000_000n,
     nanoseconds,
   )
-  succeeded('utimensat', calls.utimensat(AT_FDCWD, terminated(path), Buffer.from(times.buffer), 0))
+  run('utimensat', () => calls.utimensat(AT_FDCWD, terminated(path), Buffer.from(times.buffer), 0))
 }
 
 /** Returns the first offset from `offset` on that is not in a hole, or Infinity if there is none. */
 export function findData(fd: number, offset: number): number {
-  const found = calls.lseek(fd, BigInt(offset), SEEK_DATA)
-  return succeeded('lseek', found, 'ENXIO') ? Number(found) : Infinity
+  return run('lseek', () => calls.lseek(fd, BigInt(offset), SEEK_DATA), 'ENXIO') ?? Infinity
 }
 
 /** Replaces a range with a hole. Returns false if the file system does not support holes. */
 export function punchHole(fd: number, offset: number, sizeBytes: number): boolean {
   const mode = FALLOC_FL_KEEP_SIZE_PUNCH_HOLE
-  return succeeded(
-    'fallocate',
-    calls.fallocate(fd, mode, BigInt(offset), BigInt(sizeBytes)),
-    'ENOTSUP',
-  )
+  const punch = () => calls.fallocate(fd, mode, BigInt(offset), BigInt(sizeBytes))
+  return run('fallocate', punch, 'ENOTSUP') !== undefined
 }
 
 /** Starts writing the file's dirty pages to disk, without waiting for the writes to complete. */
 export function startWriteback(fd: number): void {
-  succeeded('sync_file_range', calls.sync_file_range(fd, 0n, 0n, SYNC_FILE_RANGE_WAIT_BEFORE_WRITE))
+  run('sync_file_range', () => calls.sync_file_range(fd, 0n, 0n, SYNC_FILE_RANGE_WAIT_BEFORE_WRITE))
 }
 
 /**
@@ -102,10 +99,11 @@ export function startWriteback(fd: number): void {
  * once, and `opendir` fails if an entry disappears on a file system that does not report types.
  */
 export function* readDirectory(fd: number): Generator<string[]> {
+  const read = () => calls.syscall(getdents64, BigInt(fd), scratch, BigInt(scratch.length))
   for (;;) {
-    const size = Number(calls.syscall(getdents64, BigInt(fd), scratch, BigInt(scratch.length)))
     // ENOENT means that the directory itself has been removed.
-    if (!succeeded('getdents64', size, 'ENOENT') || size === 0) return
+    const size = run('getdents64', read, 'ENOENT') ?? 0
+    if (size === 0) return
     const names: string[] = []
     // | inode: 8 | offset: 8 | record size: 2 | type: 1 | name, ending with a zero |
     for (let at = 0; at < size; at += scratch.readUInt16LE(at + 16)) {
@@ -117,17 +115,17 @@ export function* readDirectory(fd: number): Generator<string[]> {
 }
 
 function listNames(list: typeof calls.listxattr, file: Buffer): string[] {
-  const size = list(file, scratch, BigInt(scratch.length))
-  if (!succeeded('listxattr', size, 'ENOTSUP')) return []
-  return scratch.toString('latin1', 0, Number(size)).split('\0').slice(0, -1).sort()
+  const size = run('listxattr', () => list(file, scratch, BigInt(scratch.length)), 'ENOTSUP') ?? 0
+  return scratch.toString('latin1', 0, size).split('\0').slice(0, -1).sort()
 }
 
-/** Returns false if the call failed with the errno `expected`, and throws for any other failure. */
-function succeeded(what: string, result: number | bigint, expected?: string): boolean {
-  if (result >= 0) return true
-  const code = getSystemErrorName(-errno())
-  if (code === expected) return false
-  throw Object.assign(new Error(`${what} failed`), { code, path: what })
+/** Returns undefined if the call fails with the errno `expected`, and throws for any other failure. */
+function run(what: string, call: () => number | bigint, expected?: string): number | undefined {
+  const result = resultOrErrno(call)
+  if (result >= 0) return result
+  const code = getSystemErrorName(result)
+  if (code === expected) return undefined
+  throw Object.assign(new Error(`${what} failed (errno ${-result})`), { code, path: what })
 }
 
 function nameOf(name: string): Buffer {

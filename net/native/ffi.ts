@@ -316,6 +316,23 @@ export function errno(): number {
   return ffi.getInt32(errnoAddress, 0)
 }
 
+/** EINTR, EAGAIN and ETIMEDOUT, which a wait for a futex can leave in errno. */
+const futexErrnos: ReadonlySet<number> = new Set([4, 11, 110])
+
+/**
+ * Returns the result of a call, or its negated errno. V8 may wait for its other threads before `errno`
+ * is read, which rarely overwrites it, so a call that seems to fail like such a wait is repeated. Use
+ * this for frequent calls whose failures are expected and have no effect.
+ */
+export function resultOrErrno(call: () => number | bigint): number {
+  for (let attempt = 1; ; attempt++) {
+    const result = call()
+    if (result >= 0) return Number(result)
+    const number = errno()
+    if (attempt === 3 || !futexErrnos.has(number)) return -number
+  }
+}
+
 /**
  * Returns the result of a call, or throws the `systemError` for errno if the result is -1. `what`
  * describes the operation and its values, for example "madvise of 4096 bytes at 0x7f00".

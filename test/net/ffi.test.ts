@@ -3,7 +3,7 @@
 import t from 'tap'
 import { hasCode } from '../../core/base/error.ts'
 import { EINVAL } from '../../net/linux/constants.ts'
-import { checked, errno, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
+import { checked, errno, libc, MADV_DONTNEED, resultOrErrno } from '../../net/native/ffi.ts'
 
 t.test('malloc_trim returns 0 or 1', async (t) => {
   t.ok([0, 1].includes(libc().malloc_trim(0n)))
@@ -23,4 +23,17 @@ t.test('a failed call leaves its errno and becomes an error with its name', asyn
       detail: { errno: EINVAL, name: 'EINVAL' },
     })
   }
+})
+
+t.test('a call is repeated if a wait may have overwritten its errno', async (t) => {
+  const [EAGAIN, EFD_NONBLOCK] = [11, 0o4000]
+  const empty = libc().eventfd(0, EFD_NONBLOCK)
+  t.teardown(() => void libc().close(empty))
+  const overwritten = (times: number): number =>
+    resultOrErrno(() => {
+      const result = libc().madvise(1n, 4096n, MADV_DONTNEED)
+      if (times-- > 0) libc().read(empty, Buffer.alloc(8), 8n)
+      return result
+    })
+  t.strictSame([0, 1, 2, Infinity].map(overwritten), [-EINVAL, -EINVAL, -EINVAL, -EAGAIN])
 })
