@@ -224,6 +224,8 @@ async function serve(
     await closeInTime(daemon, {
       isMachineStopping: false,
       fate: await findFate(),
+      // A slow machine needs time to reach execve, and a kill would fail its upgrade.
+      exitSeconds: installation.reachSeconds,
       log,
     })
     setServing(false)
@@ -280,13 +282,19 @@ function exitSoon(code: number): number {
   return code
 }
 
+type CloseOptions = NonNullable<Parameters<Daemon['close']>[0]> & {
+  /** Replaces `exitSecondsMax`. */
+  readonly exitSeconds?: number
+  readonly log: Log
+}
+
 /** Closes the daemon, but does not wait for it beyond the time limit. */
 async function closeInTime(
   daemon: Daemon,
-  { log, ...why }: NonNullable<Parameters<Daemon['close']>[0]> & { readonly log: Log },
+  { log, exitSeconds = exitSecondsMax, ...why }: CloseOptions,
 ): Promise<void> {
   const seconds = closeSecondsMax[why.isMachineStopping ? 'shutdown' : 'restart']
-  terminateAfter(seconds + exitSecondsMax)
+  terminateAfter(seconds + exitSeconds)
   extendStopTimeout(process.env['NOTIFY_SOCKET'], { seconds: seconds + 2 * exitSecondsMax, log })
   const late = Promise.withResolvers<void>()
   const cancel = systemClock.after(seconds * 1_000, () => {

@@ -1,5 +1,5 @@
-// Tests `agent upgrade` with a file that crashes after its trial, and with a file that locks the
-// manager on which the command runs.
+// Tests `agent upgrade` with a file that crashes after its trial, with a slow disk, and with a file that
+// locks the manager on which the command runs.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -51,6 +51,29 @@ t.test('after a later crash, status advises a rollback, which works', async (t) 
   const original = readFileSync(builtAgent())
   t.ok(agents.every(({ installedPath }) => readFileSync(installedPath).equals(original)))
   t.notMatch((await cluster.cli(0, 'status')).stdout, 'crashed')
+})
+
+t.test('an upgrade succeeds if the old agent is slow to hand over its process', async (t) => {
+  // The second record of a trial is written after the daemon has stopped.
+  const slowDisk = `{
+    const { promises } = require('node:fs')
+    const { rename } = promises
+    let count = 0
+    promises.rename = async (from, to) => {
+      const isSlow = require('node:fs').existsSync(require('node:path').dirname(process.execPath) + '/agent.slow')
+      if (isSlow && String(to).endsWith('/upgrade.state') && ++count === 2) {
+        await new Promise((resolve) => setTimeout(resolve, 16_000))
+        console.error('the slow write has ended')
+      }
+      return rename(from, to)
+    }
+  }`
+  writeVariant(file, { prelude: slowDisk })
+  t.match(await upgrade('--monitor', '0s', '--node', 'n3', file), { code: 0 })
+  writeFileSync(`${agents[2]?.installedPath}.slow`, '')
+  writeVariant(`${file}-next`, { version: '1.0.0' })
+  t.match(await upgrade('--monitor', '0s', '--node', 'n3', `${file}-next`), { code: 0 })
+  t.match(cluster.agent(2).log(), 'the slow write has ended')
 })
 
 t.test('the command reports the failure of a file that locks its own manager', async (t) => {

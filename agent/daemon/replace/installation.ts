@@ -120,10 +120,10 @@ export class LocalInstallation implements Installation {
   /** Covers the stop, a new agent that hangs, and the start of the old agent. */
   get restartMsMax(): number {
     const { stopSecondsMax } = this.#options
-    return (stopSecondsMax + 2 * this.#reachSeconds + guardianDelaySeconds) * 1_000
+    return (stopSecondsMax + 2 * this.reachSeconds + guardianDelaySeconds) * 1_000
   }
 
-  get #reachSeconds(): number {
+  get reachSeconds(): number {
     return reachSecondsAfter(this.noteStarted())
   }
 
@@ -168,7 +168,7 @@ export class LocalInstallation implements Installation {
     void this.#inTurn(async () => {
       const record = this.#record
       if (this.#isEnding || record?.state !== 'running' || record.wasUnconnected !== true) return
-      const seconds = confirmSeconds + this.#reachSeconds - reachSeconds + alarmMarginSeconds
+      const seconds = confirmSeconds + this.reachSeconds - reachSeconds + alarmMarginSeconds
       terminateAfter(seconds)
       allowSilence(process.env['NOTIFY_SOCKET'], { seconds, log })
       const deadlineBootMs = Math.floor(clock.bootMs()) + seconds * 1_000
@@ -234,8 +234,8 @@ export class LocalInstallation implements Installation {
     const { installedPath } = this
     const obstacle = await this.obstacle()
     if (obstacle !== undefined) throw new CodedError('failed-precondition', obstacle)
-    await prepareNewFile(this.#paths, { file, timeoutMs: this.#reachSeconds * 1_000 })
-    const seconds = this.#reachSeconds + alarmMarginSeconds
+    await prepareNewFile(this.#paths, { file, timeoutMs: this.reachSeconds * 1_000 })
+    const seconds = this.reachSeconds + alarmMarginSeconds
     const deadlineIn = (wait: number): number => Math.floor(clock.bootMs()) + wait * 1_000
     const record: TrialRecord = {
       id,
