@@ -33,6 +33,7 @@ import { type StackState, stackStateOf } from '../../../core/stack/state.ts'
 import type { PlanRefusal, StackPlan } from '../../../core/stack/steps.ts'
 import type { View } from '../../../core/store/view.ts'
 import { systemClock } from '../../base/clock.ts'
+import { withoutOtherServices } from '../access/stack-backend.ts'
 import { type ClusterRequestContext, stackOf, stackParam, unscoped } from '../cluster-context.ts'
 import { mapPaced } from '../http/paced.ts'
 import { readBodyJson, readJson, sendJson } from '../http/request-context.ts'
@@ -231,7 +232,11 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
         token: Buffer.from(systemClock.randomBytes(8)).toString('hex'),
         nowMs: backend.leaderTime().nowMs,
         imageWarnings,
-        warningsOf: (spec) => serviceWarnings(known, spec),
+        // These are the leader's warnings. The role `deploy` does not see all that its services use.
+        warningsOf: (spec) =>
+          serviceWarnings(view, spec).map((text) =>
+            state.isConfined ? withoutOtherServices(view, state.stack, text) : text,
+          ),
       },
     )
 }

@@ -181,6 +181,22 @@ t.test('a deploy key needs grants only for the services that it selects', async 
   )
 })
 
+t.test('a deploy key is warned about a backup target only if it is unusable', async (t) => {
+  const more = join(lab.directory, 'saved.yml')
+  const deploy = { replicas: 0, labels: { 'skep.backup.schedule': '0 3 * * *' } }
+  const services = { saved: { image, volumes: ['saved:/data'], deploy } }
+  writeFileSync(more, JSON.stringify({ services, volumes: { saved: {} } }))
+  const up = ['stack', 'up', '-c', file, '-c', more, '--service', 'saved', 'shop']
+  await agent.mustCli('stack', 'allow', 'shop', 'backup:backup')
+  await ci.must(...up)
+  t.match(await ci.cli(...up), { code: 0, stderr: 'shop_saved cannot be backed up' })
+  const target = `RESTIC_REPOSITORY=${join(lab.directory, 'backups')}\nRESTIC_PASSWORD=honey\n`
+  await agent.cliWith(target, 'secret', 'create', 'backup', '-')
+  const { code, stderr } = await ci.cli(...up)
+  t.equal(code, 0)
+  t.notMatch(stderr, 'cannot be backed up')
+})
+
 t.test('a deploy key updates, rolls back, scales and removes its services', async (t) => {
   await ci.must('service', 'update', '-d', '--env-add', 'COLOR=red', 'shop_web')
   t.match(await ci.must('service', 'inspect', '--pretty', 'shop_web'), 'COLOR=red')
