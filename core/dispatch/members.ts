@@ -4,6 +4,7 @@
 //   role worker, or node removed -> remove (a leader transfers leadership first) -> retire its key
 
 import type { NodeId } from '../base/id.ts'
+import { hasQuorum } from '../raft/membership.ts'
 import type { Membership, MembershipChange } from '../raft/types.ts'
 import type { View } from '../store/view.ts'
 
@@ -16,21 +17,27 @@ export type MemberStep =
   | { readonly type: 'transfer' }
   /** Raft has removed this member, so the member's manager key must no longer be accepted. */
   | { readonly type: 'retire'; readonly id: NodeId; readonly memberId: string }
+  /** A member must be removed, but the others might not form a quorum without it. */
+  | { readonly type: 'wait' }
+
+interface RaftView {
+  /** The membership in effect, and the last committed membership. */
+  readonly membership: Membership
+  readonly committed: Membership
+  readonly leaderId: string
+  readonly isReachable: (memberId: string) => boolean
+  /**
+   * Whether the member has stored the latest change of a role. A member that failed just before that
+   * change still counts as reachable, but is not informed.
+   */
+  readonly isInformed: (memberId: string) => boolean
+}
 
 /**
  * Returns the next step for changing Raft's membership, or undefined if the membership already
  * matches the nodes' roles.
  */
-export function nextMemberStep(
-  view: View,
-  raft: {
-    /** The membership in effect, and the last committed membership. */
-    readonly membership: Membership
-    readonly committed: Membership
-    readonly leaderId: string
-    readonly isReachable: (memberId: string) => boolean
-  },
-): MemberStep | undefined {
+export function nextMemberStep(view: View, raft: RaftView): MemberStep | undefined {
   const { members, removed } = raft.membership
   for (const { id, spec, memberId } of view.all('node')) {
     if (memberId === undefined) continue
@@ -61,16 +68,18 @@ export function nextMemberStep(
   }
   // Removals come after promotions, so that a replacement can vote before the old member is
   // removed.
-  return silent ?? nextRemoval(raft.membership, wanted, raft.leaderId) ?? neverCame
+  return silent ?? nextRemoval(raft, wanted) ?? neverCame
 }
 
-function nextRemoval(
-  { members }: Membership,
-  wanted: ReadonlySet<string>,
-  leaderId: string,
-): MemberStep | undefined {
-  const leaving = members.filter((member) => !wanted.has(member.id))
-  const other = leaving.find((member) => member.id !== leaderId)
-  if (other !== undefined) return { type: 'change', change: { type: 'remove', id: other.id } }
+function nextRemoval(raft: RaftView, wanted: ReadonlySet<string>): MemberStep | undefined {
+  const { membership, leaderId } = raft
+  const leaving = membership.members.filter((member) => !wanted.has(member.id))
+  const others = leaving.filter((member) => member.id !== leaderId)
+  const next = others.find(({ id, isVoter }) => {
+    const rest = { ...membership, members: membership.members.filter((each) => each.id !== id) }
+    return !isVoter || hasQuorum(rest, (each) => raft.isReachable(each) && raft.isInformed(each))
+  })
+  if (next !== undefined) return { type: 'change', change: { type: 'remove', id: next.id } }
+  if (others.length > 0) return { type: 'wait' }
   return leaving.length > 0 && wanted.size > 0 ? { type: 'transfer' } : undefined
 }

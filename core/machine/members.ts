@@ -123,12 +123,21 @@ export class Members {
     const [agreed, nodesIndex] = [this.#agreed, this.#nodesIndex]
     const isSame = agreed?.raft[0] === membership && agreed.raft[1] === committed
     if (isSame && agreed.nodesIndex === nodesIndex) return this.#handOverIfDrained(nowMs)
-    const isReachable = (id: string): boolean => this.isReachable(id)
-    const step = nextMemberStep(store.committed, { membership, committed, leaderId, isReachable })
+    const step = nextMemberStep(store.committed, {
+      membership,
+      committed,
+      leaderId,
+      isReachable: (id) => this.isReachable(id),
+      isInformed: (id) =>
+        id === leaderId ||
+        raft.followers.some((each) => each.id === id && each.match >= nodesIndex),
+    })
     this.#agreed = step === undefined ? { nodesIndex, raft: [membership, committed] } : undefined
     if (step === undefined) return
     this.#retryAtMs = nowMs + retryMs
     switch (step.type) {
+      case 'wait':
+        return
       case 'retire':
         return runOwn({ type: 'node.retire', id: step.id, memberId: step.memberId }, nowMs)
       case 'transfer':

@@ -383,6 +383,34 @@ t.test(
   },
 )
 
+for (const order of [
+  ['n2', 'n3'],
+  ['n3', 'n2'],
+]) {
+  for (const failed of order) {
+    t.test(`${order.join(' and ')} are demoted just after ${failed} has failed`, async (t) => {
+      const made = new SeveralManagers(['n1', 'n2', 'n3'])
+      made.remove(failed)
+      for (const id of order) made.submit('n1', setRole(made, id, 'worker'))
+      made.advance(10_000)
+      t.same(membersOf(made), ['n1'])
+    })
+  }
+}
+
+t.test('a demotion waits for a manager whose failure has not been noticed yet', async (t) => {
+  for (const demoted of ['n1', 'n2']) {
+    const made = new SeveralManagers(['n1', 'n2', 'n3'])
+    made.remove('n3')
+    made.submit('n1', setRole(made, demoted, 'worker'))
+    made.advance(10_000)
+    t.same(membersOf(made), ['n1', 'n2', 'n3'], `${demoted} still votes`)
+    made.submit(made.leader().id, setRole(made, 'n3', 'worker'))
+    made.advance(10_000)
+    t.same(membersOf(made), [demoted === 'n1' ? 'n2' : 'n1'], 'demoting n3 ends the wait')
+  }
+})
+
 t.test('the last voter cannot be demoted while earlier demotions are unfinished', async (t) => {
   const made = new SeveralManagers(['n1', 'n2'])
   made.submit('n1', joinOf('n3'))
