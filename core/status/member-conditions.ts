@@ -14,8 +14,8 @@ import { natAdvice } from './promotion-warnings.ts'
 import { patienceMs } from './service-progress.ts'
 import { formatNames } from './wording.ts'
 
-/** A promotion that NAT prevents never finishes, whereas most others take seconds. */
-const natPatienceMs = 30_000
+/** A change of role takes seconds, unless NAT or an unreachable manager prevents it. */
+const suspectPatienceMs = 30_000
 
 export function findMemberConditions(
   view: View,
@@ -176,15 +176,18 @@ function nodesUnconfirmed(
 function roleChanging(
   view: View,
   node: Node,
-  { leaderReport, nowMs }: StatusContext,
+  { leaderReport, silentManagers, nowMs }: StatusContext,
 ): readonly FoundCondition[] {
   const isMember = node.memberId !== undefined
   const isLearner = leaderReport?.type === 'report' && leaderReport.learnerIds.includes(node.id)
   const isPromoted = node.spec.role === 'manager'
   if (isPromoted ? isMember && !isLearner : !isMember) return []
   const name = displayName(node)
-  const isSuspect = isPromoted && natAdvice(view, node).length > 0
-  const expectedUntilMs = node.updatedAtMs + (isSuspect ? natPatienceMs : patienceMs)
+  const silent = view
+    .all('node')
+    .filter(({ id, spec }) => spec.role === 'manager' && silentManagers?.has(id))
+  const isSuspect = (isPromoted ? natAdvice(view, node) : silent).length > 0
+  const expectedUntilMs = node.updatedAtMs + (isSuspect ? suspectPatienceMs : patienceMs)
   return [
     {
       ...common(node, 'role'),
@@ -193,7 +196,7 @@ function roleChanging(
         ? `${name} is being promoted and does not vote as a manager yet.`
         : `${name} is being demoted and is still a manager.`,
       expectedUntilMs,
-      ...(nowMs < expectedUntilMs ? {} : stalledRoleAdvice(node)),
+      ...(nowMs < expectedUntilMs ? {} : stalledRoleAdvice(node, silent)),
     },
   ]
 }
@@ -215,8 +218,17 @@ function promotedWhileDown(node: Node): readonly FoundCondition[] {
 }
 
 /** A worker needs no open port, so its promotion is often the first thing that does. */
-function stalledRoleAdvice(node: Node): Pick<FoundCondition, 'help' | 'command'> {
-  if (node.spec.role !== 'manager') return commandOn(node, 'status')
+function stalledRoleAdvice(
+  node: Node,
+  silent: readonly Node[],
+): Pick<FoundCondition, 'help' | 'command'> {
+  if (node.spec.role !== 'manager') {
+    if (silent.length === 0) return commandOn(node, 'status')
+    return {
+      help: `The quorum needs it while ${formatNames(silent.map(displayName))} cannot vote. If that is permanent, run:`,
+      command: `agent node demote ${silent.map(({ id }) => id).join(' ')}`,
+    }
+  }
   return {
     help: `The other managers must be able to connect to ${displayName(node)}. If NAT or a firewall prevents that, demote the node. Otherwise, run:`,
     ...commandOn(node, 'status'),

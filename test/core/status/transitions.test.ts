@@ -152,6 +152,17 @@ t.test('a promotion that does not finish names NAT as a possible cause', async (
   t.match(conditionsOf(view, { nowMs: nowMs + 11 * 60_000 }).conditions, [{ help: /If NAT/ }])
 })
 
+t.test('a demotion that waits for an unreachable manager names it', async (t) => {
+  const n2 = worker('n2', { memberId: 'n2', updatedAtMs: nowMs })
+  const n3 = manager('n3')
+  const context = { nowMs: nowMs + 60_000, silentManagers: new Map([[n3.id, nowMs]]) }
+  const { conditions } = conditionsOf(viewOf([n1, n2, n3]), context)
+  t.match(
+    conditions.find(({ kind }) => kind === 'role'),
+    { help: 'while n3 cannot vote', command: `agent node demote ${n3.id}` },
+  )
+})
+
 t.test('the start period of a health check does not count as a stall', async (t) => {
   const health = { startPeriodNs: 3_600e9 }
   const slow = service('slow', { container: { image: 'slow', health } })
