@@ -170,13 +170,13 @@ function summaryOf(
   if (Nodes.length === 0 && upgrade.rollbackOf !== undefined) {
     return 'The rollback is complete. No node had installed the new file, so no node was changed.'
   }
-  if (isFutile(Nodes)) return `The ${noun} has ended without changing any node.`
+  const absentCount = Nodes.filter((node) => node.State === 'absent').length
+  const absent = absentCount === 0 ? '' : ` ${formatAbsent(absentCount)}`
+  if (isFutile(Nodes)) return `The ${noun} has ended without changing any node.${absent}`
   const rest =
     upgrade.nodeIds === undefined
       ? ''
       : ' To upgrade the other nodes, run the command again without --node.'
-  const absentCount = Nodes.filter((node) => node.State === 'absent').length
-  const absent = absentCount === 0 ? '' : ` ${formatAbsent(absentCount)}`
   return `The ${noun} is complete: ${count}.${absent}${rest}`
 }
 

@@ -406,6 +406,16 @@ t.test('an upgrade that leaves out every node is not called complete', async (t)
   t.equal(fleet.progress.Message, 'The upgrade has ended without changing any node.')
 })
 
+t.test('an upgrade that has changed no node says that absent nodes still follow', async (t) => {
+  const fleet = new Fleet(['m1', 'w1'])
+  fleet.agent('m1').obstacle = 'its executable is read-only'
+  fleet.run(500)
+  fleet.cut('w1', true)
+  fleet.start([good])
+  fleet.finish()
+  t.match(fleet.progress.Message, 'any node. 1 node is down and will follow when it returns.')
+})
+
 t.test('a bad request is rejected and stores nothing', async (t) => {
   const fleet = new Fleet(['m1', 'm2'])
   const arm = fileOf('2.0.0', { platform: 'arm64' })
