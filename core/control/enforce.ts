@@ -71,6 +71,7 @@ function evict(
   const isKept =
     working !== undefined && (next === undefined ? failed.length < triesMax : isFollowed)
   for (const task of unwelcome) if (!isKept || task !== working) putShutdown(pass, task)
+  if (slot.number === 0) stopOrphans(pass, slot)
   if (next !== undefined || slot.number === 0 || last === undefined) return
   const atMs = isKept ? retryAtMs(tries) : 0
   if (atMs > pass.draft.nowMs) return pass.wake(atMs)
@@ -80,6 +81,14 @@ function evict(
     from: last,
     ...defined({ restarts: last.restarts }),
   })
+}
+
+/** The restart controller would otherwise replace them on the same node again, and without end. */
+function stopOrphans(pass: ControlPass, { tasks }: TaskSlot): void {
+  for (const task of tasks) {
+    const isNodeBack = pass.draft.get('node', task.nodeId ?? '')?.status.state === 'ready'
+    if (task.status.state === 'orphaned' && isNodeBack) putShutdown(pass, task)
+  }
 }
 
 function isNewer({ tasks }: TaskSlot, task: Task, other: Task | undefined): boolean {
