@@ -17,7 +17,7 @@ import { isAwaitingLabel } from './label-waits.ts'
 import { hasServedFlawlessly } from './node-trial.ts'
 import { fallbackOn, offeredOn } from './node-version.ts'
 import type { TaskSlot } from './slots.ts'
-import { hasCompleted, isActive, slotsOf } from './slots.ts'
+import { hasCompleted, hasFailed, isActive, slotsOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
 
 /** A task that keeps being restarted counts as failed after this many restarts. */
@@ -129,11 +129,20 @@ export function isVersionAtFault(
 
 /** Reports whether any node, even an absent one, has run the newest spec without a failure. */
 export function hasWorkedAnywhere(view: View, service: Service): boolean {
+  // A reboot may have ended a task just before it would have failed, as its successors then do.
+  const isDisproved = ({ status, nodeId, createdAtMs }: Task): boolean =>
+    isExcused(status) &&
+    nodeId !== undefined &&
+    view
+      .tasksOfNode(nodeId)
+      .filter((next) => next.serviceId === service.id && next.createdAtMs > createdAtMs)
+      .filter((next) => !isDirty(service, next))
+      .some((next) => hasFailed(next, Infinity) || (next.restarts?.failures ?? 0) > 0)
   return view
     .tasksOfService(service.id)
     .filter((task) => (service.job ? hasCompleted(task) : hasServedFlawlessly(task)))
+    .filter((task) => !isDirty(service, task))
     .some(
-      (task) =>
-        !isDirty(service, task) && !isUnhealthy(task) && !fallbackOn(view, service, task.nodeId),
+      (task) => !isDisproved(task) && !isUnhealthy(task) && !fallbackOn(view, service, task.nodeId),
     )
 }
