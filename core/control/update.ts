@@ -32,6 +32,7 @@ import {
   fitsAfterStopping,
   hasEverStarted,
   hasFailed,
+  isPlaced,
   isUnschedulable,
   putShutdown,
   putTask,
@@ -145,11 +146,19 @@ export function updateTasks(pass: ControlPass, service: Service): void {
       : Math.min(config.parallelism - progress.moving.length, roomInWave(pass, current, progress))
   let begun = 0
   for (const slot of inTurn(service, progress.waiting)) {
-    if (begun >= room) break
+    if (begun >= room + (isUnplaced(slot) ? progress.placeless.length : 0)) break
     if (isInBackoff(pass, current, slot)) continue
     beginSlot(pass, current, slot)
     begun++
   }
+}
+
+/**
+ * Reports whether a replica has no task on any node. As long as the new tasks find no node either, each
+ * pass updates twice as many such replicas. Otherwise, each replica would cost one pass over all others.
+ */
+function isUnplaced({ number, active }: TaskSlot): boolean {
+  return number > 0 && active.length > 0 && !active.some(isPlaced)
 }
 
 /**

@@ -142,6 +142,22 @@ t.test('scaling down takes linear work', async (t) => {
   t.ok(workOf(800) < 4.3 * workOf(200))
 })
 
+t.test('an update of replicas that find no node takes few passes', async (t) => {
+  const site = new Site()
+  const deploy = (version: number) => {
+    const container = { Env: [`A=${version}`] }
+    site.apply(
+      propose(site, { Services: [serviceJson(0, { replicas: 200, container, task: nowhere })] }),
+    )
+    site.run(10)
+  }
+  deploy(1)
+  const before = site.cluster.entryCount
+  deploy(2)
+  t.ok(site.cluster.entryCount - before < 40, `${site.cluster.entryCount - before} log entries`)
+  t.match(site.service('s0').updateStatus?.message, '200 tasks that could not be scheduled')
+})
+
 t.test('a protection passes to the heir of a volume that many services have shared', async (t) => {
   const site = new Site()
   const shared = { data: ['shop_data'], labels: { 'skep.volume.shared': 'true' } }
