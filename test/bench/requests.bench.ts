@@ -112,6 +112,8 @@ await withManager('a full history of the largest revisions', async (agent, measu
 })
 
 for (const [name, { countMax, build }] of Object.entries(largeStacks)) {
+  // These files have not been uploaded, so they cannot be deployed.
+  if (name === 'files') continue
   await withManager(`${name}: ${countMax}`, async (agent, measure) => {
     const json = (version: number) => JSON.stringify({ ...build(countMax, version), Prune: true })
     await measure('create', sender(agent.socket, 'deploy', json(1)))
