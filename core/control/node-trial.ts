@@ -98,6 +98,9 @@ export function evidenceOf(
   const nodeId = slot.tasks[0]?.nodeId
   const { good, tries, proof } = trialOf(offeredOn(view, service, nodeId), slot, nowMs)
   const { goodTaskId, failedTaskId } = fallbackOn(view, service, nodeId) ?? {}
-  const ids = [good?.id, good && tries[0]?.id, proof?.id, goodTaskId, failedTaskId]
+  // Without its last failure, a crash loop would look like a slow start.
+  const isLooping = (slot.active.at(-1)?.restarts?.failures ?? 0) > 0
+  const crash = isLooping ? tries.findLast(({ status }) => isEnded(status.state)) : undefined
+  const ids = [good?.id, good && tries[0]?.id, proof?.id, crash?.id, goodTaskId, failedTaskId]
   return slot.tasks.filter(({ id }) => ids.includes(id) || id === slot.tasks.at(-1)?.id)
 }

@@ -500,6 +500,8 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
     pass.wake(doneMs)
     return
   }
+  // The next pass retries the slots in which the old version serves again.
+  if (failed.length > 0) pass.wake(pass.draft.nowMs)
   const isRollback = service.updateStatus?.state === 'rollback_started'
   const describe = ({ length }: readonly unknown[], fate: string): readonly string[] =>
     length === 0 ? [] : [`${length} ${length === 1 ? 'task' : 'tasks'} that ${fate}`]
