@@ -121,7 +121,7 @@ export class PilotStory {
   }
 
   calmDown(): this {
-    const { shops, checker } = this.wait(calmMs)
+    const { shops, checker } = this.wait(calmMs).#outwaitVerdict()
     if (checker.isPilotBroken && shops.history.pilot === undefined) checker.pilot = undefined
     const hasFallback = shops.cluster.view.all('service').some(({ fallbacks }) => fallbacks)
     this.#record(hasFallback ? 'fallen-back' : 'calm', shops.versions())
@@ -129,6 +129,21 @@ export class PilotStory {
       shops.boxes.filter((box) => !shops.cluster.worker(box).isCut && !this.#isDrained(box)),
     )
     return this
+  }
+
+  /** Handles the two situations in which a verdict may take longer. */
+  #outwaitVerdict(): this {
+    const { history, cluster } = this.shops
+    const { isAwaitingNodes, intent, sinceMs, awaited } = history.rollout
+    // A box that was cut off between the start and the crash of a version seems to run it.
+    const isLastSeenRunning = cluster.view
+      .all('task')
+      .some(({ status }) => status.state === 'orphaned' && (status.runningSinceMs ?? 0) > sinceMs)
+    if (isAwaitingNodes && isLastSeenRunning) return this.recover().wait(calmMs)
+    // A box on which the restored database fails waits for its migration until its patience ends.
+    const hasFallenBack = this.shops.service('db').fallbacks !== undefined
+    const isReturning = intent === 'return' && Object.keys(awaited).length > 0
+    return isReturning && hasFallenBack ? this.wait(600_000) : this
   }
 
   #deploy(step: Step): void {
