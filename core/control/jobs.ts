@@ -21,8 +21,9 @@ import {
   type Service,
   type ServiceSpec,
 } from '../object/service.ts'
-import { isEnded, isStarted, mayRun, slotKey, type Task } from '../object/task.ts'
+import { isEnded, isExcused, isStarted, mayRun, slotKey, type Task } from '../object/task.ts'
 import { clockToleranceMs } from '../object/timeline.ts'
+import { decideRestart } from '../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import { historyOf } from '../store/stack-history.ts'
@@ -161,9 +162,7 @@ export function runJob(pass: ControlPass, service: Service): void {
   // A task that was stopped, for example by a drain, or that never reached its node, has not done its
   // work, so its slot needs a new task. The command of a one-off job must not run twice.
   const begun = slots.filter(
-    ({ tasks }) =>
-      isOneOff(spec.labels) ||
-      tasks.some((task) => task.status.state !== 'shutdown' && !isMissedJob(task)),
+    ({ tasks }) => isOneOff(spec.labels) || !tasks.every((task) => isPutOff(pass, task)),
   )
   if (spec.mode.type === 'global-job') {
     coverNodes(
@@ -182,6 +181,12 @@ export function runJob(pass: ControlPass, service: Service): void {
     if (!taken.has(slot)) open.push({ slot })
   }
   putJobTasks(pass, service, open)
+}
+
+/** A reboot may end a task while a drain is stopping it, and the restart controller then ignores it. */
+function isPutOff({ draft }: ControlPass, task: Task): boolean {
+  if (task.status.state === 'shutdown' || isMissedJob(task)) return true
+  return isExcused(task.status) && decideRestart(task, draft.nowMs).isAllowed
 }
 
 /**
