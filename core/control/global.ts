@@ -112,7 +112,11 @@ function findInterrupted(
   const isWaiting = (task: Task): boolean =>
     isHeldNewVersion(task) || (task.nodeEnv === undefined && isUnprepared(node, task.serviceLabels))
   if (!active.every(isWaiting)) return undefined
-  const last = tasks.findLast((task) => !isWaiting(task))
+  // With start-first, a rejected version may have failed while an older one kept serving.
+  const isOutlived = ({ status }: Task): boolean =>
+    status.state === 'failed' &&
+    tasks.some((other) => other.status.runningSinceMs && other.status.atMs > status.atMs)
+  const last = tasks.findLast((task) => !isWaiting(task) && !isOutlived(task))
   if (last === undefined || !isDirty(service, last)) return undefined
   if (isUnprepared(node, last.serviceLabels)) return undefined
   const wait = findWait(pass, service, false, last.nodeId)

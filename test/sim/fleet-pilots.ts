@@ -142,7 +142,7 @@ export class PilotStory {
     if (isAwaitingNodes && isLastSeenRunning) return this.recover().wait(calmMs)
     // A box on which the restored database fails waits for its migration until its patience ends.
     const hasFallenBack = this.shops.service('db').fallbacks !== undefined
-    const isReturning = intent === 'return' && Object.keys(awaited).length > 0
+    const isReturning = ['return', 'rollback'].includes(intent) && Object.keys(awaited).length > 0
     return isReturning && hasFallenBack ? this.wait(600_000) : this
   }
 

@@ -1,7 +1,7 @@
 // The verdict on a release does not depend on when a single box fails, or on the length of the task history.
 
 import t from 'tap'
-import { Shops, shop, shopWithDatabase } from './support/shops.ts'
+import { Shops, shop, shopWithDatabase, withUpdate } from './support/shops.ts'
 
 function runUntilStart(shops: Shops, start: string): Shops {
   for (let step = 0; step < 400 && !shops.starts.includes(start); step++) shops.run(0.25)
@@ -26,3 +26,30 @@ for (const limit of [0, 1, 5]) {
     t.same([shops.versions(), shops.history.good], ['3 3 1', shops.history.current])
   })
 }
+
+for (const order of ['drain, reboot', 'reboot, drain']) {
+  t.test(`a migration runs again after "${order}"`, async (t) => {
+    const shops = new Shops().keepTasks(5).settle(shop(1))
+    shops.deploy(shop(2))
+    runUntilStart(shops, 'c job 2').run(1)
+    for (const step of order.split(', ')) {
+      if (step === 'drain') shops.set('c', 'drain')
+      else shops.reboot('c')
+    }
+    shops.run(60).set('c', 'active').run(60)
+    t.same([shops.versions(), [...shops.unmigrated]], ['2 2 2', []])
+  })
+}
+
+t.test('a box whose migration fails after a drain resumes the version that served', async (t) => {
+  const release = (version: number) => {
+    const { job, web } = shop(version)
+    return { job, web: withUpdate(web, { order: 'start-first' }) }
+  }
+  const shops = new Shops().keepTasks(5).settle(release(1))
+  for (const box of shops.boxes) shops.fail(`${box} web 2`)
+  shops.settle(release(2), { isGuarded: true }).run(60)
+  shops.set('a', 'drain').fail('a job 3').run(10).settle(release(3))
+  shops.set('a', 'active').run(200)
+  t.equal(shops.versions(), '1 3 3')
+})
