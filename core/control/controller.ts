@@ -22,8 +22,8 @@ export interface ControlContext {
    */
   readonly wake: (atMs: number) => void
   /**
-   * Reports whether the task's node has confirmed the stored status to this leader. If not, that
-   * status may be stale.
+   * Reports whether the task's node has confirmed the stored status to this leader, and has missed no
+   * heartbeat. If not, that status may be stale.
    */
   readonly isHeard: (task: Task) => boolean
   /** The time at which this manager became the leader. The cluster may have been down before. */

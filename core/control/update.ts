@@ -96,6 +96,7 @@ const lateTurnMsMax = 30_000
  * reports the tasks that a power failure has ended, or is marked down.
  */
 export const recheckMsMax = 30_000
+const silenceCheckMs = 500
 
 /**
  * Runs the rolling update controller once for a service. Read `service` from the draft of the
@@ -500,6 +501,10 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
     pass.wake(doneMs)
     return
   }
+  // The silence of a node that is not yet marked down must not pass for a successful monitoring period.
+  const running = tasksIn(pass, service).filter((task) => isUp(task) && !isDirty(service, task))
+  if (running.length > 0 && !running.some(pass.isHeard))
+    return pass.wake(pass.draft.nowMs + silenceCheckMs)
   // The next pass retries the slots in which the old version serves again.
   if (failed.length > 0) pass.wake(pass.draft.nowMs)
   const isRollback = service.updateStatus?.state === 'rollback_started'

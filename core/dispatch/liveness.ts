@@ -219,6 +219,12 @@ export class Liveness {
     return this.#nodes.get(id)?.isAwaited === true
   }
 
+  /** Reports whether the node has missed a heartbeat, and so may be about to be marked down. */
+  isLate(id: NodeId, nowMs: number): boolean {
+    const heardAtMs = this.#nodes.get(id)?.heardAtMs ?? nowMs
+    return nowMs - heardAtMs >= this.#options.heartbeatMs() * lostHeartbeats
+  }
+
   /** Starts the grace period for a restart of the node's agent. A second call does not extend it. */
   awaitRestart(id: NodeId, nowMs: number): void {
     const watched = this.#nodes.get(id) ?? fresh('', nowMs)

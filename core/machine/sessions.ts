@@ -288,10 +288,11 @@ export class Sessions {
     return this.#assigner.isOpen(nodeId)
   }
 
-  /** Reports whether the task's node has a session, in which it has confirmed the task's status. */
+  /** Reports whether the task's node has a live session, in which it has confirmed the task's status. */
   isConfirmed(task: Task, nowMs: number): boolean {
     const { nodeId } = task
     if (nodeId === undefined) return true
+    if (this.#liveness.isLate(nodeId, nowMs)) return false
     return this.isOpen(nodeId) && !this.#unconfirmed.has(nodeId, task, nowMs)
   }
 

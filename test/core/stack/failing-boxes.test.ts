@@ -53,3 +53,13 @@ t.test('a box whose migration fails after a drain resumes the version that serve
   shops.set('a', 'active').run(200)
   t.equal(shops.versions(), '1 3 3')
 })
+
+t.test('the silence of the only box does not pass for a monitoring period', async (t) => {
+  const shops = new Shops('a').settle(shop(1)).fail('a web 2')
+  // After two dropouts, the box is marked down later than the monitoring period ends.
+  for (const _ of [1, 2]) shops.cut('a').run(20).repair('a').run(20)
+  const { good } = shops.history
+  shops.deploy(shop(2))
+  runUntilStart(shops, 'a web 2').run(0.25).cut('a').run(60)
+  t.same([shops.service('web').updateStatus?.state, shops.history.good], ['updating', good])
+})
