@@ -46,7 +46,7 @@ export function nextMemberStep(view: View, raft: RaftView): MemberStep | undefin
     if (!isIn && isOver) return { type: 'retire', id, memberId }
   }
   const wanted = new Set<string>()
-  // An unreachable learner is promoted last, so that it does not delay the promotion of other
+  // A learner that is unreachable or behind is promoted last, so that it does not delay other
   // learners. A learner that has never connected is promoted only after all pending removals of
   // members are done.
   let silent: MemberStep | undefined
@@ -62,8 +62,8 @@ export function nextMemberStep(view: View, raft: RaftView): MemberStep | undefin
     }
     if (member.isVoter) continue
     const promotion: MemberStep = { type: 'change', change: { type: 'promote', id } }
-    if (raft.isReachable(id)) return promotion
-    if (description === undefined) neverCame = promotion
+    if (raft.isReachable(id) && raft.isInformed(id)) return promotion
+    if (description === undefined && !raft.isReachable(id)) neverCame = promotion
     else silent = promotion
   }
   // Removals come after promotions, so that a replacement can vote before the old member is
