@@ -67,6 +67,8 @@ export interface Watch {
 const monitorMsDefault = 5000
 /** The time that a node needs to report a failure, and the manager to react to it. */
 const reportMsMax = 3000
+/** The manager keeps an update open while its nodes are silent, and marks them down within this time. */
+const silenceMsMax = 90_000
 /** For this long after a failure, the next task may not have proved stable yet. */
 export const recoveryMs = delayMsMax + stableMs
 /** A blocked task gets this long, because another task may be stopping or a node rebooting. */
@@ -269,5 +271,5 @@ function managerMonitorMs({ Spec: spec, UpdateStatus: status }: ServiceJson): nu
   if (status?.State !== 'updating' && status?.State !== 'rollback_started') return 0
   const config = status.State === 'updating' ? spec?.UpdateConfig : spec?.RollbackConfig
   const monitorMs = (config?.Monitor ?? 0) / nsPerMs || monitorMsDefault
-  return Math.max(monitorMs, (config?.Delay ?? 0) / nsPerMs) + reportMsMax
+  return Math.max(monitorMs, (config?.Delay ?? 0) / nsPerMs) + silenceMsMax
 }

@@ -5,6 +5,7 @@ import type { ServiceJson, TaskJson } from '../../../../agent/cli/api-json.ts'
 import { progressWriter } from '../../../../agent/cli/output/progress-lines.ts'
 import { writersOf } from '../../../../agent/cli/output/terminal-text.ts'
 import { progressView } from '../../../../agent/cli/services/progress-views.ts'
+import { observe, type Watch } from '../../../../agent/cli/services/service-watch.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
@@ -255,6 +256,19 @@ t.test(
     )
   },
 )
+
+t.test('a command waits while the manager keeps an update open for a silent node', async (t) => {
+  const watch: Watch = { change: { id: 'svc', name: 'web', isChanged: true }, write: () => {} }
+  const verdictAt = (nowMs: number, State: string) => {
+    const web = service({ Replicated: { Replicas: 1 } }, { UpdateStatus: { State } })
+    observe(watch, { service: web, tasks: [task(1, 'running')], nodes }, nowMs)
+    return watch.verdict?.type
+  }
+  t.same(
+    [verdictAt(0, 'updating'), verdictAt(60_000, 'updating'), verdictAt(61_000, 'completed')],
+    [undefined, undefined, 'converged'],
+  )
+})
 
 t.test('a single Ctrl-C stops waiting for all scaled services', async (t) => {
   const server = await startManager(99)
