@@ -75,6 +75,12 @@ export function runConfined(
       const { stateLevel, version, updatedAtMs } = after
       if (equal({ ...before, stateLevel, version, updatedAtMs }, after)) continue
     }
+    // A volume remembers the database of a removed service, which has already been allowed to mount it.
+    if (before?.kind === 'volume' && after?.kind === 'volume') {
+      const { database: _old, version: _version, updatedAtMs: _updated, ...old } = before
+      const { database: _new, version: _next, updatedAtMs: _now, ...rest } = after
+      if (equal(old, rest)) continue
+    }
     // `stack sync --force` changes the source, and the removal of a stack removes its revisions.
     if (
       before?.kind === 'stack' &&

@@ -9,7 +9,7 @@ import { by, keyAuthor, keyCommand, networkSpec, socket } from '../command/acces
 import { create, running, update } from '../machine/support/one-service.ts'
 import { count, historyJson, many, outcomeOf } from './support/outcome.ts'
 import { labelledNetwork, privileged, SharedSite } from './support/shared-site.ts'
-import { type Options, specOf } from './support/site.ts'
+import { type Options, Site, specOf } from './support/site.ts'
 
 const subnet = '192.168.50.0/24'
 const guarded = ({ author }: SharedSite): Options => ({ author, isGuarded: true })
@@ -201,4 +201,17 @@ t.test('a return needs grants only if it could bring back something that has gon
   t.notOk(needsGrants(), 'a removed config')
   update(site.cluster, site.service('vpn').id, withStop(site.settle(services).service('vpn').spec))
   t.notOk(needsGrants(socket), 'a stopped service that the author may start')
+})
+
+t.test('a deploy key can rename and remove a database, which its volume records', async (t) => {
+  const site = new Site()
+  const author = site.createKey()
+  const mounts = [
+    { type: 'volume', source: 'shop_db', target: '/var/lib/postgresql/data' },
+  ] as const
+  const db = { image: 'postgres:16', container: { mounts } }
+  site.settle({ db }, { author }).settle({ store: db }, { author })
+  t.same(site.images(), { store: 'postgres:16' })
+  site.settle({ web: 'good' }, { author })
+  t.match(site.cluster.view.get('volume', 'shop_db')?.database, { version: '16' })
 })
