@@ -66,8 +66,9 @@ export function nextMemberStep(view: View, raft: RaftView): MemberStep | undefin
     if (description === undefined && !raft.isReachable(id)) neverCame = promotion
     else silent = promotion
   }
-  // Removals come after promotions, so that a replacement can vote before the old member is
-  // removed.
+  const learner = members.find(({ id, isVoter }) => !isVoter && !wanted.has(id))
+  if (learner !== undefined) return { type: 'change', change: { type: 'remove', id: learner.id } }
+  // A voter is removed after the promotions, so that its replacement can vote first.
   return silent ?? nextRemoval(raft, wanted) ?? neverCame
 }
 
@@ -75,9 +76,9 @@ function nextRemoval(raft: RaftView, wanted: ReadonlySet<string>): MemberStep | 
   const { membership, leaderId } = raft
   const leaving = membership.members.filter((member) => !wanted.has(member.id))
   const others = leaving.filter((member) => member.id !== leaderId)
-  const next = others.find(({ id, isVoter }) => {
+  const next = others.find(({ id }) => {
     const rest = { ...membership, members: membership.members.filter((each) => each.id !== id) }
-    return !isVoter || hasQuorum(rest, (each) => raft.isReachable(each) && raft.isInformed(each))
+    return hasQuorum(rest, (each) => raft.isReachable(each) && raft.isInformed(each))
   })
   if (next !== undefined) return { type: 'change', change: { type: 'remove', id: next.id } }
   if (others.length > 0) return { type: 'wait' }
