@@ -88,7 +88,7 @@ function stallDisk(shop: Shop, victim: Machine, work: () => Promise<unknown>): P
     const lost = before.filter((id) => !after.includes(id))
     if (lost.length > 0) throw new Error(`The stall has ended the tasks ${lost.join(', ')}.`)
     const note = new RegExp(`a disk on .*${victim.name}.* stalled`)
-    await shop.until('note of the stall', async () => note.test((await shop.status()).text))
+    await awaitNote(shop, note)
   })
 }
 
@@ -135,7 +135,7 @@ export async function dropOut({ shop }: RoundContext): Promise<void> {
     await runTaskOn(shop, victim)
   })
   const note = new RegExp(`${victim.name}.* had \\d+ dropout.* most recently \\d+ s ago`)
-  await shop.until('note of the dropout', async () => note.test((await shop.status()).text))
+  await awaitNote(shop, note)
 }
 
 /** A router forgets the connections of the database's node. New connections work. */
@@ -186,4 +186,11 @@ export async function bootLate({ shop }: RoundContext): Promise<void> {
 async function runTaskOn(shop: Shop, { name }: Machine): Promise<void> {
   await createService(shop, 'newcomer', 1, `--constraint=node.hostname==${name}`)
   await shop.run('service', 'rm', 'newcomer')
+}
+
+/** Without --all, the notes about the shop's exposed ports would come first and hide this one. */
+async function awaitNote(shop: Shop, note: RegExp): Promise<void> {
+  await shop.until(`note ${note} in the status`, async () =>
+    note.test((await shop.manager.cli(['status', '--all'])).stdout),
+  )
 }
