@@ -446,7 +446,6 @@ export class Liveness {
     if (silentCount === 0) return false
     let together = silentCount
     let absentCount = 0
-    const lateMs = this.#options.heartbeatMs() * lostHeartbeats
     for (const [id, watched] of this.#nodes) {
       if (watched.state === 'restarting') continue
       const isLost = watched.state !== 'heard' && nowMs - watched.unknownSinceMs < togetherMs
@@ -454,7 +453,7 @@ export class Liveness {
       // because they have a longer grace period.
       const isLate =
         watched.state === 'heard' &&
-        nowMs - watched.heardAtMs >= lateMs &&
+        this.isLate(id, nowMs) &&
         nowMs < this.#endMs(id, watched, nowMs)
       if (isLost || isLate) together++
       else if (watched.state === 'down') absentCount++

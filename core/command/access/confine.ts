@@ -77,9 +77,8 @@ export function runConfined(
     }
     // A volume remembers the database of a removed service, which has already been allowed to mount it.
     if (before?.kind === 'volume' && after?.kind === 'volume') {
-      const { database: _old, version: _version, updatedAtMs: _updated, ...old } = before
-      const { database: _new, version: _next, updatedAtMs: _now, ...rest } = after
-      if (equal(old, rest)) continue
+      const { database, version, updatedAtMs } = after
+      if (equal({ ...before, database, version, updatedAtMs }, { ...after, database })) continue
     }
     // `stack sync --force` changes the source, and the removal of a stack removes its revisions.
     if (

@@ -1,7 +1,7 @@
 // The verdict on a release does not depend on when a single box fails, or on the length of the task history.
 
 import t from 'tap'
-import { Shops, shop, shopWithDatabase, withUpdate } from './support/shops.ts'
+import { only, Shops, shop, shopWithDatabase, withUpdate } from './support/shops.ts'
 
 function runUntilStart(shops: Shops, start: string): Shops {
   for (let step = 0; step < 400 && !shops.starts.includes(start); step++) shops.run(0.25)
@@ -62,4 +62,11 @@ t.test('the silence of the only box does not pass for a monitoring period', asyn
   shops.deploy(shop(2))
   runUntilStart(shops, 'a web 2').run(0.25).cut('a').run(60)
   t.same([shops.service('web').updateStatus?.state, shops.history.good], ['updating', good])
+})
+
+t.test('a version has not worked if a reboot merely preceded its first crash', async (t) => {
+  const shops = new Shops('ab').keepTasks(5).settle(shop(1)).fail('a web 2', 'crash:1000')
+  shops.deploy(shop(2), { only, isGuarded: true })
+  runUntilStart(shops, 'a web 2').run(0.5).reboot('a').run(200)
+  t.same([shops.versions(), shops.history.pilot], ['1 1', undefined])
 })

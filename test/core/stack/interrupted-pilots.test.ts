@@ -6,7 +6,6 @@
 import t from 'tap'
 import { boxFaults, PilotStory } from '../../sim/fleet-pilots.ts'
 import { seeds } from '../../support/seeds.ts'
-import { only, Shops, shop } from './support/shops.ts'
 
 t.setTimeout(600_000)
 
@@ -31,12 +30,4 @@ t.test('the checker notices a box that escapes its hold', async (t) => {
   const story = new PilotStory(1).take('deploy').calmDown().take('pilot')
   story.shops.label('d', { ring: 'pilot' })
   t.throws(() => story.calmDown(), /hold.*d starts/)
-})
-
-t.test('a version has not worked if a reboot merely preceded its first crash', async (t) => {
-  const shops = new Shops('ab').keepTasks(5).settle(shop(1)).fail('a web 2', 'crash:1000')
-  shops.deploy(shop(2), { only, isGuarded: true })
-  while (!shops.starts.includes('a web 2')) shops.run(0.25)
-  shops.run(0.5).reboot('a').run(200)
-  t.same([shops.versions(), shops.history.pilot], ['1 1', undefined])
 })
