@@ -56,24 +56,26 @@ export function newJob(spec: ServiceSpec, draft: Draft): JobStatus | undefined {
   return { iteration: 0, lastExecutionMs: draft.nowMs }
 }
 
-/**
- * Returns the job status after a spec change. As in Swarm, every update runs the job again, unless
- * only labels changed. A scheduled job keeps to its schedule unless the update is forced with
- * `--force`.
- */
+/** Returns the job status after a spec change. */
 export function changedJob(service: Service, spec: ServiceSpec, draft: Draft): JobStatus {
   const { iteration, lastExecutionMs } = service.job ?? { iteration: 0 }
   const next = planNext(spec.labels, service.job ?? {}, draft)
   const hasRun = lastExecutionMs !== undefined
-  const isRunNow =
-    next === undefined
-      ? !hasRun || !isLabelChange(service.spec, spec)
-      : spec.task.forceUpdate !== service.spec.task.forceUpdate
+  const isRunNow = startsRun(service, spec, next !== undefined)
   return {
     iteration: isRunNow && hasRun ? iteration + 1 : iteration,
     ...(isRunNow ? { lastExecutionMs: draft.nowMs } : hasRun ? { lastExecutionMs } : {}),
     ...next,
   }
+}
+
+/**
+ * As in Swarm, every update runs the job again, unless only labels changed. A scheduled job keeps to
+ * its schedule unless the update is forced with `--force`.
+ */
+export function startsRun(service: Service, spec: ServiceSpec, isScheduled: boolean): boolean {
+  if (isScheduled) return spec.task.forceUpdate !== service.spec.task.forceUpdate
+  return service.job?.lastExecutionMs === undefined || !isLabelChange(service.spec, spec)
 }
 
 function isLabelChange(from: ServiceSpec, to: ServiceSpec): boolean {

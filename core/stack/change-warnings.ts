@@ -14,6 +14,7 @@ import { isSameTask } from '../spec/same-task.ts'
 import { unpinnedPaths } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import { anonymousDataWarnings } from './anonymous-data.ts'
+import { interruptionWarnings } from './interrupted-jobs.ts'
 import { leaseQuorumWarnings } from './lease-quorum.ts'
 import { sentSpec } from './plan.ts'
 import type { ServiceStep, StackPlan } from './steps.ts'
@@ -37,6 +38,7 @@ export function changeWarnings(
           ...passwordWarnings(before, spec),
           ...downgradeWarnings(before, spec),
           ...foreignGuardWarnings(before, spec),
+          ...interruptionWarnings(view, before, spec),
         ]
       : []),
   ]
