@@ -74,8 +74,9 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
   const services = servicesOf(view, filters)
   noteListing(call, services)
   const withNodes = (service: Service): string => {
-    const { presentCount: Present, absentCount: Absent } = attendanceOf(view, service)
-    return `${toText(service).slice(0, -1)},"Nodes":${JSON.stringify({ Present, Absent })}}`
+    const { presentCount, absentCount, excusedCount } = attendanceOf(view, service)
+    const nodes = { Present: presentCount, Absent: absentCount, Inactive: excusedCount }
+    return `${toText(service).slice(0, -1)},"Nodes":${JSON.stringify(nodes)}}`
   }
   await sendList(call, services, readFlag(call, 'nodes') ? withNodes : toText)
 }

@@ -262,6 +262,13 @@ export interface IngressJson {
   }[]
 }
 
+/** Counts the nodes of a global service or job. Inactive nodes are drained or paused. */
+export interface AttendanceJson {
+  readonly Present: number
+  readonly Absent: number
+  readonly Inactive: number
+}
+
 export interface ServiceJson {
   readonly ID: string
   readonly Version?: VersionJson
@@ -279,7 +286,7 @@ export interface ServiceJson {
     readonly CompletedAt?: string
     readonly Message?: string
   }
-  readonly Nodes?: { readonly Present: number; readonly Absent: number }
+  readonly Nodes?: AttendanceJson
   readonly ServiceStatus?: {
     readonly RunningTasks?: number
     readonly DesiredTasks?: number

@@ -3,7 +3,7 @@
 // are stalled. Ending the wait never stops an update.
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { TaskJson } from '../api-json.ts'
+import type { AttendanceJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError, throwAll } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { writeContinuing } from '../output/progress-lines.ts'
@@ -110,25 +110,20 @@ function warnOfPorts({ io }: CommandContext, watch: Watch): void {
 
 /** Services that lack the same number of nodes share one warning. */
 function warnOfAbsence({ io }: CommandContext, watches: readonly Watch[]): void {
-  const byText = Map.groupBy(watches, ({ service }) => {
-    const { Present = 0, Absent = 0 } = service?.Nodes ?? {}
-    return Absent === 0 ? undefined : absenceText({ Present, Absent })
-  })
+  const byText = Map.groupBy(watches, ({ service }) => service?.Nodes && absenceText(service.Nodes))
   for (const [text, group] of byText) {
     if (text !== undefined) writeWarning(io, `${group.map(nameOf).join(', ')}: ${text}`)
   }
 }
 
-export function absenceText({
-  Present,
-  Absent,
-}: {
-  readonly Present: number
-  readonly Absent: number
-}): string {
+/** Inactive nodes were taken out of service on purpose, so they matter only if no other node is left. */
+export function absenceText({ Present, Absent, Inactive }: AttendanceJson): string | undefined {
+  if (Present === 0 && Inactive > 0)
+    return `no node is available (${Inactive} inactive${Absent > 0 ? `, ${Absent} down` : ''}), so the change is unproven. A node gets it when it is active again.`
+  if (Absent === 0) return undefined
   return Present === 0
-    ? `all nodes are down (${Absent}), so the change has not been tried. It is applied when a node returns.`
-    : `${Absent} of ${Present + Absent} nodes ${Absent === 1 ? 'is' : 'are'} down. A node gets the change when it returns.`
+    ? `all nodes are down (${Absent}), so the change is unproven. A node gets it when it returns.`
+    : `${Absent} of ${Present + Absent + Inactive} nodes ${Absent === 1 ? 'is' : 'are'} down. A node gets the change when it returns.`
 }
 
 /** Reads the services that have no verdict yet, and reports whether the wait is over. */

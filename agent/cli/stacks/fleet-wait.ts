@@ -116,7 +116,9 @@ async function explainTasks(
 }
 
 function warningsOf({ Stack, Nodes, Pilot }: FleetJson): readonly string[] {
-  const offline = Nodes.filter(({ IsDown }) => IsDown).length
+  const Absent = Nodes.filter(({ IsDown }) => IsDown).length
+  const Inactive = Nodes.filter(({ State }) => State === 'inactive').length
+  const absence = absenceText({ Present: Nodes.length - Absent - Inactive, Absent, Inactive })
   const troubled = Nodes.filter(({ TaskID }) => TaskID !== '')
   const warnings = troubled
     .slice(0, namedNodesMax)
@@ -125,7 +127,6 @@ function warningsOf({ Stack, Nodes, Pilot }: FleetJson): readonly string[] {
     warnings.push(
       `"agent stack nodes ${Stack}" lists all ${troubled.length} nodes that have failed or wait.`,
     )
-  if (offline > 0 && Pilot === undefined)
-    warnings.push(`${Stack}: ${absenceText({ Present: Nodes.length - offline, Absent: offline })}`)
+  if (absence !== undefined && Pilot === undefined) warnings.push(`${Stack}: ${absence}`)
   return warnings
 }

@@ -324,24 +324,21 @@ t.test('a wait says how many nodes are absent, and ends immediately if all are',
   const Spec = { Mode: { Global: {} } }
   const some = await wait(t, {
     services: many(2, runsAt(0)),
-    fields: { Spec, Nodes: { Present: 1, Absent: 2 } },
+    fields: { Spec, Nodes: { Present: 1, Absent: 2, Inactive: 0 } },
   })
   t.match(some.err, /^WARNING: s0, s1: 2 of 3 nodes are down\./)
   const old = { ...task('failed', -600, exit1), NodeID: 'down' }
   const all = await wait(t, {
     services: { web: () => [old] },
-    fields: { Spec, Nodes: { Present: 0, Absent: 3 } },
+    fields: { Spec, Nodes: { Present: 0, Absent: 3, Inactive: 0 } },
   })
   t.same([all.seconds, all.errors], [0, []])
-  t.match(
-    all.err,
-    /^WARNING: web: all nodes are down \(3\), so the change has not been tried[^\n]*\n$/,
-  )
+  t.match(all.err, /^WARNING: web: all nodes are down \(3\), so the change is unproven[^\n]*\n$/)
 })
 
 t.test('a deployment does not wait for the first box of a fleet', async (t) => {
   const Spec = { Mode: { Global: {} }, Labels: { 'io.skep.stack.each-node': 'true' } }
-  const fields = { Spec, Nodes: { Present: 0, Absent: 0 } }
+  const fields = { Spec, Nodes: { Present: 0, Absent: 0, Inactive: 0 } }
   const { seconds, errors } = await wait(t, { services: { web: () => [] }, fields })
   t.same([seconds, errors], [0, []])
 })

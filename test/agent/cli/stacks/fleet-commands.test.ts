@@ -41,6 +41,20 @@ for (const [boxes, exitCode] of [
   })
 }
 
+for (const [drained, down, err] of [
+  ['ab', '', /^(?!.*WARNING)/s],
+  ['a', 'b', /WARNING: shop: 1 of 3 nodes is down\./],
+  ['abc', '', /WARNING: shop: no node is available \(3 inactive\), so the change is unproven/],
+  ['ab', 'c', /WARNING: shop: no node is available \(2 inactive, 1 down\)/],
+] as const) {
+  t.test(`a wait with "${drained}" drained and "${down}" down`, async (t) => {
+    const fleet = new Shops().settle(shop(1)).settle(shop(2))
+    for (const box of drained) fleet.set(box, 'drain')
+    for (const box of down) fleet.cut(box)
+    t.match(await cli(fleet.run(120), 'rollback --wait shop'), { exitCode: 0, err })
+  })
+}
+
 t.test('an error of --only does not blame the Compose file', async (t) => {
   const files = { 'compose.yaml': 'services: {web: {image: a}}' }
   const command = 'deploy --resolve-image never --only ring=pilot shop'
