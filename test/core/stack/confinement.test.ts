@@ -1,5 +1,5 @@
 // A deploy key sends random revisions, which fail and are rolled back. Everything outside its stack must
-// stay as it is, and nothing in the stack may need a grant.
+// stay as it is, and nothing in the stack may need a grant. Harmless revisions work as an administrator's do.
 
 import { deepStrictEqual } from 'node:assert'
 import t from 'tap'
@@ -119,3 +119,47 @@ t.test(
     t.ok(restoredCount >= 30, `${restoredCount} revisions were restored`)
   },
 )
+
+const database = (image: string, source: string): Entry => ({
+  image,
+  container: { mounts: [{ type: 'volume', source, target: '/var/lib/postgresql/data' }] },
+})
+
+const harmlessServices = fc.dictionary(
+  fc.constantFrom('db', 'store', 'web'),
+  fc.constantFrom<(key: string) => Entry>(
+    () => ({ image: 'good' }),
+    () => ({ image: 'done:1000', rest: { mode: { type: 'global-job' } } }),
+    (key) => ({ data: [`shop_${key}`] }),
+    (key) => database('postgres:16', `shop_${key}`),
+    (key) => database('postgres:17', `shop_${key}`),
+  ),
+  { minKeys: 1 },
+)
+
+t.test('no side effect keeps a deploy key from a change that needs no grant', async (t) => {
+  const outcomeOf = (site: SharedSite, services: Record<string, Entry>, author = socket) => {
+    try {
+      return site.settle(services, { author }).images()
+    } catch (error) {
+      if (!(error instanceof CodedError)) throw error
+      return 'refused'
+    }
+  }
+  let acceptedCount = 0
+  fc.assert(
+    fc.property(fc.array(harmlessServices, { minLength: 2, maxLength: 4 }), (rounds) => {
+      const [ofKey, ofAdmin] = [new SharedSite(), new SharedSite()]
+      for (const round of rounds) {
+        const services = Object.fromEntries(
+          Object.entries(round).map(([key, entryOf]) => [key, entryOf(key)]),
+        )
+        const expected = outcomeOf(ofAdmin, services)
+        deepStrictEqual(outcomeOf(ofKey, services, ofKey.author), expected)
+        if (expected !== 'refused') acceptedCount++
+      }
+    }),
+    { numRuns: 30 },
+  )
+  t.ok(acceptedCount >= 20, `${acceptedCount} revisions were accepted`)
+})
