@@ -41,6 +41,21 @@ for (const order of ['drain, reboot', 'reboot, drain']) {
   })
 }
 
+for (const order of ['reboot', 'drain, reboot', 'reboot, drain']) {
+  t.test(`a job that must not restart does not run again after "${order}"`, async (t) => {
+    const { job } = shop(1)
+    const shops = new Shops().keepTasks(5)
+    shops.deploy({ job: { ...job, task: { ...job.task, restart: { condition: 'none' } } } })
+    runUntilStart(shops, 'c job 1').run(1)
+    for (const step of order.split(', ')) {
+      if (step === 'drain') shops.set('c', 'drain')
+      else shops.reboot('c')
+    }
+    shops.run(60).set('c', 'active').run(60)
+    t.same(shops.takeStarts(), ['a job 1', 'b job 1', 'c job 1'])
+  })
+}
+
 t.test('a box whose migration fails after a drain resumes the version that served', async (t) => {
   const release = (version: number) => {
     const { job, web } = shop(version)
