@@ -345,6 +345,7 @@ export class ManagerLifecycle {
     const isReachable = leaderClient.isReachable(member.id)
     return {
       isLeader: machine.raft.leaderId === member.id,
+      isVoter: member.isVoter,
       reachability:
         isReachable === undefined ? 'unknown' : isReachable ? 'reachable' : 'unreachable',
       address: member.address,

@@ -8,6 +8,7 @@
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
+import { nonVoterIdsOf } from '../../core/dispatch/members.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import { nodeOfMember } from '../../core/object/node.ts'
 import { isUp } from '../../core/object/task.ts'
@@ -136,13 +137,10 @@ function leading(machine: Machine | undefined): Machine {
 
 function reportOf(machine: Machine): Report {
   const nodes = machine.view.all('node')
-  const voters = machine.raft.membership.members.filter(({ isVoter }) => isVoter)
-  const isLearner = (memberId: string | undefined): boolean =>
-    memberId !== undefined && !voters.some((voter) => voter.id === memberId)
   const awaited = nodes.filter((node) => machine.incarnationOf(node.id) === undefined)
   return {
     awaitedIds: awaited.map((node) => node.id),
-    learnerIds: nodes.filter(({ memberId }) => isLearner(memberId)).map((node) => node.id),
+    learnerIds: nonVoterIdsOf(machine.view, machine.raft.membership),
     lockedIds: nodes.map((node) => node.id).filter((nodeId) => machine.isLocked(nodeId)),
   }
 }

@@ -1,13 +1,15 @@
 // Describes the stop of a cluster's only manager. No other node can send an alert, so that manager
 // sends one before it stops. The alert is stored like any other, and is resolved after the next start.
 
+import type { NodeId } from '../base/id.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Condition } from '../status/condition.ts'
+import { votersOf } from '../status/node-conditions.ts'
 import type { View } from '../store/view.ts'
 
-/** Returns the cluster's manager, or undefined if there are several. */
-export function onlyManagerOf(view: View): Node | undefined {
-  const managers = view.all('node').filter(({ memberId }) => memberId !== undefined)
+/** Returns the cluster's voting manager, or undefined if there are several. */
+export function onlyManagerOf(view: View, nonVoterIds: readonly NodeId[]): Node | undefined {
+  const managers = votersOf(view, { nonVoterIds })
   return managers.length === 1 ? managers[0] : undefined
 }
 

@@ -72,6 +72,15 @@ export function nextMemberStep(view: View, raft: RaftView): MemberStep | undefin
   return silent ?? nextRemoval(raft, wanted) ?? neverCame
 }
 
+/** Returns the nodes that have a manager's identity but no vote, because their role is changing. */
+export function nonVoterIdsOf(view: View, { members }: Membership): readonly NodeId[] {
+  const isVoter = (memberId: string): boolean =>
+    members.some((each) => each.id === memberId && each.isVoter)
+  return view
+    .all('node')
+    .flatMap(({ id, memberId }) => (memberId === undefined || isVoter(memberId) ? [] : id))
+}
+
 function nextRemoval(raft: RaftView, wanted: ReadonlySet<string>): MemberStep | undefined {
   const { membership, leaderId } = raft
   const leaving = membership.members.filter((member) => !wanted.has(member.id))

@@ -19,7 +19,9 @@ import { type Delivery, isHeartbeatTarget, Outbox } from '../alert/outbox.ts'
 import { gatherMs } from '../alert/rules.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
+import type { NodeId } from '../base/id.ts'
 import { minuteMs } from '../base/time.ts'
+import { nonVoterIdsOf } from '../dispatch/members.ts'
 import { type AlertState, type DeliveryFailure, isAlertTarget } from '../object/alert.ts'
 import { nodeName, nodeOfMember } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
@@ -109,7 +111,7 @@ export class AlertRunner {
   /** True if a target expects alerts that no other manager could send. */
   get isOnlySender(): boolean {
     const isHeard = this.#targets.some((target) => !isHeartbeatTarget(target))
-    return isHeard && onlyManagerOf(this.#view) !== undefined
+    return isHeard && onlyManagerOf(this.#view, this.#nonVoterIds) !== undefined
   }
 
   /** True while an alert is being stored or delivered. A failed delivery does not count. */
@@ -231,10 +233,14 @@ export class AlertRunner {
     return Math.min(term.lookAtMs, sendAtMs, unsaved?.retryAtMs ?? Infinity)
   }
 
+  get #nonVoterIds(): readonly NodeId[] {
+    return nonVoterIdsOf(this.#view, this.#context.raft.membership)
+  }
+
   #raiseStop(term: Term, nowMs: number): void {
     this.#stop = 'raised'
     this.#look(term, nowMs)
-    const manager = onlyManagerOf(this.#view)
+    const manager = onlyManagerOf(this.#view, this.#nonVoterIds)
     if (manager !== undefined) term.outbox.raise(stopCondition(manager, nowMs), nowMs)
   }
 
@@ -288,6 +294,7 @@ export class AlertRunner {
       bugs: this.#context.bugs,
       utcOffsetMs: this.#utcOffsetMs,
       zoneOffset: this.#context.store.zoneOffset,
+      nonVoterIds: this.#nonVoterIds,
       ...defined({ leaderlessSinceMs: sinceMs && sinceMs + wallMs - hostMs }),
     })
     return {

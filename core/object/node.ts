@@ -300,6 +300,8 @@ export function hasLeft({ status }: Pick<Node, 'status'>): boolean {
 
 export interface ManagerStatus {
   readonly isLeader: boolean
+  /** False until a promoted manager has caught up. */
+  readonly isVoter: boolean
   readonly reachability: 'unknown' | 'unreachable' | 'reachable'
   /** The host:port at which other nodes reach this manager. */
   readonly address: string

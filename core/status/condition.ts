@@ -116,6 +116,8 @@ export interface StatusContext {
    * cannot be read from the store, because the store does not show that a manager is locked.
    */
   readonly silentManagers?: ReadonlyMap<NodeId, number>
+  /** The managers without a vote in this manager's Raft log. The store does not show them. */
+  readonly nonVoterIds?: readonly NodeId[]
   /** The remote addresses of this manager's connections to other managers. */
   readonly managerHosts?: ReadonlyMap<NodeId, string>
   /** Without a leader, the reachable managers that are connected with their worker key. */

@@ -176,10 +176,11 @@ function nodesUnconfirmed(
 function roleChanging(
   view: View,
   node: Node,
-  { leaderReport, silentManagers, nowMs }: StatusContext,
+  { leaderReport, nonVoterIds = [], silentManagers, nowMs }: StatusContext,
 ): readonly FoundCondition[] {
   const isMember = node.memberId !== undefined
-  const isLearner = leaderReport?.type === 'report' && leaderReport.learnerIds.includes(node.id)
+  const learnerIds = leaderReport?.type === 'report' ? leaderReport.learnerIds : nonVoterIds
+  const isLearner = learnerIds.includes(node.id)
   const isPromoted = node.spec.role === 'manager'
   if (isPromoted ? isMember && !isLearner : !isMember) return []
   const name = displayName(node)

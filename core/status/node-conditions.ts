@@ -26,7 +26,7 @@ export function findNodeConditions(
   circumstances: StatusContext,
 ): readonly FoundCondition[] {
   const nodes = view.all('node')
-  const managers = nodes.filter(({ memberId }) => memberId !== undefined)
+  const managers = votersOf(view, circumstances)
   const { leaderlessSinceMs, silentManagers } = circumstances
   // trust-conditions.ts reports the nodes that are down because trust is missing.
   const untrusted = new Set(circumstances.untrustedNodes?.map(({ id }) => id))
@@ -43,7 +43,7 @@ export function findNodeConditions(
     const leader = noLeader(view, managers, { ...circumstances, sinceMs: leaderlessSinceMs })
     return [...down, { ...leader, follows: findAffectedServices(view, circumstances) }]
   }
-  const silent = managers.flatMap((node) => {
+  const silent = nodes.flatMap((node) => {
     const sinceMs = node.status.state === 'down' ? undefined : silentManagers?.get(node.id)
     return sinceMs === undefined ? [] : [silentManager(view, node, sinceMs, circumstances)]
   })
@@ -195,10 +195,20 @@ function silentManager(
 /** Returns a note for a working cluster with two managers, which tolerates no manager failure. */
 export function pairNotes(view: View, context: StatusContext): readonly string[] {
   if (context.alone !== undefined || context.leaderlessSinceMs !== undefined) return []
-  if (view.all('node').filter(({ memberId }) => memberId !== undefined).length !== 2) return []
+  if (votersOf(view, context).length !== 2) return []
   return [
     'The cluster has two managers. If either fails, no task moves and you cannot make changes. To prevent that, add a third with "agent join --availability drain" and the manager token.',
   ]
+}
+
+/** A manager whose promotion has not finished counts neither for nor against the quorum. */
+export function votersOf(
+  view: View,
+  { nonVoterIds = [] }: Pick<StatusContext, 'nonVoterIds'>,
+): readonly Node[] {
+  return view
+    .all('node')
+    .filter(({ id, memberId }) => memberId !== undefined && !nonVoterIds.includes(id))
 }
 
 function quorumOf(managerCount: number): number {
@@ -256,7 +266,8 @@ function noLeader(
     isUrgent: true,
     follows: [],
   } as const
-  if (managers.length === 1) {
+  const reachable = managers.filter(({ id }) => !silentManagers?.has(id))
+  if (managers.length === 1 && reachable.length === 1) {
     const help = 'The only manager is still starting or is overloaded. Check its load and its disk.'
     return { ...head, help }
   }
@@ -264,10 +275,7 @@ function noLeader(
     'A locked manager has no vote, so run "agent unlock" on each manager that has restarted.'
   const [first] = locked
   // A recovery would be the wrong advice while unlocking restores the quorum.
-  if (
-    first !== undefined &&
-    managers.length - (silentManagers?.size ?? 0) >= quorumOf(managers.length)
-  )
+  if (first !== undefined && reachable.length >= quorumOf(managers.length))
     return { ...head, help: unlock, ...commandOn(first, 'unlock') }
   const hidden = managers.filter(
     (each) => silentManagers?.has(each.id) && mayBeBehindNat(view, each),

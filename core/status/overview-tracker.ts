@@ -129,7 +129,7 @@ export class OverviewTracker {
 
   #lookAtConditions(input: OverviewInput, steadyMs: number): Partial<OverviewChange> {
     const { view, leaderlessSinceMs, silentManagers = [], alone } = input
-    const answers = [input.leaderReport, input.managerVerdict]
+    const answers = [input.leaderReport, input.managerVerdict, input.nonVoterIds]
     const basis = [leaderlessSinceMs === undefined, [...silentManagers], alone, answers]
     const isDirty =
       this.#areConditionsDirty ||

@@ -208,7 +208,7 @@ export function createMemoryBackend(): MemoryBackend {
     peerHost: () => undefined,
     managerStatus: (id) =>
       id === nodeId
-        ? { isLeader: true, reachability: 'reachable', address: '127.0.0.1:2377' }
+        ? { isLeader: true, isVoter: true, reachability: 'reachable', address: '127.0.0.1:2377' }
         : undefined,
     watch: (listener) => {
       listeners.add(listener)

@@ -11,7 +11,7 @@ import { shutDownMessage } from '../../../core/object/node.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { Inbox, targetOf } from './support/inbox.ts'
-import { SeveralManagers } from './support/several-managers.ts'
+import { joinOf, SeveralManagers } from './support/several-managers.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
 const noRoute = { reason: 'there is no route to it', isRefusal: false }
@@ -540,3 +540,11 @@ t.test(
     t.same(inbox.texts().slice(1), ['n1 is up again after 9 min.'])
   },
 )
+
+t.test('a manager that does not vote yet cannot send the alert about a stop', async (t) => {
+  const { cluster, inbox } = open('phone')
+  cluster.submit(joinOf('n9'))
+  pass(cluster, 1)
+  t.not(cluster.view.get('node', 'n9')?.memberId, undefined)
+  t.equal(inbox.runner?.isOnlySender, true)
+})

@@ -17,6 +17,26 @@ t.test('only a working cluster with two managers is advised to add a third', asy
   t.same(notesOf(viewOf(pair), leaderless), [])
 })
 
+t.test('a manager that does not vote yet counts in no statement about the quorum', async (t) => {
+  const learner = manager('n3')
+  const [view, nonVoterIds] = [viewOf([...pair, learner]), [learner.id]]
+  const silent = (...nodes: typeof pair) => new Map(nodes.map(({ id }) => [id, minutesAgo(1)]))
+  const messagesOf = (context: object): string =>
+    conditionsOf(view, { nowMs, nonVoterIds, ...context })
+      .conditions.flatMap((each) => [each, ...each.follows].map(({ message }) => message))
+      .join('\n')
+  t.match(notesOf(view, { nowMs, nonVoterIds }), [/^The cluster has two managers/])
+  t.same(notesOf(viewOf([pair[0], learner]), { nowMs, nonVoterIds }), [])
+  const withoutQuorum = messagesOf({ ...leaderless, silentManagers: silent(pair[1]) })
+  t.match(withoutQuorum, /quorum lost: 1 of 2 managers reachable; n2 is unreachable/)
+  t.match(withoutQuorum, /n3 is being promoted/)
+  const withoutLearner = messagesOf({ silentManagers: silent(learner) })
+  t.match(withoutLearner, /n3 is unreachable as a manager/)
+  t.notMatch(withoutLearner, /of 3 managers/)
+  const alone = { ...leaderless, nonVoterIds, silentManagers: silent(pair[0]) }
+  t.match(conditionsOf(viewOf([pair[0], learner]), alone).conditions[0]?.help, /Bring n1 back/)
+})
+
 t.test('the survivor of two managers is warned against recovering on both', async (t) => {
   const helpOf = (managers: typeof pair): string | undefined =>
     conditionsOf(viewOf(managers), leaderless).conditions[0]?.help

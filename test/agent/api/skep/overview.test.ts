@@ -204,19 +204,17 @@ t.test('past and new task events are sent only to clients that request them', as
   answer.destroy()
 })
 
-t.test(
-  'without a leader, the other managers are contacted to see which are reachable',
-  async (t) => {
-    const api = await open(t)
-    const nodeId = api.backend.state().nodeId ?? ''
-    const own = manager(nodeId, { says: { hostname: 'n1' } })
-    const view = viewOf([cluster(), own, ...['n2', 'n3', 'n4'].map((name) => manager(name))])
-    api.backend.failure = new CodedError('no-leader', 'no leader')
-    Object.assign(api.backend, {
-      stale: () => ({ view, ageMs: 2_000 }),
-      usage: async () => ({ isReachable: async (id: string) => id === 'n3' }),
-    })
-    const { Conditions } = await api.json('GET', '/skep/overview')
-    t.match(Conditions[0].Message, '2 of 4 managers reachable; n2 and n4 are unreachable')
-  },
-)
+t.test('without a leader, the other voters are contacted to see which are reachable', async (t) => {
+  const api = await open(t)
+  const nodeId = api.backend.state().nodeId ?? ''
+  const own = manager(nodeId, { says: { hostname: 'n1' } })
+  const view = viewOf([cluster(), own, ...['n2', 'n3', 'n4', 'n5'].map((name) => manager(name))])
+  api.backend.failure = new CodedError('no-leader', 'no leader')
+  Object.assign(api.backend, {
+    stale: () => ({ view, ageMs: 2_000 }),
+    usage: async () => ({ isReachable: async (id: string) => ['n3', 'n5'].includes(id) }),
+    managerStatus: (id: string) => ({ isVoter: id !== 'n5' }),
+  })
+  const { Conditions } = await api.json('GET', '/skep/overview')
+  t.match(Conditions[0].Message, '2 of 4 managers reachable; n2 and n4 are unreachable')
+})
