@@ -7,7 +7,7 @@ import { formatRoute, hostLabel, hostRoutesOf, isHostLabel } from '../object/dom
 import type { HostRoute } from '../object/domains/host-route.ts'
 import { addressLabel, fixedAddressesOf } from '../object/fixed-address.ts'
 import type { Mount, PortConfig, ServiceSpec } from '../object/service.ts'
-import { isReplicaMount, keepsImageVolumes } from '../object/volume/replica-volumes.ts'
+import { isReplicaMount, keepsImageVolumes, slotSuffix } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel } from '../object/volume/storage-labels.ts'
 import { describeVolume, isNodeVolume, isPinned } from '../object/volume/volume.ts'
 import { portsOf, withPorts } from '../spec/bound-ports.ts'
@@ -166,7 +166,7 @@ export function dataWarnings({ services }: StackState, wanted: Wanted): readonly
       if (readOnly || !(isNodeVolume(mount) || isPinned(mount, labels))) return []
       if (heir !== undefined && keepsImageVolumes(heir) && isReplicaMount(name, mount)) return []
       const backups = labels[backupScheduleLabel] ? ', but is no longer backed up' : ''
-      return `The stack no longer uses ${describeVolume(source)}, which service ${name} wrote to. The data stays on its node${backups}.`
+      return `The stack no longer uses ${describeVolume(source.replace(slotSuffix, '.*'))}, which service ${name} wrote to. The data stays on its node${backups}.`
     }),
   )
 }

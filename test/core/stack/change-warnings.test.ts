@@ -227,3 +227,10 @@ t.test('a password that an existing database ignores causes a warning', async (t
     t.equal(warn(using('hunter1'), using('hunter2', 'new')), startsEmpty('new'))
   }
 })
+
+t.test('the warning about an unused replica volume shows no template', async (t) => {
+  const source = `${replicaPrefix('shop_db', '/data')}${slotSuffix}`
+  const mounts = [{ type: 'volume', source, target: '/data' }] as const
+  const site = new Site().settle({ db: { container: { mounts } } })
+  t.match(site.deploy({ web: 'good' }).join(), 'no longer uses volume shop_db.data.*, which')
+})
