@@ -1,8 +1,9 @@
 // Warns about a change to a service that endangers it or its data. Each warning appears only for the change
 // that introduces the danger, so a user who accepts it is not warned again.
 
+import { withPilot } from '../control/pilot.ts'
 import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
-import type { Service, ServiceSpec } from '../object/service.ts'
+import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { describeVolume, pinLabel } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -45,16 +46,20 @@ export function changeWarnings(
 }
 
 /** Returns the warnings that the leader will give for a plan, so that a preview has them too. */
-export function plannedChangeWarnings(view: View, { steps }: StackPlan): readonly string[] {
-  return steps.flatMap((step) =>
-    step.type === 'service' && step.action !== 'keep'
-      ? changeWarnings(
-          view,
-          step.before && view.get('service', step.before.id),
-          storedSpec(view, step),
-        )
-      : [],
-  )
+export function plannedChangeWarnings(
+  view: View,
+  { steps }: StackPlan,
+  only: readonly string[] = [],
+): readonly string[] {
+  const held = (service: Service): Service =>
+    only.length > 0 && isGlobal(service.spec.mode)
+      ? withPilot(service, { constraints: only, nodeIds: service.pilot?.nodeIds ?? [] })
+      : service
+  return steps.flatMap((step) => {
+    if (step.type !== 'service' || step.action === 'keep') return []
+    const before = step.before && view.get('service', step.before.id)
+    return changeWarnings(view, before && held(before), storedSpec(view, step))
+  })
 }
 
 /** Predicts the spec that the leader stores. Its written form differs from any running service. */

@@ -129,7 +129,7 @@ export function proposeDeployment(
       ...full.warnings,
       ...lost.warnings,
       ...ofRename,
-      ...plannedChangeWarnings(view, full),
+      ...plannedChangeWarnings(view, full, only),
       ...ofKept,
       ...plannedExposureWarnings(view, full),
       ...deployedTargetWarnings(view, stack, content),

@@ -93,8 +93,10 @@ export async function promoteStack(call: ClusterRequestContext): Promise<void> {
   if (isDryRun) {
     const refusal = promotionRefusal(await backend.read(), command, backend.leaderTime().nowMs)
     if (refusal !== undefined) throw new CodedError('conflict', refusal)
-  } else await backend.submit({ ...command, ...defined({ timeoutMs }) })
-  sendJson(call, 200, { Revision: revision })
+    return sendJson(call, 200, { Revision: revision })
+  }
+  const { warnings } = await backend.submit({ ...command, ...defined({ timeoutMs }) })
+  sendJson(call, 200, { Revision: revision, ...(warnings.length > 0 && { Warnings: warnings }) })
 }
 
 export async function rollBackStack(call: ClusterRequestContext): Promise<void> {

@@ -4,7 +4,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { formatHumanDuration } from '../../../core/base/time.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import { type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
-import { writeLine } from '../messages.ts'
+import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { checkStackName, servicesByName } from './stack-list.ts'
 import {
@@ -63,6 +63,11 @@ export async function listRevisions({ api, args, flags, io }: CommandContext): P
   return undefined
 }
 
+interface PromotedJson extends WarningsJson {
+  readonly Revision: number
+  readonly Repeated?: true
+}
+
 export async function promoteStack(typed: CommandContext): Promise<undefined> {
   const context = withOwnFlags(typed)
   const { api, args, flags, io } = context
@@ -73,11 +78,11 @@ export async function promoteStack(typed: CommandContext): Promise<undefined> {
     Force: flags.isOn('force'),
     ...guardFields(context),
   }
-  const { Revision: revision, Repeated } = await api
-    .post<{ readonly Revision: number; readonly Repeated?: true }>(stackPath(stack, 'promote'), {
-      body,
-    })
+  const answer = await api
+    .post<PromotedJson>(stackPath(stack, 'promote'), { body })
     .catch((error: unknown) => explainOlder(error, 'pilots'))
+  const { Revision: revision, Repeated } = answer
+  writeWarnings(io, answer)
   const subject = `revision ${revision} of stack ${stack}`
   writeLine(
     io.stdout,

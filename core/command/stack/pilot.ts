@@ -25,6 +25,7 @@ import type {
   StackPilot,
 } from '../../object/stack-revision.ts'
 import { amended, withProgress } from '../../stack/history.ts'
+import { promotedJobWarnings } from '../../stack/interrupted-jobs.ts'
 import { requireHistory } from '../../stack/proposal.ts'
 import type { PlanStep } from '../../stack/steps.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -106,7 +107,7 @@ export function promotePilot(
   }
   const promoted = amended({ ...history, rollout }, history.current, { pilot: 'promoted' })
   putHistory(draft, stack, withProgress(promoted))
-  return { id: stack, warnings: [] }
+  return { id: stack, warnings: held.flatMap((service) => promotedJobWarnings(draft, service)) }
 }
 
 export function promotionRefusal(
@@ -130,6 +131,6 @@ export function promotionRefusal(
   if (failed !== undefined)
     return `${subject} has failed on the pilot node ${nodeName(failed.node)} (${failed.reason}): ${remedy}; --force promotes it anyway`
   if (!nodes.some(({ state }) => state === 'current'))
-    return `no pilot node runs ${subject} and is connected: wait for one; --force promotes it anyway`
+    return `no pilot node runs ${subject} yet, or none is connected: wait for one; --force promotes it anyway`
   return undefined
 }

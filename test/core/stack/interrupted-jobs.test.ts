@@ -42,6 +42,12 @@ t.test('a finished job and a box that is down cause no warning', async (t) => {
   t.same(ofJobs(migrating().cut('b').cut('c').run(120).deploy(shop(3))), [])
 })
 
+t.test('a pilot warns only about its own boxes', async (t) => {
+  const warningsOf = (box: string) =>
+    ofJobs(migrating().deploy(shop(3), { only: [`node.id==${box}`] }))
+  t.same([warningsOf('a').length, warningsOf('b').length], [0, 1])
+})
+
 t.test('an update lets a scheduled job finish', async (t) => {
   const shops = migrating({ 'skep.schedule': '* * * * *' }).run(120)
   t.ok(shops.starts.includes('b job 2'))

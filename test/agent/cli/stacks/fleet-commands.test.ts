@@ -55,6 +55,16 @@ for (const [drained, down, err] of [
   })
 }
 
+t.test('a promotion says that it stops the migrations of the other boxes', async (t) => {
+  const fleet = new Shops().settle(shop(1)).fail('b job 2', 'good:0').settle(shop(2))
+  const running = () => fleet.actual('job').join()
+  t.same(fleet.deploy(shop(3), { only }), [], 'the pilot does not reach that box')
+  fleet.run(30)
+  t.match(running(), /_2/)
+  t.match(await cli(fleet, 'promote --wait shop'), { err: /^WARNING: Job shop_job is still run/ })
+  t.notMatch(running(), /_2/)
+})
+
 t.test('an error of --only does not blame the Compose file', async (t) => {
   const files = { 'compose.yaml': 'services: {web: {image: a}}' }
   const command = 'deploy --resolve-image never --only ring=pilot shop'
