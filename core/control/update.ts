@@ -277,11 +277,12 @@ function progressOf(
       const others = slot.active.filter((task) => task !== newest)
       const isInTurn = fitsAfterStopping(pass, others, newest)
       const untilMs = newest.createdAtMs + (isInTurn ? turnMsMax : placeMsMax)
-      if (isAlone) placeless.push(newest)
-      else if (untilMs > pass.draft.nowMs) {
+      // A predecessor that is still starting may hold the place, but never makes the update fail.
+      if (untilMs > pass.draft.nowMs && (isInTurn || !isAlone)) {
         pass.wake(untilMs)
         moving.push(slot)
-      } else if (fitsAbsentNode(pass, newest)) moving.push(slot)
+      } else if (isAlone) placeless.push(newest)
+      else if (fitsAbsentNode(pass, newest)) moving.push(slot)
       else failed.push(newest)
     } else if (slot.active.length > 1 || needsHealth(service, newest)) moving.push(slot)
     // A task that exits after the monitoring period is left to the restart policy, which may

@@ -545,3 +545,25 @@ t.test('a lost task is replaced only once, even after a change of settings', asy
   t.same(places(cluster, id), ['good@n1', 'good@n1'])
   t.equal(cluster.view.tasksOfService(id).length, 3)
 })
+
+for (const [startMs, message] of [
+  [200_000, /^update completed$/],
+  [900_000, /^update completed, except for 2 tasks that could not be scheduled/],
+] as const) {
+  t.test(`an update waits for the port of predecessors that start for ${startMs} ms`, async (t) => {
+    const ports = [
+      { protocol: 'tcp', targetPort: 80, publishMode: 'host', publishedPort: 8081 },
+    ] as const
+    const config = { ...startFirst, parallelism: 2, failureAction: 'rollback' } as const
+    const rest = { mode: { type: 'global' }, endpoint: { ports }, update: config } as const
+    const cluster = open('n2')
+    const id = create(cluster, spec(`well:${startMs}`, {}, rest))
+    cluster.advance(5_000)
+    update(cluster, id, spec('good', {}, rest))
+    cluster.advance(60_000)
+    t.equal(service(cluster, id).updateStatus?.state, 'updating')
+    cluster.advance(1_000_000)
+    t.match(service(cluster, id).updateStatus, { message })
+    t.same(places(cluster, id), ['good@n1', 'good@n2'])
+  })
+}
