@@ -8,6 +8,7 @@
 //      reason.
 
 import type { ServiceId, TaskId } from '../../../../core/base/id.ts'
+import { hasNodes } from '../../../../core/control/absence.ts'
 import { fullUpdate } from '../../../../core/object/defaults.ts'
 import type { Node } from '../../../../core/object/node.ts'
 import type { Service } from '../../../../core/object/service.ts'
@@ -161,7 +162,10 @@ export function faultAtRest(cluster: SmallCluster, id: ServiceId, room: Room): s
   const status = now.updateStatus
   const tasks = cluster.view.tasksOfService(id)
   const ends = ['completed', 'paused', 'rollback_completed', 'rollback_paused']
-  const mayRest = ends.includes(status?.state ?? '') || isWaitingForDownNode(cluster, tasks)
+  // The update of a global service stays open until one of its nodes is available to test it.
+  const isNodeless = hasNodes(cluster.view, now) && roomOf(cluster, now.spec, room) === 0
+  const mayRest =
+    ends.includes(status?.state ?? '') || isNodeless || isWaitingForDownNode(cluster, tasks)
   if (status !== undefined && (!mayRest || !status.message))
     return `the update is ${status.state}: ${status.message}\n${describe(tasks)}`
   for (const task of tasks) {
