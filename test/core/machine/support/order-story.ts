@@ -86,6 +86,9 @@ class Story {
     )
     if (isDone) this.#thereMs.migrate = nowMs
     if (this.tasks('db').some(isServing)) this.#thereMs.db = nowMs
+    // A new leader may learn of a task's start and of its end between two looks.
+    for (const { status } of this.tasks('db'))
+      this.#thereMs.db = Math.max(this.#thereMs.db, status.runningSinceMs ?? 0)
     const web = this.tasks('web')
     if (web.some(isServing) || this.#seen.size === 0) this.#servedAtMs = nowMs
     if (nowMs - this.#servedAtMs > gapMsMax) return `web has not served for ${gapMsMax} ms`

@@ -7,6 +7,7 @@
 //   3. In an idle cluster, every update has finished with a message, and every waiting task gives a
 //      reason.
 
+import { equal } from '../../../../core/base/equal.ts'
 import type { ServiceId, TaskId } from '../../../../core/base/id.ts'
 import { hasNodes } from '../../../../core/control/absence.ts'
 import { fullUpdate } from '../../../../core/object/defaults.ts'
@@ -38,6 +39,8 @@ export class UptimeRules {
   /** The task that served most recently. */
   #last: Task | undefined
   #servedAtMs: number
+  /** The last status of an update that was seen while the replicas did not fit on the nodes. */
+  crampedStatus: Service['updateStatus']
 
   constructor(cluster: SmallCluster, id: ServiceId, room: Room) {
     this.#cluster = cluster
@@ -51,6 +54,7 @@ export class UptimeRules {
     const { view, nowMs } = this.#cluster
     const tasks = view.tasksOfService(this.#id)
     const now = service(this.#cluster, this.#id)
+    if (!hasRoom(this.#cluster, now.spec, this.#room)) this.crampedStatus = now.updateStatus
     const ended = tasks.filter((task) => {
       const before = this.#before.get(task.id)
       const hasRun = task.status.state === 'running' || task.status.state === 'shutdown'
@@ -157,7 +161,12 @@ export class UptimeRules {
 }
 
 /** Returns a violation in a service that has been undisturbed for a long time, if any. */
-export function faultAtRest(cluster: SmallCluster, id: ServiceId, room: Room): string | undefined {
+export function faultAtRest(
+  cluster: SmallCluster,
+  id: ServiceId,
+  room: Room,
+  crampedStatus: Service['updateStatus'],
+): string | undefined {
   const now = service(cluster, id)
   const status = now.updateStatus
   const tasks = cluster.view.tasksOfService(id)
@@ -182,9 +191,10 @@ export function faultAtRest(cluster: SmallCluster, id: ServiceId, room: Room): s
   }
   const wanted = now.spec.mode.type === 'replicated' ? now.spec.mode.replicas : 0
   const places = roomOf(cluster, now.spec, room)
+  // An update that has ended for lack of room does not resume when the service is scaled down.
   if (
-    places >= wanted &&
-    places > 0 &&
+    hasRoom(cluster, now.spec, room) &&
+    !equal(status, crampedStatus) &&
     /task \w+ could not be scheduled/.test(status?.message ?? '')
   )
     return `there is enough capacity, but ${status?.message}\n${describe(tasks)}`
@@ -227,6 +237,11 @@ function isFit({ container }: Task['spec']): boolean {
 function roomOf(cluster: SmallCluster, spec: Service['spec'], { perNode }: Room): number {
   const nodes = cluster.view.all('node').filter((node) => canRunOn(node, spec.task))
   return nodes.length * (spec.mode.type === 'global' ? 1 : perNode) || 0
+}
+
+function hasRoom(cluster: SmallCluster, spec: Service['spec'], room: Room): boolean {
+  const wanted = spec.mode.type === 'replicated' ? spec.mode.replicas : 0
+  return roomOf(cluster, spec, room) >= Math.max(wanted, 1)
 }
 
 function canRunOn({ spec, status, ...node }: Node, task: Task['spec']): boolean {

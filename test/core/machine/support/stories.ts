@@ -101,7 +101,7 @@ export function runServiceScenario(seed: number): string | undefined {
     }
   }
   cluster.advance(900_000)
-  const left = faultAtRest(cluster, id, limit)
+  const left = faultAtRest(cluster, id, limit, rules.crampedStatus)
   if (left !== undefined) return spoilt(`at rest: ${left}`)
   const unrepaired = repair(notifier)
   return unrepaired === undefined ? undefined : spoilt(`with a good version: ${unrepaired}`)
