@@ -11,7 +11,16 @@ import { nsPerMs } from '../base/time.ts'
 import { describeCheck } from '../object/failed-check.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
-import { isEnded, isExcused, isHeldNewVersion, isUp, slotKey, type Task } from '../object/task.ts'
+import {
+  isEnded,
+  isExcused,
+  isHeldNewVersion,
+  isStarted,
+  isUp,
+  isWanted,
+  slotKey,
+  type Task,
+} from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { isEligible } from '../schedule/ranking.ts'
@@ -494,7 +503,7 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
   const slots = Map.groupBy(placeless.length === 0 ? [] : tasksIn(pass, service), slotKey)
   const isInterrupted = (task: Task): boolean =>
     isMonitoringInterrupted(pass, service, task, slots.get(slotKey(task)) ?? [])
-  if (placeless.some(isInterrupted)) return
+  if (placeless.some(isInterrupted) || isRoomComing(pass, service, placeless)) return
   // If no node can start the version, the update stays open, so that the first one is monitored.
   const sidelined = placeless.filter((task) => isSidelined(pass.draft, task))
   if (sidelined.length > 0 && sidelined.length === progress.slotCount) return
@@ -524,6 +533,21 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
       message: `${isRollback ? 'rollback' : 'update'} completed${left === '' ? '' : `, except for ${left}: see "agent service ps" for the reason`}`,
     },
   })
+}
+
+/** Reports whether a task of the service is stopping, or has just stopped, so that a new one may yet fit. */
+function isRoomComing(pass: ControlPass, service: Service, placeless: readonly Task[]): boolean {
+  const { draft } = pass
+  const untilMs = placeless.reduce((ms, task) => Math.max(ms, task.createdAtMs + turnMsMax), 0)
+  if (untilMs <= draft.nowMs) return false
+  const leaving = tasksIn(pass, service).filter(
+    (task) => !isWanted(task) && draft.get('node', task.nodeId ?? '')?.status.state === 'ready',
+  )
+  // The scheduler runs after this controller.
+  const hasJustEnded = leaving.some(({ version }) => version === draft.index)
+  if (!hasJustEnded && !leaving.some(isStarted)) return false
+  pass.wake(hasJustEnded ? draft.nowMs + 1 : untilMs)
+  return true
 }
 
 /**

@@ -567,3 +567,29 @@ for (const [startMs, message] of [
     t.same(places(cluster, id), ['good@n1', 'good@n2'])
   })
 }
+
+t.test('an update monitors the task for which a scale-down makes room', async (t) => {
+  const ports = [
+    { protocol: 'tcp', targetPort: 80, publishMode: 'host', publishedPort: 8081 },
+  ] as const
+  const specOf = (image: string, replicas: number) =>
+    spec(
+      image,
+      {},
+      {
+        mode: { type: 'replicated', replicas },
+        endpoint: { ports },
+        update: { ...startFirst, parallelism: 0 },
+      },
+    )
+  const cluster = open('n2', 'n3')
+  const id = create(cluster, specOf('well:200000', 3))
+  cluster.advance(5_000)
+  update(cluster, id, specOf('crash:300', 3))
+  const first = cluster.view.tasksOfService(id).find(({ slot }) => slot === 1)
+  setNode(cluster, present(first?.nodeId, 'the node of slot 1'), 'drain')
+  cluster.advance(30_000)
+  update(cluster, id, specOf('crash:300', 1))
+  cluster.advance(60_000)
+  t.match(service(cluster, id).updateStatus?.message, /^update paused due to failure/)
+})
