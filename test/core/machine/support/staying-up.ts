@@ -138,7 +138,7 @@ export class UptimeRules {
     const configs = [configOf(now), ...(hasJustEnded ? [now.spec.rollback] : [])]
     const monitorMs = Math.min(...configs.map((config) => fullUpdate(config).monitorNs)) / 1e6
     const hasProved = (each: Task): boolean => this.#cluster.nowMs - sinceMsOf(each) >= monitorMs
-    if (sinceMsOf(mate) < sinceMsOf(task) || hasProved(mate)) return true
+    if (sinceMsOf(mate) <= sinceMsOf(task) || hasProved(mate)) return true
     // The tasks that showed this version to be stable may have been asked to stop at the same
     // moment.
     const serving = [...running(this.#cluster, this.#id), ...this.#before.values()]
