@@ -25,6 +25,9 @@ import {
 } from './support/one-service.ts'
 
 const startFirst = { parallelism: 1, order: 'start-first' } as const
+const ports = [
+  { protocol: 'tcp', targetPort: 80, publishMode: 'host', publishedPort: 8081 },
+] as const
 
 function storeOf(objects: readonly ClusterObject[]): Store {
   const store = new Store()
@@ -133,16 +136,10 @@ t.test("a drain follows the service's update order", async (t) => {
 })
 
 t.test('start-first stops the old task first if there is no capacity for both tasks', async (t) => {
-  const port = {
-    protocol: 'tcp',
-    targetPort: 80,
-    publishMode: 'host',
-    publishedPort: 8081,
-  } as const
   const reservations = { memoryBytes: 5 * 2 ** 30 }
   const tight: Readonly<Record<string, readonly [TaskChange, Partial<ServiceSpec>]>> = {
     'one a node': [{ placement: { maxReplicas: 1 } }, {}],
-    'a port of the node': [{}, { endpoint: { ports: [port] } }],
+    'a port of the node': [{}, { endpoint: { ports } }],
     memory: [{ resources: { reservations } }, {}],
   }
   for (const [name, [task, more]] of Object.entries(tight)) {
@@ -551,9 +548,6 @@ for (const [startMs, message] of [
   [900_000, /^update completed, except for 2 tasks that could not be scheduled/],
 ] as const) {
   t.test(`an update waits for the port of predecessors that start for ${startMs} ms`, async (t) => {
-    const ports = [
-      { protocol: 'tcp', targetPort: 80, publishMode: 'host', publishedPort: 8081 },
-    ] as const
     const config = { ...startFirst, parallelism: 2, failureAction: 'rollback' } as const
     const rest = { mode: { type: 'global' }, endpoint: { ports }, update: config } as const
     const cluster = open('n2')
@@ -569,9 +563,6 @@ for (const [startMs, message] of [
 }
 
 t.test('an update monitors the task for which a scale-down makes room', async (t) => {
-  const ports = [
-    { protocol: 'tcp', targetPort: 80, publishMode: 'host', publishedPort: 8081 },
-  ] as const
   const specOf = (image: string, replicas: number) =>
     spec(
       image,

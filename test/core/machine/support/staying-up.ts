@@ -54,7 +54,7 @@ export class UptimeRules {
     const { view, nowMs } = this.#cluster
     const tasks = view.tasksOfService(this.#id)
     const now = service(this.#cluster, this.#id)
-    if (!hasRoom(this.#cluster, now.spec, this.#room)) this.crampedStatus = now.updateStatus
+    if (!fitsAllReplicas(this.#cluster, now.spec, this.#room)) this.crampedStatus = now.updateStatus
     const ended = tasks.filter((task) => {
       const before = this.#before.get(task.id)
       const hasRun = task.status.state === 'running' || task.status.state === 'shutdown'
@@ -193,7 +193,7 @@ export function faultAtRest(
   const places = roomOf(cluster, now.spec, room)
   // An update that has ended for lack of room does not resume when the service is scaled down.
   if (
-    hasRoom(cluster, now.spec, room) &&
+    fitsAllReplicas(cluster, now.spec, room) &&
     !equal(status, crampedStatus) &&
     /task \w+ could not be scheduled/.test(status?.message ?? '')
   )
@@ -239,7 +239,7 @@ function roomOf(cluster: SmallCluster, spec: Service['spec'], { perNode }: Room)
   return nodes.length * (spec.mode.type === 'global' ? 1 : perNode) || 0
 }
 
-function hasRoom(cluster: SmallCluster, spec: Service['spec'], room: Room): boolean {
+function fitsAllReplicas(cluster: SmallCluster, spec: Service['spec'], room: Room): boolean {
   const wanted = spec.mode.type === 'replicated' ? spec.mode.replicas : 0
   return roomOf(cluster, spec, room) >= Math.max(wanted, 1)
 }
