@@ -14,6 +14,8 @@ const batchPauseMs = 20
 const watchMsMin = 250
 /** A verdict reads the tasks of all nodes. */
 const watchMsPerNode = 10
+/** While nothing changes, only a time limit can end a rollout. */
+const quietWatchMs = 3_000
 /** A rollout that has failed or stalled may stay open for weeks. */
 const stalledWatchMs = 10_000
 
@@ -22,6 +24,7 @@ export class StackRunner {
   /** The time at which each stack with an open rollout is next examined. */
   readonly #wakes = new Map<string, number>()
   #leadingSinceMs = -Infinity
+  #changedAtMs = -Infinity
 
   constructor(context: ManagerContext) {
     this.#context = context
@@ -44,6 +47,10 @@ export class StackRunner {
 
   follow(applied: readonly Applied[], nowMs: number): void {
     if (!this.#context.isReady()) return
+    const wasQuiet = this.#isQuiet(nowMs)
+    this.#changedAtMs = nowMs
+    for (const [stack, atMs] of wasQuiet ? this.#wakes : [])
+      this.#wakes.set(stack, Math.min(atMs, nowMs + (this.#pauseMsOf(stack, nowMs) ?? 0)))
     for (const { after } of applied) {
       if (after?.kind === 'stack' && after.history !== undefined) this.#schedule(after.name, nowMs)
     }
@@ -63,6 +70,10 @@ export class StackRunner {
     }
   }
 
+  #isQuiet(nowMs: number): boolean {
+    return nowMs >= this.#changedAtMs + watchMsMin
+  }
+
   #schedule(stack: string, nowMs: number): void {
     const pauseMs = this.#pauseMsOf(stack, nowMs)
     if (pauseMs === undefined) this.#wakes.delete(stack)
@@ -74,7 +85,10 @@ export class StackRunner {
     const { newest, committed } = this.#context.store
     const rollout = historyOf(newest, stack)?.rollout
     if (rollout === undefined) return undefined
-    const watchMs = Math.max(watchMsMin, watchMsPerNode * committed.count('node'))
+    const watchMs = Math.max(
+      this.#isQuiet(nowMs) ? quietWatchMs : watchMsMin,
+      watchMsPerNode * committed.count('node'),
+    )
     switch (phaseOf(rollout).type) {
       case 'applying':
         // The next batch follows the commit of this one, so that a slow disk sets the pace.
