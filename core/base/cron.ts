@@ -133,7 +133,13 @@ function parseField(text: string, field: CronField, part: string): Set<number> {
     // A single value with a step starts a range. For example, "5/15" covers the range from 5 to the
     // field's maximum, in steps of 15.
     const last = to !== undefined ? read(to) : range !== '*' && step === undefined ? first : most
-    if (last < first) throw refuse()
+    if (last < first) {
+      const parts = `${first}-${most},${least}-${last}`
+      throw invalidCron(
+        text,
+        `invalid ${name} "${part}": a range cannot wrap around, so write ${parts}`,
+      )
+    }
     for (let value = first; value <= last; value += Number(step ?? 1)) values.add(value)
   }
   return values
