@@ -148,6 +148,8 @@ export interface Upgrade extends Meta<string> {
   readonly isCancelled?: true
   /** True if the nodes do not wait for their update windows. */
   readonly isUrgent?: true
+  /** The time of day at which the first update window of each postponed node opens. */
+  readonly firstOpenings?: Readonly<Record<string, number>>
   readonly pause?: Failure & {
     readonly others?: readonly Failure[]
     readonly turns?: readonly NestedTurn[]

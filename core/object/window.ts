@@ -40,6 +40,16 @@ export function closedUntilMs(text: string, clock: Clock): number | undefined {
   }
 }
 
+/** Returns `closedUntilMs` for nodes, many of which share a window. A node without a window is open. */
+export function windowsAt(clock: Clock): (node: Pick<Node, 'spec'>) => number | undefined {
+  const known = new Map<string, number | undefined>()
+  return (node) => {
+    const text = windowOf(node)
+    if (text !== undefined && !known.has(text)) known.set(text, closedUntilMs(text, clock))
+    return known.get(text ?? '')
+  }
+}
+
 /** Returns the length of the window's longest opening, up to an hour. Throws if the window is invalid. */
 export function checkWindow(text: string, { nowMs, wall, zoneOffset }: Clock): number {
   const invalid = (reason: string): CodedError =>

@@ -3,6 +3,8 @@
 
 import { shellWord } from '../base/shell-word.ts'
 import { minuteMs } from '../base/time.ts'
+import { hasMissedWindows } from '../control/upgrade/upgrade-window.ts'
+import { nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
 import { formatChoices } from './choices.ts'
 import type { FoundCondition } from './condition.ts'
@@ -77,10 +79,17 @@ export function upgradeNotes(view: View): readonly string[] {
         State === 'postponed' || ((State === 'unable' || State === 'skipped') && !hasBuild(ID)),
     )
     .map(({ Hostname }) => Hostname)
-  const crashes = crashNotes(view, upgrade)
-  if (names.length === 0 || upgrade.isCancelled) return crashes
+  const late = view
+    .all('node')
+    .flatMap((node) => (hasMissedWindows(upgrade, node) ? nodeName(node) : []))
+  const notes = [...crashNotes(view, upgrade)]
+  if (late.length > 0)
+    notes.push(
+      `The last ${nounOf(upgrade)} keeps missing the update window of ${formatNames(late.sort())}. Choose a time at which the node is online, or run "agent upgrade --resume --now".`,
+    )
+  if (names.length === 0 || upgrade.isCancelled) return notes
   return [
-    ...crashes,
+    ...notes,
     `The last ${nounOf(upgrade)} has left out ${formatNames(names)}. Run "agent upgrade" to see why.`,
   ]
 }

@@ -2,10 +2,12 @@
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
-import { minuteMs } from '../../../core/base/time.ts'
+import { dayMs, minuteMs } from '../../../core/base/time.ts'
+import { awaitWindows, hasMissedWindows } from '../../../core/control/upgrade/upgrade-window.ts'
 import { agentCapabilities } from '../../../core/object/agent-capability.ts'
 import type { NodeSpec } from '../../../core/object/node.ts'
 import { windowLabel } from '../../../core/object/window.ts'
+import { currentUpgrade } from '../../../core/status/upgrade-progress.ts'
 import { Fleet, fileOf } from './fleet.ts'
 
 const stateLevel = agentCapabilities['update-windows'].level
@@ -129,4 +131,17 @@ t.test('a postponed node follows a change of its label', async (t) => {
     fleet.open('w1', window)
     t.same([fleet.finish(), fleet.agent('w1').installed.version], ['completed', '2.0.0'])
   }
+})
+
+t.test('a node that is offline in all its windows is reported after the second one', async (t) => {
+  const fleet = postponed()
+  const state = present(currentUpgrade(fleet.view), 'the upgrade')
+  const node = present(fleet.view.get('node', 'w1'), 'w1')
+  const hasMissed = [0, 1, 2].map((days) => {
+    const { nowMs } = fleet.managers
+    const wall = { offsetMs: days * dayMs, isSettled: true }
+    const context = { view: fleet.view, nowMs, wall, zoneOffset: () => undefined }
+    return hasMissedWindows(awaitWindows({ ...state, results: {} }, context), node)
+  })
+  t.same(hasMissed, [false, false, true])
 })
