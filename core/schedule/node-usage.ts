@@ -128,10 +128,14 @@ function tasksWithRoom(tasks: readonly Task[]): readonly Task[] {
 
 type Reservation = 'nanoCpus' | 'memoryBytes'
 
-/** A node that returns starts its orphaned tasks, unless the leader has stopped them. */
+/**
+ * A node that returns starts its orphaned tasks, unless the leader has stopped them. It may never have received
+ * a replica that has no container, and that task would keep its replacement away for ever.
+ */
 function isPresent(task: Task): boolean {
-  const { state } = task.status
-  return state !== 'pending' && (state === 'orphaned' || !isEnded(state)) && isWanted(task)
+  const { state, container } = task.status
+  const mayResume = state === 'orphaned' && (task.slot === 0 || container !== undefined)
+  return state !== 'pending' && (mayResume || !isEnded(state)) && isWanted(task)
 }
 
 /** Returns the usage of a node that has these tasks. */
