@@ -5,7 +5,7 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NetworkId } from '../../core/base/id.ts'
 import { lookUp } from '../../core/base/look-up.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
-import { attendanceOf, delayedCountOf } from '../../core/control/absence.ts'
+import { attendanceOf } from '../../core/control/absence.ts'
 import { serviceOn } from '../../core/control/version/node-version.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
 import { hasHostLabel } from '../../core/object/domains/host-labels.ts'
@@ -74,11 +74,8 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
   const services = servicesOf(view, filters)
   noteListing(call, services)
   const withNodes = (service: Service): string => {
-    const { presentCount, comingCount, blockedCount, absentCount, excusedCount } = attendanceOf(
-      view,
-      service,
-    )
-    const delayedCount = service.hold?.waits ? delayedCountOf(view, service) : 0
+    const { presentCount, comingCount, blockedCount, absentCount, delayedCount, excusedCount } =
+      attendanceOf(view, service)
     const nodes = {
       Present: presentCount + comingCount + blockedCount,
       Absent: absentCount,

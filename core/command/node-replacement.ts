@@ -11,6 +11,7 @@ import {
   requireUnused,
 } from '../control/replace/plan.ts'
 import { takeOver } from '../control/replace/take-over.ts'
+import { isFrozenOn } from '../control/version/node-version.ts'
 import { isUsedOn } from '../control/volume/volume-uses.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
@@ -73,10 +74,10 @@ export function finishReplacement(draft: Draft, command: Of<'node.replace-finish
     backupName: old.backupName,
     replacement: { ...replacement, isFinished: true },
   })
-  const restored = draft.all('service').find(({ hold }) => hold?.isRestored)?.spec.labels[
-    namespaceLabel
-  ]
-  const ofRestore = `Node ${nodeName(node)} starts stack ${restored} as the restored cluster state has it, which may be older than its data. Deploy the latest files of the stack.`
+  const restored = draft
+    .all('service')
+    .find((each) => each.hold?.isRestored && isFrozenOn(each, node.id))?.spec.labels[namespaceLabel]
+  const ofRestore = `Node ${nodeName(node)} does not start stack ${restored} yet, because the restored cluster state may be older than its data. Deploy the latest files of the stack.`
   const warnings = [
     ...remainingWork(draft, { ...plan, node: next }),
     ...(restored ? [ofRestore] : []),

@@ -16,7 +16,10 @@ import { holdsNodes, isDueOn, isOutsidePilot } from './version/node-version.ts'
 /** The nodes that satisfy the constraints of a global service or job. Other services have none. */
 export interface Attendance {
   readonly presentCount: number
+  /** The nodes that are down, and the delayed boxes. */
   readonly absentCount: number
+  /** The connected boxes that wait for a window, for another box's retry, or for a deployment after a restore. */
+  readonly delayedCount: number
   /** The nodes that are drained or paused. */
   readonly excusedCount: number
   /** The held boxes that wait only for their turn or for a short download. */
@@ -32,6 +35,7 @@ export function attendanceOf(view: View, service: Attended): Attendance {
   const counts = {
     presentCount: 0,
     absentCount: 0,
+    delayedCount: 0,
     excusedCount: 0,
     comingCount: 0,
     blockedCount: 0,
@@ -41,23 +45,13 @@ export function attendanceOf(view: View, service: Attended): Attendance {
     if (!isPresent(node)) return 'absentCount'
     if (!isDueOn(view, service, node.id)) return 'presentCount'
     const { type = 'turn', opensAtMs } = service.hold?.waits?.[node.id] ?? {}
-    if (opensAtMs !== undefined || type === 'restore') return 'absentCount'
+    if (opensAtMs !== undefined || type === 'restore' || type === 'retry') return 'delayedCount'
     return type === 'turn' ? 'comingCount' : 'blockedCount'
   }
   for (const node of nodesOfAny(view, [service.spec]))
     if (!isOutsidePilot(view, service, node.id)) counts[kindOf(node)]++
+  counts.absentCount += counts.delayedCount
   return counts
-}
-
-/** Counts the connected boxes that are absent only because they wait for a window or a deployment. */
-export function delayedCountOf(view: View, service: Attended): number {
-  const nodes = nodesOfAny(view, [service.spec]).filter(
-    ({ id }) => !isOutsidePilot(view, service, id),
-  )
-  const downCount = nodes.filter(
-    (node) => node.spec.availability === 'active' && !isPresent(node),
-  ).length
-  return attendanceOf(view, service).absentCount - downCount
 }
 
 /** Works like `attendanceOf`, and is cheap for a service that holds no box. */

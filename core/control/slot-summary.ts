@@ -57,7 +57,7 @@ export function createSlotSummary(pass: ControlPass, slots: readonly TaskSlot[])
     isRoomSoon: (task) =>
       draft.all('node').some((node) => {
         if ((task.nodeId ?? node.id) !== node.id) return false
-        const { usage, leaving } = usageAfterUpdates(draft, node, task)
+        const { usage, leaving } = usageAfterUpdates(draft, node, task.serviceId)
         return leaving.length > 0 && isEligible(draft, usage, task)
       }),
   }

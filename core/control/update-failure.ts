@@ -108,11 +108,11 @@ function endTrials(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Returns the spec to roll back to: the last healthy spec, or else the previous spec. A spec is
- * never chosen if it creates the same tasks as the failing spec.
+ * Returns the spec to roll back to: the last healthy spec, or else, as in Swarm, the previous spec. A
+ * fleet returns only to a healthy one. A spec is never chosen if it creates the same tasks as the failing spec.
  */
 function rollbackTarget({ draft }: ControlPass, service: Service): Service['spec'] | undefined {
-  return [service.healthySpec, service.previousSpec].find(
+  return [service.healthySpec, isOfFleet(service.spec) ? undefined : service.previousSpec].find(
     (spec) =>
       spec !== undefined &&
       isTaskChange(service.spec, spec) &&

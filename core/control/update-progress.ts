@@ -15,7 +15,7 @@ import type { ControlPass } from './controller.ts'
 import { hasEverStarted } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isUnderWay, updateConfigOf } from './update-settings.ts'
-import { hasFailedTrial } from './version/failure.ts'
+import { hasUnprovedTry } from './version/failure.ts'
 import type { Verdict } from './version/judge.ts'
 import { blamedTaskOf, judgeVersion } from './version/judge.ts'
 import { isRefused, wouldTake } from './version/obstacle.ts'
@@ -183,7 +183,7 @@ export function roomOf(service: Service, progress: Progress): number {
 /** A version starts where it has failed before, so that a repetition does not spread the damage. The slots that serve come last. */
 export function inTurn(service: Service, waiting: readonly SlotState[]): readonly SlotState[] {
   const rankOf = (state: SlotState): number => {
-    if (state.slot.tasks.some((task) => !isDirty(service, task) && hasFailedTrial(task))) return 0
+    if (hasUnprovedTry(service, state.slot.tasks)) return 0
     return state.slot.active.some((task) => trialStartMs(task) < Infinity) ? 2 : 1
   }
   return waiting.toSorted((a, b) => rankOf(a) - rankOf(b))

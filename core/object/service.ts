@@ -367,8 +367,11 @@ export interface HeldVersion {
 
 /** Says why a box has not been admitted. The leader stores this, because readers know no time zones. */
 export interface BoxWait {
-  /** `unfit` and `unprepared` have the meaning of core/control/version/obstacle.ts. */
-  readonly type: 'restore' | 'unfit' | 'unprepared' | 'download' | 'window' | 'turn'
+  /**
+   * `unfit` and `unprepared` have the meaning of core/control/version/obstacle.ts. With `retry`, a box that has
+   * tried the version before must go first, and cannot begin yet.
+   */
+  readonly type: 'restore' | 'unfit' | 'unprepared' | 'download' | 'window' | 'retry' | 'turn'
   readonly reason?: string
   /** Says why no box may get the release. The verdict reads the other fields, so they must not depend on it. */
   readonly failure?: string

@@ -61,11 +61,13 @@ export interface Revision {
   readonly fileWarnings: readonly string[]
   /** The warnings of the plan and of the leader. */
   readonly warnings: readonly string[]
-  /** Only core/control/version/withdrawal.ts takes the verdict `good` away. */
+  /** Only a withdrawal (core/control/version/withdrawal.ts) or a restore takes the verdict `good` away. */
   readonly verdict: 'unproven' | 'good' | 'failed'
   readonly failure?: string
   /** This revision was good until that one failed in a service which both share. They recover together. */
   readonly withdrawnWith?: number
+  /** True if the revision of a fleet comes from a restored backup, and has not been deployed since. */
+  readonly isRestored?: true
   /** Present if the revision was deployed as a pilot. */
   readonly pilot?: 'started' | 'promoted'
   /** The last revision that ran before this one and had not failed. */

@@ -75,8 +75,8 @@ export function awaitedAfterBatch(
 
 /** Reports whether the service gets tasks that have not yet been seen to work. */
 function needsProof(service: Service, before: Service | undefined): boolean {
-  // With --now, the boxes that were waiting for their windows get the version.
-  if (before === undefined || service.hold?.isUrgent) return true
+  // With --now or after a restore, the boxes that were waiting get the version.
+  if (before === undefined || service.hold?.isUrgent || before.hold?.isRestored) return true
   // An update that is under way or has paused has not shown that its spec works, whatever its origin.
   if (!(before.updateStatus?.state ?? 'completed').endsWith('completed')) return true
   // Most services of a large stack are untouched, and comparing their specs would slow down each batch.

@@ -57,7 +57,7 @@ export function withProgress(history: StackHistory): StackHistory {
   // A pilot says too little about the other nodes to become the target of a rollback.
   const isPilot = history.pilot !== undefined
   const revisions = history.revisions.map((each): Revision => {
-    const { failure: _reason, withdrawnWith, ...recovered } = each
+    const { failure: _reason, isRestored: _restored, withdrawnWith, ...recovered } = each
     if (withdrawnWith === current) return { ...recovered, verdict: 'good' }
     if (each.number !== current) return each
     return { ...recovered, verdict: isPilot && each.verdict !== 'good' ? 'unproven' : 'good' }

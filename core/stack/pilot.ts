@@ -2,10 +2,11 @@
 
 import { CodedError } from '../base/error.ts'
 import { quote } from '../base/schema.ts'
-import { attendanceOf, comingCountOf, nodesOfAny } from '../control/absence.ts'
+import { attendanceOf, nodesOfAny } from '../control/absence.ts'
 import type { TaskSlot } from '../control/slots.ts'
 import { slotsOf } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
+import { holdsNodes } from '../control/version/node-version.ts'
 import { agentCapabilities } from '../object/agent-capability.ts'
 import { knownDependencies } from '../object/dependency.ts'
 import type { Node } from '../object/node.ts'
@@ -134,13 +135,14 @@ function stackObstacle(view: View, stack: string, only: readonly string[]): stri
   if (!nodes.some(isAvailable))
     return `all nodes that match --only ${only.join(' and ')} are down, drained or paused: wait for one of them, or choose other nodes`
   const history = historyOf(view, stack)
+  const verdict = revisionOf(history, history?.current)?.verdict
   // The held nodes would get a version that has failed, or that has not been tried on them in order.
   const unsettled = services.find(
-    (service) => service.pilot === undefined && isUnsettled(view, service),
+    (service) => service.pilot === undefined && isUnsettled(view, service, verdict === 'good'),
   )
   if (unsettled !== undefined)
     return `the last update of ${unsettled.spec.name} has not reached all nodes, so they have no common version to keep: ${unsettled.updateStatus?.state.endsWith('paused') ? 'deploy a correction without --only' : 'let it finish'}, or run "agent stack rollback ${stack}"`
-  if (history?.pilot === undefined && revisionOf(history, history?.current)?.verdict === 'failed')
+  if (history?.pilot === undefined && verdict === 'failed')
     return `revision ${history?.current} has failed, and the other nodes would keep it: run "agent stack rollback ${stack}" first`
   return undefined
 }
@@ -157,10 +159,14 @@ function constraintFault(text: string): string | undefined {
   }
 }
 
-function isUnsettled(view: View, service: Service): boolean {
+/** `isGood` is true if the stack's current revision has proved itself. */
+function isUnsettled(view: View, service: Service, isGood: boolean): boolean {
   const { state = 'completed' } = service.updateStatus ?? {}
-  if (service.job && service.hold?.versions.length && !service.spec.labels[scheduleLabel])
-    return comingCountOf(view, service) > 0 || attendanceOf(view, service).presentCount === 0
+  if (holdsNodes(service) && !service.spec.labels[scheduleLabel]) {
+    // The nodes outside a pilot catch up with its base without waves.
+    const { comingCount, presentCount } = attendanceOf(view, service)
+    if (comingCount > 0 || presentCount === 0 || !isGood) return true
+  }
   if (state.endsWith('completed') || service.spec.mode.type !== 'global') return false
   const isUnreached = ({ tasks, active }: TaskSlot): boolean =>
     active.length > 0 && tasks.every((task) => isDirty(service, task))

@@ -190,7 +190,12 @@ function serviceDeviationOf({ view, service }: Subject, missingCount: number): s
   if (!isUnderWay(service.updateStatus)) return undefined
   // hold-conditions.ts reports the boxes that stay behind.
   const { presentCount, comingCount } = attendanceOf(view, service)
-  if (service.hold?.waits !== undefined && presentCount + comingCount === 0) return undefined
+  const waits = Object.values(service.hold?.waits ?? {})
+  if (
+    waits.length > 0 &&
+    (presentCount + comingCount === 0 || waits.some(({ failure }) => failure))
+  )
+    return undefined
   return isAwaitingNodes(view, service)
     ? 'none of its nodes is available, so the new version has not been tried'
     : 'the new tasks are being monitored'

@@ -155,6 +155,15 @@ function warningsOf(
     warnings.push(
       `${Stack}: ${formatCount(times.length, 'node')} will take this revision in an update window, the first at ${times.sort()[0]}. To update them now, run ${again}.`,
     )
+  const retry = Nodes.find(({ Wait }) => Wait === 'retry')
+  if (retry !== undefined) warnings.push(`${retry.Name}: ${retry.Message}.`)
+  const paused = Nodes.filter(
+    ({ State, IsHeld, Message }) => State === 'inactive' && IsHeld && Message,
+  )
+  if (paused.length > 0 && Pilot === undefined)
+    warnings.push(
+      `${Stack}: the pause keeps this revision from ${formatNames(paused.map(({ Name }) => Name))}.`,
+    )
   if (absence !== undefined && Pilot === undefined) warnings.push(`${Stack}: ${absence}`)
   return warnings
 }

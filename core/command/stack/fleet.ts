@@ -10,7 +10,7 @@ import { listNodes } from '../../object/node.ts'
 import { unversionedName } from '../../object/secret.ts'
 import type { Service } from '../../object/service.ts'
 import { isBackward, revisionOf, type StackHistory } from '../../object/stack-revision.ts'
-import { closedUntilMs, windowOf } from '../../object/window.ts'
+import { windowOf, windowsAt } from '../../object/window.ts'
 import { immediateChangeOf } from '../../stack/immediate-changes.ts'
 import type { PlanStep } from '../../stack/steps.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -102,15 +102,14 @@ function delayWarnings(
   { isUrgent, again }: { readonly isUrgent: boolean; readonly again: string },
 ): readonly string[] {
   const services = fleetServicesOf(draft, stack)
+  const closedUntilMs = windowsAt(draft)
   const delayed = nodesOfAny(
     draft,
     services.map(({ spec }) => spec),
-  ).filter((node) => {
-    const window = isUrgent ? undefined : windowOf(node)
-    return (
-      node.spec.availability === 'pause' || (window && closedUntilMs(window, draft) !== undefined)
-    )
-  })
+  ).filter(
+    (node) =>
+      node.spec.availability === 'pause' || (!isUrgent && closedUntilMs(node) !== undefined),
+  )
   if (delayed.length === 0) return []
   const changes = steps.flatMap((step) => immediateChangeOf(draft, step) ?? [])
   const old = delayed.flatMap((node) =>

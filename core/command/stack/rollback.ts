@@ -58,12 +58,13 @@ export function proposeRollback(
     (each) => each.verdict === 'good' && each.number !== history.current,
   )
   const other = good === undefined ? '' : ` The last good one is revision ${good.number}.`
+  const unproven = revision.isRestored
+    ? 'comes from the restored cluster state, and may be older than the data on the nodes'
+    : 'has never been confirmed as healthy'
   const doubt =
     verdict === 'good'
       ? []
-      : [
-          `Revision ${number} ${verdict === 'failed' ? 'has failed before' : 'has never been confirmed as healthy'}.${other}`,
-        ]
+      : [`Revision ${number} ${verdict === 'failed' ? 'has failed before' : unproven}.${other}`]
   return {
     plan: {
       ...plan,
@@ -89,7 +90,7 @@ function defaultTarget(
   if (history.pilot !== undefined) return history.pilot.base
   const current = present(revisionOf(history, history.current), 'the current revision')
   const last = revisionOf(history, current.previous)
-  const unproven = last?.verdict === 'failed' ? undefined : last?.number
+  const unproven = last?.verdict === 'failed' || last?.isRestored ? undefined : last?.number
   if (current.verdict === 'failed') return goodBefore(history, current.number) ?? unproven
   // The first revision has no predecessor, although a later one may have been good.
   const previous = last && (goodBefore(history, current.number) ?? unproven)
@@ -101,6 +102,7 @@ function defaultTarget(
   const isRedeployed = altered.some(
     ({ spec, running }) => running === undefined || isTaskChange(spec, running),
   )
+  if (current.isRestored) return undefined
   if (isRedeployed && !isOpenRollout(history.rollout)) return current.number
   return (
     previous ?? (altered.length > 0 || services.size > stored.length ? current.number : undefined)

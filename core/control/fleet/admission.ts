@@ -21,9 +21,11 @@ import type { ControlPass } from '../controller.ts'
 import { isActive } from '../slots.ts'
 import { pauseUpdate, stopUpdate } from '../update-failure.ts'
 import { placeMsMax } from '../update-progress.ts'
+import { hasUnprovedTry } from '../version/failure.ts'
 import { hasLeftRevision } from '../version/node-states.ts'
 import { isFrozenOn, isHeldOn, isOutsidePilot, targetOn } from '../version/node-version.ts'
 import { downloadMsMax } from '../version/slot-state.ts'
+import { silenceCheckMs } from '../version/trial.ts'
 import { type Box, boxesOf, isSlow, obstacleOf, waitOn } from './boxes.ts'
 import {
   downloadsIdOf,
@@ -34,13 +36,18 @@ import {
   isMissing,
 } from './downloads.ts'
 import { fleetServicesOf, withAdmitted } from './records.ts'
-import { hasFailedOn, isTroubled, parallelismOf, type Wave, waveOf } from './waves.ts'
-
-/** How often the leader looks at a box that is silent, but not yet down. */
-const silenceCheckMs = 1_000
+import { tasksOn } from './running.ts'
+import { isTroubled, parallelismOf, type Wave, waveOf } from './waves.ts'
 
 /** While many boxes are on trial, the next ones are admitted in groups, because each admission rewrites the services. */
 const grouping = { trialsMin: 4, pauseMs: 5_000 }
+
+/**
+ * The order in which boxes are admitted. A version starts where it has been tried, so that a repetition does not
+ * spread the damage. A box that is struggling with other versions is a poor first test. Once there is a proof,
+ * repairs come first.
+ */
+const rank = { tried: 0, repair: 1, ordinary: 2, troubled: 3 } as const
 
 interface Fleet {
   readonly pass: ControlPass
@@ -66,7 +73,8 @@ export function admitBoxes(pass: ControlPass, stack: string): readonly ServiceId
   const admitted = chooseBoxes(fleet)
   const held = boxes.filter((box) => !admitted.includes(box))
   const downloads = fetchImages({ ...fleet, boxes: held })
-  const waits = new Map(held.map((box) => [box, waitOf(fleet, box)]))
+  const retrying = delayedRetryOf(fleet)
+  const waits = new Map(held.map((box) => [box, waitOf(fleet, box, retrying)]))
   for (const service of changed) store(pass, service, admitted, waits)
   for (const service of changed) failUnstartable(fleet, service)
   // The time limit counts from the admission of the box that must prove the release.
@@ -126,15 +134,15 @@ function chooseBoxes(fleet: Fleet): readonly Box[] {
   }
   const able = fleet.boxes.filter((box) => mayPrepare(fleet, box))
   const ranks = new Map(able.map((box) => [box, rankOf(fleet, box)]))
-  // The first test waits for a better box that is about to be ready. A repetition starts where the version has
-  // failed, however long it must wait for those boxes.
+  // The first test waits for a better box that is about to be ready, and a repetition waits for its boxes
+  // however long that takes. A repair keeps no ordinary box waiting.
   const firstRank = Math.min(
-    ...[...ranks].flatMap(([box, rank]) =>
-      rank === 0 || !obstacleOf(box, draft.nowMs) ? rank : [],
+    ...[...ranks].flatMap(([box, each]) =>
+      each === rank.tried || !obstacleOf(box, draft.nowMs) ? each : [],
     ),
   )
-  const isInTurn = (box: Box): boolean =>
-    box.broken.length > 0 || (ranks.get(box) ?? 0) <= (firstRank === 1 ? 2 : firstRank)
+  const rankMax = firstRank === rank.repair ? rank.ordinary : firstRank
+  const isInTurn = (box: Box): boolean => box.broken.length > 0 || (ranks.get(box) ?? 0) <= rankMax
   const counts = new Map([...fleet.waves].map(([service, { trialCount }]) => [service, trialCount]))
   const hasPlace = (box: Box): boolean => {
     const limit = parallelismOf(box.due, services)
@@ -153,15 +161,23 @@ function chooseBoxes(fleet: Fleet): readonly Box[] {
     .filter(hasPlace)
 }
 
-/** A box that is struggling with other versions is a poor first test. Once there is a proof, repairs come first. */
 function rankOf(fleet: Fleet, box: Box): number {
   const { draft } = fleet.pass
   const untried = wavesOf(fleet, box).flatMap(([service, { hasProof }]) =>
     hasProof ? [] : service,
   )
-  if (untried.length === 0) return box.broken.length > 0 ? 1 : 2
-  if (untried.some((service) => hasFailedOn(draft, service, box.node))) return 0
-  return untried.some((service) => isTroubled(draft, service, box.node)) ? 3 : 2
+  if (untried.length === 0) return box.broken.length > 0 ? rank.repair : rank.ordinary
+  if (untried.some((each) => hasUnprovedTry(each, tasksOn(draft, each, box.node.id))))
+    return rank.tried
+  return untried.some((each) => isTroubled(draft, each, box.node)) ? rank.troubled : rank.ordinary
+}
+
+/** Returns a box for which all others wait, if none of the boxes that have tried the version can begin. */
+function delayedRetryOf(fleet: Fleet): Box | undefined {
+  const tried = fleet.boxes.filter(
+    (box) => mayPrepare(fleet, box) && rankOf(fleet, box) === rank.tried,
+  )
+  return tried.every((box) => obstacleOf(box, fleet.pass.draft.nowMs)) ? tried[0] : undefined
 }
 
 /** A box that is admitted while it is off would begin whenever it returns. */
@@ -200,7 +216,7 @@ function fetchImages(fleet: Fleet): ReadonlySet<TaskId> {
   return ids
 }
 
-function waitOf(fleet: Fleet, box: Box): BoxWait | undefined {
+function waitOf(fleet: Fleet, box: Box, retrying: Box | undefined): BoxWait | undefined {
   const { draft, wake } = fleet.pass
   const { node, window, downloads } = box
   if (isRestored(box)) return { type: 'restore' }
@@ -211,7 +227,12 @@ function waitOf(fleet: Fleet, box: Box): BoxWait | undefined {
   // An open window may close while the box waits for its turn.
   else if (windowOf(node) && isAvailable(node) && !failed)
     wake(draft.nowMs + minuteMs - ((draft.nowMs + draft.wall.offsetMs) % minuteMs))
-  const found = obstacleOf(box, draft.nowMs)
+  const found: Pick<BoxWait, 'type' | 'reason'> | undefined =
+    obstacleOf(box, draft.nowMs) ??
+    (retrying && {
+      type: 'retry',
+      reason: `it waits for ${nodeName(retrying.node)}, where an earlier attempt at this version has not succeeded`,
+    })
   // The error of the last attempt stays visible while the next one has received nothing.
   const { type, reason = '' } = waitOn(box.due, node) ?? {}
   const isRetrying = downloads.some(({ task }) => task?.restarts && !task.status.download)

@@ -6,7 +6,7 @@ import type { Node } from '../../object/node.ts'
 import type { BoxWait, Service } from '../../object/service.ts'
 import type { Task } from '../../object/task.ts'
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
-import { type Clock, closedUntilMs, windowOf } from '../../object/window.ts'
+import { type Clock, windowOf, windowsAt } from '../../object/window.ts'
 import { filters } from '../../schedule/filters.ts'
 import { type NodeUsage, usageOf, without, withTask, withTasks } from '../../schedule/node-usage.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -14,7 +14,7 @@ import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import { failureOf } from '../version/failure.ts'
 import { holdsNodes, isDueOn, isFrozenOn, keptOn, targetOn } from '../version/node-version.ts'
-import { currentSlotOn, isUnprepared } from '../version/obstacle.ts'
+import { currentSlotOn, isUnprepared, usageAfterUpdates } from '../version/obstacle.ts'
 import { downloadMsMax, slotStateOf } from '../version/slot-state.ts'
 import { type Download, downloadsOf, errorOf, hasArrived } from './downloads.ts'
 import { isLackingOn } from './records.ts'
@@ -45,7 +45,7 @@ export function boxesOf(draft: Draft, services: readonly Service[]): readonly Bo
       .filter(({ id }) => isDueOn(draft, service, id))
       .map((node) => ({ node, service })),
   )
-  const windows = new Map<string, number | undefined>()
+  const closedUntilMs = windowsAt(draft)
   return [...Map.groupBy(waiting, ({ node }) => node)].map(([node, own]) => {
     const due = own.map(({ service }) => service)
     const broken = due.filter((service) => isBroken(draft, service, node))
@@ -53,15 +53,13 @@ export function boxesOf(draft: Draft, services: readonly Service[]): readonly Bo
       broken.length > 0 || due.some((each) => each.hold?.isUrgent || isLackingOn(each, node.id))
     // Without waves and a window, the box's own tasks can fetch their images.
     const isDirect = !windowOf(node) && parallelismOf(due, services) === Infinity
-    const text = isExempt ? undefined : windowOf(node)
-    if (text !== undefined && !windows.has(text)) windows.set(text, closedUntilMs(text, draft))
     return {
       node,
       due,
       broken,
       downloads: isDirect ? [] : downloadsOf(draft, node, due),
       ...defined({ refusal: cachedRefusalOn(draft, node, due) }),
-      window: followWindow(draft, waitOn(due, node), text && windows.get(text)),
+      window: followWindow(draft, waitOn(due, node), isExempt ? undefined : closedUntilMs(node)),
     }
   })
 }
@@ -77,11 +75,11 @@ export function waitOn(
 function followWindow(
   { nowMs, wall }: Clock,
   { opensAtMs: was = 0, openedCount = 0 }: Partial<BoxWait> = {},
-  opensAtMs: number | '' | undefined,
+  opensAtMs: number | undefined,
 ): Box['window'] {
   const count = openedCount + Number(was > 0 && was <= nowMs + wall.offsetMs)
   return {
-    ...(typeof opensAtMs === 'number' && { opensAtMs }),
+    ...defined({ opensAtMs }),
     ...(count > 0 && { openedCount: count }),
   }
 }
@@ -128,7 +126,9 @@ function cachedRefusalOn(view: View, node: Node, due: readonly Service[]): Refus
  * does not run now costs it nothing, and must not keep every later release away.
  */
 function refusalOn(view: View, node: Node, due: readonly Service[]): Refusal | undefined {
-  let usage = without(usageOf(view, node), (task) => due.some(({ id }) => id === task.serviceId))
+  let usage = without(usageAfterUpdates(view, node).usage, (task) =>
+    due.some(({ id }) => id === task.serviceId),
+  )
   for (const service of due) {
     const task = exampleOf(targetOn(view, service, node.id), node)
     const filter = ownFilters.find(({ passes }) => !passes(usage, task, view))

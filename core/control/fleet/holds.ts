@@ -28,6 +28,7 @@ import {
 } from '../version/node-version.ts'
 import { fleetServicesOf, isOfFleet, type Kept, putKept, withKept, withLacking } from './records.ts'
 import { hasBegun, runningTaskOf, versionOf } from './running.ts'
+import { type Stage, stageOn } from './stage.ts'
 
 export interface Release {
   /**
@@ -52,6 +53,13 @@ export interface Release {
 /** Holds each box on what it runs, where that differs from what the stack wants now. */
 export function holdBoxes(draft: Draft, services: readonly Service[], release: Release): void {
   const earlier = new Map(release.before.map((each) => [each.id, each]))
+  const stages = new Map<NodeId, Stage>()
+  const stageOf = (id: NodeId): Stage => {
+    const stage = stages.get(id) ?? stageOn(draft, release.before, id)
+    stages.set(id, stage)
+    // A box does not finish a release that is being undone.
+    return stage === 'finishing' && release.type !== 'forward' ? 'behind' : stage
+  }
   for (const service of services) {
     const before = earlier.get(service.id)
     // An old version must not start on data that an operator has converted during `stack stop`.
@@ -63,7 +71,9 @@ export function holdBoxes(draft: Draft, services: readonly Service[], release: R
       // A rollback brings a removed service back immediately, as the removal was immediate.
       const isImmediate = release.type === 'repair' || (release.type === 'rollback' && !before)
       if (record === undefined && (isImmediate || !hasBegun(draft, service.spec, id))) continue
-      const found = isConverted ? {} : (record ?? findKept(draft, { service, before }, id))
+      const found = isConverted
+        ? {}
+        : (record ?? findKept(draft, { service, before, stage: stageOf(id) }, id))
       const target = targetOn(draft, service, id)
       const isUndone = record !== undefined && release.type !== 'forward'
       if (found === undefined || isArrived(draft, target, id, found.version, isUndone)) continue
@@ -92,8 +102,7 @@ function holdAfter({ hold }: Service, release: Release, nodeIds: readonly NodeId
   const { waits, lackingIds, frozenIds: all = [], isRestored } = hold ?? {}
   // A deployment stops the stack on the nodes that do not match its constraints.
   const frozenIds = release.isDeployment ? all.filter((id) => nodeIds.includes(id)) : all
-  // An automatic rollback would return to the restored revision.
-  const isUndecided = release.type === 'repair' || (isRestored && !release.isDeployment)
+  const isUndecided = isRestored && !release.isDeployment
   // The change of another service must not leave a leaked secret in use.
   const isStillUrgent = hold?.isUrgent && release.type === 'forward' && !release.isDeployment
   return {
@@ -105,10 +114,16 @@ function holdAfter({ hold }: Service, release: Release, nodeIds: readonly NodeId
   }
 }
 
+interface Change {
+  readonly service: Service
+  readonly before: Service | undefined
+  readonly stage: Stage
+}
+
 /** Returns the version that the box runs or is about to start, or undefined if the box needs no record. */
 function findKept(
   view: View,
-  { service, before }: { readonly service: Service; readonly before: Service | undefined },
+  { service, before, stage }: Change,
   nodeId: NodeId,
 ): { readonly version?: Kept } | undefined {
   const isSpared = service.pilot?.isAdded && isOutsidePilot(view, service, nodeId)
@@ -116,10 +131,12 @@ function findKept(
   if (before === undefined || isWithheldOn(view, before, nodeId)) return {}
   // The last run of a scheduled job may be older than the box's version.
   const isScheduled = Boolean(service.spec.labels[scheduleLabel])
-  const task = isScheduled
+  const isAsOffered = stage === 'finishing' || (isScheduled && stage === 'complete')
+  const task = isAsOffered
     ? undefined
     : runningTaskOf(view, targetOn(view, service, nodeId), nodeId)
   if (task !== undefined) return { version: versionOf(task) }
+  if (isScheduled && !isAsOffered) return {}
   const offered = offeredOn(view, before, nodeId)
   const { spec, specVersion, imageIds, registryAuth, job, endpoint } = offered
   const imageId = lookUp(imageIds, spec.task.container.image)

@@ -91,10 +91,18 @@ export function isLackingOn({ hold }: Service, nodeId: NodeId): boolean {
 /** Gives the new box of a replacement the versions of the old one, whose data it has. */
 export function passHolds(draft: Draft, oldId: NodeId, newId: NodeId): void {
   for (const service of draft.all('service')) {
+    const { hold } = service
+    if (hold === undefined) continue
     const kept = keptVersionsOf(service)
-    const isChanged = kept.delete(newId) || kept.has(oldId)
+    kept.delete(newId)
     if (kept.has(oldId)) kept.set(newId, kept.get(oldId))
-    if (isChanged) putKept(draft, service, kept)
+    kept.delete(oldId)
+    // The version of a frozen box is unknown, so its successor starts nothing until the next deployment.
+    const isFrozen = isFrozenOn(service, oldId)
+    const others = hold.frozenIds?.filter((id) => id !== oldId && id !== newId)
+    const frozenIds = isFrozen ? [...(others ?? []), newId] : others
+    const next = { ...service, hold: { ...hold, ...defined({ frozenIds }) } }
+    putKept(draft, withLacking(next, isFrozen || isLackingOn(service, oldId) ? [newId] : []), kept)
   }
 }
 

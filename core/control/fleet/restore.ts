@@ -3,11 +3,14 @@
 // offline (core/machine/kept-stacks.ts). The leader adopts nothing from it.
 //
 //   restored --next deployment--> waits for its window and wave --admitted--> gets new tasks
-//       ^--------automatic rollback--------'
+//
+// The versions of the backup may be older than a box's data, so none of them counts as good any more, and
+// nothing returns to them automatically.
 
 import type { NodeId } from '../../base/id.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import type { ClusterObject } from '../../object/object.ts'
+import type { Revision } from '../../object/stack-revision.ts'
 import { isStopped } from '../../spec/stopped.ts'
 import type { View } from '../../store/view.ts'
 import { isFrozenOn } from '../version/node-version.ts'
@@ -25,14 +28,19 @@ export function withFrozenFleets(objects: readonly ClusterObject[]): readonly Cl
     ),
   )
   return objects.map((object): ClusterObject => {
-    if (object.kind === 'stack' && object.history?.pilot !== undefined && stacks.has(object.name)) {
-      const { pilot: _pilot, ...history } = object.history
-      return { ...object, history }
+    if (object.kind === 'stack' && object.history !== undefined && stacks.has(object.name)) {
+      const { pilot: _pilot, good: _good, ...history } = object.history
+      return { ...object, history: { ...history, revisions: history.revisions.map(asRestored) } }
     }
     if (object.kind !== 'service' || !isOfFleet(object.spec)) return object
-    const { fallbacks: _fallbacks, pilot: _pilot, ...service } = object
+    const { fallbacks: _fallbacks, pilot: _pilot, healthySpec: _healthy, ...service } = object
     return { ...service, hold: { versions: [], frozenIds, isRestored: true } }
   })
+}
+
+function asRestored({ withdrawnWith: _with, ...revision }: Revision): Revision {
+  const verdict = revision.verdict === 'good' ? 'unproven' : revision.verdict
+  return { ...revision, verdict, isRestored: true }
 }
 
 /** Returns the stacks whose tasks the node must keep. A drain and the stop of a whole stack never wait. */

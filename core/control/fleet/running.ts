@@ -13,8 +13,7 @@ import type { Kept } from './records.ts'
 
 /** Returns the task whose version a box runs, or is about to run because its predecessor has stopped. */
 export function runningTaskOf(view: View, target: Service, nodeId: NodeId): Task | undefined {
-  const own = view.tasksOfNode(nodeId).filter(({ serviceId }) => serviceId === target.id)
-  const tasks = slotsOf(own)[0]?.tasks ?? []
+  const tasks = slotsOf(tasksOn(view, target, nodeId))[0]?.tasks ?? []
   if (target.job !== undefined) return tasks.findLast(hasRun)
   const live = tasks.filter(
     (task) =>
@@ -41,8 +40,12 @@ export function hasBegun(view: View, { labels }: ServiceSpec, nodeId: NodeId): b
     .some((task) => task.serviceLabels[namespaceLabel] === labels[namespaceLabel] && hasRun(task))
 }
 
-export function hasRunOn(view: View, { id }: Service, nodeId: NodeId): boolean {
-  return view.tasksOfNode(nodeId).some((task) => task.serviceId === id && hasRun(task))
+export function tasksOn(view: View, { id }: Service, nodeId: NodeId): readonly Task[] {
+  return view.tasksOfNode(nodeId).filter(({ serviceId }) => serviceId === id)
+}
+
+export function hasRunOn(view: View, service: Service, nodeId: NodeId): boolean {
+  return tasksOn(view, service, nodeId).some(hasRun)
 }
 
 export function hasRun(task: Task): boolean {

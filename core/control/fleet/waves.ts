@@ -1,5 +1,5 @@
 // Counts how many more boxes may try a version. No other node serves a box's clients, so the waves have
-// 1, 4, 20 and then 50 boxes. A place is filled as soon as it becomes free.
+// 1, 4, 20 and then 50 boxes. A box that has passed its trial frees its place, without waiting for the others.
 
 import { minuteMs } from '../../base/time.ts'
 import { fullUpdate } from '../../object/defaults.ts'
@@ -13,14 +13,13 @@ import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import type { ControlPass } from '../controller.ts'
 import { hasEverStarted } from '../slots.ts'
-import { isDirty } from '../task-change.ts'
 import { forwardConfigOf } from '../update-settings.ts'
-import { hasCrashed, hasFailedTrial } from '../version/failure.ts'
+import { hasCrashed } from '../version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../version/judge.ts'
 import { isHeldOn } from '../version/node-version.ts'
 import { isExcusedSlot, type SlotState, slotStatesOf } from '../version/slot-state.ts'
 import { trialMsOf } from '../version/trial.ts'
-import { hasRunOn } from './running.ts'
+import { hasRunOn, tasksOn } from './running.ts'
 
 /** Each box that has proved the version lets this many others try it. */
 const waveFactor = 4
@@ -93,20 +92,9 @@ export function parallelismOf(changed: readonly Service[], all: readonly Service
   return limits.length === 0 ? eachNodeParallelism : Math.min(...limits)
 }
 
-/** Reports whether the service's newest spec has failed on the box before. */
-export function hasFailedOn(view: View, service: Service, { id }: Node): boolean {
-  return view
-    .tasksOfNode(id)
-    .some(
-      (task) => task.serviceId === service.id && !isDirty(service, task) && hasFailedTrial(task),
-    )
-}
-
 /** Reports whether a task of the service has crashed on the box, or is still starting or stopping there. */
 export function isTroubled(view: View, service: Service, { id }: Node): boolean {
   const isChanging = ({ status: { state }, desiredState }: Task): boolean =>
     !isEnded(state) && state !== desiredState
-  return view
-    .tasksOfNode(id)
-    .some((task) => task.serviceId === service.id && (hasCrashed(task) || isChanging(task)))
+  return tasksOn(view, service, id).some((task) => hasCrashed(task) || isChanging(task))
 }

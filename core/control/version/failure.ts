@@ -1,13 +1,14 @@
 // Decides whether the program of a slot fails, and whether its version is to blame.
 
 import { knownDependencies } from '../../object/dependency.ts'
-import { isGlobal } from '../../object/service.ts'
+import { isGlobal, type Service } from '../../object/service.ts'
 import { isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
 import { decideRestart, failuresMin, isResting, stableMs } from '../../schedule/restart-policy.ts'
 import { isUnhealthy } from '../../spec/lifecycle-labels.ts'
 import type { View } from '../../store/view.ts'
 import { hasCompleted, hasEverStarted, isActive, type TaskSlot } from '../slots.ts'
+import { isDirty } from '../task-change.ts'
 import { trialStartMs } from './trial.ts'
 
 /** The clocks of two nodes differ, and their reports take time. */
@@ -107,9 +108,13 @@ export function reasonOfFailure({ status }: Task): string {
   return isSick ? 'its health check fails' : withoutTaskPrefix(error)
 }
 
-/** Reports whether the task has started, and has crashed, turned unhealthy or been stopped before the end of its trial. */
-export function hasFailedTrial(task: Task): boolean {
-  const { failedCheck, state } = task.status
-  const hasEnded = hasCrashed(task) || failedCheck !== undefined || state === 'shutdown'
-  return hasEverStarted(task) && !task.hasPassedTrial && hasEnded
+/** Reports whether one of the tasks has started the service's newest spec, and has not proved it. */
+export function hasUnprovedTry(service: Service, tasks: readonly Task[]): boolean {
+  return tasks.some(
+    (task) =>
+      hasEverStarted(task) &&
+      !task.hasPassedTrial &&
+      !hasCompleted(task) &&
+      !isDirty(service, task),
+  )
 }

@@ -119,9 +119,8 @@ export function statesOfServices(
 function stateOfWait({ type, reason, failure }: BoxWait = { type: 'turn' }): ServiceState {
   if (failure !== undefined) return { state: 'waiting', reason: failure }
   if (type === 'turn') return { state: 'updating' }
-  return type === 'window' || type === 'restore'
-    ? { state: 'held' }
-    : { state: 'waiting', ...defined({ reason }) }
+  const isHeld = type === 'window' || type === 'restore' || type === 'retry'
+  return { state: isHeld ? 'held' : 'waiting', ...defined({ reason }) }
 }
 
 /** Returns undefined if the node runs the service in the version that it is offered. */

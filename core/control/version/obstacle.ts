@@ -1,7 +1,7 @@
 // Finds the circumstance that keeps a slot's new task from starting. A circumstance says nothing about the
 // task's version. The scheduler's own filters decide whether a node could take the task.
 
-import type { NodeId } from '../../base/id.ts'
+import type { NodeId, ServiceId } from '../../base/id.ts'
 import { memoized } from '../../base/maps.ts'
 import { minuteMs } from '../../base/time.ts'
 import { supports } from '../../object/agent-capability.ts'
@@ -94,7 +94,7 @@ function placementObstacle(view: View, task: Task): Obstacle {
   for (const node of own === undefined ? view.all('node') : [own]) {
     // Most nodes are unfit even when they are empty, and their many tasks need not be examined.
     if (!wouldTake(view, withTasks(node, []), wanted)) continue
-    const { usage, leaving } = usageAfterUpdates(view, node, task)
+    const { usage, leaving } = usageAfterUpdates(view, node, task.serviceId)
     if (!wouldTake(view, forTask(usage, successor), wanted)) continue
     if (isUnprepared(node, task.serviceLabels)) {
       if (obstacle.type === 'unfit') obstacle = { type: 'unprepared' }
@@ -122,12 +122,12 @@ export function wouldTake(view: View, usage: NodeUsage, task: Task): boolean {
 
 /**
  * Returns what a node will use once the updates under way have replaced its tasks, and those tasks. The
- * outdated tasks of `task`'s own service stay, because their turn may come only after this one.
+ * outdated tasks of the asking service stay, because their turn may come only after that of its new task.
  */
 export function usageAfterUpdates(
   view: View,
   node: Node,
-  { serviceId }: Task,
+  serviceId?: ServiceId,
 ): { readonly usage: NodeUsage; readonly leaving: readonly Task[] } {
   const usage = usageOf(view, node)
   const leaving: Task[] = []

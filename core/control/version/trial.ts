@@ -18,8 +18,8 @@ import { isRollingBack, mayFallBack, updateConfigOf } from '../update-settings.t
 const unsetMs = { unattended: minuteMs, perNode: 30_000 }
 /** Within this time, a node reports to a new leader what a power failure has done, or is marked down. */
 export const recheckMs = 30_000
-/** How often the leader looks at a task whose node is silent, but not yet down. */
-const silenceCheckMs = 500
+/** How often the leader looks at a node that is silent, but not yet down. */
+export const silenceCheckMs = 500
 /** The trials of a large service end in groups, because each end costs a pass over all its tasks. */
 const grouping = { tasksPerMs: 10, msMax: 1_000 }
 

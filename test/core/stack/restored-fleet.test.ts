@@ -1,6 +1,7 @@
 // A restore of the cluster state changes no box until the next deployment.
 
 import t from 'tap'
+import { asId, type NodeId } from '../../../core/base/id.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { layoutOf } from '../../../core/store/layout.ts'
 import { only, shop } from './support/shops.ts'
@@ -38,17 +39,46 @@ t.test('the next deployment reaches each box at its turn and in its window', asy
   t.notMatch(fleet.takeStarts().join(), / 1/)
 })
 
-t.test(
-  'neither a change by hand nor an automatic rollback reaches a box before its turn',
-  async (t) => {
-    const fleet = restored()
-    fleet.change('web', { image: 'good:0_9' })
-    t.equal(fleet.run(60).versions(), '2 2 2')
-    fleet.settle(shop(3, { web: 'crash:500' }), { isGuarded: true }).until(1.5)
-    t.match(fleet.versions(), / 2$/)
-    t.match(fleet.problems().join(), /was restored/)
-  },
-)
+t.test('a change by hand reaches no box', async (t) => {
+  const fleet = restored()
+  fleet.change('web', { image: 'good:0_9' })
+  t.equal(fleet.run(60).versions(), '2 2 2')
+})
+
+t.test('only an explicit rollback returns to a revision of the backup', async (t) => {
+  const fleet = restored()
+  t.throws(() => fleet.rollBack(), /no earlier revision that worked/)
+  fleet.settle(shop(3, { web: 'crash:500' }), { isGuarded: true }).until(1.5)
+  t.notMatch(fleet.takeStarts().join(), / 1/)
+  t.match(fleet.versions(), / 2$/)
+  t.match(fleet.problems().join(), /was restored/)
+  t.throws(() => fleet.rollBack(), /no earlier revision that worked/)
+  t.match(fleet.rollBack(1).join(), /comes from the restored cluster state/)
+  t.equal(fleet.run(60).versions(), '1 1 1')
+})
+
+t.test('a release that has worked since the restore is the target of a rollback', async (t) => {
+  const fleet = restored().settle(shop(3)).run(30)
+  fleet.settle(shop(4, { web: 'crash:500' }), { isGuarded: true }).until(1.5)
+  t.same([fleet.versions(), fleet.problems().join().includes('restored')], ['3 3 3', false])
+})
+
+t.test('the replacement of a box starts nothing until the next deployment', async (t) => {
+  const fleet = restored()
+  const pair = { oldId: asId<NodeId>('b'), newId: asId<NodeId>('d') }
+  fleet.cluster.switchOff('b')
+  fleet
+    .run(40)
+    .join('d')
+    .run(2)
+    .cluster.submit({ type: 'node.replace', ...pair, isForced: true })
+  const { warnings } = fleet.run(5).cluster.submit({ type: 'node.replace-finish', ...pair })
+  t.match(warnings.join(), /does not start stack shop yet/)
+  fleet.takeStarts()
+  t.same(fleet.run(120).takeStarts(), [])
+  t.match(fleet.problems().join(), /Services of shop are not running on d/)
+  t.match(fleet.settle(shop(3)).run(30).takeStarts().join(), /d job 3.*d web 3/)
+})
 
 t.test('a drained box is reported, and does not wait for its window afterwards', async (t) => {
   const fleet = restored().set('c', 'drain').run(30).set('c', 'active').run(30)

@@ -190,6 +190,7 @@ t.test('the label is checked', async (t) => {
   for (const [text, reason] of [
     ['1-4', /five fields/],
     ['TZ=Mars/Base * 1 * * *', /unknown time zone "Mars\/Base"/],
+    ['* 22-4 * * *', /write 22-23,0-4/],
     ['* * 30 2 *', /matches no date/],
   ] as const)
     t.throws(() => fleet.open(text, 'a'), reason)
@@ -252,12 +253,16 @@ t.test(
   },
 )
 
-t.test(
-  'a box whose release was replaced after its migration shows the revision that it serves',
-  async (t) => {
-    const fleet = zones().fail('c job 2', 'done:20000').settle(shop(2)).until(2.003)
-    fleet.open('* 1 * * *', 'c')
-    fleet.settle(shop(3))
-    t.same([fleet.versions(), fleet.fleet.Nodes[2]?.Revision], ['2 2 1', 1])
-  },
-)
+t.test('a box finishes the release that it has begun, although another one follows', async (t) => {
+  const fleet = zones().fail('c job 2', 'done:20000').settle(shop(2)).until(2.003)
+  fleet.open('* 1 * * *', 'c')
+  fleet.settle(shop(3))
+  t.same([fleet.versions(), fleet.fleet.Nodes[2]?.Revision], ['2 2 2', 2])
+})
+
+t.test('a box whose migration has failed shows the revision that it serves', async (t) => {
+  const fleet = zones().fail('c job 2').settle(shop(2)).until(2.1)
+  fleet.open('* 1 * * *', 'c')
+  fleet.settle(shop(3))
+  t.same([fleet.versions(), fleet.fleet.Nodes[2]?.Revision], ['2 2 1', 1])
+})

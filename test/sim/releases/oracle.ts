@@ -44,6 +44,10 @@ export class Oracle {
   /** True from a restore until the next deployment. */
   #isRestored = false
   #hasRestored = false
+  /** After a restore, only the versions that the operator has deployed since are targets of a return. */
+  #redeployed: Set<Version> | undefined
+  /** False from a restore until a sound revision has arrived. */
+  #hasTarget = true
   /** What ran at the time of the restore, until the next deployment. */
   #frozenRuns: readonly Run[] = []
   #hasSeenFlaw = false
@@ -85,10 +89,17 @@ export class Oracle {
     if (/release|repeat|revert|rollback|promote/.test(step.do)) this.#isUrgent = 'isUrgent' in step
     if (/release|restore/.test(step.do))
       this.#frozenRuns = this.#isRestored ? [...this.#world.live] : []
-    if (step.do === 'restore') [this.#hasRestored, this.#asked] = [true, []]
+    if (step.do === 'restore')
+      [this.#hasRestored, this.#hasTarget, this.#redeployed, this.#asked] = [
+        true,
+        false,
+        new Set(),
+        [],
+      ]
     if (step.do === 'release') this.#isGuarded = step.isGuarded === true
     if (step.do === 'promote') this.#isGuarded = true
     if (/release|repeat|revert/.test(step.do)) this.#asked = [...this.#world.files.values()]
+    for (const version of this.#asked) this.#redeployed?.add(version)
     if (step.do === 'rollback') [this.#asked, this.#isGuarded] = [[], false]
   }
 
@@ -112,7 +123,7 @@ export class Oracle {
 
   /** Reports whether the story may still change by itself. */
   isBusy(claims: Claims): boolean {
-    if (this.#isFrozen(claims)) return this.#isRestless()
+    if (this.#isRestored) return this.#isRestless()
     const isLacking = [...this.#missing(claims), ...this.#overdue(claims)].length > 0
     // A late flaw shows only after three crashes.
     const isHidden =
@@ -128,7 +139,7 @@ export class Oracle {
 
   /** Checks the statements that hold once the cluster has had time to settle. */
   judge(claims: Claims): void {
-    if (this.#isFrozen(claims)) return this.#checkFrozen(claims)
+    if (this.#isRestored) return this.#checkFrozen(claims)
     const current = this.#versionsOn(claims)
     const missing = this.#missing(claims)
     const isSound = ![...current, ...this.#versionsOn(claims, '')].some(isFlawed)
@@ -139,6 +150,7 @@ export class Oracle {
     this.#checkContainment()
     this.#checkServing(claims, isSound)
     this.#wasSound = isSound && missing.length === 0
+    this.#hasTarget ||= this.#wasSound && claims.revisions.get(claims.current)?.state === 'good'
     for (const text of this.#wasSound ? this.#overdue(claims) : []) this.violations.add(text)
     this.#checkReports(claims, missing)
     if (this.#wasSound && claims.base === undefined)
@@ -146,20 +158,13 @@ export class Oracle {
     this.#round = []
   }
 
-  /** An automatic rollback after a restore has no target that is known to be recent. */
-  #isFrozen({ intent }: Claims): boolean {
-    return this.#isRestored || (this.#hasRestored && intent === 'return')
-  }
-
   #checkFrozen({ status }: Claims): void {
     const world = this.#world
-    this.#expect(!this.#isRestored || /restored/.test(status), 'reported: status hides the restore')
+    this.#expect(/restored/.test(status), 'reported: status hides the restore')
     const drained = new Set(
       world.plan.steps.flatMap((step) => (step.do === 'drain' ? step.node : [])),
     )
-    for (const node of this.#isRestored
-      ? world.nodes.filter((each) => world.isOn(each) && !drained.has(each))
-      : [])
+    for (const node of world.nodes.filter((each) => world.isOn(each) && !drained.has(each)))
       for (const { key } of world.plan.parts) {
         const last = world.runs.findLast(
           (each) => each.node === node && each.version.part.key === key,
@@ -372,6 +377,11 @@ export class Oracle {
     const flawed = current.filter(isFlawed)
     const text = `${named(flawed)} (${flawed[0]?.flaw})`
     this.#expect(state !== 'good' || flawed.length === 0, `verdict: ${text} is good`)
+    if (intent === 'return')
+      this.#expect(
+        current.every((each) => this.#redeployed?.has(each) ?? true),
+        `restored: return to ${named(current)}`,
+      )
     if (intent === 'return' || intent === 'rollback')
       this.#expect(
         flawed.every((each) => this.#tolerated.has(each)),
@@ -416,7 +426,7 @@ export class Oracle {
       [current, ...migrations.map((each) => [each])].every(
         (each) => schemaOf(each) === this.#soundSchema,
       )
-    const mustServe = isSound || (this.#isGuarded && isPrompt) || canFallBack
+    const mustServe = isSound || (this.#isGuarded && this.#hasTarget && isPrompt) || canFallBack
     for (const node of isFleet ? world.nodes.filter((each) => world.isOn(each)) : [undefined]) {
       const place = node ?? 'the site'
       for (const { key } of parts.filter(({ kind }) => kind === 'server')) {
