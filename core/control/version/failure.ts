@@ -9,7 +9,7 @@ import { isUnhealthy } from '../../spec/lifecycle-labels.ts'
 import type { View } from '../../store/view.ts'
 import { hasCompleted, hasEverStarted, isActive, type TaskSlot } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
-import { trialStartMs } from './trial.ts'
+import { hasPassedCheck, trialStartMs } from './trial.ts'
 
 /** The clocks of two nodes differ, and their reports take time. */
 const slackMs = 5_000
@@ -89,10 +89,13 @@ function wasAway(
     const hasRun = task.status.runningSinceMs !== undefined
     return hasRun && !isActive(task) && atMs >= startMs && atMs <= endMs + slackMs
   }
+  // A check that has never passed may be wrong, and must not excuse the clients for ever.
+  const isChecked = hasPassedCheck(tasks)
   const isSteady = (task: Task): boolean => {
-    const { state, atMs, runningSinceMs = Infinity, hasBeenHealthy } = task.status
-    // A check that has never passed may be wrong, and must not excuse the clients for ever.
-    const upMs = state === 'running' && hasBeenHealthy ? trialStartMs(task) : runningSinceMs
+    const { state, atMs, runningSinceMs = Infinity } = task.status
+    // A task that crashed before the end of its trial may have served for only a moment.
+    if (isChecked && task.hasPassedTrial === false && hasCrashed(task)) return false
+    const upMs = state === 'running' && isChecked ? trialStartMs(task) : runningSinceMs
     // A program that keeps crashing also runs now and then.
     const sinceMs = upMs + ((task.restarts?.failures ?? 0) > 1 ? stableMs : 0)
     return sinceMs <= Math.min(startMs + slackMs, endMs) && (!isEnded(state) || atMs > endMs)

@@ -101,5 +101,10 @@ export function needsHealth(
 ): boolean {
   if (!isAwaitingHealth(status.message)) return false
   if (service.unattended !== undefined || isOnEachNode(service.spec.labels)) return true
-  return slotTasks.some((task) => task.status.hasBeenHealthy || task.healthyOn !== undefined)
+  return hasPassedCheck(slotTasks)
+}
+
+/** Reports whether the health check of these tasks is known to be able to pass. */
+export function hasPassedCheck(tasks: readonly Task[]): boolean {
+  return tasks.some((task) => task.status.hasBeenHealthy || task.healthyOn !== undefined)
 }
