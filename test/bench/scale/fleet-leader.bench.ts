@@ -68,6 +68,9 @@ async function deploy(manager: Agent, version: number, updateConfig = ''): Promi
   })
 }
 
+/** The share of a core that the heartbeats take, once the phase `idle` has measured it. */
+let idleShare = Number.NaN
+
 /** Runs one phase, and prints what it has cost the manager. */
 async function measure(
   { manager, crowd, cap }: { manager: Agent; crowd: Crowd; cap: MemoryCap },
@@ -87,10 +90,14 @@ async function measure(
   }, 20)
   await act().finally(() => clearInterval(timer))
   const after = await read()
+  const [durationMs, cpuMs] = [after.atMs - before.atMs, after.cpuMs - before.cpuMs]
+  const ownMs = title.endsWith('idle') ? Number.NaN : cpuMs - idleShare * durationMs
+  if (title.endsWith('idle')) idleShare = cpuMs / durationMs
   const budget = { of: 'value', max: memoryBudgetMb } as const
   const rows = [
-    { what: 'duration', value: (after.atMs - before.atMs) / 1e3, unit: 's' },
-    { what: 'CPU time', value: (after.cpuMs - before.cpuMs) / 1e3, unit: 's' },
+    { what: 'duration', value: durationMs / 1e3, unit: 's' },
+    { what: 'CPU time', value: cpuMs / 1e3, unit: 's' },
+    { what: 'CPU time without heartbeats', value: ownMs / 1e3, unit: 's' },
     {
       what: 'written to the log and snapshots',
       value: (after.diskBytes - before.diskBytes) / 1e6,
@@ -114,6 +121,7 @@ function diskBytesOf({ pid }: Agent): number {
 }
 
 async function runFleet(lab: Lab, cap: MemoryCap, count: number): Promise<void> {
+  idleShare = Number.NaN
   const command = cap.wrap([builtAgent()])
   const manager = await startAgent(lab.host(0), { command, env: daemonEnvironment })
   // This client runs outside the manager's cgroup.
