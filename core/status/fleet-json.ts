@@ -3,7 +3,7 @@
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { formatTime } from '../base/time.ts'
-import { nodeRevisionsOf } from '../control/version/node-revisions.ts'
+import { type NodeRevision, nodeRevisionsOf } from '../control/version/node-revisions.ts'
 import type { FleetNode } from '../control/version/node-states.ts'
 import { fleetsOf, nodeStates, nodeStatesOf } from '../control/version/node-states.ts'
 import { nodeName } from '../object/node.ts'
@@ -77,14 +77,15 @@ export function formatFleets(view: View, nowMs: number): readonly FleetSummaryJs
     .map((stack) => summarize(view, stack, nodeStatesOf(view, stack, nowMs)))
 }
 
-function formatNode(entry: FleetNode, revision = 0): FleetNodeJson {
+function formatNode(entry: FleetNode, revision: NodeRevision | undefined): FleetNodeJson {
   const { node, state, task, wait } = entry
+  const mixture = revision?.isMixed && state === 'held' ? 'it runs parts of several revisions' : ''
   return {
     ID: node.id,
     Name: nodeName(node),
     State: state,
-    Revision: revision,
-    Message: failureText(entry) || waitText(entry),
+    Revision: revision?.number ?? 0,
+    Message: [failureText(entry) || waitText(entry), mixture].filter(Boolean).join('; '),
     ...(wait && { Wait: wait.failure === undefined ? wait.type : 'failure' }),
     ...(wait?.opensAtMs && { OpensAt: formatTime(wait.opensAtMs) }),
     TaskID: task?.id ?? '',

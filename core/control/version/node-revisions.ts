@@ -27,13 +27,19 @@ interface Evidence {
   readonly numbers: readonly number[]
 }
 
+export interface NodeRevision {
+  readonly number: number
+  /** True if the node also runs a service that this revision does not describe. */
+  readonly isMixed: boolean
+}
+
 /**
  * Leaves out a node that has run nothing, or whose revision is no longer stored. A node with parts of
  * two revisions gets the revision of the services that are behind.
  */
-export function nodeRevisionsOf(view: View, stack: string): ReadonlyMap<Node, number> {
+export function nodeRevisionsOf(view: View, stack: string): ReadonlyMap<Node, NodeRevision> {
   const history = historyOf(view, stack)
-  const found = new Map<Node, number>()
+  const found = new Map<Node, NodeRevision>()
   if (history === undefined) return found
   const services = servicesOfStack(view, stack).filter(({ spec }) => isGlobal(spec.mode))
   const contents = new Map(
@@ -51,7 +57,10 @@ export function nodeRevisionsOf(view: View, stack: string): ReadonlyMap<Node, nu
       isHeld && numbers.length > 0 && !numbers.includes(offered ?? 0)
     const judged = own.map((each) => ({ ...each, isBehind: each.isBehind || hasLeftBase(each) }))
     const number = judged.some(({ isBehind }) => isBehind) ? closestRevision(judged) : offered
-    if (number !== undefined && own.some(({ hasRun }) => hasRun)) found.set(node, number)
+    if (number === undefined || !own.some(({ hasRun }) => hasRun)) continue
+    const isOther = ({ isJob, numbers }: Evidence): boolean =>
+      !isJob && numbers.length > 0 && !numbers.includes(number)
+    found.set(node, { number, isMixed: own.some(isOther) })
   }
   return found
 }
@@ -59,7 +68,7 @@ export function nodeRevisionsOf(view: View, stack: string): ReadonlyMap<Node, nu
 /** Returns the revisions that the most nodes of a fleet run, or undefined for another stack. */
 export function revisionsInUse(view: View, stack: string): readonly number[] | undefined {
   if (!isFleet(servicesOfStack(view, stack))) return undefined
-  return [...Map.groupBy(nodeRevisionsOf(view, stack).values(), (number) => number)]
+  return [...Map.groupBy(nodeRevisionsOf(view, stack).values(), ({ number }) => number)]
     .sort(([a, aNodes], [b, bNodes]) => bNodes.length - aNodes.length || b - a)
     .slice(0, revisionsInUseMax)
     .map(([number]) => number)

@@ -38,10 +38,11 @@ export function claimsOf(world: World): Claims {
     problems: all.filter(({ kind }) => kind !== 'stack').map(({ message }) => message),
     status: all.map(({ message }) => message).join('\n'),
     boxes: (plan.isFleet ? formatFleet(view, stack, nowMs).Nodes : []).map(
-      ({ ID, State, Revision }) => ({
+      ({ ID, State, Revision, Message }) => ({
         name: ID,
         state: State,
         revision: Revision,
+        message: Message,
       }),
     ),
   }

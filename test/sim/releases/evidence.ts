@@ -47,6 +47,7 @@ export interface Claims {
     readonly name: string
     readonly state: string
     readonly revision: number
+    readonly message: string
   }[]
 }
 

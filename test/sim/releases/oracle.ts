@@ -164,20 +164,20 @@ export class Oracle {
     const drained = new Set(
       world.plan.steps.flatMap((step) => (step.do === 'drain' ? step.node : [])),
     )
-    for (const node of world.nodes.filter((each) => world.isOn(each) && !drained.has(each)))
-      for (const { key } of world.plan.parts) {
-        const last = world.runs.findLast(
-          (each) => each.node === node && each.version.part.key === key,
-        )
-        const hasLost =
-          this.#wasSound &&
-          this.#served.has(`${node} ${key}`) &&
-          world.serving(key, node).length === 0
+    for (const node of world.nodes.filter((each) => world.isOn(each) && !drained.has(each))) {
+      const lasts = world.plan.parts.flatMap(
+        (part) =>
+          world.runs.findLast((each) => each.node === node && each.version.part === part) ?? [],
+      )
+      // A flawed version that the restore has left in place can take its clients down too.
+      if (!this.#wasSound || lasts.some((run) => isFlawed(run.version) || this.#isFaulty(run)))
+        continue
+      for (const { key } of lasts.map(({ version }) => version.part))
         this.#expect(
-          !hasLost || !last || isFlawed(last.version) || this.#isFaulty(last),
+          !this.#served.has(`${node} ${key}`) || world.serving(key, node).length > 0,
           `restored: ${node} has lost ${key}`,
         )
-      }
+    }
     this.#wasSound = false
     this.#round = []
   }
@@ -497,13 +497,14 @@ export class Oracle {
       if (!world.plan.steps.some((step) => step.do === 'replace'))
         this.#expect(problems.length === 0, `reported: false alarm: ${problems[0]}`)
     }
-    for (const { name, state, revision } of boxes) {
+    for (const { name, state, revision, message } of boxes) {
       const absent = (revisions.get(revision)?.versions ?? [])
         .filter(isServer)
         .filter(
           (each) => !world.serving(each.part.key, name).some(({ version }) => version === each),
         )
-      const isCalledWell = state === 'current' || state === 'held'
+      const isCalledWell =
+        state === 'current' || (state === 'held' && !/parts of several revisions/.test(message))
       this.#expect(
         !isCalledWell || absent.length === 0,
         `reported: ${name} is ${state} without ${named(absent)}`,

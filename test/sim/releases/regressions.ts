@@ -632,4 +632,34 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['migrate'], thenS: 1 },
     ],
   },
+  'a held box that runs parts of two revisions says so': {
+    isFleet: true,
+    parts: [
+      { key: 'web', kind: 'server', needs: {} },
+      { key: 'nightly', kind: 'nightly', needs: {} },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    windows: { b: 1, c: 1, d: 1 },
+    steps: [
+      { do: 'pause', node: 'c', forS: 300 },
+      { do: 'release', keys: ['web', 'nightly'], flaw: 'sick' },
+      { do: 'calm' },
+      { do: 'release', keys: ['nightly'], flaw: 'sick', isGuarded: true },
+      { do: 'join' },
+    ],
+  },
+  'a client is not blamed for a database that never stays healthy': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, healthyAfterS: 40 },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' }, replicas: 2, isFragile: true },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['db'], flaw: 'brief', isGuarded: true, thenS: 45 },
+      { do: 'repeat', thenS: 45 },
+    ],
+  },
 }
