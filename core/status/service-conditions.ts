@@ -11,6 +11,7 @@ import { isDirty } from '../control/task-change.ts'
 import { failureOf } from '../control/version/failure.ts'
 import { isHeldOn } from '../control/version/node-version.ts'
 import { wouldTake } from '../control/version/obstacle.ts'
+import { slotStateOf } from '../control/version/slot-state.ts'
 import { describeCheck } from '../object/failed-check.ts'
 import { isAvailable, type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
@@ -74,7 +75,7 @@ export function findServiceConditions(
     const offered = present.filter(({ tasks }) => !isHeldOn(view, service, tasks[0]?.nodeId))
     const waiting = slots.filter((slot) => waitIn(slot) !== undefined)
     const failures = slots.flatMap((slot) =>
-      waitIn(slot) === undefined ? (failureIn(slot, nowMs) ?? []) : [],
+      waitIn(slot) === undefined ? (failureIn(view, service, slot, nowMs) ?? []) : [],
     )
     const found = [
       ...updatePaused(view, service, offered),
@@ -195,15 +196,26 @@ interface ShownFailure {
   readonly isCovered: boolean
 }
 
-function failureIn(slot: TaskSlot, nowMs: number): ShownFailure | undefined {
-  const failure = failureOf(slot, nowMs)
+/** The slot's state describes only the offered version, whereas the status also reports an older one. */
+function failureIn(
+  view: View,
+  service: Service,
+  slot: TaskSlot,
+  nowMs: number,
+): ShownFailure | undefined {
+  const state =
+    slot.tasks.length > failuresMin ? slotStateOf(view, service, slot, nowMs) : undefined
+  const isLooping = state?.type === 'failed' && state.failure.type === 'looping'
+  const failure = isLooping ? state.failure : failureOf(slot, nowMs)
   if (failure === undefined || failure.type === 'unhealthy') return undefined
   const { active } = slot
   const task = active.at(-1) ?? failure.task
   const ended = isEnded(failure.task.status.state) ? failure.task : undefined
   if (failure.type === 'stopped')
     return { task, ended, count: undefined, sinceMs: task.status.atMs, isCovered: false }
-  const { failures: count, failingSinceMs = task.createdAtMs } = task.restarts ?? {}
+  const tries = isLooping ? state.failedTries : []
+  const { failures = 0, failingSinceMs = (tries[0] ?? task).createdAtMs } = task.restarts ?? {}
+  const count = Math.max(failures, tries.length)
   const isCovered = active.some((other) => other !== task && isUp(other))
   return { task, ended, count, sinceMs: failingSinceMs, isCovered }
 }

@@ -662,4 +662,20 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'repeat', thenS: 45 },
     ],
   },
+  'a program that always crashes just after a slow health check is reported': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1 },
+      { key: 'web', kind: 'server', needs: {}, replicas: 1, healthyAfterS: 40 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'blackout', forS: 300 },
+      { do: 'release', keys: ['web'], flaw: 'brief' },
+      { do: 'calm' },
+      { do: 'off', node: 'n2', forS: 3, thenS: 10 },
+      { do: 'repeat', thenS: 10 },
+    ],
+  },
 }
