@@ -10,6 +10,8 @@ export interface CommandContext {
   readonly random: Random
   /** Present for the commands that authorize each of their steps themselves. */
   readonly author?: Author
+  /** True for the steps of an administrator's deployment from files, whose labels need no grants. */
+  readonly isTrusted?: boolean
   /** Reports whether the reachable managers would still form a quorum without the manager `id`. */
   readonly hasQuorumWithout: (id: NodeId) => boolean
   /**

@@ -88,7 +88,7 @@ export function createService(
     draft,
     withShmSize(named(draft, withoutHoldLabel(command.spec), context)),
   )
-  const { spec, warnings } = withLiftedLabels(draft, asked)
+  const { spec, warnings } = withLiftedLabels(draft, asked, context)
   validateService(spec)
   checkSupported(spec)
   checkReferences(draft, spec)
@@ -218,6 +218,7 @@ export function updateService(
 export function changeService(
   draft: Draft,
   command: Extract<Command, { type: 'service.update' }>,
+  context: Pick<CommandContext, 'isTrusted'> = {},
 ): CommandAnswer {
   const service = serviceOf(draft, command.id)
   checkVersion(service, command.version)
@@ -225,7 +226,7 @@ export function changeService(
   const paths = replicaPaths(service.spec.name, service.spec.task)
   const sent = withInheritedHostname(withoutHoldLabel(command.spec), service.spec)
   const asked = withImpliedMounts(withShmSize(sent, service.spec), paths)
-  const { spec, warnings: ofLabels } = withLiftedLabels(draft, asked)
+  const { spec, warnings: ofLabels } = withLiftedLabels(draft, asked, context)
   validateServiceChange(service.spec, spec)
   checkSupported(spec)
   checkReferences(draft, spec)
@@ -280,11 +281,19 @@ function unattendedIn(view: View, { labels }: ServiceSpec): Service['unattended'
 }
 
 /** Applies the labels for copies and backups that are on the service's container or volumes. */
-function withLiftedLabels(draft: Draft, asked: ServiceSpec): ReturnType<typeof liftLabels> {
+function withLiftedLabels(
+  draft: Draft,
+  asked: ServiceSpec,
+  { isTrusted }: Pick<CommandContext, 'isTrusted'>,
+): ReturnType<typeof liftLabels> {
   const written = { ...asked, labels: writtenLabels(asked.labels) }
+  const active = draft.named('service', asked.name)?.spec.labels ?? {}
   return liftLabels(written, (spec, label) => {
     try {
-      const fault = serviceLabelFault(spec, label) ?? grantFault(draft, written, spec)
+      // As under `deploy.labels`, a protection that the service already has needs no grant.
+      const isFree = isTrusted || active[label] === spec.labels[label]
+      const fault =
+        serviceLabelFault(spec, label) ?? (isFree ? undefined : grantFault(draft, written, spec))
       if (fault !== undefined) return fault
       checkTimeZone(draft, spec)
       checkLabelLevels(draft, spec)

@@ -2,6 +2,7 @@
 // or in the wrong place.
 
 import { closestName } from '../base/similar.ts'
+import { movedFamilyOf } from '../object/label-families.ts'
 import { type LabelPlace, labelRowAt, labelsAt, labelsWhere, labelTable } from './label-table.ts'
 
 /** Describes the places to which a user is sent. */
@@ -42,10 +43,13 @@ export function isMeantForSkep(label: string): boolean {
  */
 export function labelAdvice(label: string, place: LabelPlace): string | undefined {
   if (labelTable.get(label)?.isInternal) return 'it is reserved for Skep, so remove it'
+  if (labelTable.has(label) && place === 'container' && movedFamilyOf(label))
+    return 'it belongs on the service (--label), to which "agent stack deploy" moves it if it is valid and deploy.labels has no other value'
   if (labelTable.has(label)) return `it belongs on ${destinationsOf(label)}`
   const meant = meantLabel(label, place)
   if (meant === undefined) return undefined
-  const where = labelRowAt(meant, place) ? '' : `, which belongs on ${destinationsOf(meant)}`
+  const isHere = labelRowAt(meant, place) || (place === 'container' && movedFamilyOf(meant))
+  const where = isHere ? '' : `, which belongs on ${destinationsOf(meant)}`
   return `did you mean ${meant}${where}?`
 }
 

@@ -4,9 +4,9 @@
 import { equal } from '../base/equal.ts'
 import { asId, type NetworkId } from '../base/id.ts'
 import { fullUpdate } from '../object/defaults.ts'
+import { isServiceSetting } from '../object/label-families.ts'
 import type { ContainerSpec, ServiceSpec } from '../object/service.ts'
 import { isImpliedMount, keepsImageVolumes } from '../object/volume/replica-volumes.ts'
-import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import { writtenLabels } from './lifted-labels.ts'
 import { isSamePorts, isSameTask } from './same-task.ts'
 
@@ -20,14 +20,22 @@ export function isSameService(a: ServiceSpec, b: ServiceSpec): boolean {
     equal(settings(a), settings(b)) &&
     isSamePorts(a.endpoint?.ports ?? [], b.endpoint?.ports ?? []) &&
     isSameTask(a.task, b.task) &&
-    equal(backupTargets(a), backupTargets(b))
+    equal(innerSettings(a), innerSettings(b))
   )
 }
 
-/** Another version of a target's secret changes the service, although it changes no task. */
-function backupTargets({ task: { container } }: ServiceSpec): readonly string[] {
-  return [container, ...(container.mounts ?? []).map(({ volume }) => volume)]
-    .flatMap((each) => each?.labels?.[backupTargetLabel] ?? [])
+/** These labels of the container and its volumes change the service, although they change no task. */
+function innerSettings({ task: { container } }: ServiceSpec): readonly string[] {
+  const places = (container.mounts ?? []).map(({ target, volume }) => ({
+    target,
+    labels: volume?.labels,
+  }))
+  return [{ target: '', labels: container.labels }, ...places]
+    .flatMap(({ target, labels = {} }) =>
+      Object.entries(labels).flatMap(([label, value]) =>
+        isServiceSetting(label) ? `${target} ${label}=${value}` : [],
+      ),
+    )
     .sort()
 }
 

@@ -6,13 +6,12 @@ import { equal } from '../base/equal.ts'
 import { memoized } from '../base/maps.ts'
 import { defaultStopGraceNs, fullRestart } from '../object/defaults.ts'
 import { hostAccessOf, hostLabels } from '../object/host-access.ts'
+import { isServiceSetting } from '../object/label-families.ts'
 import type { Labels } from '../object/meta.ts'
 import { pickLabels } from '../object/meta.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { nodeVariablesOf } from '../object/node-env.ts'
-import { unversionedName } from '../object/secret.ts'
 import type { ContainerSpec, Mount, Placement, PortConfig, TaskSpec } from '../object/service.ts'
-import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import { effectiveCapabilities } from './capabilities.ts'
 import { isSameHardware } from './hardware.ts'
 import { isFailureRetried, isHealthEnforced } from './lifecycle-labels.ts'
@@ -119,7 +118,7 @@ function canonicalContainer(container: ContainerSpec): Canonical<ContainerSpec> 
   const capabilities = effectiveCapabilities({ add, drop })
   return {
     image: container.image,
-    labels: withoutTargetVersion(container.labels),
+    labels: withoutServiceSettings(container.labels),
     command: container.command ?? [],
     args: container.args ?? [],
     hostname: container.hostname,
@@ -155,14 +154,12 @@ function canonicalContainer(container: ContainerSpec): Canonical<ContainerSpec> 
 /** Mount options keep their order, because a later option overrides an earlier one. */
 function canonicalMount({ consistency: _ignoredOnLinux, ...mount }: Mount): unknown {
   const { propagation = 'rprivate', ...bind } = mount.bind ?? {}
-  const volume = { ...mount.volume, labels: withoutTargetVersion(mount.volume?.labels) }
+  const volume = { ...mount.volume, labels: withoutServiceSettings(mount.volume?.labels) }
   return { ...mount, volume, bind: { ...bind, propagation } }
 }
 
-/** Backups read their target from the service (lifted-labels.ts), so an edited secret needs no new task. */
-function withoutTargetVersion(labels: Labels = {}): Labels {
-  const target = labels[backupTargetLabel]
-  return target ? { ...labels, [backupTargetLabel]: unversionedName(target) } : labels
+function withoutServiceSettings(labels: Labels = {}): Labels {
+  return Object.fromEntries(Object.entries(labels).filter(([label]) => !isServiceSetting(label)))
 }
 
 /** The order of the lines in /etc/hosts matters only among the addresses of one name. */

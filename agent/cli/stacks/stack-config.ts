@@ -51,7 +51,7 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
  * Returns a document that gets the same rules when it is deployed. A stack file that needs no key for
  * this is printed as Docker prints it.
  */
-function printedFile({ file, isDiscovered, stack }: LoadedFiles): object {
+function printedFile({ written: file, isDiscovered, stack }: LoadedFiles): object {
   const { rules, edition: _edition, whole: _whole, version, name, ...rest } = file
   const data = {
     version,

@@ -33,6 +33,7 @@ import {
   isMemberKind,
   memberNeeds,
   refuseOverlap,
+  type StackMember,
   specsOf,
 } from './stack.ts'
 
@@ -169,11 +170,16 @@ export function checkAdminEdits(draft: Draft, edits: readonly Edit[]): readonly 
       refuseOverlap(draft, stack)
     if (!belongsTo(after.spec, stack) || !delegatedStacks(draft).includes(stack)) return []
     const scope = { view: draft, stack }
-    const needs =
-      after.kind === 'service'
-        ? changeNeeds(after.spec, { ...scope, predecessors: [after.spec] })
-        : memberNeeds(after, scope)
-    const missing = missingGrants(needs, draft.get('stack', stack)?.grants ?? [])
+    const needsOf = (member: StackMember): readonly string[] =>
+      member.kind === 'service'
+        ? changeNeeds(member.spec, { ...scope, predecessors: [member.spec] })
+        : memberNeeds(member, scope)
+    // The administrator has been told about the earlier needs.
+    const had = isMember(before) && belongsTo(before.spec, stack) ? needsOf(before) : []
+    const missing = missingGrants(needsOf(after), [
+      ...(draft.get('stack', stack)?.grants ?? []),
+      ...had,
+    ])
     return missing.length === 0 ? [] : [beyondGrantsWarning(after, missing)]
   })
 }

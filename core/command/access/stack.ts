@@ -125,8 +125,8 @@ export function beyondGrantsWarning(
   { kind, spec }: StackMember,
   missing: readonly string[],
 ): string {
-  const when = kind === 'service' ? ', now or after a rollback' : ''
-  return `The ${kind} ${spec.name} uses ${formatGrants(missing)}${when}, which its stack is not allowed to use. It keeps working, but the stack's deploy keys and source can update it only by removing that.`
+  const [stack, grants] = [spec.labels[namespaceLabel], formatGrants(missing)]
+  return `The ${kind} ${spec.name} keeps working, but a deploy key or a followed repository can no longer update it, because stack ${stack} lacks the grant ${grants}. To allow that, run "agent stack allow ${stack} ${grants}".`
 }
 
 /** Returns the specs that the service runs or may roll back to. */

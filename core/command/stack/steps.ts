@@ -160,7 +160,9 @@ function putService(draft: Draft, step: ServiceStep, context: StepContext): read
   const spec = withDistinctBuild(draft, step, sent)
   const { registryAuth, imageId, imageOrigin } = step.wanted
   const fields = { spec, ...defined({ registryAuth, imageId, imageOrigin }) }
-  const around = { ...context, predecessors: step.predecessors }
+  // A rollback may restore a label that a deploy key has stored without its grant.
+  const isTrusted = context.intent === 'deploy' && context.actor.rights.role === 'admin'
+  const around = { ...context, predecessors: step.predecessors, isTrusted }
   if (step.before === undefined)
     return runAs(draft, { type: 'service.create', ...fields }, createService, around).warnings
   const before = serviceOf(draft, step.before.id)
@@ -199,9 +201,9 @@ function withDistinctBuild(
 }
 
 /** Sends an unchanged spec again, and keeps the target of `service rollback`. */
-const repeatService: typeof changeService = (draft, command) => {
+const repeatService: typeof changeService = (draft, command, context) => {
   const { previousSpec } = serviceOf(draft, command.id)
-  const answer = changeService(draft, command)
+  const answer = changeService(draft, command, context)
   draft.put<Service>({ ...serviceOf(draft, command.id), ...defined({ previousSpec }) })
   return answer
 }

@@ -18,6 +18,11 @@ import {
 import type { NodeCopy } from '../../../../core/compose/service/bind-home.ts'
 import { type ProjectPaths, projectPathsOf } from '../../../../core/compose/service/bind-uses.ts'
 import { withBuiltImages, withResolvedBuilds } from '../../../../core/compose/service/build.ts'
+import {
+  atWrittenPlace,
+  type MovedLabels,
+  withMovedLabels,
+} from '../../../../core/compose/service/moved-labels.ts'
 import { namespaceWarnings } from '../../../../core/compose/service/namespaces.ts'
 import { mergeAsCompose } from '../../../../core/compose/service/overrides.ts'
 import { unsentLabelWarnings } from '../../../../core/compose/unsent-labels.ts'
@@ -25,7 +30,7 @@ import { isSelected } from '../../../../core/compose/whole-file.ts'
 import type { CliIo } from '../../cli-io.ts'
 import type { CommandContext } from '../../command.ts'
 import { writeWarning } from '../../messages.ts'
-import { findProject } from '../find-project.ts'
+import { findProject, type Project } from '../find-project.ts'
 import { watchSettingsFiles } from './file-checks.ts'
 import { type ProjectFile, ProjectFiles } from './project-files.ts'
 import { warnOfFileVariables, withServiceVariables } from './project-variables.ts'
@@ -45,6 +50,10 @@ export interface LoadedFiles {
   readonly hasDoubtfulRules: boolean
   readonly deployed: DeployedRules
   readonly file: ComposeFile
+  /** The file with Skep's labels where the user has written them. */
+  readonly written: ComposeFile
+  readonly movedLabels: MovedLabels['moved']
+  readonly sources: Project['sources']
   /**
    * The services that --service or a disabled profile leaves out. If they are already
    * deployed, they stay unchanged.
@@ -130,19 +139,25 @@ export async function loadFiles(
     refuseCiphertext(file, values)
     if (rules === 'swarm') warnOfFileVariables(io, new Map([...found, ...project.found]))
     if (selected === undefined) warnOfSkippedServices(io, leftOut)
-    const refuse = (problems: readonly Finding[]): CodedError =>
-      combineProblems(problems.map((problem) => locate(problem, project.sources)))
+    const written: ComposeFile = {
+      ...file,
+      rules,
+      ...(rules === 'compose' && deployed.hasEdition !== false && { edition: 2 }),
+    }
+    const { file: converted, moved, warnings } = withMovedLabels(written, stack || 's')
+    const place = (finding: Finding): string =>
+      locate(atWrittenPlace(finding, moved), project.sources)
+    if (options.isInterpolating) for (const each of warnings) writeWarning(io, place(each))
     return {
       stack,
       directory,
       isDiscovered,
       hasDoubtfulRules: isDoubtful,
       deployed,
-      file: {
-        ...file,
-        rules,
-        ...(rules === 'compose' && deployed.hasEdition !== false && { edition: 2 }),
-      },
+      file: converted,
+      written,
+      movedLabels: moved,
+      sources,
       leftOut: Object.keys(merged.services).filter((key) => !isSelected(file, key)),
       values,
       projectPaths: projectPathsOf(project.files, {
@@ -151,8 +166,8 @@ export async function loadFiles(
         others: distinct.map(({ path }) => absolutePath(io.directory, `${path}/..`)),
       }),
       explain,
-      refuse,
-      locate: (finding) => locate(finding, project.sources),
+      refuse: (problems) => combineProblems(problems.map(place)),
+      locate: place,
       hasUnsetVariable: (place) => hasUnsetVariable(place, project.sources),
     }
   } catch (error) {
