@@ -43,7 +43,7 @@ import { slotsOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isUnderWay } from './update-settings.ts'
 import { failureOf, isBlamed } from './version/failure.ts'
-import { fallbackOn, serviceOn } from './version/node-version.ts'
+import { fallbackOn, isDueOn, serviceOn } from './version/node-version.ts'
 import { slotStateOf } from './version/slot-state.ts'
 
 /** Describes what a task is waiting for. */
@@ -113,7 +113,16 @@ export function findWait(
     if (dependencyState === undefined || closesCycle(pass, spec, dependency)) return []
     if (isOrder && !dependencyState.isComing) return []
     const text = formatTaskWait(waitOn(dependency, dependencyState))
-    return [{ text, isFailing: dependencyState.isFailing && !isOrder, isLocal: node !== undefined }]
+    // A box that is held on a failing version of the dependency says nothing about the version that it will get.
+    const stored = node && pass.draft.named('service', dependency.service)
+    const isHeld = stored !== undefined && isDueOn(pass.draft, stored, node?.id)
+    return [
+      {
+        text,
+        isFailing: dependencyState.isFailing && !isOrder && !isHeld,
+        isLocal: node !== undefined,
+      },
+    ]
   })
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
 }

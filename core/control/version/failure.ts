@@ -93,6 +93,8 @@ function wasAway(
   const isChecked = hasPassedCheck(tasks)
   const isSteady = (task: Task): boolean => {
     const { state, atMs, runningSinceMs = Infinity } = task.status
+    // A node reports a power cut only when it returns, so the task may have ended at any time before.
+    if (isExcused(task.status)) return false
     // A task that crashed before the end of its trial may have served for only a moment.
     if (isChecked && task.hasPassedTrial === false && hasCrashed(task)) return false
     const upMs = state === 'running' && isChecked ? trialStartMs(task) : runningSinceMs

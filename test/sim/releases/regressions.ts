@@ -678,4 +678,41 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'repeat', thenS: 10 },
     ],
   },
+  'crashes during the power cut of a database stay excused when it returns': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, hasVolume: true },
+      {
+        key: 'web',
+        kind: 'server',
+        needs: { db: 'healthy' },
+        replicas: 1,
+        isStartFirst: true,
+        isFragile: true,
+      },
+      { key: 'nightly', kind: 'nightly', needs: {} },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web', 'nightly'], thenS: 10 },
+      { do: 'off', node: 'n2', forS: 300 },
+      { do: 'release', keys: [], grown: 'web', isGuarded: true },
+    ],
+  },
+  'a scheduled job that waits for a held box does not fail the repair': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'api', kind: 'server', needs: {} },
+      { key: 'cron', kind: 'cron', needs: { api: 'healthy' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['api', 'migrate', 'cron'], flaw: 'sick', isPilot: true },
+      { do: 'calm' },
+      { do: 'release', keys: ['api'], isGuarded: true },
+    ],
+  },
 }
