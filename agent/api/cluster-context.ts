@@ -5,6 +5,7 @@ import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { sanitizeText } from '../../core/base/text.ts'
 import type { Author, Rights } from '../../core/object/access/author.ts'
+import type { LocalImages } from '../containers/neighbor-images.ts'
 import type { ControlApi } from './backend.ts'
 import type { EventLog } from './event-log.ts'
 import { param, type RequestContext } from './http/request-context.ts'
@@ -18,6 +19,7 @@ export interface ApiContext {
   readonly engine: EngineProxy
   /** Resolves an image in place of the engine. It is absent if the engine spares the pull limit itself. */
   readonly lookUpImage?: LookUpImage | undefined
+  readonly registry?: LocalImages['registry'] | undefined
   readonly remote: RemoteContainers
   readonly events: EventLog
   readonly log: Log

@@ -162,6 +162,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /skep/tokens/{name}', lazy(tokens, 'inspectToken')),
   route('admin', 'DELETE /skep/tokens/{name}', lazy(tokens, 'removeToken')),
   route('admin', 'POST /skep/deferred-join', lazy(tokens, 'deferJoin')),
+  route('any', 'GET /skep/stacks/{name}/rules', lazy(stackHistory, 'showLeftRules')),
   route('any', 'GET /skep/stacks/{name}/recipient', lazy(encryptedSecrets, 'showRecipient')),
   route('admin', 'POST /skep/stacks/{name}/recipient', lazy(encryptedSecrets, 'createRecipient')),
   route('any', 'GET /skep/rights', lazy(keys, 'showRights')),

@@ -51,6 +51,7 @@ export interface ApiServerOptions {
   /** The engine's unix socket, or undefined if this node has no engine. */
   readonly engineSocket: string | undefined
   readonly lookUpImage?: LookUpImage | undefined
+  readonly registry?: ApiContext['registry']
   readonly socketPath: string
   /** Without a state directory, an interrupted push cannot resume within a layer. */
   readonly stateDirectory?: string
@@ -79,8 +80,17 @@ export function createApiServer(options: ApiServerOptions): ApiServer {
   const engine = new EngineProxy(options.engineSocket)
   const events = createEventLog(options.backend)
   const remote = createRemoteContainers(options.backend, engine)
-  const { backend, log, stateDirectory, lookUpImage } = options
-  const api: ApiContext = { backend, engine, remote, events, log, stateDirectory, lookUpImage }
+  const { backend, log, stateDirectory, lookUpImage, registry } = options
+  const api: ApiContext = {
+    backend,
+    engine,
+    remote,
+    events,
+    log,
+    stateDirectory,
+    lookUpImage,
+    registry,
+  }
   const listener = createListener({ ...api, backend: socketBackend(api.backend) }, openGate)
   return {
     listen: async () => {

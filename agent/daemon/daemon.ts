@@ -210,6 +210,7 @@ async function startParts(
     backend,
     engineSocket: embedded?.engineSocket ?? config.engineSocket,
     lookUpImage: embedded === undefined ? createImageLookup(runtime.images, clock) : undefined,
+    registry: runtime.images.registry,
     socketPath: config.socketPath,
     stateDirectory: config.stateDirectory,
     log,

@@ -2,6 +2,7 @@
 // uses only HEAD requests and the tag list, which do not count towards Docker Hub's pull limit.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
+import { text } from '../../core/base/loose-json.ts'
 import { dayMs, minuteMs } from '../../core/base/time.ts'
 import {
   imagePolicyLabel,
@@ -23,7 +24,7 @@ import { hasLogin, parseRegistryAuth } from '../../core/spec/registry-login.ts'
 import type { View } from '../../core/store/view.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import type { Clock } from '../base/clock.ts'
-import { describeRemoteImage, findBuildDate } from '../containers/images/image-pull.ts'
+import { describeRemoteImage, findConfig } from '../containers/images/image-pull.ts'
 import { platformOf, platformOfTask } from '../containers/images/platform.ts'
 import {
   RegistryClient,
@@ -162,7 +163,7 @@ export class ImageFinder {
   async #isTooOld(next: ImageReference, { running, auth, signal }: Lookup): Promise<boolean> {
     const dateOf = (image: ImageReference): Promise<string> =>
       remember(this.#buildDates, image, () =>
-        findBuildDate(this.#registry, { image, auth, signal }),
+        findConfig(this.#registry, { image, auth, signal }).then(({ created }) => text(created)),
       )
     const builtMs = Date.parse(await dateOf(next))
     return (

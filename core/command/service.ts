@@ -75,7 +75,7 @@ import { localNetworkWarnings } from './network.ts'
 import { scopeWarnings } from './scope-warnings.ts'
 import { followHold, withoutHoldLabel } from './swarm-hold.ts'
 import { checkVersion } from './version.ts'
-import { recordLeftDatabase } from './volume/left-database.ts'
+import { recordLeftService } from './volume/left-service.ts'
 import { checkWriters } from './volume/second-writers.ts'
 import { volumeWarnings } from './volume/volume-warnings.ts'
 
@@ -384,7 +384,7 @@ export function removeService(
   command: Extract<Command, { type: 'service.remove' }>,
 ): CommandAnswer {
   const service = serviceOf(draft, command.id)
-  recordLeftDatabase(draft, service)
+  recordLeftService(draft, service)
   draft.remove('service', service.id)
   removeTasks(draft, service)
   return { id: service.id, warnings: [] }

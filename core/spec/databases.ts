@@ -11,6 +11,8 @@ interface Product {
   readonly images: RegExp
   /** The first group is the part of a tag that determines the format of the files. */
   readonly format: RegExp
+  /** The variables in which an image states its version. */
+  readonly variables: readonly string[]
   readonly servers: readonly string[]
   readonly directory: string
   /** The variable or flag that selects another directory. */
@@ -21,6 +23,7 @@ interface Product {
 
 const postgres = {
   title: 'PostgreSQL',
+  variables: ['PG_MAJOR', 'PG_VERSION'],
   servers: ['postgres'],
   directory: '/var/lib/postgresql',
   setting: 'PGDATA',
@@ -37,12 +40,18 @@ const mysql = {
 const products: readonly Product[] = [
   { ...postgres, images: /(^|\/)(postgres|postgis)$/, format: /^(\d+)(?:$|[.-]|beta|rc)/ },
   { ...postgres, images: /(^|\/)(pgvector|pgvecto-rs|timescaledb)$/, format: /\bpg(\d+)/ },
-  { ...mysql, title: 'MySQL', images: /(^|\/)mysql$/ },
-  { ...mysql, title: 'MariaDB', images: /(^|\/)mariadb$/ },
+  { ...mysql, title: 'MySQL', variables: ['MYSQL_VERSION', 'MYSQL_MAJOR'], images: /(^|\/)mysql$/ },
+  {
+    ...mysql,
+    title: 'MariaDB',
+    variables: ['MARIADB_VERSION', 'MARIADB_MAJOR'],
+    images: /(^|\/)mariadb$/,
+  },
   {
     title: 'MongoDB',
     images: /(^|\/)mongo$/,
     format: /^(\d+(?:\.\d+)?)/,
+    variables: ['MONGO_VERSION', 'MONGO_MAJOR'],
     servers: ['mongod'],
     directory: '/data/db',
     setting: '--dbpath',
@@ -94,6 +103,18 @@ function databaseOfImage({ task: { container } }: ServiceSpec): Database | undef
   const below = Number(version) >= 18 ? `${version}/docker` : 'data'
   const filesPath = isDefaultOfPostgres ? `${directory}/${below}` : directory
   return { ...product, version, sources, filesPath }
+}
+
+/** Returns the version of the files' format from the variables of the database's image. */
+export function versionInImage(
+  { variables, isConverting }: Database,
+  env: readonly string[],
+): string | undefined {
+  // A Debian version may begin with an epoch, as in 1:11.4.2+maria~ubu2404.
+  const pattern = isConverting ? /=(?:\d+:)?(\d+\.\d+)/ : /=(\d+)/
+  return variables
+    .map((name) => pattern.exec(env.find((each) => each.startsWith(`${name}=`)) ?? '')?.[1])
+    .find((version) => version !== undefined)
 }
 
 /** A flag may be part of a script. Its value counts only if it is a literal absolute path. */

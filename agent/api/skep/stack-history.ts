@@ -1,6 +1,8 @@
 // Serves GET /skep/stacks/{name}/history. The response has no specs and no registry credentials.
 // With `differences=1`, each revision is compared with the revision that is listed before it.
+// GET /skep/stacks/{name}/rules returns the part of the history that outlasts a removal.
 
+import { leftByStack } from '../../../core/command/volume/left-service.ts'
 import { formatHistory } from '../../../core/stack/history-json.ts'
 import { requireHistory } from '../../../core/stack/proposal.ts'
 import { revisionDifferences } from '../../../core/stack/revision-differences.ts'
@@ -40,4 +42,12 @@ export async function showHistory(call: ClusterRequestContext): Promise<void> {
     return { ...revision, Differences, HasMoreDifferences: found.length > differencesMax }
   })
   sendJson(call, 200, { ...json, Revisions })
+}
+
+/** `Rules` is empty unless a removed stack of this name has left data. */
+export async function showLeftRules(call: ClusterRequestContext): Promise<void> {
+  const left = leftByStack(await unscoped(call.api).backend.read(), stackParam(call))
+  sendJson(call, 200, {
+    Rules: left === undefined ? '' : left.hasComposeRules ? 'compose' : 'swarm',
+  })
 }

@@ -112,11 +112,11 @@ export async function describeRemoteImage(
   return { digest, mediaType, sizeBytes: bytes.length, platforms, platformFields }
 }
 
-/** Returns the field `created` of an image's configuration, or '' if the image has none. */
-export async function findBuildDate(
+/** Returns the configuration of an image, without downloading its layers. */
+export async function findConfig(
   registry: RegistryClient,
   plan: Pick<PullPlan, 'image' | 'auth' | 'signal'>,
-): Promise<string> {
+): Promise<JsonRecord> {
   const { image, signal } = plan
   const access = { credentials: parseRegistryAuth(plan.auth), signal }
   const named = await registry.manifest(image, image.digest ?? image.tag ?? 'latest', access)
@@ -129,7 +129,7 @@ export async function findBuildDate(
     { named, access },
   )
   const source = await registry.document(image, descriptorOf(json['config']), access)
-  return text(record(parseJson(Buffer.from(source).toString('utf8')))['created'])
+  return record(parseJson(Buffer.from(source).toString('utf8')))
 }
 
 /**

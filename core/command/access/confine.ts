@@ -76,10 +76,11 @@ export function runConfined(
       const { stateLevel, version, updatedAtMs } = after
       if (equal({ ...before, stateLevel, version, updatedAtMs }, after)) continue
     }
-    // A volume remembers the database of a removed service, which has already been allowed to mount it.
+    // A volume remembers a removed service, which has already been allowed to mount it.
     if (before?.kind === 'volume' && after?.kind === 'volume') {
-      const { database, version, updatedAtMs } = after
-      if (equal({ ...before, database, version, updatedAtMs }, { ...after, database })) continue
+      const { database, left, version, updatedAtMs } = after
+      if (equal({ ...before, database, left, version, updatedAtMs }, { ...after, database, left }))
+        continue
     }
     // `stack sync --force` changes the source, and the removal of a stack removes its revisions.
     if (

@@ -75,6 +75,15 @@ export interface Volume extends Meta<VolumeId> {
   readonly isRemote?: boolean
   /** The database that a removed service has left. Only a warning depends on it, so it may be dropped. */
   readonly database?: { readonly title: string; readonly version: string }
+  /** Describes the stack's service that used the volume until its removal. The next deployment continues from it. */
+  readonly left?: LeftService
+}
+
+export interface LeftService {
+  readonly stack: string
+  readonly hasComposeRules: boolean
+  /** Present for a database. `line` is the image as the file has named it. */
+  readonly image?: { readonly line: string; readonly name: string; readonly id?: string }
 }
 
 /** The volume of a global service has as many places as the cluster has nodes. */

@@ -1,0 +1,45 @@
+// Reads the versions of a database's old and new image, for core/stack/major-versions.ts.
+
+import { CodedError } from '../../core/base/error.ts'
+import { type JsonRecord, list, record, text } from '../../core/base/loose-json.ts'
+import type { RevisionService } from '../../core/object/stack-revision.ts'
+import { parseImage } from '../../core/spec/image.ts'
+import { findMovedDatabase, keepMajorVersion } from '../../core/stack/major-versions.ts'
+import type { View } from '../../core/store/view.ts'
+import { type ClusterRequestContext, unscoped } from './cluster-context.ts'
+import { imageIdOf, inspectLocalImage, registryTimeoutMs } from './proxy/digest.ts'
+
+export async function withSameMajorVersion(
+  call: ClusterRequestContext,
+  view: View,
+  service: RevisionService,
+): Promise<ReturnType<typeof keepMajorVersion>> {
+  const moved = findMovedDatabase(view, service)
+  if (moved === undefined) return { service, warnings: [] }
+  const { spec, imageId, registryAuth } = service
+  const auth = registryAuth ?? view.named('service', spec.name)?.registryAuth ?? ''
+  const envOf = async (image: string): Promise<readonly string[]> =>
+    list(record(await configOf(call, image, auth))['Env']).map((each) => text(each))
+  const [old, next] = await Promise.all([
+    envOf(moved.old.id ?? moved.old.name),
+    envOf(imageId ?? spec.task.container.image),
+  ])
+  return keepMajorVersion(service, moved, { old, next })
+}
+
+/** Returns undefined if neither this manager nor the registry has the image. */
+async function configOf(call: ClusterRequestContext, name: string, auth: string): Promise<unknown> {
+  const { engine, registry } = unscoped(call.api)
+  const local: JsonRecord = await inspectLocalImage(engine, { image: name, signal: call.signal })
+  if (imageIdOf(local) !== undefined) return local['Config']
+  const image = parseImage(name)
+  if (image?.digest === undefined || registry === undefined) return undefined
+  const signal = AbortSignal.any([call.signal, AbortSignal.timeout(registryTimeoutMs)])
+  const { findConfig } = await import('../containers/images/image-pull.ts')
+  try {
+    return (await findConfig(await registry(signal), { image, auth, signal }))['config']
+  } catch (error) {
+    if (error instanceof CodedError || signal.aborted) return undefined
+    throw error
+  }
+}
