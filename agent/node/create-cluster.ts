@@ -9,6 +9,7 @@ import { encodeCertificate } from '../../net/secure/certificate.ts'
 import { makeSigningKeys } from '../../net/secure/crypto.ts'
 import { makeJoinSecret } from '../../net/secure/join-token.ts'
 import { parseHostPort } from '../base/addresses.ts'
+import { stateLevel } from '../base/version.ts'
 import type { AddressNotes } from '../keys/address-notes.ts'
 import {
   eraseState,
@@ -99,6 +100,7 @@ export async function createCluster(
     await awaitLeader(node, clock)
     await node.submit({
       type: 'cluster.init',
+      firstAgentLevel: stateLevel,
       clusterId,
       spec: request.spec,
       key: clusterKey,

@@ -35,7 +35,7 @@ export function initCluster(
     spec: command.spec,
     key: command.key,
     joinSecrets: command.joinSecrets,
-    ...defined({ unlockKey: command.unlockKey }),
+    ...defined({ unlockKey: command.unlockKey, firstAgentLevel: command.firstAgentLevel }),
     defaultAddressPool: command.defaultAddressPool,
     subnetSize: command.subnetSize,
     dataPathPort: command.dataPathPort,

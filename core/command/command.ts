@@ -57,6 +57,7 @@ export type Command =
   | { readonly type: 'authored'; readonly author: Author; readonly command: Command }
   | {
       readonly type: 'cluster.init'
+      readonly firstAgentLevel?: number
       readonly clusterId: ClusterId
       readonly spec: ClusterSpec
       readonly key: ClusterKey

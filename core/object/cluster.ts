@@ -229,6 +229,8 @@ export interface Cluster extends Meta<ClusterId> {
    * (core/store/level.ts). The default is 1.
    */
   readonly stateLevel?: number
+  /** The highest state level that the agent which created the cluster supports. Releases have not recorded it. */
+  readonly firstAgentLevel?: number
   /** The data of imported services that Docker Swarm has not released yet. */
   readonly heldData?: readonly HeldData[]
   /** The latest removed nodes that had volumes of global services, for `agent node replace`. */

@@ -133,3 +133,8 @@ export function requireManagers(
   const text = `not all managers ${ability}: upgrade the agent of ${names}, then try again`
   throw new CodedError('failed-precondition', text)
 }
+
+/** Returns the warning about a raised level, unless the cluster is newer than the releases that it would exclude. */
+export function levelWarnings(view: Pick<View, 'cluster'>, text: string): readonly string[] {
+  return (view.cluster()?.firstAgentLevel ?? 1) < levelInUse(view) ? [text] : []
+}

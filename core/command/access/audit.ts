@@ -13,7 +13,7 @@ import type { Author } from '../../object/access/author.ts'
 import { nodeName } from '../../object/node.ts'
 import type { ClusterObject } from '../../object/object.ts'
 import type { Draft } from '../../store/draft.ts'
-import { isInUse, requireCapability } from '../../store/level.ts'
+import { isInUse, levelWarnings, requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
@@ -59,7 +59,7 @@ export function startAudit(draft: Draft): CommandAnswer {
   requireCapability(draft, 'audit-trail')
   const warning =
     'The cluster now uses state version 4 to store the audit trail. Skep 0.1.0 and early builds of 0.2.0 can no longer be its managers.'
-  return { id, warnings: [warning] }
+  return { id, warnings: levelWarnings(draft, warning) }
 }
 
 /** Records the outcome of a command, unless the command has changed nothing. */

@@ -17,7 +17,7 @@ import type { Deployment } from '../../object/stack-source.ts'
 import { amended, type Past, withCurrent } from '../../stack/history.ts'
 import { openPilotText } from '../../stack/pilot.ts'
 import type { Draft } from '../../store/draft.ts'
-import { isInUse, requireCapability } from '../../store/level.ts'
+import { isInUse, levelWarnings, requireCapability } from '../../store/level.ts'
 import {
   baseOf,
   contentOf,
@@ -114,7 +114,9 @@ export function applyRevision(
     id: stack,
     warnings: [
       ...new Set([
-        ...(hadFleets || !isInUse(draft, 'node-scope') ? raised : [fleetLevelWarning]),
+        ...(hadFleets || !isInUse(draft, 'node-scope')
+          ? raised
+          : levelWarnings(draft, fleetLevelWarning)),
         ...warnings,
       ]),
     ].slice(0, answerWarningsMax),
@@ -206,7 +208,8 @@ function raiseLevel(draft: Draft): readonly string[] {
   // Existing volumes are adopted only while the state level is low.
   trackVolumes(draft)
   requireCapability(draft, 'stack-revisions')
-  return [
-    `The cluster now uses state version 4 to store the revisions of stacks. Skep 0.1.0 and early builds of 0.2.0 can no longer be its managers.`,
-  ]
+  return levelWarnings(
+    draft,
+    'The cluster now uses state version 4 to store the revisions of stacks. Skep 0.1.0 and early builds of 0.2.0 can no longer be its managers.',
+  )
 }
