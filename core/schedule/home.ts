@@ -23,6 +23,6 @@ export function explainHome(view: View, { serviceLabels, spec }: Task): string {
   const node = view.get('node', id)
   const name = node === undefined ? `the removed node ${id}` : nodeName(node)
   return isBoundToHome({ labels: serviceLabels, task: spec })
-    ? `${name} has the files of the service`
+    ? `${name} has the files of the service; to use other nodes, mount the project's files with :ro, and deploy with several replicas`
     : `stack ${serviceLabels[namespaceLabel]} is kept together on ${name}; to let this service run elsewhere, give it a placement constraint`
 }

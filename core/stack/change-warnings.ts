@@ -9,10 +9,11 @@ import { describeVolume, pinLabel } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { likelyDatabaseOf } from '../spec/databases.ts'
 import { imageName, parseImage } from '../spec/image.ts'
+import { isBoundToHome } from '../spec/project-home.ts'
 import { effectiveLabels, newForeignGuards } from '../spec/protections.ts'
 import { withNetworks } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
-import { unpinnedPaths } from '../spec/writers.ts'
+import { projectSources, unpinnedPaths, writtenData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import { anonymousDataWarnings } from './anonymous-data.ts'
 import { interruptionWarnings } from './interrupted-jobs.ts'
@@ -37,6 +38,7 @@ export function changeWarnings(
       ? [
           ...unmountWarnings(view, before, spec),
           ...passwordWarnings(before, spec),
+          ...unspreadWarnings(view, before.spec, spec),
           ...downgradeWarnings(before, spec),
           ...foreignGuardWarnings(before, spec),
           ...interruptionWarnings(view, before, spec),
@@ -67,6 +69,28 @@ function storedSpec(view: View, step: ServiceStep): ServiceSpec {
   const sent = withNetworks(sentSpec(step), (name) => view.named('network', name)?.id)
   const { name, task } = step.before?.stored ?? sent
   return withImpliedMounts({ ...sent, labels: effectiveLabels(sent) }, replicaPaths(name, task))
+}
+
+/** Only a deployment can send a project's files, so `service scale` adds replicas on their node. */
+function unspreadWarnings(view: View, before: ServiceSpec, spec: ServiceSpec): readonly string[] {
+  const { mounts = [] } = spec.task.container
+  const isScaled =
+    replicaCountOf(before) <= 1 && replicaCountOf(spec) > 1 && isSameTask(before.task, spec.task)
+  if (
+    !isScaled ||
+    view.count('node') < 2 ||
+    !isBoundToHome(spec) ||
+    writtenData(spec.task).length > 0
+  )
+    return []
+  if (!mounts.some(({ source = '' }) => projectSources(spec).includes(source))) return []
+  return [
+    `All replicas of ${spec.name} run on the node that has its project's files. To spread them, set deploy.replicas in the file, and run "agent stack deploy".`,
+  ]
+}
+
+function replicaCountOf({ mode }: ServiceSpec): number {
+  return mode.type === 'replicated' ? mode.replicas : 1
 }
 
 /** A rollback keeps only Skep's own access control, because a proxy's labels depend on each other. */

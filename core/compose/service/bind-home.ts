@@ -222,6 +222,8 @@ export interface DeliveryContext extends HomeContext {
   readonly home: HostNode | undefined
   /** True if the group's data has copies, so that its tasks must be able to start on other nodes. */
   readonly hasCopies: boolean
+  /** True if the group only reads its paths, and has replicas that should run on several nodes. */
+  readonly mustSpread?: boolean
   /** Returns the files at a path of the deploying machine, or why they cannot be sent. */
   readonly readTree: (path: string) => LocalTree | string
 }
@@ -338,14 +340,15 @@ function copyingDelivery(
   return { ...delivery, copy: 'compare' }
 }
 
-/** Sends the read-only files of a group with copies, even if its home has the project. */
+/** Sends the read-only files of a group with copies or several replicas, even if its home has the project. */
 function portableDelivery(
   use: BindUse,
   sharing: Sharing,
   around: DeliveryContext,
 ): Delivery | undefined {
   const isInsideMount = (sharing.outer ?? sent) !== sent
-  if (!around.hasCopies || use.name === undefined || !hasContent(use)) return undefined
+  if (!(around.hasCopies || around.mustSpread) || use.name === undefined || !hasContent(use))
+    return undefined
   if (use.isWritable || sharing.isChanged || isInsideMount) return undefined
   const delivery = sendable(use, use.name, sharing, around)
   return delivery.type === 'sent' ? delivery : undefined

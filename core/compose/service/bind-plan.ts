@@ -51,6 +51,7 @@ import {
   summaryOf,
   uncopiedWarnings,
   undeliveredWarnings,
+  unspreadText,
 } from './bind-texts.ts'
 import {
   type BindUse,
@@ -58,6 +59,7 @@ import {
   hasContent,
   homeServices,
   isLocalFile,
+  replicasOf,
   sharingGroups,
   storageLabelsOf,
 } from './bind-uses.ts'
@@ -171,7 +173,7 @@ function placeGroups(
   const file = wholeFile(selection)
   const isShown = (key: string): boolean => isSelected(selection, key)
   const summarize = (all: readonly Placed[]): string =>
-    summaryOf(all.filter(({ use }) => isShown(use.key)))
+    summaryOf(all.filter((each) => isShown(each.use.key) && !isAsDeployed(each, around)))
   if (runsOnEachNode(file)) {
     const placed = placeOnEachNode(around)
     return { placed, homes: new Map(), stackHomes: new Map(), summary: summarize(placed) }
@@ -181,7 +183,10 @@ function placeGroups(
     keys.some((key) => isGlobalIn(file, key))
       ? []
       : around.nodes.filter(({ allowed }) => keys.every((key) => allowed.has(key)))
-  const groups = sharingGroups(file, around.uses).flatMap((keys) => {
+  /** Only on several nodes is a copy better than the files themselves, whose edits take effect immediately. */
+  const isSpread = (key: string): boolean =>
+    replicasOf(file, key) > 1 && allowedFor([key]).length > 1
+  const groups = sharingGroups(file, around.uses, isSpread).flatMap((keys) => {
     if (keys.length === 1 || allowedFor(keys).length > 0) return [keys]
     const text = `No node meets the constraints of all of ${keys.join(', ')}, so these services do not see each other's files in the paths that they share, unless the paths are on a network file system.`
     if (keys.some(isShown)) warnings.push(finding(keys[0] ?? '', undefined, text))
@@ -230,15 +235,19 @@ function placeGroups(
     const hasCopies = keys
       .flatMap((key) => storageLabelsOf(file, key))
       .some((labels) => Number(labels[copiesLabel]) > 1)
-    const all = [...deliveriesOf(uses, { ...around, home, hasCopies })]
+    const mustSpread = keys.every(isSpread) && uses.every(({ isWritable }) => !isWritable)
+    const all = [...deliveriesOf(uses, { ...around, home, hasCopies, mustSpread })]
     const [held] = all.find(([, each]) => 'source' in each) ?? []
     const isBridged =
       keys.some((key) => bridging.has(key)) && keys.every((key) => home?.suitable.has(key))
     if (home !== undefined && (held !== undefined || isBridged)) {
       for (const key of keys) homes.set(key, home)
-      if (held === undefined)
+      const isNew = keys.some((key) => around.deployed.get(key)?.record.node !== home.id)
+      if (held === undefined && isNew)
         together.push(`The volumes of ${keys.join(', ')} are kept on ${home.name}.`)
-      else if (home.state !== '')
+      if (held?.name !== undefined && mustSpread && isNew)
+        warnings.push(finding(held.key, held.index, unspreadText(held, home, around)))
+      if (held !== undefined && home.state !== '')
         warnings.push(finding(held.key, held.index, waitText(keys, held, home)))
     }
     const group = all.map(([use, delivery]) => {
@@ -250,8 +259,26 @@ function placeGroups(
     if (hasCopies) warnings.push(...uncopiedWarnings(group))
     return group
   })
-  const texts = [homesText(stackHomes, stackHome, around), summarize(placed), ...together]
+  const isChosen = [...stackHomes].some(([key, { id }]) =>
+    around.deployed.has(key)
+      ? around.deployed.get(key)?.record.node !== id
+      : common?.[0]?.id !== id,
+  )
+  const texts = [
+    isChosen ? homesText(stackHomes, stackHome, around) : '',
+    summarize(placed),
+    ...together,
+  ]
   return { placed, homes, stackHomes, summary: texts.filter(Boolean).join(' ') }
+}
+
+/** Reports whether the path stays where an earlier deployment has put and announced it. */
+function isAsDeployed({ use, delivery, home, holder }: Placed, { deployed }: BindContext): boolean {
+  const { record, sources } = deployed.get(use.key) ?? {}
+  if (record === undefined || holder !== undefined) return false
+  if (delivery.type !== 'kept') return record.paths[use.name ?? ''] === sent
+  const isThere = record.node === home?.id && home?.kinds.get(delivery.source) !== 'missing'
+  return isThere && delivery.copy !== 'make' && sources?.has(delivery.source) === true
 }
 
 function waitText(keys: readonly string[], use: BindUse, { name, state }: HostNode): string {

@@ -302,3 +302,14 @@ export function homesText(
     )
     .join(' ')
 }
+
+/** Explains why a read-only path keeps all replicas of a service on one node. */
+export function unspreadText(
+  use: BindUse,
+  home: HostNode,
+  { readTree }: Pick<TextContext, 'readTree'>,
+): string {
+  const tree = hasContent(use) ? readTree(use.path) : 'it is missing or empty'
+  const reason = typeof tree === 'string' ? tree : 'it is not a plain mount of the project'
+  return `All replicas run on ${home.name}, because ${use.name} cannot be sent to other nodes: ${reason}. To spread them, build the files into the image.`
+}

@@ -164,6 +164,10 @@ export function bridgingServices(file: ComposeFile): readonly string[] {
     .map(({ key }) => key)
 }
 
+export function replicasOf({ services }: ComposeFile, key: string): number {
+  return services[key]?.deploy?.replicas ?? services[key]?.scale ?? 1
+}
+
 /** A larger stack was not written for one machine. */
 const homeServicesMax = 200
 
@@ -173,21 +177,23 @@ export function homeServices(file: ComposeFile): readonly string[] {
   const all = Object.entries(services)
   if (edition === undefined || all.length > homeServicesMax) return []
   return all.flatMap(([key, service]) => {
-    const { placement = {}, replicas = service.scale ?? 1 } = service.deploy ?? {}
+    const { placement = {} } = service.deploy ?? {}
     const { constraints = [], preferences = [] } = placement
     const isPlaced = constraints.length + preferences.length > 0
-    return isGlobalIn(file, key) || isPlaced || replicas > 1 ? [] : key
+    return isGlobalIn(file, key) || isPlaced || replicasOf(file, key) > 1 ? [] : key
   })
 }
 
 /**
  * Groups the services that share a directory, nested directories, a writable file, a named volume or
  * a namespace. Returns only the groups that have a use, or a member of `bridgingServices` or
- * `homeServices`. A global service is a group of its own.
+ * `homeServices`. A global service is a group of its own. A project's directory that no
+ * container writes does not tie a spread service to others, because it can be sent.
  */
 export function sharingGroups(
   file: ComposeFile,
   uses: readonly BindUse[],
+  isSpread: (key: string) => boolean = () => false,
 ): readonly (readonly string[])[] {
   const links = new Map<string, Set<string>>()
   const link = (one: string, other: string): void => {
@@ -196,10 +202,13 @@ export function sharingGroups(
   }
   const isMovable = (key: string): boolean => !isGlobalIn(file, key)
   const written = new Set(uses.filter((use) => use.isWritable).map(({ path }) => path))
+  const aboveWritten = new Set([...written].flatMap(parentsOf))
   const paths = new Set(uses.map(({ path }) => path))
   for (const use of uses.filter(({ key }) => isMovable(key))) {
     const holders = [use.path, ...parentsOf(use.path)].filter((each) => paths.has(each))
-    if (isLocalFile(use) && !holders.some((each) => written.has(each))) continue
+    const isSendable = use.name !== undefined && hasContent(use) && !aboveWritten.has(use.path)
+    const isLoose = isLocalFile(use) || (isSendable && isSpread(use.key))
+    if (isLoose && !holders.some((each) => written.has(each))) continue
     for (const path of holders) link(`service ${use.key}`, `path ${path}`)
   }
   for (const [key, service] of Object.entries(file.services)) {
