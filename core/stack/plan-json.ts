@@ -125,6 +125,8 @@ export interface PlanJson {
   /** The services that are not in the files, and that a deployment with `Prune` would remove. */
   readonly Orphans: readonly string[]
   readonly Warnings: readonly string[]
+  /** In a preview, sentences about the new images, and about what the deployment takes away. */
+  readonly Changes?: readonly string[]
   /** Confirms that the manager has understood the field `Only` of the request. */
   readonly Pilot?: true
   readonly Refusals: readonly {

@@ -22,6 +22,7 @@ import { isSameService } from '../spec/same-service.ts'
 import { baseOf, contentOf, historyOf, servicesOfStack } from '../store/stack-history.ts'
 import { deployedTargetWarnings } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
+import { announcementsOf } from './announcements.ts'
 import { plannedChangeWarnings } from './change-warnings.ts'
 import {
   type DeploymentPlan,
@@ -45,7 +46,11 @@ import type { StackPlan } from './steps.ts'
 
 export interface StackProposal {
   readonly plan: StackPlan &
-    Partial<Pick<DeploymentPlan, 'orphans' | 'content'>> & { readonly isPilot?: boolean }
+    Partial<Pick<DeploymentPlan, 'orphans' | 'content'>> & {
+      readonly isPilot?: boolean
+      /** Only a preview needs these lines, which are costly for a large stack. */
+      readonly announce?: () => readonly string[]
+    }
   /** The number of the revision that the commands apply. */
   readonly number: number
   readonly commands: readonly RevisionCommand[]
@@ -185,6 +190,8 @@ export function proposeDeployment(
   return {
     plan: {
       ...plan,
+      announce: () =>
+        announcementsOf(plan.steps, contentOf(view, current ?? { parts: [] }).services),
       warnings: [
         ...plan.warnings,
         ...ofJobs,

@@ -35,6 +35,7 @@ import type { View } from '../../../core/store/view.ts'
 import { systemClock } from '../../base/clock.ts'
 import { withoutOtherServices } from '../access/stack-backend.ts'
 import { type ClusterRequestContext, stackOf, stackParam, unscoped } from '../cluster-context.ts'
+import { withSameMajorVersion } from '../database-images.ts'
 import { mapPaced } from '../http/paced.ts'
 import { readBodyJson, readJson, sendJson } from '../http/request-context.ts'
 import { imageVolumeWarnings } from '../image-volume-warnings.ts'
@@ -79,7 +80,8 @@ type Propose = (view: View, state: StackState) => StackProposal
 
 export async function previewStack(call: ClusterRequestContext): Promise<void> {
   const { plan } = await proposalOf(call, await readDeployment(call))
-  sendJson(call, 200, await planJson(call, await withContentRefusal(call, plan)))
+  const json = await planJson(call, await withContentRefusal(call, plan))
+  sendJson(call, 200, { ...json, Changes: plan.announce?.() ?? [] })
 }
 
 export async function deployStack(call: ClusterRequestContext): Promise<void> {
@@ -200,7 +202,7 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
   const isFromSource = access?.author.type === 'source'
   const found = new Map<string, JsonRecord>()
   const imageWarnings: string[] = []
-  const services = await mapPaced(
+  const built = await mapPaced(
     call,
     request.services,
     async (service): Promise<RevisionService> => {
@@ -236,6 +238,12 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
       }
     },
   )
+  const { view: whole } = unscoped(call.api).backend.stale()
+  const services = await mapPaced(call, built, async (each) => {
+    const { service, warnings } = await withSameMajorVersion(call, whole, each)
+    imageWarnings.push(...warnings)
+    return service
+  })
   const timeoutMs = request.timeoutNs && request.timeoutNs / nsPerMs
   const propose: Propose = (view, state) =>
     proposeDeployment(

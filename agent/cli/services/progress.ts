@@ -27,6 +27,8 @@ import { type WaitDisplay, waitDisplay } from './wait-display.ts'
 export type { ServiceChange }
 
 export interface WaitOptions {
+  /** True if the wait ends at the first failure, and running out of time is not an error. */
+  readonly isBrief?: boolean
   readonly isQuiet: boolean
   /** Whether errors omit the prefix "NAME: ", as in the commands that take only one service. */
   readonly isUnprefixed?: boolean
@@ -60,7 +62,7 @@ const portWarningsMax = 3
 export async function waitOnServices(
   context: CommandContext,
   changes: readonly ServiceChange[],
-  { isQuiet, isUnprefixed = false, shouldStop }: WaitOptions,
+  { isQuiet, isUnprefixed = false, isBrief = false, shouldStop }: WaitOptions,
 ): Promise<WaitResult> {
   const { api, io } = context
   if (changes.length === 0) return { ending: 'finished', errors: [] }
@@ -73,7 +75,9 @@ export async function waitOnServices(
   const polled = await pollWithinLimit(context, async (signal) => {
     const isOver = await poll(wait, signal)
     isStopped = (await shouldStop?.(signal)) === true
-    return isOver || isStopped
+    return (
+      isOver || isStopped || (isBrief && watches.some(({ verdict }) => verdict?.type === 'failed'))
+    )
   })
   const ending = isStopped ? 'stopped' : polled
   if (!isStopped) for (const watch of watches) display.conclude(watch)
@@ -90,6 +94,10 @@ export async function waitOnServices(
   }
   const errors = suspects.flatMap((watch) => {
     const { id, name } = watch.change
+    // A service that is merely slow has not failed.
+    const isSlow =
+      watch.verdict === undefined && watch.obstacle === undefined && !isRolledBack(watch)
+    if (isBrief && isSlow) return []
     const error = errorOf(watch, { context, ending, tasks: history.get(id)?.tasks ?? [] })
     return error === undefined ? [] : `${isUnprefixed ? '' : `${name}: `}${error}`
   })

@@ -170,7 +170,7 @@ export const deployCommands: readonly CliCommand[] = [
         name: 'detach',
         short: 'd',
         kind: 'bool',
-        help: 'Exit immediately instead of waiting for the stack services to converge',
+        help: 'Exit immediately instead of waiting for the stack services to converge; without this flag, a terminal shows the first minute',
         default: 'true',
       },
       ...waitFlags,

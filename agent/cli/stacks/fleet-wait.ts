@@ -38,7 +38,7 @@ export function isSettled({ Rollout: { State, AwaitsNodes } }: HistoryJson): boo
 export async function waitOnFleet(
   context: CommandContext,
   deployment: FleetDeployment,
-  { isQuiet }: WaitOptions,
+  { isQuiet, isBrief }: WaitOptions,
 ): Promise<WaitResult> {
   const { api, flags, io } = context
   const { stack, revision } = deployment
@@ -88,10 +88,10 @@ export async function waitOnFleet(
   do {
     hasAdmitted = false
     ending = await wait()
-  } while (ending === 'timeout' && hasAdmitted)
+  } while (ending === 'timeout' && hasAdmitted && !isBrief)
   if (ending === 'interrupted') writeContinuing(write, `agent stack nodes ${stack}`)
   else await explainTasks(context, deployment, startMs)
-  if (ending === 'timeout')
+  if (ending === 'timeout' && !isBrief)
     error = `stack ${stack} was not ready within ${flags.text('timeout')}, and continues in the background: run "agent stack nodes ${stack}"`
   for (const warning of fleet ? warningsOf(fleet, isRollback) : []) writeWarning(io, warning)
   // A script that repeated a successful rollback would undo one more revision.

@@ -2,14 +2,16 @@
 // stack name, and "web" for the service "shop_web".
 //
 // Projects in different directories can have the same name. If the stack of that name comes from
-// elsewhere, a command that changes something is refused, and any other command warns.
+// elsewhere and has other services, a command that changes something is refused, and any other command warns.
 
 import { hostname } from 'node:os'
 import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
-import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import { checkoutDifference } from '../../../core/compose/checkouts.ts'
+import { imageLabel, namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import { splitSlot } from '../../../core/object/name-meaning.ts'
+import { isOneOff } from '../../../core/object/one-off.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import type { ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError, unlessFailing } from '../command.ts'
@@ -138,50 +140,85 @@ function readProject(context: CommandContext): Promise<Project> {
  * to name that stack explicitly.
  */
 export async function checkOrigin(
-  { api, io }: CommandContext,
-  { stack, directory, sources }: Pick<Project, 'stack' | 'directory' | 'sources'>,
+  context: CommandContext,
+  project: Checkout,
   use: NameUse & { readonly services: readonly ServiceJson[]; readonly example: string },
 ): Promise<void> {
-  const deployed = namesIn(use.services, stack)
-  if (deployed.length === 0) return
+  const { stack, directory } = project
+  const found = await compareCheckout(context, project, use.services)
+  if (found.type === 'assumed' && use.isChange)
+    writeLine(context.io.stderr, `Using stack ${stack}, named by the project in ${directory}`)
+  if (found.type !== 'other') return
+  if (!use.isChange) return writeWarning(context.io, `Stack ${found.doubt}.`)
+  throw exitError(
+    `stack ${found.doubt}, so it may belong to another project and nothing was changed. If you mean that stack, give its name, as in "${use.example}"`,
+    1,
+  )
+}
+
+/** A deployment only warns, because a colleague's checkout may have added or removed a service. */
+export async function warnOfOtherProject(
+  context: CommandContext,
+  project: Checkout,
+  services: readonly ServiceJson[],
+): Promise<void> {
+  if ((await context.io.localFiles()).isRepository) return
+  const found = await compareCheckout(context, project, services)
+  if (found.type !== 'other') return
+  writeWarning(
+    context.io,
+    `Stack ${found.doubt}. If it belongs to another project, this deployment replaces that project's services: undo it with "agent stack rollback ${project.stack}", and choose another name with "agent stack deploy NAME".`,
+  )
+}
+
+type Checkout = Pick<Project, 'stack' | 'directory' | 'sources'>
+
+/** `assumed` means that the stack has no recorded origin, and shares a service with the project. */
+async function compareCheckout(
+  { api }: CommandContext,
+  { stack, directory, sources }: Checkout,
+  services: readonly ServiceJson[],
+): Promise<
+  { readonly type: 'same' | 'assumed' } | { readonly type: 'other'; readonly doubt: string }
+> {
+  const deployed = namesIn(services, stack)
+  if (deployed.length === 0) return { type: 'same' }
   const path = `/skep/stacks/${encodeURIComponent(stack)}/history`
   const { Revisions = [] } = (await unlessFailing(api.get<HistoryJson>(path))) ?? {}
   const origin = Revisions.findLast(({ Origin }) => Origin !== 'found running')?.Origin
-  if (origin === `${hostname()}:${directory}`) return
-  const keys = servicesInFiles(sources).map(([key]) => key)
-  const isRelated = keys.length === 0 || keys.some((key) => fullName(stack, key, deployed))
-  if (origin === undefined && isRelated) {
-    if (use.isChange)
-      writeLine(io.stderr, `Using stack ${stack}, named by the project in ${directory}`)
-    return
+  if (origin === `${hostname()}:${directory}`) return { type: 'same' }
+  if (origin === undefined) {
+    const keys = servicesInFiles(sources).map(([key]) => key)
+    return keys.length === 0 || keys.some((key) => fullName(stack, key, deployed))
+      ? { type: 'assumed' }
+      : { type: 'other', doubt: `${stack} has none of the services of the project in ${directory}` }
   }
-  const doubt =
-    origin === undefined
-      ? `${stack} has none of the services of the project in ${directory}`
-      : `${stack} was deployed from ${origin}, and not from ${directory} on this machine`
-  if (!use.isChange) return writeWarning(io, `Stack ${doubt}.`)
-  throw exitError(
-    `stack ${doubt}, so it may belong to another project and nothing was changed. If you mean that stack, give its name, as in "${use.example}"`,
-    1,
+  const running = services.flatMap(({ Spec: { Name = '', Labels = {} } = {} }) =>
+    Labels[namespaceLabel] === stack && !isOneOff(Labels)
+      ? [[Name, Labels[imageLabel] ?? ''] as const]
+      : [],
   )
+  const difference = checkoutDifference(
+    stack,
+    [...sources.values()].map(({ data }) => data),
+    new Map(running),
+  )
+  if (difference === undefined) return { type: 'same' }
+  return {
+    type: 'other',
+    doubt: `${stack} was deployed from ${origin}, and not from ${directory} on this machine, and ${difference}`,
+  }
 }
 
 /**
  * Throws if a build under a guessed name would supply the code of another project's stack. Built images
  * are named after the stack, so the deployment could not notice the difference.
  */
-export async function checkBuildOrigin(
-  context: CommandContext,
-  { stack, directory }: Pick<Project, 'stack' | 'directory'>,
-): Promise<void> {
+export async function checkBuildOrigin(context: CommandContext, project: Checkout): Promise<void> {
   if (context.args.length > 0) return
   const services = await context.api.get<readonly ServiceJson[]>('/services')
-  const example = `${context.path} -p ${shellWord(stack)}`
-  await checkOrigin(
-    context,
-    { stack, directory, sources: new Map() },
-    { isChange: true, services, example },
-  )
+  const example = `${context.path} -p ${shellWord(project.stack)}`
+  await checkOrigin(context, project, { isChange: true, services, example })
 }
 
 /** Warns if the name of a stack without services is a service of the project's stack, as in `up web`. */

@@ -4,10 +4,13 @@
 import { type CodedError, hasCode } from '../../../core/base/error.ts'
 import { rulesTitles } from '../../../core/compose/rules.ts'
 import { restartNote } from '../../../core/compose/service/lifecycle.ts'
+import { scopedName } from '../../../core/compose/stack-json.ts'
+import { describeLabel } from '../../../core/spec/label-table.ts'
 import type { PlanJson } from '../../../core/stack/plan-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
+import { warnOfOtherProject } from './project-names.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
 import { copyToNodes } from './resolve/copied-files.ts'
 import { convertNetwork } from './resolve/external-networks.ts'
@@ -37,7 +40,7 @@ export async function deployStack(typed: CommandContext): Promise<undefined> {
     loaded: { stack },
     deployed,
   } = resolved
-  writeSteps(io, applied, deployed)
+  writeSteps(io, applied, resolved)
   writePlanWarnings(io, applied)
   const changes = await changesOf(api, { stack, applied, deployed })
   await followDeployment(context, {
@@ -68,9 +71,11 @@ export async function submitStack(
   const { stack } = loaded
   const { plan, isOlder } = await fetchPlan(context, resolved)
   if (plan.Refusals.length > 0) throw refusalOf(loaded, plan)
+  await warnOfOtherProject(context, loaded, [...resolved.deployed.values()])
   warnOfSwitch(io, loaded, plan)
-  const note = restartNote(loaded.file)
-  if (note !== '') writeLine(io.stderr, note)
+  const note = restartNote(loaded.file, (key) => !resolved.deployed.has(scopedName(stack, key)))
+  for (const line of [note, ...activeLabelLines(resolved), ...(plan.Changes ?? [])])
+    if (line !== '') writeLine(io.stderr, line)
   const isGuarded = flags.isOn('rollback-on-failure')
   if (isGuarded && isOlder) throw tooOldToGuard()
   await copyToNodes(context, loaded)
@@ -112,11 +117,26 @@ function warnOfSwitch(io: CliIo, { stack, deployed, file }: LoadedFiles, plan: P
   writeChanges(io, io.stderr, redactPlan(plan))
 }
 
-/** Prints Docker's lines. As in Docker, "Updating service" also appears for an unchanged service. */
-function writeSteps(io: CliIo, { Steps }: PlanJson, deployed: ResolvedStack['deployed']): void {
+/** Names the labels that this deployment moves to a service which does not have them yet. */
+function activeLabelLines({ loaded, deployed }: ResolvedStack): readonly string[] {
+  return Object.keys(loaded.file.services).flatMap((key) => {
+    const name = scopedName(loaded.stack, key)
+    const active = deployed.get(name)?.Spec?.Labels ?? {}
+    const added = Object.entries(loaded.movedLabels.get(key) ?? {}).filter(
+      ([label]) => !active[label],
+    )
+    const texts = added.map(([label, value]) => describeLabel(label, value))
+    return texts.length === 0 ? [] : `Service ${name} now uses ${texts.join(', ')}.`
+  })
+}
+
+/** Prints Docker's lines. A script for Docker also expects "Updating service" for an unchanged service. */
+function writeSteps(io: CliIo, { Steps }: PlanJson, { deployed, loaded }: ResolvedStack): void {
   // A replaced network also restarts the services whose specs stay the same.
   const isRestarting = Steps.some(({ Action }) => Action === 'replace')
+  const isDockers = loaded.file.rules !== 'compose' && !io.stdout.isTty
   const lines = Steps.flatMap(({ Action, Kind, Name, Details }) => {
+    if (Action === 'keep' && !isRestarting && !isDockers) return []
     if (Action === 'create') return `Creating ${Kind} ${Name}`
     if (Action === 'remove') return `Removing ${Kind} ${Name}`
     if (Action === 'move') return Details.map((detail) => `Moving ${detail}`)

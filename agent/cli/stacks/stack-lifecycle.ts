@@ -127,6 +127,7 @@ export async function restartStack(context: CommandContext): Promise<undefined> 
       1,
     )
   }
+  await (await import('./outdated-files.ts')).warnOfOutdatedFiles(context, stack, chosen)
   for (const all of chosenGroups({ ...selection, chosen })) {
     const group = all.filter(({ spec }) => !isJob(spec.mode) || isStopped(spec))
     const change = (spec: ServiceSpec): ServiceSpec =>

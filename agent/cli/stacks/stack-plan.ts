@@ -29,6 +29,11 @@ export function stackPath(stack: string, action: string): string {
   return `/skep/stacks/${encodeURIComponent(stack)}/${action}`
 }
 
+/** An older manager passes such a request to its engine, or refuses it to an access key. */
+export function isUnknownRoute(error: unknown): boolean {
+  return error instanceof CodedError && [403, 404, 501].includes(Number(error.detail['status']))
+}
+
 interface FetchedPlan {
   readonly plan: PlanJson
   /** True if the manager is too old to compute the plan. */
@@ -61,9 +66,7 @@ async function requestPlan(context: CommandContext, resolved: ResolvedStack): Pr
       isOlder: false,
     }
   } catch (error) {
-    // An older manager passes the request to its engine, or refuses it to an access key.
-    if (!(error instanceof CodedError) || ![403, 404, 501].includes(Number(error.detail['status'])))
-      throw error
+    if (!isUnknownRoute(error)) throw error
     const { planLocally } = await import('./older-leader.ts')
     return { plan: formatPlan((await planLocally(context, stack, body)).plan), isOlder: true }
   }

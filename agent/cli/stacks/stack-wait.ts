@@ -2,7 +2,7 @@
 // whether the revision has failed and returns the stack, and the client only reports that.
 
 import { equal } from '../../../core/base/equal.ts'
-import { hasCode } from '../../../core/base/error.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { parseDuration } from '../../../core/base/time.ts'
 import { isOnEachNode } from '../../../core/object/node-scope.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
@@ -90,7 +90,11 @@ export async function followDeployment(context: CommandContext, deployed: Deploy
   const isWaiting = isGuarded
     ? !flags.isSet('detach') || !parseBool(flags.text('detach'))
     : shouldWait(context)
-  if (!isWaiting) return warnOfHosts(context, ids)
+  if (!isWaiting) {
+    if (context.io.stdout.isTty && !flags.isSet('detach') && !flags.isOn('quiet'))
+      await glance(context, deployed)
+    return warnOfHosts(context, ids)
+  }
   const options = { isQuiet: flags.isOn('quiet') }
   if (isGuarded) await followGuarded(context, deployed)
   else {
@@ -101,6 +105,31 @@ export async function followDeployment(context: CommandContext, deployed: Deploy
     })
   }
   await showHosts(context, ids, options)
+}
+
+/** A user at a terminal watches a deployment for this long, unless a flag says otherwise. */
+const glanceTimeout = '1m'
+
+/** Shows how a deployment goes. The command has not been asked to wait, so nothing here changes its exit status. */
+async function glance(context: CommandContext, deployed: Deployed): Promise<void> {
+  const { flags, io } = context
+  const text = (name: string): string => (name === 'timeout' ? glanceTimeout : flags.text(name))
+  const limited = { ...context, flags: { ...flags, text } }
+  const { ending, errors } = await waitOnStack(limited, deployed, {
+    isQuiet: false,
+    isBrief: true,
+  }).catch((error: unknown): WaitResult => {
+    if (error instanceof CodedError) return { ending: 'interrupted', errors: [error.message] }
+    throw error
+  })
+  const advice =
+    ending === 'finished' && errors.length > 0 ? await adviceAfter(context, deployed) : []
+  for (const line of [...errors, ...advice]) writeLine(io.stderr, line)
+  if (ending === 'timeout')
+    writeLine(
+      io.stderr,
+      `The deployment continues in the background. Run "agent stack ps ${deployed.stack}" to follow it.`,
+    )
 }
 
 /** Only the leader knows which nodes of a fleet are held, and how many may fail. */

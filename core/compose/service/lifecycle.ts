@@ -21,12 +21,15 @@ export function isRunOnce(file: ComposeFile, service: ComposeService, isJob: boo
   return isJob ? runsOnEachNode(file) && (restart || 'no') === 'no' : restart === 'no'
 }
 
-/** Returns a note that names the services which Skep restarts although Compose would not, or ''. */
-export function restartNote(file: ComposeFile): string {
+/** Returns a note that names the new services which Skep restarts although Compose would not, or ''. */
+export function restartNote(
+  file: ComposeFile,
+  isNew: (key: string) => boolean = () => true,
+): string {
   if (file.rules !== 'compose') return ''
   const keys = Object.entries(file.services)
     .filter(([, { restart, deploy }]) => restart === undefined && !deploy?.restart_policy)
-    .filter(([key]) => !isAwaitedToComplete(file, key))
+    .filter(([key]) => isNew(key) && !isAwaitedToComplete(file, key))
     .map(([key]) => key)
   if (keys.length === 0) return ''
   const more = keys.length > namesMax ? ` and ${keys.length - namesMax} more` : ''

@@ -13,6 +13,7 @@ export interface ImagePlan {
   /** The program that runs with the command as its arguments. */
   readonly entrypoint?: readonly string[]
   readonly exposed?: readonly string[]
+  readonly env?: readonly string[]
   /** The image's VOLUME paths. */
   readonly volumes?: readonly string[]
   readonly files?: readonly TarMember[]
@@ -124,6 +125,7 @@ export async function importImage(
     `CMD ${JSON.stringify(plan.command)}`,
     ...(plan.entrypoint === undefined ? [] : [`ENTRYPOINT ${JSON.stringify(plan.entrypoint)}`]),
     ...(plan.exposed ?? []).map((port) => `EXPOSE ${port}`),
+    ...(plan.env ?? []).map((entry) => `ENV ${entry}`),
     ...(plan.volumes ?? []).map((path) => `VOLUME ${path}`),
   ]
   const query = new URLSearchParams({ fromSrc: '-', repo: plan.name, tag: plan.tag })

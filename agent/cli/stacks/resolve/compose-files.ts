@@ -87,7 +87,11 @@ export interface LoadedFiles {
  */
 export async function loadFiles(
   context: CommandContext,
-  options: { readonly isInterpolating: boolean; readonly isForCluster: boolean },
+  options: {
+    readonly isInterpolating: boolean
+    readonly isForCluster: boolean
+    readonly isDeploying?: boolean
+  },
 ): Promise<LoadedFiles> {
   const { flags } = context
   const { io, refuseCiphertext } = watchSettingsFiles(context.io)
@@ -102,6 +106,8 @@ export async function loadFiles(
     hasFileFlag: flags.isSet('file'),
     asked,
     stored: deployed.stored,
+    left: deployed.left,
+    isDeploying: options.isDeploying === true,
   })
   const env = await readVariables(rules)
   const project = new ProjectFiles(io, { ...options, sources })

@@ -70,7 +70,11 @@ export async function resolveStack(
   checkResolveMode(flags)
   const written = withPullPolicy(
     flags,
-    await loadFiles(context, { isInterpolating: true, isForCluster: true }),
+    await loadFiles(context, {
+      isInterpolating: true,
+      isForCluster: true,
+      isDeploying: !isPreview,
+    }),
   )
   checkStackName(written.stack)
   onLoaded?.(written)

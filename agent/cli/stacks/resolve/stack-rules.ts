@@ -1,6 +1,7 @@
 // Decides which rules a command applies to a stack. The first of these sources decides: the flag
-// --rules, the deployed stack, the key x-skep-rules, and the signs in core/compose/rules-choice.ts.
+// --rules, the deployed stack, the key x-skep-rules, the data of a removed stack, and the signs in core/compose/rules-choice.ts.
 
+import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { isMapping } from '../../../../core/compose/reader.ts'
@@ -22,11 +23,14 @@ import { type CommandContext, exitError } from '../../command.ts'
 import type { FlagValues } from '../../flags/flags.ts'
 import { writeLine, writeWarning } from '../../messages.ts'
 import { stackServices } from '../stack-list.ts'
+import { isUnknownRoute } from '../stack-plan.ts'
 import { formatFinding, hasPlace, type Source } from './source-file.ts'
 
 /** The cluster's answer about the rules of a stack. `stored` is absent for a new stack. */
 export interface DeployedRules {
   readonly stored?: StoredRules
+  /** The rules of a removed stack of this name, whose data still exists. */
+  readonly left?: StackRules
   readonly hasEdition?: boolean
   /**
    * The reason why the cluster did not answer. `labelsOfRules` throws it later, so that problems in
@@ -49,7 +53,14 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
   try {
     const services = await stackServices(api, stack)
     // An older manager refuses the edition's label to access keys, because it does not know the label.
-    if (services.length === 0) return { hasEdition: !(await api.isOlderThan('0.3.0')) }
+    if (services.length === 0) {
+      const path = `/skep/stacks/${encodeURIComponent(stack)}/rules`
+      const answer = (await api.isOlderThan('0.4.0'))
+        ? undefined
+        : await api.get<{ readonly Rules?: string }>(path).catch(unlessUnknownRoute)
+      const left = stackRules.find((each) => each === answer?.Rules)
+      return { hasEdition: !(await api.isOlderThan('0.3.0')), ...defined({ left }) }
+    }
     const labels = services.map(({ Spec: spec }) => spec?.Labels)
     return { stored: storedRules(labels), hasEdition: labels.some((each) => each?.[editionLabel]) }
   } catch (error) {
@@ -58,15 +69,22 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
   }
 }
 
+function unlessUnknownRoute(error: unknown): undefined {
+  if (isUnknownRoute(error)) return undefined
+  throw error
+}
+
 interface RulesSources {
   readonly sources: ReadonlyMap<string, Source>
   readonly isDiscovered: boolean
   readonly hasFileFlag: boolean
   readonly asked: StackRules | undefined
   readonly stored: StoredRules | undefined
+  readonly left: StackRules | undefined
+  readonly isDeploying: boolean
 }
 
-/** Decides on the rules, and prints them with the reason. `subject` starts the printed sentence. */
+/** Decides on the rules, and prints them with the reason, unless a deployment keeps them. `subject` starts the printed sentence. */
 export function decideRules(io: CliIo, subject: string, from: RulesSources): RulesChoice {
   const sources = [...from.sources.values()]
   const stated = sources.map(statedRules).findLast((each) => each !== undefined)
@@ -75,7 +93,7 @@ export function decideRules(io: CliIo, subject: string, from: RulesSources): Rul
       ? { rules: from.asked, reason: `--rules ${from.asked} was given` }
       : from.stored !== undefined
         ? { rules: from.stored.rules, reason: 'it was deployed with them' }
-        : (stated ?? chooseRules(sources, from))
+        : (stated ?? inferRules(sources, from))
   const { rules, reason, isDoubtful } = choice
   const loss = isDoubtful ? ', for example to keep the data in anonymous volumes' : ''
   const other = rules === 'swarm' ? 'compose' : 'swarm'
@@ -85,13 +103,23 @@ export function decideRules(io: CliIo, subject: string, from: RulesSources): Rul
     (from.asked ?? from.stored) === undefined && !isSettled
       ? ` Use --rules ${other} to change this${loss}.`
       : ''
-  writeLine(io.stderr, `${subject} follows ${rulesTitles[rules]} because ${reason}.${hint}`)
+  if (rules !== from.stored?.rules || !from.isDeploying)
+    writeLine(io.stderr, `${subject} follows ${rulesTitles[rules]} because ${reason}.${hint}`)
   if (from.asked === undefined && stated !== undefined && stated.rules !== rules)
     writeWarning(
       io,
       `${rulesKey} does not change a deployed stack. To switch, deploy it once with --rules ${other}.`,
     )
   return choice
+}
+
+/** The other rules would look for the data in other places. A fleet needs Compose's rules in any case. */
+function inferRules(sources: readonly Source[], from: RulesSources): RulesChoice {
+  const choice = chooseRules(sources, from)
+  const isFleet =
+    choice.rules === 'compose' && sources.some(({ data }) => hasPlace(data, [eachNodeKey]))
+  if (from.left === undefined || from.left === choice.rules || isFleet) return choice
+  return { rules: from.left, reason: 'its existing data was written under them' }
 }
 
 function statedRules(source: Source): RulesChoice | undefined {

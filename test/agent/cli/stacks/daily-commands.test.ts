@@ -82,8 +82,9 @@ t.test('a lone number is a revision of the project', async (t) => {
   t.strictSame((await cli('stack rollback 3')).changes, ['/skep/stacks/shop/rollback'])
 })
 
-t.test('a guessed name never changes the stack of another directory', async (t) => {
-  const cli = await open(t, { origin: `${hostname()}:/srv/shop` })
+t.test('a guessed name never changes the stack of another project', async (t) => {
+  const services = [...shop, service('shop_blog')]
+  const cli = await open(t, { services, origin: `${hostname()}:/srv/shop` })
   for (const line of [
     'stack rm',
     'stack stop',
@@ -101,7 +102,12 @@ t.test('a guessed name never changes the stack of another directory', async (t) 
     exitCode: 0,
     err: 'WARNING: Stack shop was deployed from',
   })
-  t.equal((await cli('stack rm shop')).changes.length, 2)
+  t.equal((await cli('stack rm shop')).changes.length, 3)
+})
+
+t.test('another checkout of the same project may change the stack', async (t) => {
+  const cli = await open(t, { origin: 'laptop:/srv/shop' })
+  t.match(await cli('stack stop web'), { exitCode: 0, changes: ['shop_web'] })
 })
 
 t.test(

@@ -34,7 +34,8 @@ t.test('a deployed stack keeps its rules until --rules switches them', async (t)
   const files = { 'a.yml': global }
   for (const verb of ['diff', 'config', 'deploy']) {
     const { rules, err } = await stack(`${verb} -c a.yml shop`, files)
-    t.match(rules, "Compose's rules because it was deployed with them")
+    if (verb === 'deploy') t.equal(rules, undefined)
+    else t.match(rules, "Compose's rules because it was deployed with them")
     t.notMatch(rules + err, /switch|--rules/)
   }
   const stated = await stack('diff -c a.yml shop', { 'a.yml': `x-skep-rules: swarm\n${global}` })
@@ -42,7 +43,7 @@ t.test('a deployed stack keeps its rules until --rules switches them', async (t)
   t.equal((await stack('diff --exit-code -c a.yml shop', files)).exitCode, 0)
   const switched = await stack('deploy --rules swarm -c a.yml shop', files)
   t.match(switched.err, /switches from Compose's rules to Swarm's rules.*\n~ service shop_web\n/)
-  t.match((await stack('deploy -c a.yml shop', { 'a.yml': plain })).rules, "Swarm's rules")
+  t.match((await stack('diff -c a.yml shop', { 'a.yml': plain })).rules, "Swarm's rules")
   t.equal((await stack('ls', {})).out, 'NAME      SERVICES\nshop      1\n')
   t.equal((await stack('ls --format {{.Rules}}', {})).out, 'swarm\n')
 })
@@ -271,7 +272,7 @@ t.test("-f gives a new stack Compose's rules, unless its file has a sign of Swar
   const { stack } = await open(t)
   const files = { 'a.yml': `version: "3.6"\n${plain}`, 'b.yml': `version: "3.6"\n${global}` }
   t.match((await stack('diff -f a.yml shop', files)).rules, "follows Compose's")
-  for (const line of ['diff -f b.yml shop', 'up -c a.yml shop', 'up -f a.yml shop'])
+  for (const line of ['diff -f b.yml shop', 'up -c a.yml shop', 'diff -f a.yml shop'])
     t.match((await stack(line, files)).rules, "follows Swarm's", line)
 })
 
@@ -294,4 +295,48 @@ services:
   t.match(await warnings('diff'), loss)
   t.match(await warnings('deploy'), loss)
   t.notMatch(await warnings('deploy'), loss, 'only the first deployment chooses the rules')
+})
+
+t.test("Skep's labels work under labels, and leave the rules alone", async (t) => {
+  const { server, stack } = await open(t)
+  const deploy = (labels: string) =>
+    stack('deploy', {
+      'compose.yaml': `name: shop\nservices: {web: {image: a, labels: {team: x, ${labels}}}}`,
+    })
+  const sent = () =>
+    JSON.stringify(
+      server.requests.findLast(({ path }) => /^\/services\/.*(create|update)/.test(path))?.body,
+    )
+  const first = await deploy('skep.host: "a.example:80", skep.host.hsts: "true"')
+  t.match(first, {
+    exitCode: 0,
+    rules: "Compose's rules",
+    err: /Service shop_web now uses skep.host="a.example:80", skep.host.hsts/,
+  })
+  t.match(sent(), /skep\.host.*TaskTemplate/)
+  t.notMatch(sent(), /TaskTemplate.*skep\.host/)
+  t.notMatch((await deploy('skep.host: "a.example:80", skep.host.hsts: "true"')).err, /now uses/)
+
+  const mistyped = await deploy('skep.host: "a.example:80", skep.host.auht: "secret:users"')
+  t.match(mistyped, {
+    exitCode: 0,
+    err: /compose.yaml:2.*Skep ignores skep.host, skep.host.auht until.*skep.host.auth/,
+  })
+  t.notMatch(sent(), /skep\.host.*TaskTemplate/, 'the domain is not served without its password')
+})
+
+t.test('stack config prints the labels where they were written', async (t) => {
+  const { stack } = await open(t)
+  const files = { 'compose.yaml': 'services: {web: {image: a, labels: {skep.update: tag}}}' }
+  t.notMatch((await stack('config', files)).out, /deploy:/)
+})
+
+t.test('the data of a removed stack outweighs the signs of the other rules', async (t) => {
+  const { stack } = await open(t, {
+    'GET /skep/stacks/shop/rules': () => ({ body: { Rules: 'compose' } }),
+  })
+  const rulesOf = async (text: string) =>
+    (await stack('diff -c a.yml shop', { 'a.yml': text })).rules
+  t.match(await rulesOf(global), "Compose's rules because its existing data")
+  t.match(await rulesOf(`x-skep-rules: swarm\n${global}`), "Swarm's rules")
 })

@@ -1,0 +1,105 @@
+// Lists the changes of a deployment that its author may not expect: new images, which a moved tag brings without
+// an edit, and what the deployment takes away.
+
+import { limits } from '../base/limits.ts'
+import { sanitizeText } from '../base/text.ts'
+import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import type { RevisionService } from '../object/stack-revision.ts'
+import { portsOf } from '../spec/bound-ports.ts'
+import { isSameService } from '../spec/same-service.ts'
+import { serviceDifferences } from './differences.ts'
+import { hasOtherImage } from './plan.ts'
+import { redactDifferences } from './redacted-differences.ts'
+import type { PlanStep } from './steps.ts'
+
+/** A large stack is not described in full, because `stack diff` does that. */
+const linesMax = 50
+
+/** `earlier` has the services of the current revision. */
+export function announcementsOf(
+  steps: readonly PlanStep[],
+  earlier: readonly RevisionService[],
+): readonly string[] {
+  const deployed = new Map(earlier.map(({ spec }) => [spec.name, spec]))
+  const staying = new Set(
+    steps.flatMap((step) => (step.type === 'service' ? addressesOf(step.wanted.spec) : [])),
+  )
+  const lossesOf = (spec: ServiceSpec): readonly string[] =>
+    addressesOf(spec).flatMap((each) =>
+      staying.has(each) ? [] : `Service ${spec.name} loses the ${each}.`,
+    )
+  const lines: string[] = []
+  for (const step of steps) {
+    if (lines.length > linesMax)
+      return [...lines.slice(0, linesMax), '"agent stack diff" lists further changes.']
+    if (step.type === 'remove') lines.push(...lossesOf(step.service.spec))
+    if (step.type !== 'service' || step.action !== 'update' || step.before === undefined) continue
+    const { before, wanted } = step
+    const undone = undoneIn(deployed.get(wanted.spec.name), before.spec, wanted.spec)
+    lines.push(
+      ...imageLines(before, wanted),
+      ...lossesOf(before.spec),
+      ...undone.map(
+        (each) => `Service ${wanted.spec.name} loses a change that was made by hand: ${each}`,
+      ),
+    )
+  }
+  return lines.map((line) => sanitizeText(line, 2 * limits.reasonCharactersMax))
+}
+
+function addressesOf(spec: ServiceSpec): readonly string[] {
+  const ports = portsOf(spec).filter(({ publishedPort }) => publishedPort)
+  return [
+    ...hostRoutesOf(spec.labels).map((route) => `domain ${formatRoute(route).replace(/\/$/, '')}`),
+    ...new Set(ports.map(({ publishedPort, protocol }) => `port ${publishedPort}/${protocol}`)),
+  ]
+}
+
+function imageLines(before: RevisionService, wanted: RevisionService): readonly string[] {
+  const [[old, oldDigest = before.imageId] = [], [name, digest = wanted.imageId] = []] = [
+    before,
+    wanted,
+  ].map(({ spec }) => spec.task.container.image.split('@'))
+  const subject = `Service ${wanted.spec.name} gets`
+  if (old !== name) return [`${subject} the image ${name} instead of ${old}.`]
+  if (
+    before.spec.task.container.image === wanted.spec.task.container.image &&
+    !hasOtherImage(before, wanted)
+  )
+    return []
+  const short = (id = 'unknown'): string => id.replace('sha256:', '').slice(0, 12)
+  return [
+    `${subject} another image under the name ${name} (${short(digest)} instead of ${short(oldDigest)}).`,
+  ]
+}
+
+/** Returns the differences that the deployment makes to fields which have been changed since the last one. */
+function undoneIn(
+  deployed: ServiceSpec | undefined,
+  running: ServiceSpec,
+  wanted: ServiceSpec,
+): readonly string[] {
+  if (deployed === undefined || isSameService(deployed, running)) return []
+  const fieldOf = (line: string): string => line.slice(0, line.indexOf(': '))
+  const manual = new Set(serviceDifferences(deployed, running).map(fieldOf))
+  // Other lines name these, and variables are compared by their names, because their positions shift.
+  const isListed = (field: string): boolean =>
+    !/^(EndpointSpec\.Ports|TaskTemplate\.ContainerSpec\.(Image$|Env\[))/.test(field) &&
+    field !== 'Labels.skep.host'
+  const fields = serviceDifferences(running, wanted).filter(
+    (line) => manual.has(fieldOf(line)) && isListed(fieldOf(line)),
+  )
+  const byHand = changedVariables(deployed, running)
+  const names = [...changedVariables(running, wanted)].filter((name) => byHand.has(name))
+  return [...redactDifferences(fields), ...names.map((name) => `the variable ${name}`)]
+}
+
+function changedVariables(a: ServiceSpec, b: ServiceSpec): ReadonlySet<string> {
+  const [left, right] = [new Set(a.task.container.env), new Set(b.task.container.env)]
+  return new Set(
+    [...left, ...right]
+      .filter((entry) => left.has(entry) !== right.has(entry))
+      .map((entry) => entry.replace(/=.*/s, '')),
+  )
+}

@@ -1,0 +1,150 @@
+// Takes one Compose project through the edits of its first month. n1 is a manager with the built-in runtime and
+// a registry, and n2 is a worker with Docker.
+
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { shellWord } from '../../../core/base/shell-word.ts'
+import { agentCommand, startAgent } from '../../support/agent.ts'
+import { mustDocker } from '../../support/docker-cli.ts'
+import { startEngine } from '../../support/engine.ts'
+import { importImage, shellImage } from '../../support/images/images.ts'
+import { startRegistry } from '../../support/images/registry.ts'
+import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+
+const lab = await openLab({ hosts: 2 })
+t.teardown(() => lab.close())
+const host = lab.host(0)
+const [builder, engine] = await Promise.all([
+  startEngine(host),
+  startEngine(lab.host(1)),
+  startRegistry(host),
+])
+const [manager, worker] = await Promise.all([startAgent(host), startAgent(lab.host(1), { engine })])
+await manager.mustCli('init', '--acme', 'off')
+await worker.mustCli('join', await manager.mustCli('token', 'worker', '-q'))
+await importImage(engine, shellImage())
+await importImage(manager, shellImage())
+
+const database = '127.0.0.1:5000/postgres'
+
+async function publish(version: string): Promise<void> {
+  const plan = { env: [`PG_VERSION=${version}`], volumes: ['/var/lib/postgresql/data'] }
+  await importImage(builder, { ...shellImage(database, 'latest'), ...plan })
+  await mustDocker({ host: builder.url }, 'push', database)
+}
+
+function write(name: string, content: string): void {
+  mkdirSync(join(lab.directory, name, '..'), { recursive: true })
+  writeFileSync(join(lab.directory, name), content)
+}
+
+function writeProject(web = '', directory = 'mine/shop'): void {
+  write(
+    `${directory}/compose.yaml`,
+    `services:
+  web: {image: "skep/shell:1", volumes: ["./config:/config:ro"], ${web}}
+  db: {image: ${database}}
+`,
+  )
+}
+
+const wordsOf = (line: string): readonly string[] => [
+  ...agentCommand(),
+  '--host',
+  manager.url,
+  ...line.split(' '),
+]
+
+async function run(words: readonly string[], directory = 'mine/shop'): Promise<string> {
+  const { code, stdout, stderr } = await host.run(
+    ['env', '-C', join(lab.directory, directory), ...words],
+    120_000,
+  )
+  if (code !== 0) throw new Error(`${words.slice(-3).join(' ')}: ${stdout}${stderr}`)
+  return `${stdout}${stderr}`
+}
+
+const agent = (line: string, directory?: string): Promise<string> => run(wordsOf(line), directory)
+const onTerminal = (line: string): Promise<string> =>
+  run(['script', '-qec', wordsOf(line).map(shellWord).join(' '), '/dev/null'])
+const tasksOf = (name: string, format: string): Promise<string> =>
+  manager.mustCli('service', 'ps', '-f', 'desired-state=running', '--format', format, name)
+const versionOfDatabase = async (): Promise<string> =>
+  (await agent('exec db printenv PG_VERSION')).trim()
+
+await publish('17.1')
+write('mine/shop/config/motd', 'one')
+
+t.test('the first deployment announces its choices, and the second only its changes', async (t) => {
+  writeProject()
+  const first = await onTerminal('stack deploy')
+  t.match(first, /follows Compose's rules.*The home of stack shop is.*converged/s)
+  t.notMatch(first, /state version|0\.1\.0/)
+  await agent('exec db touch /var/lib/postgresql/data/rows')
+  const task = await tasksOf('shop_web', '{{.ID}}')
+  writeProject('labels: {skep.host: "shop.example:80", skep.host.https: "off"}')
+  const second = await agent('stack deploy --wait')
+  t.match(second, /shop_web now uses skep.host=/)
+  t.notMatch(second, /rules|home|Kept on|Updating service shop_db/)
+  t.match(await agent('host ls'), /shop.example/)
+  t.equal(await tasksOf('shop_web', '{{.ID}}'), task)
+})
+
+t.test('a moved tag is fetched and named, but brings no new major version', async (t) => {
+  await publish('17.2')
+  t.match(await agent('stack deploy --wait'), /shop_db gets another image under the name/)
+  await publish('18.0')
+  t.match(await agent('stack deploy --wait'), /shop_db keeps PostgreSQL 17/)
+  t.equal(await versionOfDatabase(), '17.2')
+})
+
+t.test('the rules, the data and the version of the database outlast "stack down"', async (t) => {
+  await agent('stack down --detach=false')
+  writeProject('deploy: {labels: {skep.host: "shop.example:80", skep.host.https: "off"}}')
+  t.match(
+    await agent('stack deploy --wait'),
+    /Compose's rules because its existing data.*keeps PostgreSQL 17/s,
+  )
+  t.same(
+    [await versionOfDatabase(), await agent('exec db ls /var/lib/postgresql/data')],
+    ['17.2', 'rows\n'],
+  )
+})
+
+t.test('replicas spread with a read-only directory, and a restart names an edit', async (t) => {
+  writeProject('deploy: {replicas: 2}')
+  t.match(await agent('stack deploy --wait'), /loses the domain shop.example/)
+  await waitFor(
+    { what: 'a replica on each node' },
+    async () => new Set((await tasksOf('shop_web', '{{.Node}}')).trim().split('\n')).size === 2,
+  )
+  write('mine/shop/config/motd', 'two')
+  t.match(await agent('stack restart web'), /keeps the deployed copy of \.\/config\/motd/)
+})
+
+t.test('a second checkout is the same project, and a namesake is not', async (t) => {
+  writeProject('deploy: {replicas: 2}', 'yours/shop')
+  t.equal(await agent('exec web cat /config/motd', 'yours/shop'), 'one')
+  write(
+    'other/shop/compose.yaml',
+    'services: {blog: {image: "skep/shell:1", command: [sh, -c, "echo broken; exit 3"]}}',
+  )
+  await t.rejects(agent('stack stop', 'other/shop'), /may belong to another project/)
+})
+
+t.test('a terminal shows a failure without changing the exit status', async (t) => {
+  write(
+    'mine/shop/compose.yaml',
+    'services: {blog: {image: "skep/shell:1", command: [sh, -c, "echo broken; exit 3"]}}',
+  )
+  t.match(
+    await onTerminal('stack deploy'),
+    /broken.*non-zero exit \(3\).*agent stack rollback shop/s,
+  )
+  t.match(
+    await agent('stack deploy', 'other/shop'),
+    /WARNING: Stack shop was deployed from .* replaces that project's services/,
+  )
+})
