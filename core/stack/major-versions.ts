@@ -9,7 +9,7 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { imageIdLabel } from '../object/stack.ts'
 import type { RevisionService } from '../object/stack-revision.ts'
-import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
+import { firstVolumeOf, replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { describeVolume, type LeftService } from '../object/volume/volume.ts'
 import { type Database, likelyDatabaseOf, versionInImage } from '../spec/databases.ts'
 import { withContainer } from '../spec/same-service.ts'
@@ -55,7 +55,7 @@ export function findMovedDatabase(
   const imageOf = (source: string): Image | undefined => {
     if (before !== undefined)
       return likelyDatabaseOf(before)?.sources.includes(source) ? running : undefined
-    const { left } = view.get('volume', source) ?? {}
+    const { left } = view.get('volume', firstVolumeOf(source)) ?? {}
     return left?.stack === stack ? left?.image : undefined
   }
   const source = database.sources.find(imageOf) ?? ''
@@ -112,7 +112,7 @@ export function keepMajorVersion(
       ...defined({ imageId: old.id }),
     },
     warnings: [
-      `Service ${spec.name} keeps ${cause} ${effect} the database in ${describeVolume(source)}. To get the updates of the present version, write ${tagged(from)} in the file. To upgrade, ${upgrade}.`,
+      `Service ${spec.name} keeps ${cause} ${effect} the database in ${describeVolume(firstVolumeOf(source))}. To get the updates of the present version, write ${tagged(from)} in the file. To upgrade, ${upgrade}.`,
     ],
   }
 }

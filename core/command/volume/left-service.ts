@@ -9,6 +9,7 @@ import { namespaceLabel } from '../../object/name-scope.ts'
 import { isOneOff } from '../../object/one-off.ts'
 import type { Service } from '../../object/service.ts'
 import { hasComposeRules } from '../../object/stack.ts'
+import { firstVolumeOf } from '../../object/volume/replica-volumes.ts'
 import { claimsOf, type LeftService, type Volume } from '../../object/volume/volume.ts'
 import { likelyDatabaseOf } from '../../spec/databases.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -16,7 +17,7 @@ import type { View } from '../../store/view.ts'
 
 export function recordLeftService(draft: Draft, service: Service): void {
   const { spec, imageIds } = service
-  const { sources = [] } = likelyDatabaseOf(spec) ?? {}
+  const sources = likelyDatabaseOf(spec)?.sources.map(firstVolumeOf) ?? []
   const stack = isOneOff(spec.labels) ? undefined : spec.labels[namespaceLabel]
   const claims = stack === undefined ? [] : draft.tasksOfService(service.id).flatMap(claimsOf)
   // A version that has failed may never have opened the files.
@@ -33,7 +34,7 @@ export function recordLeftService(draft: Draft, service: Service): void {
     const volume = draft.get('volume', source)
     if (volume === undefined) continue
     const { database: earlier, left: before, ...rest } = volume
-    const isOwn = found?.sources.includes(source) === true
+    const isOwn = found?.sources.map(firstVolumeOf).includes(source) === true
     const own = isOwn && found?.version ? { title: found.title, version: found.version } : undefined
     // Another service of the stack may mount a database's volume too.
     const database = sources.includes(source) ? own : earlier

@@ -101,3 +101,8 @@ export function unadoptedVolumes({ serviceName, spec, status }: Task): readonly 
     replicaPaths(serviceName, spec).includes(target),
   )
 }
+
+/** Returns the name of the volume that the first replica gets for a mount's source. */
+export function firstVolumeOf(source: string): string {
+  return source.replace(slotSuffix, '.1')
+}

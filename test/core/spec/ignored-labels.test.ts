@@ -37,7 +37,7 @@ t.test('a warning names the object, and the right label or place', async (t) => 
     'The label skep.volume.interval has no effect on service shop_a: it applies to copies, so also set skep.volume.copies=2.',
     `The label skep.pull has no effect on the containers of service shop_a: it ${service}.`,
     'The label skep.colour has no effect on the containers of service shop_a: Skep has no such label, so correct its name or remove it.',
-    `The label skep.domain.auth has no effect on the containers of service shop_a: did you mean skep.host.auth, which ${service}?`,
+    `The label skep.domain.auth has no effect on the containers of service shop_a: did you mean skep.host.auth?`,
     `The label skep.backup.command has no effect on volume data of service shop_a: it ${service}.`,
   ])
 })

@@ -71,8 +71,8 @@ const onTerminal = (line: string): Promise<string> =>
   run(['script', '-qec', wordsOf(line).map(shellWord).join(' '), '/dev/null'])
 const tasksOf = (name: string, format: string): Promise<string> =>
   manager.mustCli('service', 'ps', '-f', 'desired-state=running', '--format', format, name)
-const versionOfDatabase = async (): Promise<string> =>
-  (await agent('exec db printenv PG_VERSION')).trim()
+const versionOfDatabase = async (): Promise<string | undefined> =>
+  /PG_VERSION=([\d.]+)/.exec(await agent('exec db cat /proc/1/environ'))?.[1]
 
 await publish('17.1')
 write('mine/shop/config/motd', 'one')
@@ -126,7 +126,7 @@ t.test('replicas spread with a read-only directory, and a restart names an edit'
 
 t.test('a second checkout is the same project, and a namesake is not', async (t) => {
   writeProject('deploy: {replicas: 2}', 'yours/shop')
-  t.equal(await agent('exec web cat /config/motd', 'yours/shop'), 'one')
+  t.equal(await agent('exec web.1 cat /config/motd', 'yours/shop'), 'one')
   write(
     'other/shop/compose.yaml',
     'services: {blog: {image: "skep/shell:1", command: [sh, -c, "echo broken; exit 3"]}}',
