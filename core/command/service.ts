@@ -11,6 +11,7 @@ import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import { findCycle } from '../control/dependencies.ts'
+import { checkOneOff } from '../control/fleet/restore.ts'
 import { imageIdsAfter, restoredImageIds } from '../control/images/image-ids.ts'
 import { withImageRollback, withoutStaleCheck } from '../control/images/image-rollback.ts'
 import { newJob } from '../control/jobs.ts'
@@ -93,6 +94,7 @@ export function createService(
   checkSupported(spec)
   checkReferences(draft, spec)
   checkName(draft, spec.name)
+  checkOneOff(draft, spec)
   checkHosts(draft, spec, undefined)
   checkFixedAddresses(draft, spec, undefined)
   const id = makeId<ServiceId>(context.random)

@@ -424,6 +424,8 @@ export interface Service extends Meta<ServiceId> {
   readonly fallbacks?: Readonly<Record<string, NodeFallback>>
   /** The last spec version that has changed the tasks while the service was stopped. No older task is resumed. */
   readonly changedWhileStopped?: number
+  /** The Raft index at which the service last lost a grant. No replaced version from before then starts again. */
+  readonly revokedIndex?: number
   readonly endpoint: ServiceEndpoint
   readonly updateStatus?: UpdateStatus
   /**

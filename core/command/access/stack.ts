@@ -115,7 +115,9 @@ export function denyGrants(
       needs.filter((need) => missingGrants([need], denied).length === 0),
       grants,
     )
-    return lost.length === 0 ? [] : [beyondGrantsWarning(member, lost)]
+    if (lost.length === 0) return []
+    if (member.kind === 'service') draft.put<Service>({ ...member, revokedIndex: draft.index })
+    return [beyondGrantsWarning(member, lost)]
   })
   putStack(draft, { ...stack, grants })
   return { id: stack.id, warnings }

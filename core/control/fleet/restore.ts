@@ -7,14 +7,20 @@
 // The versions of the backup may be older than a box's data, so none of them counts as good any more, and
 // nothing returns to them automatically.
 
+import { CodedError } from '../../base/error.ts'
 import type { NodeId } from '../../base/id.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
+import { nodeName } from '../../object/node.ts'
 import type { ClusterObject } from '../../object/object.ts'
+import { isOneOff } from '../../object/one-off.ts'
+import type { ServiceSpec } from '../../object/service.ts'
 import type { Revision } from '../../object/stack-revision.ts'
+import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import { isStopped } from '../../spec/stopped.ts'
 import type { View } from '../../store/view.ts'
+import { nodesOfAny } from '../absence.ts'
 import { isFrozenOn } from '../version/node-version.ts'
-import { isOfFleet } from './records.ts'
+import { fleetServicesOf, isOfFleet } from './records.ts'
 
 /**
  * Returns the objects of a backup as the restored state has them. All nodes are frozen, because a node may have
@@ -51,4 +57,18 @@ export function keptStacksOn(view: View, nodeId: NodeId): readonly string[] {
     .filter((each) => isFrozenOn(each, nodeId) && each.job === undefined && !isStopped(each.spec))
     .map(({ spec }) => spec.labels[namespaceLabel] ?? '')
   return [...new Set(stacks)].sort()
+}
+
+/** Throws if a one-off job may run on a box that would ignore it. */
+export function checkOneOff(view: View, { labels, task }: ServiceSpec): void {
+  const stack = labels[namespaceLabel] ?? ''
+  const services = isOneOff(labels) ? fleetServicesOf(view, stack) : []
+  const constraints = parseConstraints(task.placement?.constraints ?? [])
+  const box = nodesOfAny(
+    view,
+    services.map(({ spec }) => spec),
+  ).find((node) => matchesNode(constraints, node) && keptStacksOn(view, node.id).includes(stack))
+  if (box === undefined) return
+  const text = `${nodeName(box)} takes no tasks of stack ${stack} until its first release after the restore of the cluster state: deploy the latest files of the stack first`
+  throw new CodedError('conflict', text)
 }

@@ -91,8 +91,10 @@ export function lastGoodTask(
 export function lostPartOf(
   view: View,
   offered: Service,
-  good: Pick<Task, 'spec'>,
+  good: Pick<Task, 'spec' | 'specVersion'>,
 ): string | undefined {
+  if (good.specVersion < (offered.revokedIndex ?? 0))
+    return 'a grant of the old version has been removed'
   const { secrets = [], configs = [] } = good.spec.container
   const [lost] = [
     ...secrets.flatMap((each) =>

@@ -2,9 +2,11 @@
 
 import t from 'tap'
 import { asId, type NodeId } from '../../../core/base/id.ts'
+import { oneOffLabel } from '../../../core/object/one-off.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { layoutOf } from '../../../core/store/layout.ts'
 import { only, shop } from './support/shops.ts'
+import { specOf } from './support/site.ts'
 import { TimedShops } from './support/windows.ts'
 
 /** The boxes run release 2, and the manager returns to release 1. */
@@ -105,4 +107,19 @@ t.test('each deployment and join makes a backup of the state due', async (t) => 
     layouts.map((each) => layouts.indexOf(each)),
     [0, 0, 2, 3],
   )
+})
+
+t.test('a one-off job is refused while its box would ignore it', async (t) => {
+  const fleet = restored()
+  const run = () => {
+    const spec = specOf('run', {
+      labels: { [oneOffLabel]: 'shop_web' },
+      task: { placement: { constraints: ['node.id==a'] } },
+      rest: { mode: { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 } },
+    })
+    return fleet.cluster.submit({ type: 'service.create', spec })
+  }
+  t.throws(run, /a takes no tasks of stack shop/)
+  fleet.settle(shop(3)).run(30)
+  t.doesNotThrow(run)
 })

@@ -266,3 +266,23 @@ t.test('a box whose migration has failed shows the revision that it serves', asy
   fleet.settle(shop(3))
   t.same([fleet.versions(), fleet.fleet.Nodes[2]?.Revision], ['2 2 1', 1])
 })
+
+t.test('a box does not fall back to a version whose grant has been removed', async (t) => {
+  for (const isDenied of [false, true]) {
+    const web = (version: number) => onEachNode(everywhere(`good:0_${version}`))
+    const fleet = new TimedShops().settle({
+      web: withLabels(web(1), { 'skep.privileged': 'true' }),
+    })
+    fleet.allow('security:privileged')
+    if (isDenied) fleet.deny('security:privileged')
+    fleet.fail('b web 2').takeStarts()
+    t.equal(
+      fleet
+        .settle({ web: web(2) })
+        .run(60)
+        .takeStarts()
+        .includes('b web 1'),
+      !isDenied,
+    )
+  }
+})
