@@ -3,7 +3,8 @@
 import { CodedError } from '../../core/base/error.ts'
 import { type JsonRecord, list, record, text } from '../../core/base/loose-json.ts'
 import type { RevisionService } from '../../core/object/stack-revision.ts'
-import { parseImage } from '../../core/spec/image.ts'
+import { parseImage, registryOfTask } from '../../core/spec/image.ts'
+import { withContainer } from '../../core/spec/same-service.ts'
 import { findMovedDatabase, keepMajorVersion } from '../../core/stack/major-versions.ts'
 import type { View } from '../../core/store/view.ts'
 import { type ClusterRequestContext, unscoped } from './cluster-context.ts'
@@ -14,12 +15,20 @@ export async function withSameMajorVersion(
   view: View,
   service: RevisionService,
 ): Promise<ReturnType<typeof keepMajorVersion>> {
-  const moved = findMovedDatabase(view, service)
+  const moved = findMovedDatabase(view, service, call.api.backend.leaderTime().nowMs)
   if (moved === undefined) return { service, warnings: [] }
   const { spec, imageId, registryAuth } = service
-  const auth = registryAuth ?? view.named('service', spec.name)?.registryAuth ?? ''
-  const envOf = async (image: string): Promise<readonly string[]> =>
-    list(record(await configOf(call, image, auth))['Env']).map((each) => text(each))
+  const running = view.named('service', spec.name)
+  // A login is sent only to the registry for which it was given.
+  const logins = [
+    [registryOfTask(spec.task), registryAuth],
+    [running && registryOfTask(running.spec.task), running?.registryAuth],
+  ]
+  const envOf = async (image: string): Promise<readonly string[]> => {
+    const registry = registryOfTask(withContainer(spec, { image }).task)
+    const [, auth = ''] = logins.find(([own, login]) => own === registry && login) ?? []
+    return list(record(await configOf(call, image, auth))['Env']).map((each) => text(each))
+  }
   const [old, next] = await Promise.all([
     envOf(moved.old.id ?? moved.old.name),
     envOf(imageId ?? spec.task.container.image),

@@ -27,6 +27,7 @@ import { socketDefaultAfter } from '../object/docker-socket.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
 import { macOption } from '../object/lan.ts'
 import { onDisconnectLabel } from '../object/lease.ts'
+import { pickLabels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
@@ -45,13 +46,13 @@ import { findContradiction, isNodeKey, parseConstraints } from '../spec/constrai
 import { withInheritedHostname } from '../spec/default-hostname.ts'
 import { serviceLabelWarnings } from '../spec/ignored-labels.ts'
 import { imagePolicyObstacle } from '../spec/image-policy.ts'
-import { labelRowAt } from '../spec/label-table.ts'
+import { describeLabel, labelRowAt } from '../spec/label-table.ts'
 import { liftLabels, writtenLabels } from '../spec/lifted-labels.ts'
 import { serviceLabelFault } from '../spec/own-labels.ts'
-import { effectiveLabels, protectionWarnings } from '../spec/protections.ts'
+import { effectiveLabels, protectionLabels, protectionWarnings } from '../spec/protections.ts'
 import { validateReferences } from '../spec/references.ts'
 import { serviceRollbackWarnings } from '../spec/rollback-warnings.ts'
-import { isSameService } from '../spec/same-service.ts'
+import { isSameService, withContainer } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { withoutStop } from '../spec/stopped.ts'
@@ -290,7 +291,7 @@ function withLiftedLabels(
 ): ReturnType<typeof liftLabels> {
   const written = { ...asked, labels: writtenLabels(asked.labels) }
   const active = draft.named('service', asked.name)?.spec.labels ?? {}
-  return liftLabels(written, (spec, label) => {
+  const faultOf = (spec: ServiceSpec, label: string): string | undefined => {
     try {
       // As under `deploy.labels`, a protection that the service already has needs no grant.
       const isFree = isTrusted || active[label] === spec.labels[label]
@@ -304,7 +305,24 @@ function withLiftedLabels(
       if (error instanceof CodedError) return error.message
       throw error
     }
-  })
+  }
+  const lifted = liftLabels(written, faultOf)
+  // A value that is ignored must not end the protection that the present value gives.
+  const { labels = {} } = written.task.container
+  const kept = protectionLabels.filter(
+    (label) => labels[label] && active[label] && !lifted.spec.labels[label],
+  )
+  if (kept.length === 0) return lifted
+  const { spec } = liftLabels(
+    withContainer(written, { labels: { ...labels, ...pickLabels(active, kept) } }),
+    faultOf,
+  )
+  const notes = kept.flatMap((label) =>
+    spec.labels[label]
+      ? `Service ${spec.name} keeps ${describeLabel(label, spec.labels[label])}.`
+      : [],
+  )
+  return notes.length === 0 ? lifted : { ...lifted, spec, warnings: [...lifted.warnings, ...notes] }
 }
 
 /** A lifted label must not take a service beyond its grants, or its stack could not deploy it. */

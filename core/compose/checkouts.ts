@@ -28,8 +28,7 @@ export function checkoutDifference(
     if (build === undefined && own && other && own !== other)
       return `its service ${name} runs ${other} instead of ${own}`
   }
-  const isIncomplete = documents.some((each) => record(each)['include'] !== undefined)
-  const [extra] = isIncomplete ? [] : [...deployed.keys()].filter((name) => !written.has(name))
+  const [extra] = [...deployed.keys()].filter((name) => !written.has(name))
   return extra && `these files lack its service ${extra}`
 }
 

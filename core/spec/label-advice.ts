@@ -58,7 +58,7 @@ function destinationsOf(label: string): string {
   return places.flatMap((place) => destinations[place] ?? []).join(' or on ')
 }
 
-function meantLabel(label: string, place: LabelPlace): string | undefined {
+export function meantLabel(label: string, place: LabelPlace): string | undefined {
   const name = synonyms.reduce(
     (text, [written, meant]) => text.replace(written, meant),
     label.trim().toLowerCase(),

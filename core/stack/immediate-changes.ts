@@ -6,9 +6,11 @@ import { hostPorts } from '../control/task-change.ts'
 import { alertLabel } from '../object/alert.ts'
 import { dependsOnLabel, restartAfterLabel } from '../object/dependency.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
+import { isServiceSetting } from '../object/label-families.ts'
 import { isGlobal, isHostMode, type ServiceSpec } from '../object/service.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
 import { portsOf } from '../spec/bound-ports.ts'
+import { effectiveLabels } from '../spec/protections.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { isSamePorts, withHostAccessOf } from '../spec/same-task.ts'
 import { isStopped, withConstraints } from '../spec/stopped.ts'
@@ -76,9 +78,11 @@ function serviceChangeOf(
   if (!isGlobal(spec.mode)) return `${subject} changes, and is not global`
   const old = before.spec
   const held = mayAdd ? [...descriptiveLabels, dependsOnLabel] : descriptiveLabels
-  const label = Object.keys({ ...old.labels, ...spec.labels }).find(
-    (key) => old.labels[key] !== spec.labels[key] && !held.includes(key),
-  )
+  // A backup label on the container also applies to all nodes.
+  const [had, has] = [effectiveLabels(old), effectiveLabels(spec)]
+  const isChanged = (key: string): boolean =>
+    old.labels[key] !== spec.labels[key] || (isServiceSetting(key) && had[key] !== has[key])
+  const label = Object.keys({ ...had, ...has }).find((key) => isChanged(key) && !held.includes(key))
   if (label !== undefined) return `the label ${label} of ${subject} changes`
   const parts: Readonly<Record<string, ServiceSpec>> = {
     ports: { ...old, endpoint: spec.endpoint ?? { mode: 'vip', ports: [] } },

@@ -2,7 +2,7 @@
 // version refuses the files, or converts them so that no rollback helps. Editing the `image` line is consent.
 
 import { defined } from '../base/defined.ts'
-import { lookUp } from '../base/look-up.ts'
+import { imageOfSpec, provenSpecOf } from '../command/volume/left-service.ts'
 import { imageLabel } from '../compose/stack-json.ts'
 import { withLeftVolumes } from '../control/replica-volumes.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
@@ -13,6 +13,7 @@ import { firstVolumeOf, replicaPaths, withImpliedMounts } from '../object/volume
 import { describeVolume, type LeftService } from '../object/volume/volume.ts'
 import { type Database, likelyDatabaseOf, versionInImage } from '../spec/databases.ts'
 import { withContainer } from '../spec/same-service.ts'
+import { servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 
 type Image = NonNullable<LeftService['image']>
@@ -22,7 +23,7 @@ export interface MovedDatabase {
   readonly source: string
   /** The image that has written the files. */
   readonly old: Image
-  /** The running spec, unless the service has been removed. */
+  /** The spec with that image, unless its service has been removed. */
   readonly before?: ServiceSpec
 }
 
@@ -30,41 +31,36 @@ export interface MovedDatabase {
 export function findMovedDatabase(
   view: View,
   { spec, imageId }: RevisionService,
+  nowMs: number,
 ): MovedDatabase | undefined {
-  const service = view.named('service', spec.name)
-  const stack = spec.labels[namespaceLabel]
-  // A deploy key must learn nothing about another stack's images.
-  if (service !== undefined && service.spec.labels[namespaceLabel] !== stack) return undefined
-  const before = service?.spec
   if (likelyDatabaseOf(spec) === undefined) return undefined
+  // A deploy key must learn nothing about another stack's images.
+  const stack = spec.labels[namespaceLabel] ?? ''
+  const services = servicesOfStack(view, stack)
+  const own = services.find((each) => each.spec.name === spec.name)?.spec
   const database = likelyDatabaseOf(
-    before
-      ? withImpliedMounts(spec, replicaPaths(spec.name, before.task))
-      : withLeftVolumes(view, spec),
+    own ? withImpliedMounts(spec, replicaPaths(spec.name, own.task)) : withLeftVolumes(view, spec),
   )
   if (database === undefined) return undefined
   // A tag such as postgres:17 or mysql:8.4 never leaves its version.
   if (database.version !== undefined && (!database.isConverting || database.version.includes('.')))
     return undefined
-  const name = before?.task.container.image ?? ''
-  const running = before && {
-    line: before.labels[imageLabel] ?? '',
-    name,
-    ...defined({ id: lookUp(service?.imageIds, name) }),
-  }
-  const imageOf = (source: string): Image | undefined => {
-    if (before !== undefined)
-      return likelyDatabaseOf(before)?.sources.includes(source) ? running : undefined
+  for (const source of database.sources) {
+    // The service may have been renamed.
+    const writers = services.filter((each) => likelyDatabaseOf(each.spec)?.sources.includes(source))
+    const writer = writers.find((each) => each.spec === own) ?? writers[0]
     const { left } = view.get('volume', firstVolumeOf(source)) ?? {}
-    return left?.stack === stack ? left?.image : undefined
+    const recorded = left?.stack === stack ? left.image : undefined
+    const before =
+      writer && (provenSpecOf(view, writer, nowMs) ?? (recorded ? undefined : writer.spec))
+    const old = writer && before ? imageOfSpec(writer, before) : recorded
+    if (old === undefined || old.line !== spec.labels[imageLabel] || !isFixed(old)) continue
+    const isSame =
+      old.name === spec.task.container.image &&
+      (old.id === undefined || old.id === (imageId ?? old.id))
+    if (!isSame) return { database, source, old, ...defined({ before }) }
   }
-  const source = database.sources.find(imageOf) ?? ''
-  const old = imageOf(source)
-  if (old === undefined || old.line !== spec.labels[imageLabel]) return undefined
-  const isSame =
-    old.name === spec.task.container.image &&
-    (old.id === undefined || old.id === (imageId ?? old.id))
-  return isSame || !isFixed(old) ? undefined : { database, source, old, ...defined({ before }) }
+  return undefined
 }
 
 /** A name without a digest or an ID cannot bring the old image back. */

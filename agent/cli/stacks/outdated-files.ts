@@ -3,10 +3,8 @@
 
 import { unversionedName } from '../../../core/object/secret.ts'
 import { type CommandContext, unlessFailing } from '../command.ts'
-import { flagValues } from '../flags/flags.ts'
-import { withoutMessages, writeWarning } from '../messages.ts'
-import { projectIfAny } from './project-names.ts'
-import { loadFiles } from './resolve/compose-files.ts'
+import { writeWarning } from '../messages.ts'
+import { forProject, loadProject, projectIfAny } from './project-names.ts'
 import { findVersions, readContents } from './resolve/secret-versions.ts'
 import { withPlannedBinds } from './resolve/stack-binds.ts'
 import type { StackMember } from './stack-members.ts'
@@ -46,10 +44,8 @@ export async function warnOfOutdatedFiles(
 async function readVersions(
   outer: CommandContext,
 ): Promise<readonly { readonly name: string; readonly path: string }[]> {
-  const names = ['compose-file'].filter((name) => outer.flags.isSet(name))
-  const flags = flagValues([], new Map(names.map((name) => [name, outer.flags.all(name)])))
-  const context = { ...outer, io: withoutMessages(outer.io), args: [], flags }
-  const written = await loadFiles(context, { isInterpolating: true, isForCluster: true })
+  const context = forProject(outer)
+  const written = await loadProject(outer)
   const { loaded, contents } = await withPlannedBinds(
     context,
     written,

@@ -18,6 +18,7 @@ import { type CommandContext, exitError, unlessFailing } from '../command.ts'
 import { flagValues } from '../flags/flags.ts'
 import { withoutMessages, writeLine, writeWarning } from '../messages.ts'
 import { findProject, type Project } from './find-project.ts'
+import type { LoadedFiles } from './resolve/compose-files.ts'
 
 export interface NameUse {
   /** True if the command can stop, change or delete something. */
@@ -129,10 +130,20 @@ export function projectIfAny(context: CommandContext): Promise<Project | undefin
 }
 
 function readProject(context: CommandContext): Promise<Project> {
-  // The other flags are left out, because --env-file has another meaning for `exec`.
+  return findProject(forProject(context))
+}
+
+/** Loads all files of the project, for a command that is not about those files. */
+export async function loadProject(context: CommandContext): Promise<LoadedFiles> {
+  const { loadFiles } = await import('./resolve/compose-files.ts')
+  return loadFiles(forProject(context), { isInterpolating: true, isForCluster: true })
+}
+
+/** Returns a silent context. The other flags are left out, because --env-file has another meaning for `exec`. */
+export function forProject(context: CommandContext): CommandContext {
   const names = ['compose-file'].filter((name) => context.flags.isSet(name))
   const flags = flagValues([], new Map(names.map((name) => [name, context.flags.all(name)])))
-  return findProject({ ...context, io: withoutMessages(context.io), args: [], flags })
+  return { ...context, io: withoutMessages(context.io), args: [], flags }
 }
 
 /**
@@ -175,7 +186,7 @@ type Checkout = Pick<Project, 'stack' | 'directory' | 'sources'>
 
 /** `assumed` means that the stack has no recorded origin, and shares a service with the project. */
 async function compareCheckout(
-  { api }: CommandContext,
+  context: CommandContext,
   { stack, directory, sources }: Checkout,
   services: readonly ServiceJson[],
 ): Promise<
@@ -184,7 +195,7 @@ async function compareCheckout(
   const deployed = namesIn(services, stack)
   if (deployed.length === 0) return { type: 'same' }
   const path = `/skep/stacks/${encodeURIComponent(stack)}/history`
-  const { Revisions = [] } = (await unlessFailing(api.get<HistoryJson>(path))) ?? {}
+  const { Revisions = [] } = (await unlessFailing(context.api.get<HistoryJson>(path))) ?? {}
   const origin = Revisions.findLast(({ Origin }) => Origin !== 'found running')?.Origin
   if (origin === `${hostname()}:${directory}`) return { type: 'same' }
   if (origin === undefined) {
@@ -198,9 +209,15 @@ async function compareCheckout(
       ? [[Name, Labels[imageLabel] ?? ''] as const]
       : [],
   )
+  const documents = [...sources.values()].map(({ data }) => data)
+  const hasIncludes = documents.some((each) => record(each)['include'] !== undefined)
+  const whole = hasIncludes ? await unlessFailing(loadProject(context)) : undefined
+  const idle = {
+    services: Object.fromEntries(whole?.leftOut.map((key) => [key, { profiles: [] }]) ?? []),
+  }
   const difference = checkoutDifference(
     stack,
-    [...sources.values()].map(({ data }) => data),
+    whole ? [whole.written, idle] : documents,
     new Map(running),
   )
   if (difference === undefined) return { type: 'same' }

@@ -7,30 +7,29 @@ import { imageLabel } from '../../compose/stack-json.ts'
 import { isGoodVersion } from '../../control/version/last-good.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import { isOneOff } from '../../object/one-off.ts'
-import type { Service } from '../../object/service.ts'
+import type { Service, ServiceSpec } from '../../object/service.ts'
 import { hasComposeRules } from '../../object/stack.ts'
 import { firstVolumeOf } from '../../object/volume/replica-volumes.ts'
 import { claimsOf, type LeftService, type Volume } from '../../object/volume/volume.ts'
 import { likelyDatabaseOf } from '../../spec/databases.ts'
+import { writtenData } from '../../spec/writers.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 
 export function recordLeftService(draft: Draft, service: Service): void {
-  const { spec, imageIds } = service
+  const { spec } = service
   const sources = likelyDatabaseOf(spec)?.sources.map(firstVolumeOf) ?? []
   const stack = isOneOff(spec.labels) ? undefined : spec.labels[namespaceLabel]
-  const claims = stack === undefined ? [] : draft.tasksOfService(service.id).flatMap(claimsOf)
-  // A version that has failed may never have opened the files.
-  const proven =
-    sources.length > 0 && isGoodVersion(draft, service, draft.nowMs) ? spec : service.healthySpec
+  // A stopped service may have no tasks left.
+  const claims = draft
+    .tasksOfService(service.id)
+    .flatMap(claimsOf)
+    .map(({ name }) => name)
+  const others =
+    stack === undefined ? [] : [...claims, ...writtenData(spec.task).map(firstVolumeOf)]
+  const proven = sources.length > 0 ? provenSpecOf(draft, service, draft.nowMs) : undefined
   const found = proven && likelyDatabaseOf(proven)
-  const { image: name = '' } = proven?.task.container ?? {}
-  const image = {
-    line: proven?.labels[imageLabel] ?? name,
-    name,
-    ...defined({ id: lookUp(imageIds, name) }),
-  }
-  for (const source of new Set([...sources, ...claims.map((each) => each.name)])) {
+  for (const source of new Set([...sources, ...others])) {
     const volume = draft.get('volume', source)
     if (volume === undefined) continue
     const { database: earlier, left: before, ...rest } = volume
@@ -38,13 +37,31 @@ export function recordLeftService(draft: Draft, service: Service): void {
     const own = isOwn && found?.version ? { title: found.title, version: found.version } : undefined
     // Another service of the stack may mount a database's volume too.
     const database = sources.includes(source) ? own : earlier
-    const kept = isOwn ? image : sources.includes(source) ? undefined : before?.image
+    const image =
+      isOwn && proven
+        ? imageOfSpec(service, proven)
+        : before?.stack === stack
+          ? before?.image
+          : undefined
     const left: LeftService | undefined =
       stack === undefined
         ? before
-        : { stack, hasComposeRules: hasComposeRules(spec.labels), ...defined({ image: kept }) }
+        : { stack, hasComposeRules: hasComposeRules(spec.labels), ...defined({ image }) }
     draft.put<Volume>({ ...rest, ...defined({ database, left }) })
   }
+}
+
+/** Returns the last spec that has worked. A version that has failed may never have opened the files. */
+export function provenSpecOf(view: View, service: Service, nowMs: number): ServiceSpec | undefined {
+  return isGoodVersion(view, service, nowMs) ? service.spec : service.healthySpec
+}
+
+export function imageOfSpec(
+  { imageIds }: Service,
+  { labels, task }: ServiceSpec,
+): NonNullable<LeftService['image']> {
+  const { image: name } = task.container
+  return { line: labels[imageLabel] ?? name, name, ...defined({ id: lookUp(imageIds, name) }) }
 }
 
 /** Returns the latest record of a removed stack whose data still exists. */

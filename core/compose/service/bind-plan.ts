@@ -77,6 +77,8 @@ export interface BindContext
   extends Omit<DeliveryContext, 'home' | 'hasCopies'>,
     Pick<SentMount, 'digest'> {
   readonly uses: readonly BindUse[]
+  /** The paths to which services write that are not deployed now. A copy would miss their changes. */
+  readonly idleWrites?: readonly string[]
   readonly nodes: readonly HostNode[]
   readonly deployed: ReadonlyMap<string, DeployedBinds>
   /** True if the project is a followed repository. */
@@ -183,9 +185,13 @@ function placeGroups(
     keys.some((key) => isGlobalIn(file, key))
       ? []
       : around.nodes.filter(({ allowed }) => keys.every((key) => allowed.has(key)))
+  const isWrittenLater = ({ path }: BindUse): boolean =>
+    around.idleWrites?.some((each) => isWithin(each, path) || isWithin(path, each)) === true
   /** Only on several nodes is a copy better than the files themselves, whose edits take effect immediately. */
   const isSpread = (key: string): boolean =>
-    replicasOf(file, key) > 1 && allowedFor([key]).length > 1
+    replicasOf(file, key) > 1 &&
+    allowedFor([key]).length > 1 &&
+    !usesOf.get(key)?.some(isWrittenLater)
   const groups = sharingGroups(file, around.uses, isSpread).flatMap((keys) => {
     if (keys.length === 1 || allowedFor(keys).length > 0) return [keys]
     const text = `No node meets the constraints of all of ${keys.join(', ')}, so these services do not see each other's files in the paths that they share, unless the paths are on a network file system.`

@@ -21,7 +21,7 @@ const cases: readonly (readonly [string, readonly object[], RegExp?])[] = [
     'an override file',
     [{ services: { web: { image: 'old' } } }, { services: { web: { image: 'acme/web' }, db } }],
   ],
-  ['an included service', [{ include: ['db.yaml'], services: { web: {} } }]],
+  ['files that could not be read', [{ include: ['blog.yaml'] }], /lack its service/],
   [
     'another program',
     [{ services: { web: { image: 'nginx:$TAG' }, db } }],

@@ -3,6 +3,7 @@
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { leftByStack } from '../../../core/command/volume/left-service.ts'
+import { withStop } from '../../../core/spec/stopped.ts'
 import { findMovedDatabase, keepMajorVersion } from '../../../core/stack/major-versions.ts'
 import { running } from '../machine/support/one-service.ts'
 import { type Entry, pinned, type Services, Site, specOf } from './support/site.ts'
@@ -89,9 +90,15 @@ function database(line: string, version: number): Entry {
 }
 
 /** Returns the image that the service gets, and the warnings. */
-function resolve(site: Site, entry: Entry, old: string, next: string): readonly string[] {
-  const wanted = { spec: specOf('db', entry) }
-  const moved = findMovedDatabase(site.cluster.view, wanted)
+function resolve(
+  site: Site,
+  entry: Entry,
+  old: string,
+  next: string,
+  key = 'db',
+): readonly string[] {
+  const wanted = { spec: specOf(key, entry) }
+  const moved = findMovedDatabase(site.cluster.view, wanted, site.cluster.nowMs)
   const { service, warnings } = moved
     ? keepMajorVersion(wanted, moved, { old: [old], next: [next] })
     : { service: wanted, warnings: [] }
@@ -152,4 +159,61 @@ t.test("the volumes of a removed stack remember its rules and its database's ima
     resolve(site, database('postgres:latest', 2), 'PG_MAJOR=17', 'PG_MAJOR=18')[0],
     pinned('postgres:latest', 1),
   )
+})
+
+const remove = (site: Site): Site => {
+  site.cluster.submit({ type: 'service.remove', id: site.service('db').id })
+  return site.run(30)
+}
+
+for (const [past, act, key] of [
+  [
+    'a failed edit',
+    (site) => {
+      site.cluster.imageOn = () => 'crash:100'
+      site.settle({ db: database('postgres:18', 3) })
+    },
+  ],
+  [
+    'a second removal during a trial',
+    (site) => remove(site).deploy({ db: database('postgres:latest', 1) }) && remove(site),
+  ],
+  ['a new name', () => {}, 'store'],
+] satisfies readonly (readonly [string, (site: Site) => unknown, string?])[])
+  t.test(`a database keeps its version after ${past}`, async (t) => {
+    const site = new Site().settle({ db: database('postgres:latest', 1) })
+    act(site)
+    t.equal(
+      resolve(site, database('postgres:latest', 2), 'PG_MAJOR=17', 'PG_MAJOR=18', key)[0],
+      pinned('postgres:latest', 1),
+    )
+  })
+
+t.test('a stack that was stopped before its removal keeps its rules', async (t) => {
+  const site = new Site().settle({
+    db: { data: ['shop_db'], labels: { 'io.skep.stack.rules': 'compose' } },
+  })
+  const { id, version, spec } = site.service('db')
+  site.cluster.submit({
+    type: 'service.update',
+    id,
+    version,
+    spec: withStop(spec),
+    rollback: false,
+  })
+  t.ok(leftByStack(remove(site.run(600)).cluster.view, 'shop')?.hasComposeRules)
+})
+
+t.test("a key's edit without a grant does not end the administrator's backups", async (t) => {
+  const files = (time: string) => ({
+    db: { data: ['shop_db'], container: { labels: { 'skep.backup.schedule': time } } },
+  })
+  const site = new Site()
+  const author = site.createKey()
+  site.settle(files('0 3 * * *'))
+  t.match(
+    site.deploy(files('0 4 * * *'), { author }).join(),
+    /lacks a grant.*keeps skep.backup.schedule/,
+  )
+  t.match(site.service('db').spec.labels, schedule)
 })

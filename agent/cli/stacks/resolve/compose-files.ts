@@ -25,6 +25,7 @@ import {
 } from '../../../../core/compose/service/moved-labels.ts'
 import { namespaceWarnings } from '../../../../core/compose/service/namespaces.ts'
 import { mergeAsCompose } from '../../../../core/compose/service/overrides.ts'
+import { scopedName } from '../../../../core/compose/stack-json.ts'
 import { unsentLabelWarnings } from '../../../../core/compose/unsent-labels.ts'
 import { isSelected } from '../../../../core/compose/whole-file.ts'
 import type { CliIo } from '../../cli-io.ts'
@@ -59,6 +60,8 @@ export interface LoadedFiles {
    * deployed, they stay unchanged.
    */
   readonly leftOut: readonly string[]
+  /** The paths to which the services of disabled profiles write. */
+  readonly idleWrites: readonly string[]
   /**
    * The contents of secrets and configs that come from environment variables, under keys such as
    * "secrets.key". The contents are kept out of `file` so that they are never printed.
@@ -150,9 +153,18 @@ export async function loadFiles(
       rules,
       ...(rules === 'compose' && deployed.hasEdition !== false && { edition: 2 }),
     }
-    const { file: converted, moved, warnings } = withMovedLabels(written, stack || 's')
+    const {
+      file: converted,
+      moved,
+      warnings,
+      problems,
+    } = withMovedLabels(written, {
+      stack: stack || 's',
+      deployedLabelsOf: (key) => deployed.labels?.get(scopedName(stack, key)) ?? {},
+    })
     const place = (finding: Finding): string =>
       locate(atWrittenPlace(finding, moved), project.sources)
+    if (options.isInterpolating && problems.length > 0) throw combineProblems(problems.map(place))
     if (options.isInterpolating) for (const each of warnings) writeWarning(io, place(each))
     return {
       stack,
@@ -165,6 +177,11 @@ export async function loadFiles(
       movedLabels: moved,
       sources,
       leftOut: Object.keys(merged.services).filter((key) => !isSelected(file, key)),
+      idleWrites: Object.entries(merged.services)
+        .flatMap(([key, { volumes = [] }]) => (isSelected(whole, key) ? [] : volumes))
+        .flatMap(({ type, source, read_only }) =>
+          type === 'bind' && source && !read_only ? source : [],
+        ),
       values,
       projectPaths: projectPathsOf(project.files, {
         directory,

@@ -102,6 +102,7 @@ export async function withPlannedBinds(
     nodes,
     isCopying: file.edition === 2,
     uses,
+    idleWrites: loaded.idleWrites,
     deployed,
     agentSockets,
     readTree,

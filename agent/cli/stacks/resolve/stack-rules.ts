@@ -32,6 +32,8 @@ export interface DeployedRules {
   /** The rules of a removed stack of this name, whose data still exists. */
   readonly left?: StackRules
   readonly hasEdition?: boolean
+  /** The labels of the deployed services, by their names. */
+  readonly labels?: ReadonlyMap<string | undefined, Readonly<Record<string, string>> | undefined>
   /**
    * The reason why the cluster did not answer. `labelsOfRules` throws it later, so that problems in
    * the files are reported even without a cluster.
@@ -62,7 +64,11 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
       return { hasEdition: !(await api.isOlderThan('0.3.0')), ...defined({ left }) }
     }
     const labels = services.map(({ Spec: spec }) => spec?.Labels)
-    return { stored: storedRules(labels), hasEdition: labels.some((each) => each?.[editionLabel]) }
+    return {
+      labels: new Map(services.map(({ Spec }) => [Spec?.Name, Spec?.Labels])),
+      stored: storedRules(labels),
+      hasEdition: labels.some((each) => each?.[editionLabel]),
+    }
   } catch (error) {
     if (error instanceof CodedError) return { failure: error }
     throw error

@@ -317,12 +317,29 @@ t.test("Skep's labels work under labels, and leave the rules alone", async (t) =
   t.notMatch(sent(), /TaskTemplate.*skep\.host/)
   t.notMatch((await deploy('skep.host: "a.example:80", skep.host.hsts: "true"')).err, /now uses/)
 
-  const mistyped = await deploy('skep.host: "a.example:80", skep.host.auht: "secret:users"')
-  t.match(mistyped, {
+  const mistyped = 'skep.host: "a.example:80", skep.host-auth: "secret:users"'
+  t.match(await deploy(mistyped), {
+    exitCode: 1,
+    err: /compose.yaml:2.*did you mean skep.host.auth/,
+  })
+  await deploy('other: x')
+  t.match(await deploy(mistyped), {
     exitCode: 0,
-    err: /compose.yaml:2.*Skep ignores skep.host, skep.host.auht until.*skep.host.auth/,
+    err: /Skep ignores skep.host, skep.host-auth until/,
   })
   t.notMatch(sent(), /skep\.host.*TaskTemplate/, 'the domain is not served without its password')
+  t.notMatch((await deploy('skep.host: "https://ann:honey@a.example"')).err, /honey/)
+})
+
+t.test('labels that a release has ignored do not stop a deployment', async (t) => {
+  const { stack } = await open(t)
+  const files = {
+    'a.yml': 'services: {a: &a {image: a, labels: {skep.host: "a.example:80"}}, b: *a}',
+  }
+  t.match(await stack('deploy -c a.yml shop', files), {
+    exitCode: 0,
+    err: /another service of the file has the host/,
+  })
 })
 
 t.test('stack config prints the labels where they were written', async (t) => {

@@ -5,6 +5,7 @@ import { slotsOf } from '../../../../core/control/slots.ts'
 import {
   failureOf,
   hasCrashed,
+  hasUnprovedTry,
   isBlamed,
   reasonOfFailure,
 } from '../../../../core/control/version/failure.ts'
@@ -16,7 +17,9 @@ import {
   failures,
   job,
   nightly,
+  oldOf,
   once,
+  passed,
   ran,
   running,
   taskOf,
@@ -104,6 +107,7 @@ t.test('a dependency excuses a crash if it was away during that run', async (t) 
   const steady = () => running(db, 999, { slot: 2 })
   const dbJob = { ...db, job: { iteration: 1 } }
   const reported = withSpec(db, { labels: checked.spec.labels })
+  const healthy = { hasBeenHealthy: true }
   const lateHealth = (hasBeenHealthy) => ({ atMs: ago(70), hasBeenHealthy })
   // The client runs from 100 to 60 seconds ago.
   for (const [what, objects, isExcused] of [
@@ -136,8 +140,28 @@ t.test('a dependency excuses a crash if it was away during that run', async (t) 
     ['a later crash', [db, ran(db, [999, 20]), waiting(db)], false],
     [
       'a later crash of a checked task',
-      [db, ran(db, [999, 20], { hasBeenHealthy: true }), waiting(db)],
+      [db, ran(db, [999, 20], healthy, passed), waiting(db)],
       false,
+    ],
+    [
+      'a later stop in its trial',
+      [db, ran(db, [999, 20], { ...healthy, state: 'shutdown' }), waiting(db)],
+      false,
+    ],
+    ['a later crash in its trial', [db, ran(db, [999, 20], healthy), waiting(db)], true],
+    [
+      'a check that has passed before',
+      [
+        reported,
+        ran(reported, [2999, 999], healthy, passed),
+        running(reported, 999, {}, unhealthy),
+      ],
+      true,
+    ],
+    [
+      'a power cut that was reported later',
+      [db, ran(db, [999, 20], { cause: 'machine' }), waiting(db)],
+      true,
     ],
   ])
     t.equal(isBlamed(viewOf(objects), ran(client, [100, 60]), nowMs), !isExcused, what)
@@ -167,4 +191,16 @@ t.test('the reason of a failure is a clause', async (t) => {
   )
   t.equal(reasonOfFailure(running(web, 9, {}, unhealthy)), 'its health check fails')
   t.equal(reasonOfFailure(ran(web, [9, 8], { state: 'shutdown' })), 'its health check fails')
+})
+
+t.test('a version has been tried where it has started without a proof', async (t) => {
+  for (const [what, of, task, isTried] of [
+    ['a crash', web, ran(web, [9, 8]), true],
+    ['a trial under way', web, running(web, 1), true],
+    ['a passed trial', web, running(web, 99, passed), false],
+    ['a task that has not started', web, waiting(web), false],
+    ['another version', web, ran(oldOf(web), [9, 8]), false],
+    ['a completed job', job, ran(job, [9, 8], complete, { desiredState: 'complete' }), false],
+  ])
+    t.equal(hasUnprovedTry(of, [task]), isTried, what)
 })

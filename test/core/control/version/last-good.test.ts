@@ -154,6 +154,7 @@ t.test('an old version needs its secrets, configs, networks and ports', async (t
     lostPartOf(viewOf(parts.filter((_, each) => each !== at)), web, task)
   t.match([0, 1, 2].map(lacking), [/^the secret key /, /^the config motd /, /^a network /])
   t.equal(lacking(3), undefined)
+  t.match(lostPartOf(viewOf(parts), { ...web, revokedIndex: 2 }, running(old, 9)), /a grant/)
   const ports = [{ protocol: 'tcp', targetPort: 80, publishedPort: 80, publishMode: 'ingress' }]
   const other = service('other', {}, { endpoint: { ports, virtualIps: [] } })
   t.match(

@@ -229,6 +229,10 @@ check('a slot is absent while its node cannot take part', [
 
 const needsDb = (of) => withSpec(of, { labels: { 'skep.depends-on': 'db:healthy' } })
 const db = withSpec(service('db', {}, { specVersion: 2 }), { mode: { type: 'global' } })
+const slowCrashes = (count) =>
+  [300, 200, 100]
+    .slice(-count)
+    .map((from) => ran(checked, [from, from - 42], { hasBeenHealthy: true }))
 const loop = (of, more = {}) => [
   ran(of, [9, 8], {}, more),
   waiting(of, { ...failures(3), ...more }),
@@ -268,6 +272,19 @@ check('a slot fails through its program', [
     'failed data',
   ],
   ['a crash loop', web, loop(web), 'failed looping'],
+  [
+    'three long runs without a proof',
+    checked,
+    [...slowCrashes(3), running(checked, 9, {}, checking)],
+    'failed looping',
+  ],
+  ['two such runs', checked, [...slowCrashes(2), running(checked, 9, {}, checking)], 'starting'],
+  [
+    'three such runs, and a proof',
+    checked,
+    [...slowCrashes(3), running(checked, 9, passed)],
+    'proved',
+  ],
   ['a crash loop of the old version', web, loop(old), 'outdated'],
   ['a failing check', checked, [running(checked, 9, {}, unhealthy)], 'failed unhealthy'],
   [
