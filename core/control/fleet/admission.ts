@@ -113,7 +113,11 @@ function failedFor(fleet: Fleet, box: Box): Service | undefined {
 }
 
 function mayPrepare(fleet: Fleet, box: Box): boolean {
-  return isAvailable(box.node) && !box.refusal && !isRestored(box) && !failedFor(fleet, box)
+  return isAble(box) && !failedFor(fleet, box)
+}
+
+function isAble(box: Box): boolean {
+  return isAvailable(box.node) && !box.refusal && !isRestored(box)
 }
 
 function isRestored({ node, due }: Box): boolean {
@@ -172,11 +176,12 @@ function rankOf(fleet: Fleet, box: Box): number {
   return untried.some((each) => isTroubled(draft, each, box.node)) ? rank.troubled : rank.ordinary
 }
 
-/** Returns a box for which all others wait, if none of the boxes that have tried the version can begin. */
+/**
+ * Returns a box for which all others wait, if none of the boxes that have tried the version can begin. The verdict
+ * depends on this, so this must not ask whether the release has failed.
+ */
 function delayedRetryOf(fleet: Fleet): Box | undefined {
-  const tried = fleet.boxes.filter(
-    (box) => mayPrepare(fleet, box) && rankOf(fleet, box) === rank.tried,
-  )
+  const tried = fleet.boxes.filter((box) => isAble(box) && rankOf(fleet, box) === rank.tried)
   return tried.every((box) => obstacleOf(box, fleet.pass.draft.nowMs)) ? tried[0] : undefined
 }
 

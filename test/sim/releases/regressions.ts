@@ -715,4 +715,36 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['api'], isGuarded: true },
     ],
   },
+  'the wait for a retry and the verdict do not undo each other': {
+    isFleet: true,
+    parts: [
+      {
+        key: 'db',
+        kind: 'server',
+        needs: {},
+        healthyAfterS: 1,
+        hasVolume: true,
+        isStartFirst: true,
+      },
+      { key: 'migrate', kind: 'migration', needs: { db: 'healthy' } },
+      {
+        key: 'web',
+        kind: 'server',
+        needs: { db: 'healthy', migrate: 'completed' },
+        healthyAfterS: 1,
+        isStartFirst: true,
+      },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: {},
+    windows: { b: 0, d: 1, e: 1 },
+    steps: [
+      { do: 'past', key: 'db', count: 2 },
+      { do: 'pause', node: 'e', forS: 300, thenS: 10 },
+      { do: 'release', keys: ['web', 'migrate'], flaw: 'late', thenS: 10 },
+      { do: 'calm' },
+      { do: 'repeat', thenS: 45 },
+      { do: 'calm' },
+    ],
+  },
 }
