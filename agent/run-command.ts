@@ -28,6 +28,8 @@ export function runCommand(args: readonly string[]): Promise<number> {
     forbidCoreDumps: async () => (await import('./base/core-dump.ts')).forbidCoreDumps(),
     disableOutputProcessing: async (fd) =>
       (await import('./cli/client/raw-terminal.ts')).disableOutputProcessing(fd),
+    countUnreadBytes: async (fd) =>
+      (await import('./cli/client/raw-terminal.ts')).countUnreadBytes(fd),
   })
   if (args[0] === '__web-ui')
     return import('./web-ui/server-process.ts').then(({ runWebUi }) => runWebUi(io))

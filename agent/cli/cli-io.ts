@@ -32,6 +32,11 @@ export interface CliInput {
   readonly readLine: () => Promise<string>
   readonly readSecretLine: () => Promise<string>
   /**
+   * Reports whether a pipe or a file holds input now. It neither waits nor takes any input, which the
+   * next command of a script may need.
+   */
+  readonly hasUnread: () => Promise<boolean>
+  /**
    * Copies the input to `target`, and ends `target` when the input ends. Call the returned function
    * to stop copying.
    */

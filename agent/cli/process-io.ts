@@ -15,15 +15,18 @@ export interface CliTools
     Pick<CliIo, 'isClient' | 'createKeyClient' | 'forbidCoreDumps'> {
   /** Stops the terminal from inserting `\r` before each `\n`, until it leaves raw mode. */
   readonly disableOutputProcessing: (fd: number) => Promise<void>
+  /** Counts the unread bytes of a pipe, a socket or a file. This needs native code. */
+  readonly countUnreadBytes?: (fd: number) => Promise<number>
 }
 
 /** Returns the CliIo of this process. */
-export function processIo({ disableOutputProcessing, ...tools }: CliTools): CliIo {
+export function processIo(tools: CliTools): CliIo {
+  const { disableOutputProcessing: _, countUnreadBytes: _count, ...shared } = tools
   return {
-    ...tools,
+    ...shared,
     stdout: outputOf(1, () => process.stdout),
     stderr: outputOf(2, () => process.stderr),
-    stdin: processInput(disableOutputProcessing),
+    stdin: processInput(tools),
     env: process.env,
     directory: process.cwd(),
     readFile,
@@ -252,7 +255,7 @@ function fileError(cause: unknown): string {
   return shortReasonOf(cause)
 }
 
-function processInput(disableOutputProcessing: CliTools['disableOutputProcessing']): CliInput {
+function processInput({ disableOutputProcessing, countUnreadBytes }: CliTools): CliInput {
   return {
     // This is a getter because the first access to process.stdin opens the stream, and most
     // commands do not need standard input.
@@ -262,6 +265,11 @@ function processInput(disableOutputProcessing: CliTools['disableOutputProcessing
     readAll: (sizeBytesMax) => readPrefix(process.stdin, sizeBytesMax),
     readLine: () => readInputLine({ isEchoed: true }),
     readSecretLine: () => readInputLine({ isEchoed: false }),
+    hasUnread: async () => {
+      const input = fstatSync(0)
+      if (!input.isFile() && !input.isFIFO() && !input.isSocket()) return false
+      return ((await countUnreadBytes?.(0)) ?? input.size) > 0
+    },
     pipe: (target) => {
       process.stdin.pipe(target)
       return () => {

@@ -3,11 +3,19 @@
 
 import { type CommandContext, exitError } from '../command.ts'
 import { readEnvFiles } from '../flags/env-file.ts'
+import { writeWarning } from '../messages.ts'
 import { envOf } from '../services/service-spec.ts'
 import { copyStreams, forwardSize, streamOptions } from './conversation.ts'
 
 interface ExecJson {
   readonly ExitCode?: number | null
+}
+
+interface Execution {
+  readonly find: () => Promise<string>
+  readonly command: readonly string[]
+  /** Replaces the choice that --interactive and --tty make. */
+  readonly streams?: { readonly isTerminal: boolean; readonly isInput: boolean }
 }
 
 /** Runs `container exec`. */
@@ -22,12 +30,13 @@ export async function execInContainer(context: CommandContext): Promise<number |
  */
 export async function runExec(
   context: CommandContext,
-  { find, command }: { readonly find: () => Promise<string>; readonly command: readonly string[] },
+  { find, command, streams }: Execution,
 ): Promise<number | undefined> {
   const { api, flags, io } = context
   const isAttached = !flags.isOn('detach')
-  const isTerminal = flags.isOn('tty') && !flags.isOn('no-tty')
-  const isInput = (flags.isOn('interactive') || flags.isOn('no-tty')) && isAttached
+  const isTerminal = (streams?.isTerminal ?? flags.isOn('tty')) && !flags.isOn('no-tty')
+  const isInput =
+    (streams?.isInput ?? (flags.isOn('interactive') || flags.isOn('no-tty'))) && isAttached
   const form = streamOptions(context, { isTerminal, isInput })
   const container = encodeURIComponent(await find())
   const environment = [
@@ -61,5 +70,12 @@ export async function runExec(
     stop()
   }
   const { ExitCode: code } = await api.get<ExecJson>(`/exec/${id}/json`)
+  // The check comes last, so that a slow program at the other end of a pipe has had time to write.
+  if (!isInput && !flags.isSet('interactive') && (await io.stdin.hasUnread())) {
+    writeWarning(
+      io,
+      'The command did not receive the input that was piped or redirected to it. To pass the input, add --interactive. To hide this warning, add --interactive=false.',
+    )
+  }
   return code ?? 0
 }

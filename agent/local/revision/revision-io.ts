@@ -53,6 +53,7 @@ export function revisionIo(
       readAll: refuse,
       readLine: refuse,
       readSecretLine: refuse,
+      hasUnread: refuse,
       pipe: refuse,
       setRaw: refuse,
     },

@@ -4,6 +4,7 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 /**
  * Runs a shell command line in which the function `write` prints `count` numbered lines, one write
@@ -34,3 +35,25 @@ t.test('a closed pipe causes a silent exit, and a full disk causes an error mess
   t.match(shell('write "$1" | true', 30_000), { status: 141, stderr: /^$/ })
   t.match(shell('write "$1" >/dev/full', 1), { status: 1, stderr: 'cannot write the output' })
 })
+
+t.test(
+  'unread input is noticed without waiting for it, and stays for the next reader',
+  async (t) => {
+    const source = join(import.meta.dirname, '../../../agent/cli')
+    const script = `
+    import { countUnreadBytes } from '${source}/client/raw-terminal.ts'
+    import { processIo } from '${source}/process-io.ts'
+    console.log(await processIo({ countUnreadBytes }).stdin.hasUnread())`
+    const directory = scratchDirectory(t)
+    const lines = [
+      'ask() { "$0" --no-warnings --input-type=module -e "$1"; }',
+      'ask "$1" </dev/null',
+      'echo row >file; { ask "$1"; cat; } <file',
+      'mkfifo pipe; exec 3<>pipe; ask "$1" <&3',
+      'echo piped >&3; ask "$1" <&3; head -n 1 <&3',
+    ]
+    const words = ['-c', lines.join('\n'), process.execPath, script]
+    const { stdout } = spawnSync('bash', words, { encoding: 'utf8', cwd: directory })
+    t.equal(stdout, 'false\ntrue\nrow\nfalse\ntrue\npiped\n')
+  },
+)

@@ -87,6 +87,7 @@ export function memoryIo(written: { out: string; err: string }, options: MemoryO
       readAll: async () => Buffer.from(input),
       readLine: async () => input.split('\n')[0] ?? '',
       readSecretLine: async () => input.split('\n')[0] ?? '',
+      hasUnread: async () => !tty.isTty && input !== '',
       pipe: (target) => {
         target.end(input)
         return () => undefined

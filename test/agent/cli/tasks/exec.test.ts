@@ -104,3 +104,11 @@ t.test('exec chooses the live task of a slot or node, even if it is not healthy'
     t.equal(created?.path, `/containers/${container}/exec`, name)
   }
 })
+
+t.test('exec warns about input that it does not pass, and keeps the exit code', async (t) => {
+  const server = await start(t, [task(1)], (socket) => socket.resume().end())
+  const exec = (...flags: string[]) =>
+    run(['-H', server.host, 'exec', ...flags, 'web', 'psql'], { input: 'SELECT 1' })
+  t.match(await exec(), { exitCode: 3, err: /^WARNING: .* did not receive .* add --interactive/ })
+  for (const flag of ['-i', '-T', '--interactive=false']) t.equal((await exec(flag)).err, '', flag)
+})
