@@ -17,7 +17,7 @@ export const composeHints: readonly (readonly [
     'Write this flag after the command. A Compose file is named with -c, as in "agent stack deploy -c FILE STACK".',
   ],
   [
-    [...changes, ...lists, 'stack run'],
+    [...changes, ...lists, 'stack run', 'stack exec'],
     '-f --file',
     'If you meant to name a Compose file, use -c FILE.',
   ],

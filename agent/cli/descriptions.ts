@@ -95,6 +95,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'A grant lets the deploy keys and the repository of a stack use one thing outside the stack, such as a port, a host name or a directory. Without GRANT, the command lists the grants. Removing a grant stops no service.',
   'stack deploy':
     'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Missing images of services with the key build are built first. By default the command returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
+  'stack exec':
+    'Runs the command in the container of a service, on whichever node it runs. As in Compose, the command receives piped input, and gets a pseudo-TTY if you use a terminal.',
   'stack logs':
     'Prints the logs of all services, or of the named ones, ordered by time. With --follow, lines are printed as they arrive. --tail applies to each task.',
   'stack recipient':

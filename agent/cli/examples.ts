@@ -192,6 +192,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'stack deploy -c compose.yml -c production.yml --prune shop',
   ],
   'stack diff': ['stack diff -c compose.yml shop'],
+  'stack exec': ['stack exec web sh', 'stack exec -p shop --index 2 web env'],
   'stack follow': [
     'stack follow shop https://git.example/shop.git',
     'stack follow --ref stable -c a.yml shop https://git.example/shop.git',

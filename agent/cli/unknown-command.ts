@@ -21,7 +21,7 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
   ],
   [
     ['compose'],
-    'Skep runs a Compose project as a stack. In the directory of the project, use\n"agent stack deploy", "agent stack ps", "agent stack logs", "agent stack run SERVICE COMMAND",\n"agent stack stop", "agent stack start", "agent stack restart" or "agent stack rm".\nTo run a command in a running service, use "agent exec -it SERVICE COMMAND".',
+    'Skep runs a Compose project as a stack. In the directory of the project, use\n"agent stack deploy", "agent stack ps", "agent stack logs", "agent stack run SERVICE COMMAND",\n"agent stack stop", "agent stack start", "agent stack restart" or "agent stack rm".\nTo run a command in a running service, use "agent stack exec SERVICE COMMAND".',
   ],
   [
     ['domain', 'domains', 'hosts', 'cert', 'certs', 'certificate'],
@@ -76,10 +76,7 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
     ['service start'],
     'To start a service that was scaled to 0, use "agent service scale SERVICE=1".\nFor a stopped service of a stack, use "agent stack start STACK SERVICE".',
   ],
-  [
-    ['service exec', 'stack exec'],
-    'To run a command in a task, use "agent exec SERVICE.SLOT COMMAND".',
-  ],
+  [['service exec'], 'To run a command in a task, use "agent exec SERVICE.SLOT COMMAND".'],
   [['stack kill', 'stack pause'], 'To stop the services of a stack, use "agent stack stop".'],
   [
     ['stack pull'],

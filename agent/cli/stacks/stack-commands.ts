@@ -5,6 +5,7 @@ import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import {
   confirmFlag,
   durationUnits,
+  execFlags,
   listFlags,
   listFormatFlag,
   logFlags,
@@ -38,6 +39,28 @@ const nameUses: Readonly<Record<string, NameUse>> = {
 const commands: readonly CliCommand[] = [
   allowCommand,
   ...deployCommands,
+  {
+    type: 'command',
+    name: 'exec',
+    usage: '[OPTIONS] SERVICE COMMAND [ARG...]',
+    short: 'Run a command in a running service of a stack',
+    arguments: atLeast(2),
+    isInterspersed: false,
+    flags: [
+      ...execFlags.map((flag) =>
+        ['interactive', 'tty'].includes(flag.name) ? { ...flag, default: 'true' } : flag,
+      ),
+      ...runFlags.filter(({ name }) => name === 'no-tty'),
+      composeFileFlag,
+      projectNameFlag,
+      {
+        name: 'index',
+        kind: 'string',
+        help: 'Number of the replica, or node of a global service (default: the first running replica)',
+      },
+    ],
+    run: async (context) => (await import('./stack-exec.ts')).execInStack(context),
+  },
   {
     type: 'command',
     name: 'follow',

@@ -103,6 +103,23 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.match(await must('stack', 'up', '--detach=false', '-q'), 'Unchanged services: shop_db')
     })
 
+    await t.test(
+      'stack exec passes piped input, and exec leaves it to the next reader',
+      async (t) => {
+        const piped = (...args: string[]) => {
+          const line = words(...args, 'db', 'cat')
+            .map(shellWord)
+            .join(' ')
+          return host.run(['sh', '-c', `echo row | { ${line}; echo rest; cat; }`], 120_000)
+        }
+        t.hasStrict(await piped('stack', 'exec'), { stdout: 'row\nrest\n', stderr: '' })
+        t.match(await piped('exec'), {
+          stdout: /^rest\nrow\n$/,
+          stderr: 'did not receive the input',
+        })
+      },
+    )
+
     await t.test('a node label reaches health checks, exec and service run', async (t) => {
       const node = (await must('node', 'ls', '-q', '--filter', 'role=worker')).trim()
       const label = (value: string) => cli('node', 'update', '--label-add', `site=${value}`, node)

@@ -93,6 +93,7 @@ t.test('a guessed name never changes the stack of another project', async (t) =>
     'stack run web',
     'service rm web',
     'exec web sh',
+    'stack exec web sh',
   ]) {
     const { exitCode, err, changes } = await cli(line)
     t.strictSame([exitCode, changes], [1, []], line)

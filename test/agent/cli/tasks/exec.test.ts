@@ -3,7 +3,7 @@
 import type { Duplex } from 'node:stream'
 import t, { type Test } from 'tap'
 import { encodeFrame } from '../../../../agent/base/log-frames.ts'
-import { startApiServer } from '../support/api-server.ts'
+import { type Routes, startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
 const task = (slot: number, state = 'running') => ({
@@ -13,9 +13,24 @@ const task = (slot: number, state = 'running') => ({
   Status: { State: state, ContainerStatus: { ContainerID: `container${slot}` } },
 })
 
-async function start(t: Test, tasks: readonly object[], talk: (socket: Duplex) => void) {
+const member = {
+  ID: 'm',
+  Spec: {
+    Name: 'shop_web',
+    Labels: { 'com.docker.stack.namespace': 'shop' },
+    TaskTemplate: { ContainerSpec: { Image: 'a' } },
+  },
+}
+
+async function start(
+  t: Test,
+  tasks: readonly object[],
+  talk: (socket: Duplex) => void,
+  routes: Routes = {},
+) {
   const server = await startApiServer(
     {
+      ...routes,
       'GET /tasks/': () => ({ status: 404, body: { message: 'no such task' } }),
       'GET /tasks': () => ({ body: tasks }),
       'GET /services/web': () => ({ body: { ID: 's', Spec: { Name: 'web' } } }),
@@ -111,4 +126,34 @@ t.test('exec warns about input that it does not pass, and keeps the exit code', 
     run(['-H', server.host, 'exec', ...flags, 'web', 'psql'], { input: 'SELECT 1' })
   t.match(await exec(), { exitCode: 3, err: /^WARNING: .* did not receive .* add --interactive/ })
   for (const flag of ['-i', '-T', '--interactive=false']) t.equal((await exec(flag)).err, '', flag)
+})
+
+t.test('stack exec has the defaults of Compose for the replica and the streams', async (t) => {
+  const files = { 'compose.yaml': 'name: shop\nservices: {web: {image: a}}' }
+  const routes = {
+    'GET /services/': () => ({ body: member }),
+    'GET /services': () => ({ body: [member] }),
+  }
+  const tasks = [task(3), task(2), task(1, 'pending')]
+  for (const [line, options, container, AttachStdin, Tty] of [
+    ['web', { files, input: 'dump' }, 2, true, false],
+    ['-it web', { files, input: 'dump' }, 2, true, false],
+    ['web', { files, isTty: true }, 2, true, true],
+    ['-T web', { files, isTty: true }, 2, true, false],
+    ['--interactive=false web', { files }, 2, false, false],
+    ['-p shop --index 3 web', {}, 3, true, false],
+    ['-p shop shop_web.3', {}, 3, true, false],
+  ] as const) {
+    const server = await start(t, tasks, (socket) => socket.resume().end(), routes)
+    const words = ['-H', server.host, 'stack', 'exec', ...line.split(' '), 'ls', '-l']
+    t.equal((await run(words, options)).exitCode, 3, line)
+    t.hasStrict(
+      server.requests.find(({ method }) => method === 'POST'),
+      {
+        path: `/containers/container${container}/exec`,
+        body: { Cmd: ['ls', '-l'], AttachStdin, Tty },
+      },
+      line,
+    )
+  }
 })
