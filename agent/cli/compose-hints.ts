@@ -21,7 +21,11 @@ export const composeHints: readonly (readonly [
     '-f --file',
     'If you meant to name a Compose file, use -c FILE.',
   ],
-  [['stack rm', ...lists], '-p --project-name', 'Pass the name of the stack as an argument.'],
+  [
+    ['stack rm', ...lists.filter((each) => each !== 'stack ps')],
+    '-p --project-name',
+    'Pass the name of the stack as an argument.',
+  ],
   [
     [...changes, ...lists, 'stack logs'],
     '--env-file --profile --project-directory',

@@ -204,7 +204,11 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'stack inspect': ['stack inspect shop'],
   'stack logs': ['stack logs --follow --tail 20', 'stack logs --since 10m shop web db'],
   'stack ls': ['stack ls'],
-  'stack ps': ['stack ps shop', 'stack ps --filter desired-state=running shop'],
+  'stack ps': [
+    'stack ps shop',
+    'stack ps shop web',
+    'stack ps --filter desired-state=running shop',
+  ],
   'stack recipient': ['stack recipient shop', 'stack recipient --rotate shop'],
   'stack restart': ['stack restart', 'stack restart shop web'],
   'stack rm': ['stack rm shop', 'stack rm --volumes shop'],

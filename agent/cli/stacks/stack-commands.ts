@@ -27,7 +27,6 @@ const nameUses: Readonly<Record<string, NameUse>> = {
   logs: { isChange: false, rest: 'services' },
   nodes: { isChange: false },
   promote: { isChange: true, rest: 'revision' },
-  ps: { isChange: false },
   restart: { isChange: true, rest: 'services' },
   rm: { isChange: true },
   rollback: { isChange: true, rest: 'revision' },
@@ -186,11 +185,11 @@ const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'ps',
-    usage: '[OPTIONS] [STACK]',
+    usage: '[OPTIONS] [STACK] [SERVICE...]',
     short: 'List the tasks in the stack',
-    arguments: between(0, 1),
-    flags: taskFlags,
-    run: async (context) => (await import('./stack-list.ts')).listStackTasks(context),
+    arguments: atLeast(0),
+    flags: [...taskFlags, composeFileFlag, projectNameFlag],
+    run: async (context) => (await import('./stack-ps.ts')).listChosenTasks(context),
   },
   {
     type: 'command',

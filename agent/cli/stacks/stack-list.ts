@@ -140,15 +140,19 @@ export async function listStacks({ api, flags, io }: CommandContext): Promise<un
   return undefined
 }
 
-/** Runs `stack ps`. */
-export async function listStackTasks(context: CommandContext): Promise<undefined> {
+/** Runs `stack ps` for the chosen services, or else for the whole stack. */
+export async function listStackTasks(
+  context: CommandContext,
+  chosen?: readonly ServiceJson[],
+): Promise<undefined> {
   const stack = context.args[0] ?? ''
   checkStackName(stack)
   const filters = stackFilter(stack, filtersOf(context.flags.all('filter')))
-  const tasks = await context.api.get<readonly TaskJson[]>('/tasks', {
+  const all = await context.api.get<readonly TaskJson[]>('/tasks', {
     query: { filters: formatFilters(filters) },
   })
-  if (tasks.length === 0) {
+  const tasks = all.filter(({ ServiceID }) => chosen?.some(({ ID }) => ID === ServiceID) ?? true)
+  if (all.length === 0) {
     const services = await stackServices(context.api, stack)
     if (!services.some(({ Spec: spec }) => spec?.Labels?.[stoppedLabel]))
       throw exitError(`nothing found in stack: ${stack}`, 1)

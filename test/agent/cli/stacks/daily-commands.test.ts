@@ -286,3 +286,22 @@ t.test('a rebalancing names the bind mounts that stay behind', async (t) => {
   t.match((await cli('service rebalance files', {})).err, 'without their data in /srv/a')
   t.hasStrict(await cli('service rebalance web', {}), { exitCode: 0, err: '' })
 })
+
+t.test('stack ps takes services, but a stack of the same name comes first', async (t) => {
+  const services = [...shop, service('db_main')]
+  const list: Routes[string] = ({ query }) => ({
+    body: services
+      .filter(({ Spec }) => query.get('filters')?.includes(`=${Spec.Labels[namespace]}"`))
+      .map(({ ID }) => ({ ID, ServiceID: ID, Slot: 1 })),
+  })
+  const cli = await open(t, { services, routes: { 'GET /tasks': list } })
+  for (const [words, out] of [
+    ['', 'shop_db\nshop_web\n'],
+    [' web', 'shop_web\n'],
+    [' shop db', 'shop_db\n'],
+    [' -p shop db', 'shop_db\n'],
+    [' db', 'db_main\n'],
+  ])
+    t.hasStrict(await cli(`stack ps -q${words}`), { exitCode: 0, out }, words)
+  t.match(await cli('stack ps shop cache'), { exitCode: 1, err: 'shop has no service cache' })
+})
