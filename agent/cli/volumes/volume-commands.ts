@@ -9,6 +9,7 @@ import {
   listFormatFlag,
 } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
+import type { VolumeNameUse } from './short-names.ts'
 
 const nodeFlag: Flag = {
   name: 'node',
@@ -25,7 +26,20 @@ const backupFlags: readonly Flag[] = [
   },
 ]
 
-export const volumeCommands: readonly CliCommand[] = [
+/** The commands that take the names of existing volumes. */
+const effects: Readonly<Record<string, VolumeNameUse['effect']>> = {
+  accept: 'changes',
+  backup: 'changes',
+  backups: 'reads',
+  discard: 'deletes',
+  forget: 'deletes',
+  inspect: 'reads',
+  mv: 'changes',
+  restore: 'changes',
+  rm: 'deletes',
+}
+
+const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'accept',
@@ -238,3 +252,12 @@ export const volumeCommands: readonly CliCommand[] = [
     run: async (context) => (await import('./volumes.ts')).removeVolumes(context),
   },
 ]
+
+export const volumeCommands: readonly CliCommand[] = commands.map((command) => {
+  const effect = effects[command.name]
+  if (effect === undefined) return command
+  const use = { effect, isList: command.arguments.max === undefined }
+  const run: CliCommand['run'] = async (context) =>
+    command.run(await (await import('./short-names.ts')).withVolumeNames(context, use))
+  return { ...command, run }
+})

@@ -305,3 +305,37 @@ t.test('stack ps takes services, but a stack of the same name comes first', asyn
     t.hasStrict(await cli(`stack ps -q${words}`), { exitCode: 0, out }, words)
   t.match(await cli('stack ps shop cache'), { exitCode: 1, err: 'shop has no service cache' })
 })
+
+t.test("the volume commands accept the keys of the project's volumes", async (t) => {
+  const volumes = '{data: , own: , named: {name: other}, outer: {external: true}}'
+  const files = { 'compose.yaml': `${project['compose.yaml']}\nvolumes: ${volumes}` }
+  const sources: unknown[] = []
+  const routes: Routes = {
+    'GET /skep/volumes': () => ({ body: { Volumes: [{ Name: 'own' }, { Name: 'shop_own' }] } }),
+    'POST /skep/volumes/': ({ query }) => ({
+      body: { Message: `${sources.push(query.get('from'))}` },
+    }),
+  }
+  const cli = await open(t, { routes })
+  const changed = async (line: string, options: MemoryOptions = {}) =>
+    (await cli(`volume ${line}`, { files, ...options })).changes.map((path) => path.split('/')[3])
+  t.strictSame(await changed('accept data own named outer x'), [
+    'shop_data',
+    'own',
+    'other',
+    'outer',
+    'x',
+  ])
+  t.strictSame(await changed('restore --from data named'), ['other'])
+  t.equal(sources.at(-1), 'shop_data')
+  t.strictSame(await changed('rm -f data'), ['data'], 'a script deletes only what it names')
+  t.strictSame(await changed('rm data', { isTty: true, input: 'n' }), [])
+  t.strictSame(await changed('rm data', { isTty: true, input: 'y' }), ['shop_data'])
+  const foreign = await open(t, { routes, origin: 'elsewhere:/srv/blog' })
+  const blog = { 'compose.yaml': `name: shop\nservices: {blog: {image: a}}\nvolumes: ${volumes}` }
+  t.match(await foreign('volume restore data', { files: blog }), {
+    exitCode: 1,
+    err: /another project.*"shop_data"/,
+    changes: { length: 0 },
+  })
+})
