@@ -118,7 +118,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Open connections stay open, because another process serves ports, domains and DNS. Overlay traffic between nodes waits until the agent is back. The agent runs the executable that is installed now, with the same flags. A manager with autolock stays unlocked. The command returns when the agent is back. To restart the tasks of a service, use "agent service update --force SERVICE".',
   start:
     'Starts the system service, or else starts the agent in the background with the flags that it had before. On a new machine, use "agent init" or "agent join" instead.',
-  stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "agent start". To stop a single service, use "agent service scale SERVICE=0".',
+  stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "agent start". To stop only a stack or some of its services, use "agent stack stop". On a terminal in the directory of a Compose project, this command asks for confirmation.',
   'swarm ca': ca,
   'swarm import':
     'Copies the services, networks, configs, secrets and node labels of a Docker Swarm that runs on the same machines. Without arguments, all stacks and services are copied. The command checks everything first, and never changes the Swarm. It prints the commands that complete the move. You can run it again after an interruption.',

@@ -27,7 +27,7 @@ import { checkFlagVersions } from '../cli/flag-versions.ts'
 import { confirmFlag, listFormatFlag } from '../cli/flags/common-flags.ts'
 import { type Flag, type FlagValues, flagValues, parseFlags } from '../cli/flags/flags.ts'
 import { parseNodeAddress } from '../cli/flags/swarm.ts'
-import { writeLine, writeWarning } from '../cli/messages.ts'
+import { confirm, writeLine, writeWarning } from '../cli/messages.ts'
 import { dryRunFlag, initFlags, joinFlags, keyFileFlag } from '../cli/swarm/swarm-flags.ts'
 import type { DoctorPlaces } from './doctor.ts'
 import type { DaemonFlagValues, EnsureDaemonOptions } from './ensure-daemon.ts'
@@ -242,9 +242,10 @@ const stopRow: CliCommand = {
   name: 'stop',
   usage: '[OPTIONS]',
   short: 'Stop the agent and its containers on this machine',
-  arguments: none,
-  flags: stateFlagRows,
+  arguments: { ...none, advice: 'To stop a service of a stack, use "agent stack stop SERVICE".' },
+  flags: [...stateFlagRows, confirmFlag],
   run: async (call) => {
+    await askToStop(call)
     const { parseDaemonConfig, formatDaemonFlags } = await import('../base/config.ts')
     const { stopWithContainers } = await import('../daemon/stop-daemon.ts')
     const { findQuorumWarning } = await import('./manager-advice.ts')
@@ -538,6 +539,16 @@ async function selectedAgentFlags(call: CommandContext): Promise<DaemonFlagValue
   const socket = await socketOfAgent(stateDirectory, named, systemClock)
   await requireOwnAgent(call, values, { mayMove: false })
   return socket === defaultSocket ? values : { ...values, socket }
+}
+
+/** In the directory of a project, a user of Compose expects `stop` to stop only that project. */
+export async function askToStop(call: CommandContext): Promise<void> {
+  const { flags, io } = call
+  if (flags.isOn('force') || !io.stdin.isTty || !io.stdout.isTty) return
+  const project = await (await import('../cli/stacks/project-names.ts')).projectIfAny(call)
+  if (project === undefined) return
+  const warning = `WARNING! This stops the agent and ALL containers on this machine. To stop only the project in ${project.directory}, run "agent stack stop".`
+  if (!(await confirm(io, warning))) throw new CodedError('conflict', 'the agent was not stopped')
 }
 
 async function askToUninstall({ flags, io }: CommandContext): Promise<void> {

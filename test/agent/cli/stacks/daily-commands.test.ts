@@ -4,6 +4,8 @@
 import { hostname } from 'node:os'
 import t, { type Test } from 'tap'
 import { encodeFrame } from '../../../../agent/base/log-frames.ts'
+import type { CommandContext } from '../../../../agent/cli/command.ts'
+import { askToStop, localCommands } from '../../../../agent/local/local-commands.ts'
 import { type Routes, startApiServer } from '../support/api-server.ts'
 import { type MemoryOptions, run } from '../support/memory-io.ts'
 
@@ -338,4 +340,25 @@ t.test("the volume commands accept the keys of the project's volumes", async (t)
     err: /another project.*"shop_data"/,
     changes: { length: 0 },
   })
+})
+
+t.test('agent stop asks first only on a terminal in the directory of a project', async (t) => {
+  // The rest of the command would act on the machine that runs this test.
+  const asking = localCommands.map((row) => ({
+    ...row,
+    run: (call: CommandContext) => askToStop(call).then(() => 0),
+  }))
+  const typed = { files: project, isTty: true }
+  t.match(await run(['stop'], { ...typed, input: 'n' }, asking), {
+    exitCode: 1,
+    out: /ALL containers .*"agent stack stop"/,
+    err: 'the agent was not stopped',
+  })
+  t.equal((await run(['stop'], { ...typed, input: 'y' }, asking)).exitCode, 0)
+  for (const [line, options] of [
+    ['stop', { files: project }],
+    ['stop', { isTty: true }],
+    ['stop -y', typed],
+  ] as const)
+    t.strictSame(await run(line.split(' '), options, asking), { exitCode: 0, out: '', err: '' })
 })
