@@ -40,8 +40,9 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
   }
   // With --compose-file, `$` is escaped only on request, because scripts written for Docker expect
   // unescaped output. Such scripts either read values from the output or replace each `$` with `$$`
-  // themselves.
-  const isAsked = flags.isSet('escape-dollars') ? flags.isOn('escape-dollars') : loaded.isDiscovered
+  // themselves. --file comes from Compose, which always escapes.
+  const isLikeCompose = loaded.isDiscovered || flags.isSet('file')
+  const isAsked = flags.isSet('escape-dollars') ? flags.isOn('escape-dollars') : isLikeCompose
   const file = printedFile(loaded)
   io.stdout.writeVerbatim(formatYaml(isAsked && isInterpolating ? escapeVariables(file) : file))
   return undefined

@@ -86,6 +86,8 @@ t.test('the output of stack config keeps its rules', async (t) => {
   t.notMatch((await stack('config -c a.yml', { 'a.yml': global })).out, 'x-skep-rules')
   const dollar = { 'compose.yaml': 'services: {web: {image: a, command: [a$$b]}}' }
   t.match((await stack('config', dollar)).out, /^name: me\n[\s\S]*- a\$\$b\n/m)
+  t.match((await stack('config -f compose.yaml', dollar)).out, '- a$$b\n')
+  t.match((await stack('config -c compose.yaml', dollar)).out, '- a$b\n')
 })
 
 const image = (name: string): string => `services: {web: {image: "${name}"}}\n`
