@@ -1,6 +1,7 @@
 // Implements `node ps`, `inspect`, `update`, `promote`, `demote` and `rm`.
 
 import { evenManagersPrefix } from '../../../core/object/node.ts'
+import type { PreviewJson } from '../../../core/status/previews.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { NodeJson, NodeSpecJson, TaskJson } from '../api-json.ts'
 import {
@@ -71,18 +72,44 @@ export async function updateNode(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const name = context.args[0] ?? ''
   const isWaiting = flags.isOn('wait')
-  if (isWaiting && flags.text('availability').toLowerCase() !== 'drain') {
+  const isDrain = flags.text('availability').toLowerCase() === 'drain'
+  if (isWaiting && !isDrain) {
     throw exitError('--wait requires --availability drain', 1)
   }
   if (!isWaiting && flags.isSet('timeout')) throw exitError('--timeout requires --wait', 1)
+  const risks = isDrain ? await announceRisks(context, name) : []
   const warnings = await changeNode(context, name, (node) => changedSpec(context, node.Spec ?? {}))
-  writeWarnings(io, { Warnings: warnings ?? [] })
+  writeWarnings(io, { Warnings: (warnings ?? []).filter((each) => !risks.includes(each)) })
   if (isWaiting) {
     const { ID } = await getNode(api, name)
     await (await import('./drain-wait.ts')).waitUntilDrained(context, ID)
   }
   writeLine(io.stdout, name)
   return undefined
+}
+
+/** The time that a user has to read the risks of a drain, and to cancel it. */
+const drainDelayMs = 10_000
+
+/**
+ * Shows on a terminal which services a drain would leave stopped, and returns these warnings. The
+ * command pauses instead of asking, because Docker's command never waits for an answer.
+ */
+async function announceRisks(
+  { api, io }: CommandContext,
+  name: string,
+): Promise<readonly string[]> {
+  if (!io.stdin.isTty || !io.stderr.isTty) return []
+  const path = `/skep/nodes/${encodeURIComponent(name)}/drain`
+  const { Risks = [] } = (await unlessFailing(api.get<PreviewJson>(path))) ?? {}
+  if (Risks.length === 0) return []
+  writeWarnings(io, { Warnings: Risks })
+  writeLine(
+    io.stderr,
+    `The drain begins in ${drainDelayMs / 1000} seconds. To cancel it, press Ctrl-C.`,
+  )
+  await io.sleep(drainDelayMs)
+  return Risks
 }
 
 function changedSpec({ flags }: CommandContext, spec: NodeSpecJson): NodeSpecJson {

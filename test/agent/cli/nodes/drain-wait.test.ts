@@ -93,3 +93,24 @@ t.test(
     t.same(ended, { exitCode: 0, out: 'n1\n', err: "waiting for the list of the node's volumes\n" })
   },
 )
+
+t.test('on a terminal, a drain names the services that it strands before it begins', async (t) => {
+  const risks = ['db.1 stops and waits for n1.']
+  const server = await startApiServer({
+    'GET /skep/nodes/n1/drain': () => ({ body: { Risks: risks } }),
+    'GET /nodes/': () => ({ body: { ID: 'n-id' } }),
+    'POST /nodes/': () => ({ body: { Warnings: risks } }),
+  })
+  t.teardown(server.close)
+  const words = ['-H', server.host, 'node', 'update', '--availability', 'drain', 'n1']
+  const pauses: boolean[] = []
+  const onSleep = async () =>
+    void pauses.push(server.requests.some(({ method }) => method === 'POST'))
+  const { err } = await run(words, { isTty: true, onSleep, env: { NO_COLOR: '1' } })
+  t.match(err, /^WARNING: db\.1 stops .*\nThe drain begins in 10 seconds.*\n$/)
+  t.strictSame(pauses, [false], 'the command pauses before the change')
+  await run(words, { onSleep })
+  risks.pop()
+  await run(words, { isTty: true, onSleep })
+  t.equal(pauses.length, 1, 'a script and a harmless drain do not pause')
+})
