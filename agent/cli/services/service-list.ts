@@ -1,19 +1,21 @@
 // Implements `service ls`, `service ps` and `ps`.
 
 import { withAddress } from '../../../core/object/service.ts'
+import { formatCount, formatNames } from '../../../core/status/wording.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 import type { ModeJson, PortJson, ServiceJson, TaskJson } from '../api-json.ts'
-import { type CommandContext, exitError } from '../command.ts'
+import { type CommandContext, exitError, unlessFailing } from '../command.ts'
 import { invalid } from '../flags/invalid.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { warnOfHosts } from '../hosts/service-hosts.ts'
 import { displayImage } from '../images/image-names.ts'
+import { writeProse } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
 import { warnOfServicePorts } from '../nodes/unavailable-ports.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural, compareText } from '../output/natural-order.ts'
 import { truncateId } from '../output/table.ts'
-import { printTasks } from '../tasks/task-list.ts'
+import { healthOf, printTasks } from '../tasks/task-list.ts'
 import { summarizeImageUpdates } from './image-updates.ts'
 
 const serviceForm: ListForm = {
@@ -41,7 +43,38 @@ export async function listServices(context: CommandContext): Promise<undefined> 
     query: { filters, status: isQuiet ? undefined : 'true' },
   })
   writeServices(context, services)
+  // The tasks of a whole cluster are too many to read for a list.
+  const isUnfinished = ({ UpdateStatus }: ServiceJson): boolean =>
+    UpdateStatus?.State?.endsWith('completed') === false
+  await noteDeviations(context, services.filter(isUnfinished))
   return undefined
+}
+
+/** Says below the default table which of the counted tasks are unhealthy or run another image. */
+export async function noteDeviations(
+  { api, flags, io }: CommandContext,
+  services: readonly ServiceJson[],
+): Promise<void> {
+  if (flags.isOn('quiet') || flags.isSet('format') || services.length === 0) return
+  const query = { filters: formatFilters({ service: services.map(({ ID }) => ID) }) }
+  const all = (await unlessFailing(api.get<readonly TaskJson[]>('/tasks', { query }))) ?? []
+  const running = all.filter(
+    ({ DesiredState, Status }) => DesiredState === 'running' && Status?.State === 'running',
+  )
+  const byService = Map.groupBy(running, ({ ServiceID }) => ServiceID)
+  for (const { ID, Spec } of services) {
+    const tasks = byService.get(ID) ?? []
+    const note = (count: number, [one, many]: readonly string[], rest: string): void => {
+      const subject = `${count} of ${formatCount(tasks.length, 'running task')}`
+      if (count > 0)
+        writeProse(io.stderr, [`${Spec?.Name}: ${subject} ${count === 1 ? one : many} ${rest}.`])
+    }
+    const shown = displayImage(Spec?.TaskTemplate?.ContainerSpec?.Image ?? '')
+    const images = tasks.map((task) => displayImage(task.Spec?.ContainerSpec?.Image ?? ''))
+    const others = images.filter((image) => image !== shown)
+    note(others.length, ['uses', 'use'], `${formatNames([...new Set(others)])} instead of ${shown}`)
+    note(tasks.filter((task) => healthOf(task) === 'unhealthy').length, ['is', 'are'], 'unhealthy')
+  }
 }
 
 /** Prints services according to the --format and --quiet flags. */

@@ -14,7 +14,7 @@ import { warnOfHosts } from '../hosts/service-hosts.ts'
 import { writeLine } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
-import { writeServices } from '../services/service-list.ts'
+import { noteDeviations, writeServices } from '../services/service-list.ts'
 import { printTasks } from '../tasks/task-list.ts'
 import { readFleet, sampledNodesMax, sampleTasks } from './stack-nodes.ts'
 
@@ -209,5 +209,6 @@ export async function listStackServices(context: CommandContext): Promise<undefi
   const isPlain = !flags.isOn('quiet') && !flags.isSet('format')
   const fleet = isPlain && services.some(isGlobal) ? await readFleet(api, stack) : undefined
   if (fleet !== undefined) writeLine(io.stderr, `${stack}: ${fleet.Summary}`)
+  else await noteDeviations(context, services)
   return undefined
 }

@@ -3,6 +3,7 @@
 // it.
 
 import { hasCode } from '../../../core/base/error.ts'
+import { healthMessages, isAwaitingHealth } from '../../../core/spec/lifecycle-labels.ts'
 import type { ApiClient } from '../api.ts'
 import type { NodeJson, PortJson, ServiceJson, TaskJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
@@ -72,6 +73,7 @@ export async function printTasks(
         node,
         isTruncated,
         hasProgress,
+        hasHealth: hasProgress && io.stdout.isTty,
         nowMs: io.now(),
       }),
     })
@@ -99,13 +101,15 @@ function taskFields(
     readonly node: string
     readonly isTruncated: boolean
     readonly hasProgress: boolean
+    readonly hasHealth: boolean
     readonly nowMs: number
   },
 ): Readonly<Record<string, unknown>> {
   const image = task.Spec?.ContainerSpec?.Image ?? ''
   const ageMs = shown.nowMs - Date.parse(task.Status?.Timestamp ?? '')
   const download = shown.hasProgress ? task.Status?.ImageDownload?.Message : undefined
-  const progress = download === undefined ? '' : ` (${download})`
+  const remark = download ?? (shown.hasHealth ? healthOf(task) : undefined)
+  const progress = remark === undefined ? '' : ` (${remark})`
   return {
     ID: shown.isTruncated ? truncateId(task.ID) : task.ID,
     Name: shown.name,
@@ -116,6 +120,12 @@ function taskFields(
     Error: errorCell(task, shown),
     Ports: (task.Status?.PortStatus?.Ports ?? []).map(formatTaskPort).join(','),
   }
+}
+
+/** Returns the health of a running task that has not passed its check, in the words of `docker ps`. */
+export function healthOf({ Status }: TaskJson): 'unhealthy' | 'health: starting' | undefined {
+  if (Status?.State !== 'running' || !isAwaitingHealth(Status.Message)) return undefined
+  return Status.Message === healthMessages.unhealthy ? 'unhealthy' : 'health: starting'
 }
 
 function formatTaskPort(port: PortJson): string {

@@ -362,3 +362,29 @@ t.test('agent stop asks first only on a terminal in the directory of a project',
   ] as const)
     t.strictSame(await run(line.split(' '), options, asking), { exitCode: 0, out: '', err: '' })
 })
+
+t.test('the lists of a stack reveal unhealthy tasks, and an image that no task runs', async (t) => {
+  const task = (ServiceID: string, Image: string, Message: string) => ({
+    ID: ServiceID,
+    ServiceID,
+    Slot: 1,
+    DesiredState: 'running',
+    Spec: { ContainerSpec: { Image } },
+    Status: { State: 'running', Message, Timestamp: '2026-11-22T16:00:00Z' },
+  })
+  const body = [task('shop_db', 'a', 'started (unhealthy)'), task('shop_web', 'old:1', 'started')]
+  const services = shop.map((each) => ({ ...each, UpdateStatus: { State: 'paused' } }))
+  const cli = await open(t, {
+    services,
+    routes: { 'GET /tasks': () => ({ body }), 'GET /skep/hosts': () => ({ status: 404 }) },
+  })
+  for (const line of ['stack services', 'service ls']) {
+    t.match(
+      (await cli(line)).err,
+      /^shop_db: 1 of 1 running task is unhealthy\.\nshop_web: 1 of 1 running task uses old:1 instead of a\S*\.\n$/,
+    )
+    t.equal((await cli(`${line} --format {{.Image}}`)).err, '')
+  }
+  t.match((await cli('stack ps shop', { isTty: true })).out, /shop_db.* ago \(unhealthy\)/)
+  t.notMatch((await cli('stack ps shop')).out, 'unhealthy', 'a script gets the columns of Docker')
+})
