@@ -18,6 +18,9 @@ const oneOff =
 const ca =
   'Prints the root certificate with which nodes identify the cluster. --rotate replaces the cluster key. For the root certificate of HTTPS host names, use "agent host ca" instead.'
 
+export const domainAdvice =
+  'To give a service of a stack a domain, add skep.host=DOMAIN to its "labels" in the Compose file, and run "agent stack deploy". For any other service, use "agent service update --label-add skep.host=DOMAIN SERVICE".'
+
 /**
  * Maps the name of a command to its paragraph. A command has no entry if its one-line description
  * is enough.
@@ -44,6 +47,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   exec: 'Runs a command in the container of a task, on whichever node the task runs. A worker reaches only its own tasks. Name the task by its ID, or by its service and slot, such as web.1. In the directory of a Compose project, the name of a service in the project is enough.',
   'port-forward':
     'Listens on 127.0.0.1 and forwards each connection to PORT in the container of a task, until you press Ctrl-C. The service needs no published port, and its program may listen on localhost only. LOCAL defaults to PORT, and 0 selects a free port. Run this command on a manager, through ssh://, or with an access key of the role admin.',
+  host: domainAdvice,
   'host ls':
     'Lists the domains that services declare with the label skep.host, and the state of their certificates. Problems and suggested fixes are printed as warnings.',
   'image push':
@@ -85,7 +89,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'service rm':
     'Stops and removes all tasks of the services, without asking for confirmation. Their logs, anonymous volumes and container files are deleted. Named volumes are kept.',
   'service rollback':
-    'Returns a service to the configuration that it had before its last update. Data in volumes is not rolled back.',
+    'Returns a service to the configuration that it had before its last update, even if that configuration has failed. Data in volumes is not rolled back. For a service of a stack, use "agent stack rollback", which skips failed revisions.',
   'service run': `${oneOff} The service need not be running.`,
   'service scale':
     'Sets the number of replicas. Scale a service to 0 to stop it while keeping its configuration and its named volumes.',

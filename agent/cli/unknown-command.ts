@@ -5,6 +5,7 @@
 import type { CodedError } from '../../core/base/error.ts'
 import { similarNames } from '../../core/base/similar.ts'
 import { type AnyCommand, exitError } from './command.ts'
+import { domainAdvice } from './descriptions.ts'
 
 /**
  * Each row lists commands that users might type by mistake, and the hint to show for them. The
@@ -24,8 +25,12 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
     'Skep runs a Compose project as a stack. In the directory of the project, use\n"agent stack deploy", "agent stack ps", "agent stack logs", "agent stack run SERVICE COMMAND",\n"agent stack stop", "agent stack start", "agent stack restart" or "agent stack rm".\nTo run a command in a running service, use "agent stack exec SERVICE COMMAND".',
   ],
   [
-    ['domain', 'domains', 'hosts', 'cert', 'certs', 'certificate'],
-    'To list the domains and their certificates, use "agent host ls".\nTo give a service a domain, use "agent service update --label-add skep.host=DOMAIN SERVICE".',
+    ['domain', 'domains', 'hosts', 'cert', 'certs', 'certificate', 'host add', 'host create'],
+    `To list the domains and their certificates, use "agent host ls".\n${domainAdvice}`,
+  ],
+  [
+    ['alert', 'alerts'],
+    'Skep sends alerts to the URL in each secret that has the label skep.alert. To add a target, pass its URL to\n"agent secret create --label skep.alert=FORMAT NAME -", where FORMAT is for example ntfy or slack.\nTo see the current problems, use "agent status".',
   ],
   [['down'], 'To remove a stack, use "agent stack rm STACK".'],
   [
@@ -39,13 +44,16 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
   [['nodes'], 'To list the nodes, use "agent node ls".'],
   [
     ['rm'],
-    'To remove a service, use "agent service rm SERVICE".\nTo remove a standalone container, use "agent container rm CONTAINER".',
+    'To remove a stack, use "agent stack rm STACK".\nTo remove a service, use "agent service rm SERVICE".\nTo remove a standalone container, use "agent container rm CONTAINER".',
   ],
   [
     ['scale', 'stack scale'],
-    'To change the number of replicas, use "agent service scale SERVICE=REPLICAS".',
+    'To change the number of replicas in a stack, set deploy.replicas in its Compose file, and run "agent stack deploy".\nFor any other service, use "agent service scale SERVICE=REPLICAS".',
   ],
-  [['rollback'], 'To undo the last update of a service, use "agent service rollback SERVICE".'],
+  [
+    ['rollback'],
+    'To undo the last deployment of a stack, use "agent stack rollback".\nFor a service outside a stack, use "agent service rollback SERVICE".',
+  ],
   [['stats'], 'To see the resource usage of nodes and services, use "agent top".'],
   [
     ['drain', 'node drain'],
@@ -66,7 +74,7 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
   ],
   [
     ['service restart'],
-    'To restart the tasks of a service, use "agent service update --force SERVICE".\nFor a service of a stack, you can also use "agent stack restart STACK SERVICE".',
+    'To restart a service of a stack, use "agent stack restart STACK SERVICE".\nFor any other service, use "agent service update --force SERVICE".',
   ],
   [
     ['service stop'],
@@ -76,7 +84,10 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
     ['service start'],
     'To start a service that was scaled to 0, use "agent service scale SERVICE=1".\nFor a stopped service of a stack, use "agent stack start STACK SERVICE".',
   ],
-  [['service exec'], 'To run a command in a task, use "agent exec SERVICE.SLOT COMMAND".'],
+  [
+    ['service exec'],
+    'To run a command in a service of a stack, use "agent stack exec SERVICE COMMAND".\nFor any other task, use "agent exec SERVICE.SLOT COMMAND".',
+  ],
   [['stack kill', 'stack pause'], 'To stop the services of a stack, use "agent stack stop".'],
   [
     ['stack pull'],
@@ -84,11 +95,11 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
   ],
   [
     ['secret update'],
-    'A secret cannot be changed. Create a new secret, and switch to it with\n"agent service update --secret-rm OLD --secret-add NEW SERVICE".',
+    'A secret cannot be changed. In a stack, edit its file and run "agent stack deploy".\nOtherwise, create a new secret, and switch to it with\n"agent service update --secret-rm OLD --secret-add NEW SERVICE".',
   ],
   [
     ['config update'],
-    'A config cannot be changed. Create a new config, and switch to it with\n"agent service update --config-rm OLD --config-add NEW SERVICE".',
+    'A config cannot be changed. In a stack, edit its file and run "agent stack deploy".\nOtherwise, create a new config, and switch to it with\n"agent service update --config-rm OLD --config-add NEW SERVICE".',
   ],
 ]
 

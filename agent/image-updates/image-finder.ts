@@ -21,6 +21,7 @@ import {
 } from '../../core/spec/image.ts'
 import { imagePolicyObstacle } from '../../core/spec/image-policy.ts'
 import { hasLogin, parseRegistryAuth } from '../../core/spec/registry-login.ts'
+import { changeAdvice } from '../../core/spec/service-advice.ts'
 import type { View } from '../../core/store/view.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import type { Clock } from '../base/clock.ts'
@@ -126,7 +127,7 @@ export class ImageFinder {
           `${running.domain} reported an invalid digest for ${name}`,
         )
       }
-      const byHand = `run "agent service update --image ${name} ${spec.name}"`
+      const byHand = changeAdvice(spec, { flags: `--image ${name}`, edit: `set the image ${name}` })
       // A publisher who moves the running tag to an older image does so on purpose.
       if (tag !== running.tag && (await this.#isTooOld(image, lookup))) {
         tooOld ??= new CodedError(

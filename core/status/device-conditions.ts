@@ -7,6 +7,7 @@ import { isActive } from '../control/slots.ts'
 import { type DeviceState, deviceFaultOf, formatDeviceFault } from '../object/device-fault.ts'
 import { nodeName } from '../object/node.ts'
 import { isStarted, slotKey, type Task } from '../object/task.ts'
+import { restartCommand } from '../spec/service-advice.ts'
 import type { View } from '../store/view.ts'
 import { checkEach, describeService } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -51,7 +52,7 @@ function conditionOf(view: View, task: Task): FoundCondition | undefined {
   const isManual = state === 'lost' || state === 'changed'
   const remedy = {
     help: advice[state],
-    ...(isManual && { command: `agent service update --force ${serviceName}` }),
+    ...(isManual && { command: restartCommand(task) }),
   }
   return {
     id: `device:${serviceId}:${slotKey(task)}`,

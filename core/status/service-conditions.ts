@@ -26,6 +26,7 @@ import { explainVolumesInLines } from '../schedule/volume-waits.ts'
 import { slotOf } from '../schedule/volumes.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isFailureRetried, isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { owningStack, restartCommand } from '../spec/service-advice.ts'
 import { placeOf } from '../store/task-place.ts'
 import type { View } from '../store/view.ts'
 import { isNodeLost } from '../store/volume-groups.ts'
@@ -250,6 +251,7 @@ function tasksFail(
         ? { help: restartHelp(service) }
         : {}),
       command: remedyOf(service, ended),
+      ...memoryAdvice(service, ended),
       ...(task.slot === 0 && { routine: 'Tasks were interrupted' }),
       causeIds: [
         // An orphaned task may still run, and counts again when its node returns.
@@ -262,10 +264,10 @@ function tasksFail(
   ]
 }
 
-function restartHelp({ spec: { name }, job }: Service): string {
+function restartHelp({ spec, job }: Service): string {
   if (job !== undefined)
-    return `Correct the cause, and then run the whole job again with "agent service update --force ${name}".`
-  return `To start the task again, run "agent service update --force ${name}". To restart it after every failure, add "restart: unless-stopped" to its Compose file.`
+    return `Correct the cause, and then run the whole job again with "${restartCommand(spec)}".`
+  return `To start the task again, run "${restartCommand(spec)}". To restart it after every failure, add "restart: unless-stopped" to its Compose file.`
 }
 
 /** Reports the tasks that keep running although they fail their health checks. */
@@ -298,14 +300,27 @@ function tasksUnhealthy(
   ]
 }
 
-function remedyOf({ spec: { name } }: Service, ended: Task | undefined): string {
+/** Advises twice the memory limit for a task that has exceeded its limit. */
+function memoryAdvice(
+  { spec }: Service,
+  ended: Task | undefined,
+): Pick<FoundCondition, 'help' | 'command'> {
   const limitBytes = ended?.spec.resources?.limits?.memoryBytes ?? 0
-  if (ended !== undefined && isOutOfMemory(ended) && limitBytes > 0) {
-    return `agent service update --limit-memory ${Math.ceil(limitBytes / 2 ** 19)}M ${name}`
+  if (ended === undefined || !isOutOfMemory(ended) || limitBytes === 0) return {}
+  const limit = `${Math.ceil(limitBytes / 2 ** 19)}M`
+  if (owningStack(spec) === undefined)
+    return { command: `agent service update --limit-memory ${limit} ${spec.name}` }
+  return {
+    help: `Raise the memory limit of ${spec.name} to ${limit} in its Compose file, and then run:`,
+    command: 'agent stack deploy',
   }
+}
+
+function remedyOf({ spec }: Service, ended: Task | undefined): string {
+  const { name } = spec
   const isLost =
     ended !== undefined && (ended.status.state === 'orphaned' || isExcused(ended.status))
-  if (isLost) return `agent service update --force ${name}`
+  if (isLost) return restartCommand(spec)
   const isLogged = ended === undefined || !isFailedStart(ended.status)
   // The logs of a global service mix all nodes.
   if (isLogged && ended?.slot === 0) return `agent service logs --tail 20 ${ended.id}`

@@ -6,6 +6,7 @@ import { isOneOff } from '../object/one-off.ts'
 import type { Service } from '../object/service.ts'
 import { hasComposeRules } from '../object/stack.ts'
 import { isUp } from '../object/task.ts'
+import { restartCommand } from '../spec/service-advice.ts'
 import type { View } from '../store/view.ts'
 import { checkEach, describeService } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -56,7 +57,7 @@ function olderAgents(view: View, { id, spec, specVersion }: Service): Finding | 
   return {
     message: `${spec.name} sees Docker instead of the cluster at /var/run/docker.sock on ${listNodes(nodes)}, because an older agent has started or scheduled its task.`,
     help: 'Upgrade all agents, and then run:',
-    command: `agent service update --force ${spec.name}`,
+    command: restartCommand(spec),
   }
 }
 

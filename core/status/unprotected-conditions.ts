@@ -5,6 +5,7 @@ import { isUp } from '../object/task.ts'
 import { unadoptedVolumes } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel, copiesLabel, wantsGroup } from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
+import { restartCommand } from '../spec/service-advice.ts'
 import type { View } from '../store/view.ts'
 import { checkEach, describeService } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -54,16 +55,14 @@ function ignoredLabel({ spec: { name, labels, task } }: Service): Explanation | 
   }
 }
 
-function unadoptedData(
-  view: View,
-  { id, spec: { name, labels } }: Service,
-): Explanation | undefined {
+function unadoptedData(view: View, { id, spec }: Service): Explanation | undefined {
+  const { name, labels } = spec
   if (!wantsGroup(labels)) return undefined
   const [volume] = view.tasksOfService(id).filter(isUp).flatMap(unadoptedVolumes)
   if (volume === undefined) return undefined
   return {
     message: `${name} still keeps ${volume.target} in an anonymous volume, which is not copied or backed up.`,
-    help: `The data moves into a named volume when the task is replaced. Upgrade the agent of its node if necessary, and then run "agent service update --force ${name}".`,
+    help: `The data moves into a named volume when the task is replaced. Upgrade the agent of its node if necessary, and then run "${restartCommand(spec)}".`,
   }
 }
 

@@ -16,6 +16,7 @@ import type { Labels } from '../../../core/object/meta.ts'
 import { isEnded, isWanted, type Task } from '../../../core/object/task.ts'
 import { unnamedPattern } from '../../../core/object/volume/volume.ts'
 import { decideRestart } from '../../../core/schedule/restart-policy.ts'
+import { restartCommand } from '../../../core/spec/service-advice.ts'
 import { systemClock } from '../../base/clock.ts'
 import { nodeLabel, serviceNameLabel, taskLabel } from '../../containers/labels.ts'
 import { parseSignal } from '../../containers/runtime/signals.ts'
@@ -181,7 +182,7 @@ async function awaitReplica(call: ClusterRequestContext, found: LabelledContaine
     if (next === undefined && own !== undefined && !decideRestart(own, own.status.atMs).isAllowed) {
       throw new CodedError(
         'conflict',
-        `the task of this container has ended, and service ${service} does not restart it; to start a new task, run "agent service update --force ${service}"`,
+        `the task of this container has ended, and service ${service} does not restart it; to start a new task, run "${restartCommand(own)}"`,
       )
     }
     if (systemClock.steadyMs() >= endMs) {

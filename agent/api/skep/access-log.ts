@@ -6,6 +6,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { supports } from '../../../core/object/agent-capability.ts'
 import type { Service } from '../../../core/object/service.ts'
+import { changeAdvice } from '../../../core/spec/service-advice.ts'
 import { type MissedNode, summarizeMissed } from '../../../core/status/wording.ts'
 import { routesOfService } from '../../../core/store/hosts.ts'
 import { findService } from '../../../core/store/query.ts'
@@ -84,9 +85,10 @@ function checkLogged(view: View, service: Service): void {
   const { name } = service.spec
   const routes = routesOfService(view, service)
   if (routes.some(({ isLogged }) => isLogged === true)) return
-  const labels = `${routes.length === 0 ? '--label-add skep.host=DOMAIN ' : ''}--label-add skep.host.log=true`
-  throw new CodedError(
-    'bad-request',
-    `service ${name} has no access log: enable it with "agent service update ${labels} ${name}"`,
-  )
+  const labels = [...(routes.length === 0 ? ['skep.host=DOMAIN'] : []), 'skep.host.log=true']
+  const advice = changeAdvice(service.spec, {
+    flags: labels.map((label) => `--label-add ${label}`).join(' '),
+    edit: `add ${labels.join(' and ')} to "labels"`,
+  })
+  throw new CodedError('bad-request', `service ${name} has no access log: to enable it, ${advice}`)
 }

@@ -23,6 +23,7 @@ import { checkRestored } from '../../../core/command/volume/move.ts'
 import type { AuditedJob } from '../../../core/object/access/audit.ts'
 import { isWanted } from '../../../core/object/task.ts'
 import { claimsOf, describeVolume } from '../../../core/object/volume/volume.ts'
+import { stopCommand } from '../../../core/spec/service-advice.ts'
 import { passwordWarning } from '../../../core/status/volume/restore-progress.ts'
 import { otherTargetsHint } from '../../../core/store/restore-sources.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -204,9 +205,7 @@ function checkSoleVolume(
     const isWaiting = names.some((each) => isVolumeLost(view, nodeId, each))
     if (other === undefined || !names.includes(name) || isWaiting) continue
     const stop =
-      task.slot === 0
-        ? `drain ${nameOfNode(view, nodeId)}`
-        : `run "agent service scale ${task.serviceName}=0"`
+      task.slot === 0 ? `drain ${nameOfNode(view, nodeId)}` : `run "${stopCommand(task)}"`
     const text = `${task.serviceName} also writes to ${describeVolume(other)}, so it would start with data from two different times; ${stop}, restore each volume from the same time, and then start the service again`
     throw new CodedError('failed-precondition', text)
   }

@@ -4,6 +4,8 @@
 
 import type { CodedError } from '../../../core/base/error.ts'
 import { healthMessages, isFailureRetried } from '../../../core/spec/lifecycle-labels.ts'
+import { restartCommand } from '../../../core/spec/service-advice.ts'
+import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { isFailedStart } from '../../../core/status/task-messages.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { exitError } from '../command.ts'
@@ -125,7 +127,7 @@ export function checkStuck(service: ServiceJson, tasks: readonly TaskJson[]): vo
     if (!isOnce || wanted.length > 0 || hasEndedWell) continue
     const failed = slot.findLast(({ Status }) => Status?.State === 'failed')
     if (failed === undefined) continue
-    const text = `Service ${name} failed and will not be restarted (${failed.Status?.Err}). ${advice}, and "agent service update --force ${name}" to start it again.`
+    const text = `Service ${name} failed and will not be restarted (${failed.Status?.Err}). ${advice}, and "${restartCommand(parseServiceSpec(service.Spec))}" to start it again.`
     throw exitError(text, 1)
   }
 }

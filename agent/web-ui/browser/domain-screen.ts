@@ -31,7 +31,9 @@ export function domainList(view: View): Content {
   return whenLoaded(view, source, ({ domains, warnings }) => [
     domains.length === 0
       ? note(
-          'There are no domains yet. To route a domain to a service, run ',
+          'There are no domains yet. To route a domain to a service of a stack, add ',
+          h('code', {}, 'skep.host=DOMAIN'),
+          ' to its labels in the Compose file, and deploy the stack. For any other service, run ',
           copyableCommand(view, 'agent service update --label-add skep.host=DOMAIN SERVICE'),
         )
       : list(domains, [

@@ -12,6 +12,7 @@ import {
   sharedVolumesLabel,
 } from '../../object/volume/volume.ts'
 import { writesDatabase } from '../../spec/databases.ts'
+import { owningStack } from '../../spec/service-advice.ts'
 import { replicaSharingOf } from '../../store/replica-sharing.ts'
 import type { View } from '../../store/view.ts'
 
@@ -48,8 +49,12 @@ function replicaWarnings(view: View, spec: ServiceSpec): readonly string[] {
   const { common, contested } = replicaSharingOf(view, spec)
   const warnings = []
   if (contested !== undefined) {
+    const remedy =
+      owningStack(spec) === undefined
+        ? `Run "agent service scale ${name}=1"`
+        : 'Set deploy.replicas to 1 in the Compose file'
     warnings.push(
-      `Replicas of service ${name} on the same node all write to ${describeVolume(contested)}, and two writers can corrupt a database. Run "agent service scale ${name}=1", or set the label ${sharedVolumesLabel}=true if the program can share its files.`,
+      `Replicas of service ${name} on the same node all write to ${describeVolume(contested)}, and two writers can corrupt a database. ${remedy}, or set the label ${sharedVolumesLabel}=true if the program can share its files.`,
     )
   }
   if (common !== undefined) {

@@ -18,6 +18,7 @@ import {
   type UnkeptVolume,
   unkeptVolumesOf,
 } from '../../spec/image-volumes.ts'
+import { changeAdvice, restartCommand } from '../../spec/service-advice.ts'
 import type { View } from '../../store/view.ts'
 import { checkEach, describeService } from '../check.ts'
 import { formatChoices } from '../choices.ts'
@@ -121,13 +122,17 @@ function movedTasks(view: View, service: Service, tasks: readonly Task[]): Found
 
 function adviseMoved(
   view: View,
-  { spec: { name, mode } }: Service,
+  { spec }: Service,
   { task, left }: { readonly task: Task; readonly left: LeftData },
 ): string {
   const here = nameOf(view, task.nodeId)
-  const update = (flags: string): string => `"agent service update ${flags} ${name}"`
+  const { mode } = spec
+  const pin = changeAdvice(spec, {
+    flags: `--label-add ${pinLabel}=true`,
+    edit: `add ${pinLabel}=true to deploy.labels`,
+  })
   const stay = [
-    `To stay on ${here}, copy the data that you need from ${namesOf(view, left)} and run ${update(`--label-add ${pinLabel}=true`)}.`,
+    `To stay on ${here}, copy the data that you need from ${namesOf(view, left)} and ${pin}.`,
     'If the data does not have to follow the task, set that label to false.',
   ]
   const oldest = view.get('node', left.nodeIds[0] ?? '')
@@ -141,8 +146,9 @@ function adviseMoved(
     ...excluding.map((each) => `--constraint-rm ${shellWord(each)}`),
     `--constraint-add ${shellWord(`node.hostname==${nodeName(oldest)}`)}`,
   ]
+  const edit = `set deploy.placement.constraints to [node.hostname==${nodeName(oldest)}]`
   return formatChoices([
-    `To return to the data on ${nodeName(oldest)} once that node is available, run ${update(flags.join(' '))}; newer data stays on ${here}.`,
+    `To return to the data on ${nodeName(oldest)} once that node is available, ${changeAdvice(spec, { flags: flags.join(' '), edit })}; newer data stays on ${here}.`,
     ...stay,
   ])
 }
@@ -162,7 +168,7 @@ function explainUnkept(
     const { source } = unkept.mount
     return {
       problem: `an older version of Skep has stored ${unkept.path} in an anonymous volume instead of volume ${source}, so the data is lost if the service is removed or scaled down`,
-      help: `The data is moved into volume ${source} when the task is replaced. To replace it now, run "agent service update --force ${task.serviceName}".`,
+      help: `The data is moved into volume ${source} when the task is replaced. To replace it now, run "${restartCommand(task)}".`,
     }
   }
   return {

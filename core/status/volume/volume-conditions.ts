@@ -7,6 +7,7 @@ import { isGlobal } from '../../object/service.ts'
 import type { Volume, VolumePlace } from '../../object/volume/volume.ts'
 import { serviceOfSlot } from '../../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
+import { changeAdvice } from '../../spec/service-advice.ts'
 import type { View } from '../../store/view.ts'
 import { checkEach } from '../check.ts'
 import { formatChoices } from '../choices.ts'
@@ -41,7 +42,10 @@ function otherCopy(
   if (other === undefined) return []
   const [here, there] = [nodeName(used), nodeName(other)]
   const choose = ({ id }: Node): string =>
-    `"agent service update --constraint-add node.id==${id} ${service.spec.name}"`
+    changeAdvice(service.spec, {
+      flags: `--constraint-add node.id==${id}`,
+      edit: `add node.id==${id} to deploy.placement.constraints`,
+    })
   return [
     {
       id: `volume:${volume.name}`,
@@ -54,8 +58,8 @@ function otherCopy(
       isUrgent: false,
       follows: [],
       help: formatChoices([
-        `If ${here} has the data that you need, run ${choose(used)}. Both copies are kept.`,
-        `If ${there} has that data, run ${choose(other)}. Both copies are kept.`,
+        `If ${here} has the data that you need, ${choose(used)}. Both copies are kept.`,
+        `If ${there} has that data, ${choose(other)}. Both copies are kept.`,
       ]),
     },
   ]

@@ -1,6 +1,7 @@
 // Tests the top-level help, the paragraphs in the help of commands, and renamed flags.
 
 import t from 'tap'
+import { commandGroups } from '../../../agent/cli/commands.ts'
 import { descriptions } from '../../../agent/cli/descriptions.ts'
 import { localCommands } from '../../../agent/local/local-commands.ts'
 import { allCommands, manualPages } from '../../../scripts/build/man-pages.ts'
@@ -36,6 +37,8 @@ t.test('each paragraph appears in the help and the man page of its command', asy
   const pages = await manualPages('1')
   for (const [name, text] of Object.entries(descriptions)) {
     t.ok((await helpOf(name)).includes(text), name)
+    // A group has no man page of its own.
+    if (commandGroups.some((group) => group.name === name)) continue
     t.match(pages.get(`agent-${name.replaceAll(' ', '-')}`), '.SH DESCRIPTION', name)
   }
 })

@@ -151,3 +151,12 @@ t.test('a rollback without a previous spec names the service and explains why', 
     )
   }
 })
+
+t.test("the hints for domains, rollbacks and alerts begin with a stack's way", async (t) => {
+  for (const line of ['domain', 'host add', 'host --help']) {
+    const { out, err } = await run(line.split(' '))
+    t.match(out + err, /"labels"[^"]+"agent\sstack\sdeploy"/, line)
+  }
+  t.match((await run(['rollback'])).err, /\n\n[^"]+"agent stack rollback"/)
+  t.match((await run(['alert'])).err, 'agent secret create --label skep.alert=')
+})
