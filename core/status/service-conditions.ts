@@ -39,7 +39,7 @@ import { pauseCauseOf } from './pause-cause.ts'
 import { findPreventedTasks } from './prevented-tasks.ts'
 import { findProgress } from './service-progress.ts'
 import { withSourceCause } from './source-conditions.ts'
-import { stackRollbackAdvice } from './stack-conditions.ts'
+import { undoAdvice } from './stack-conditions.ts'
 import { isOfCurrentRun } from './task-counts.ts'
 import {
   adviceOf,
@@ -160,14 +160,14 @@ function updatePaused(
   service: Service,
   slots: readonly TaskSlot[],
 ): readonly FoundCondition[] {
-  const { id, spec, updateStatus: status, previousSpec } = service
+  const { id, spec, updateStatus: status } = service
   if (status?.state !== 'paused' && status?.state !== 'rollback_paused') return []
   const isBack = status.state === 'rollback_paused'
   const runningCount = countNew(service, slots)
   const updatedCount = countUpdated(service, slots)
   const progress = `${updatedCount} of ${formatCount(slots.length, 'task')} ${updatedCount === 1 ? 'was' : 'were'} ${isBack ? 'rolled back' : 'updated'}`
   const running = updatedCount === 0 ? '' : ` (${runningCount} of those running)`
-  const mayGoBack = !isBack && status.isWaiting !== true && previousSpec !== undefined
+  const mayGoBack = !isBack && status.isWaiting !== true
   return [
     {
       id: `update:${id}`,
@@ -179,8 +179,8 @@ function updatePaused(
       sinceMs: service.updatedAtMs,
       isUrgent: false,
       follows: [],
-      command: `agent service ${mayGoBack ? 'rollback' : 'ps --no-trunc'} ${spec.name}`,
-      ...(mayGoBack ? stackRollbackAdvice(view, service) : undefined),
+      command: `agent service ps --no-trunc ${spec.name}`,
+      ...(mayGoBack ? undoAdvice(view, service) : undefined),
     },
   ]
 }

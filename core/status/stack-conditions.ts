@@ -3,7 +3,7 @@
 
 import { shellWord } from '../base/shell-word.ts'
 import { deploymentPatienceMs } from '../control/source-deployment.ts'
-import { namespaceLabel } from '../object/name-scope.ts'
+import { isTaskChange } from '../control/task-change.ts'
 import { type FailedPhase, phaseOf } from '../object/rollout-phase.ts'
 import type { Service } from '../object/service.ts'
 import {
@@ -13,6 +13,7 @@ import {
   type StackHistory,
 } from '../object/stack-revision.ts'
 import { redactWarning } from '../spec/released-warnings.ts'
+import { owningStack } from '../spec/service-advice.ts'
 import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { checkEach } from './check.ts'
@@ -78,17 +79,22 @@ function rolloutFindings(name: string, history: StackHistory): readonly Finding[
 }
 
 /**
- * Returns the advice to roll back a stack, if the stack's note gives it and the service's update belongs to
- * that deployment. A rollback of that service alone would leave the stack with parts of two revisions.
+ * Says which command returns a service to a version that has worked. A rollback of one service would
+ * leave its stack with parts of two revisions, and would restore the previous spec even if it has failed.
  */
-export function stackRollbackAdvice(view: View, { id, spec }: Service): Advice | undefined {
-  const name = spec.labels[namespaceLabel] ?? ''
-  const history = historyOf(view, name)
-  if (history?.rollout.awaited[id] === undefined) return undefined
-  const advice = rollbackAdvice(name)
-  return rolloutFindings(name, history).some(({ command }) => command === advice.command)
-    ? advice
-    : undefined
+export function rollbackKindOf(view: View, service: Service): 'stack' | 'service' | 'none' {
+  const { spec, previousSpec, healthySpec } = service
+  if (previousSpec === undefined) return 'none'
+  const history = historyOf(view, owningStack(spec) ?? '')
+  if (history !== undefined) return returnTargetOf(history) === undefined ? 'none' : 'stack'
+  return healthySpec !== undefined && isTaskChange(healthySpec, previousSpec) ? 'none' : 'service'
+}
+
+/** Returns the advice to undo the last update of a service, if that leads to a version that has worked. */
+export function undoAdvice(view: View, service: Service): Pick<FoundCondition, 'help' | 'command'> {
+  const kind = rollbackKindOf(view, service)
+  if (kind === 'stack') return rollbackAdvice(owningStack(service.spec) ?? '')
+  return kind === 'service' ? { command: `agent service rollback ${service.spec.name}` } : {}
 }
 
 function rollbackAdvice(name: string): Advice {

@@ -93,7 +93,19 @@ t.test('a paused update suggests the same rollback as its failed revision', asyn
   })
   site.change('web', { image: 'crash:200' })
   site.run(60)
-  t.match(status().conditions, [{ command: 'agent service rollback' }], 'after a change by hand')
+  t.match(status().conditions, [{ command }], 'the previous spec of the service has failed')
+  site.rollBack()
+  t.strictSame(site.run(10).images(), { web: 'good:1' })
+})
+
+t.test('no rollback is suggested while no revision has worked', async (t) => {
+  const site = new Site()
+  for (const web of ['crash:100', 'crash:200']) {
+    site.deploy({ web })
+    site.run(60)
+  }
+  const { conditions } = conditionsOf(site.cluster.view, { nowMs: site.cluster.nowMs })
+  t.match(conditions, [{ kind: 'update', command: 'agent service ps' }])
 })
 
 t.test('a revision no longer counts as chosen by hand once a commit asks for it', async (t) => {

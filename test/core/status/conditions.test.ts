@@ -416,6 +416,13 @@ t.test('the failures of updated tasks are listed under the paused update', async
   )
   t.equal(lines.at(-1), '  $ agent service rollback web')
   t.equal(lines.filter((line) => !line.startsWith(' ')).length, 1)
+  update(small, id, spec('crash:100', {}, five))
+  small.advance(60_000)
+  t.equal(
+    wrongIn(small).at(-1),
+    '  $ agent service ps --no-trunc web',
+    'the previous spec has failed',
+  )
 })
 
 t.test('a task that waits for a failing service is listed as its consequence', async (t) => {

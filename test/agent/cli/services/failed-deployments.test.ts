@@ -2,6 +2,7 @@
 // a sequence of update states, which makes the races between the CLI and the manager repeatable.
 
 import t, { type Test } from 'tap'
+import { pauseError } from '../../../../agent/cli/services/deployment-errors.ts'
 import { startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
@@ -218,4 +219,10 @@ t.test('a failed job is reported with its name, its error and the next command',
     out: 'id\n',
     err: 'migrate has failed: exit 3\njob failed: 1 of 1 tasks did not complete\nJob migrate failed (exit 3). Run "agent service logs migrate" to see its output.\n',
   })
+})
+
+t.test("the paused update of a stack's service leads to the rollback of the stack", async (t) => {
+  const Spec = { Name: 'shop_web', Labels: { 'com.docker.stack.namespace': 'shop' } }
+  const { message } = pauseError({ ID: 's', Spec, PreviousSpec: Spec, ...status('paused') })
+  t.match(message, 'or "agent stack rollback shop" to undo the update')
 })
