@@ -6,6 +6,7 @@ import type { NodeId } from '../../base/id.ts'
 import { formatHumanDuration, formatTime } from '../../base/time.ts'
 import { isUp, isWanted, slotName } from '../../object/task.ts'
 import { restoreFailure } from '../../object/volume/backup-survey.ts'
+import { backupScheduleLabel } from '../../object/volume/storage-labels.ts'
 import { describeVolume, isDirectoryName, serviceOfSlot } from '../../object/volume/volume.ts'
 import { partOf } from '../../object/volume/volume-copy.ts'
 import type {
@@ -16,6 +17,7 @@ import type {
 } from '../../object/volume/volume-group.ts'
 import { isBypassed } from '../../schedule/outside-data.ts'
 import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
+import { labelsOfVolume } from '../../spec/lifted-labels.ts'
 import type { View } from '../../store/view.ts'
 import { currentCopies, setAsideOn } from '../../store/volume-data.ts'
 import {
@@ -24,6 +26,7 @@ import {
   groupsOf,
   holdsCopy,
   nameOfNode,
+  placeOn,
 } from '../../store/volume-groups.ts'
 import { formatAge, formatNames } from '../wording.ts'
 import { phaseWords, withNodeNames } from './group-facts.ts'
@@ -94,6 +97,7 @@ export function storageJson(
         ? [{ Text: backupFaults.bypassed, IsProblem: true }]
         : []),
       ...(status === undefined ? [] : backupNotes(status, verdict, age)),
+      ...(status === undefined ? [] : scheduleNotes(view, primaryId, name)),
       ...endedBackupsOf(group)
         .filter((each) => each.name === name)
         .map(({ sinceMs }) => note(`scheduled backups ended ${age(sinceMs)} ago`)),
@@ -150,6 +154,15 @@ function backupNotes(
   const jobs = [...jobNotes('backup', backup), ...jobNotes('test restore', verify)]
   if (type === 'usable' || type === 'bypassed' || (type === 'never' && backup)) return jobs
   return [{ Text: backupFaults[type], IsProblem: type === 'unusable-target' }, ...jobs]
+}
+
+function scheduleNotes(view: View, nodeId: NodeId, name: string): readonly Note[] {
+  const schedules = (placeOn(view, nodeId, name)?.slots ?? []).flatMap((slot) => {
+    const { labels = {}, task } = view.named('service', serviceOfSlot(slot))?.spec ?? {}
+    const mounts = (task?.container.mounts ?? []).filter(({ source }) => source === name)
+    return labelsOfVolume(labels, mounts)[backupScheduleLabel] || []
+  })
+  return schedules.slice(0, 1).map((schedule) => note(`schedule ${schedule}`))
 }
 
 function note(Text: string): Note {

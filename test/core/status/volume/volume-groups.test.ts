@@ -360,6 +360,14 @@ t.test('each node of a group has its role and notes', async (t) => {
   ])
 })
 
+t.test('a volume shows its backup schedule, also before the first run', async (t) => {
+  const view = site({ labels: nightly, group: backups({}) })
+  t.strictSame(
+    storageJson(view, { name: 'data', nodeId: 'n2', nowMs }).Notes?.map(({ Text }) => Text),
+    ['no backup yet', 'schedule 0 3 * * *'],
+  )
+})
+
 t.test('a move has ended well only if the volume is on its destination', async (t) => {
   t.has(moveJson(site({ group: move('stopping') }), 'data', 'n3'), { State: 'moving' })
   t.match(moveJson(site({ group: ended({ error: 'n3 is down' }) }), 'data', 'n3'), {
