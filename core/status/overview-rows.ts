@@ -17,6 +17,7 @@ import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { shownSlot, stateRank, type Task } from '../object/task.ts'
 import { shownState } from '../object/volume/reservation.ts'
 import { staysWithData } from '../object/volume/volume.ts'
+import { isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import type { Condition, Consequence, StatusContext } from './condition.ts'
@@ -184,6 +185,7 @@ function taskRow(view: View, service: Service, task: Task): TaskRow {
     SinceMs: Math.floor((state === 'running' ? runningSinceMs : atMs) / 1000) * 1000,
     State: shownState(task.status),
     ...(error === '' ? {} : { Error: error }),
+    ...(isUnhealthy(task) && { IsUnhealthy: true }),
     ...(isDirty(service, task)
       ? { OldImage: imageOf(task.spec), ...defined({ Kept: whyKept(view, service, task) }) }
       : {}),

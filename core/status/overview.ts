@@ -233,6 +233,8 @@ export interface TaskRow {
   readonly OldImage?: string
   /** Says why the node is meant to keep `OldImage`: a pilot holds the node, or it has fallen back. */
   readonly Kept?: 'held' | 'fallback'
+  /** Set if the task keeps running although it fails its health check. */
+  readonly IsUnhealthy?: true
   /** The progress of the image download for which the task is waiting. */
   readonly Download?: string
 }
@@ -321,6 +323,7 @@ export type PackedTask = readonly [
     readonly Error?: number
     readonly OldImage?: number
     readonly Kept?: TaskRow['Kept']
+    readonly IsUnhealthy?: true
     readonly Download?: number
   },
 ]
@@ -385,15 +388,27 @@ function merge<Row extends { readonly ID: string }>(
 
 /** Converts a row to its wire form. `indexOf` returns the index of a text in `Texts`. */
 export function packTask(row: TaskRow, indexOf: (text: string) => number): PackedTask {
-  const { ID, Slot, NodeID, SinceMs, State, Error: error, OldImage, Kept, Download } = row
+  const {
+    ID,
+    Slot,
+    NodeID,
+    SinceMs,
+    State,
+    Error: error,
+    OldImage,
+    Kept,
+    Download,
+    IsUnhealthy,
+  } = row
   const first = [ID, Slot, NodeID, SinceMs / 1000] as const
-  if (State === 'running' && error === undefined && OldImage === undefined) return first
+  if (State === 'running' && error === undefined && OldImage === undefined && !IsUnhealthy)
+    return first
   const texts = {
     ...(error === undefined ? {} : { Error: indexOf(error) }),
     ...(OldImage === undefined ? {} : { OldImage: indexOf(OldImage) }),
     ...(Download === undefined ? {} : { Download: indexOf(Download) }),
   }
-  return [...first, { State, ...texts, ...(Kept && { Kept }) }]
+  return [...first, { State, ...texts, ...(Kept && { Kept }), ...(IsUnhealthy && { IsUnhealthy }) }]
 }
 
 function unpackTask(task: PackedTask, texts: readonly string[]): TaskRow {
@@ -407,6 +422,7 @@ function unpackTask(task: PackedTask, texts: readonly string[]): TaskRow {
     ...(rest?.Error === undefined ? {} : { Error: texts[rest.Error] ?? '' }),
     ...(rest?.OldImage === undefined ? {} : { OldImage: texts[rest.OldImage] ?? '' }),
     ...(rest?.Kept && { Kept: rest.Kept }),
+    ...(rest?.IsUnhealthy && { IsUnhealthy: true }),
     ...(rest?.Download === undefined ? {} : { Download: texts[rest.Download] ?? '' }),
   }
 }

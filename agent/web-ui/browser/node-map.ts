@@ -172,7 +172,7 @@ export function smallMap(view: View): Tree {
     const isDown = row.State === 'down' || isUnreachable
     const worst = worstFirst(tasks)[0]?.tone ?? 'well'
     const unwell = worst === 'well' ? 0 : tasks.filter((task) => task.tone === worst).length
-    const label = `${row.Name}, ${isUnreachable ? 'unreachable' : isDown ? 'down' : formatCount(tasks.length, 'task')}${isDown || unwell === 0 ? '' : `, ${unwell} not running`}`
+    const label = `${row.Name}, ${isUnreachable ? 'unreachable' : isDown ? 'down' : formatCount(tasks.length, 'task')}${isDown || unwell === 0 ? '' : `, ${unwell} ${worst === 'warn' ? 'unhealthy' : 'not running'}`}`
     return h(
       'li',
       { key: row.ID },

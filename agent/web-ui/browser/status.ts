@@ -148,7 +148,7 @@ function isUnexpectedlyDown({ State, Availability, HasLeft }: NodeRow): boolean 
 }
 
 function taskStatus(
-  { State, Error: error, NodeID, Slot }: TaskRow,
+  { State, Error: error, NodeID, Slot, IsUnhealthy }: TaskRow,
   {
     downNode,
     keepsFailing,
@@ -158,6 +158,7 @@ function taskStatus(
   // The node of a fleet keeps working while it is offline, so its service has not failed.
   if (downNode?.Fleets && Slot === 0) return { tone: 'warn', word: 'node is offline' }
   if (downNode) return { tone: 'bad', word: 'node is down' }
+  if (IsUnhealthy) return { tone: 'warn', word: 'unhealthy' }
   if (State === 'running') return { tone: 'well', word: State }
   if (State === 'failed' || State === 'rejected' || State === 'orphaned')
     return { tone: 'bad', word: State }

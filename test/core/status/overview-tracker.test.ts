@@ -310,3 +310,10 @@ t.test('the rows have the standard field names beside the released names', async
   const warnings = [{ Text: 'no NTP', Remedy: 'enable it' }]
   t.has(Nodes[0], { Limits: warnings, Warnings: warnings })
 })
+
+t.test('the row of an unhealthy task says so', async (t) => {
+  const web = service('web')
+  const sick = task(web, { message: 'started (unhealthy)' }, { nodeId: worker('n1').id })
+  const { Services } = fresh({ view: viewOf([worker('n1'), web, sick]), nowMs, ownName: 'n1' })
+  t.equal(Services[0]?.Tasks[0]?.IsUnhealthy, true)
+})

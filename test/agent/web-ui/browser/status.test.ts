@@ -123,3 +123,11 @@ t.test(
     t.equal(statuses.nodes.get('id-n2')?.tone, 'bad')
   },
 )
+
+t.test('an unhealthy task does not look like a healthy one on its node', async (t) => {
+  const tasks = statusesFor({ tasks: [{ IsUnhealthy: true }, {}] }).nodes.get('id-n1')?.tasks
+  t.strictSame(
+    tasks?.map(({ tone, word }) => `${tone} ${word}`),
+    ['warn unhealthy', 'well running'],
+  )
+})
