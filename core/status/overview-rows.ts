@@ -18,6 +18,7 @@ import { shownSlot, stateRank, type Task } from '../object/task.ts'
 import { shownState } from '../object/volume/reservation.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { owningStack } from '../spec/service-advice.ts'
 import { routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import type { Condition, Consequence, StatusContext } from './condition.ts'
@@ -34,6 +35,7 @@ import {
   type UpdateRow,
 } from './overview.ts'
 import { countNew, countUpdated, presentSlots } from './service-conditions.ts'
+import { rollbackKindOf } from './stack-conditions.ts'
 import { countTasks } from './task-counts.ts'
 import { shownDownload } from './task-download.ts'
 import { imageOf, shownError, waitOf } from './task-messages.ts'
@@ -108,12 +110,17 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
     slots.filter(({ tasks }) => !isHeldOn(view, service, tasks[0]?.nodeId)),
   )
   const hasVolume = staysWithData({ spec: spec.task, serviceLabels: spec.labels })
+  const rollback = previousSpec && rollbackKindOf(view, service)
   return {
     ID: shortId(id),
     Name: spec.name,
     Mode: spec.mode.type,
     Image: imageOf(spec.task),
     ...(previousSpec === undefined ? {} : { PreviousImage: imageOf(previousSpec.task) }),
+    ...defined({
+      Stack: owningStack(spec),
+      Rollback: rollback === 'service' ? undefined : rollback,
+    }),
     ...(previousSpec?.mode.type === 'replicated'
       ? { PreviousReplicas: previousSpec.mode.replicas }
       : {}),

@@ -152,6 +152,10 @@ export interface ServiceRow {
    * rollback is possible.
    */
   readonly PreviousImage?: string
+  /** The stack whose commands act on the service. */
+  readonly Stack?: string
+  /** Present with `PreviousImage` if only `stack rollback`, or no command, leads to a version that has worked. */
+  readonly Rollback?: 'stack' | 'none'
   /** The number of replicas that a rollback would restore, for a replicated service. */
   readonly PreviousReplicas?: number
   /**

@@ -1,6 +1,7 @@
 // Decides which actions and screens a user's role allows, and how an action is undone. The effect of
 // an action comes from the cluster (Preview in details.ts).
 
+import type { ServiceRow } from '../../../core/status/overview.ts'
 import type { Action, User } from './protocol.ts'
 import { findNode, findService } from './status.ts'
 import { fetchedValue, type View } from './view.ts'
@@ -42,13 +43,18 @@ export function undoOf(
       return replicas === undefined ? undefined : { ...action, replicas }
     }
     case 'rollback':
-      return action
+      // The reverse of a rollback from a failed version would deploy that version again.
+      return findService(statuses, action.service)?.row.Update?.State === 'paused'
+        ? undefined
+        : action
     case 'rollback-stack': {
       // The reverse command would give the pilot's revision to all nodes.
       if (action.isPilot) return undefined
       const current = fetchedValue(local.revisions)?.revisions.find(({ isCurrent }) => isCurrent)
       const isOther = current !== undefined && current.number !== action.revision
-      return isOther ? { ...action, revision: current.number } : undefined
+      return isOther && current.state !== 'failed'
+        ? { ...action, revision: current.number }
+        : undefined
     }
     case 'drain':
     case 'activate': {
@@ -63,4 +69,17 @@ export function undoOf(
     case 'verify':
       return undefined
   }
+}
+
+/** Returns the label and the action of the button that returns a service to a version that has worked. */
+export function rollbackOf({
+  Name,
+  Stack,
+  Rollback,
+  PreviousImage,
+}: ServiceRow): readonly [string, Action] | undefined {
+  if (PreviousImage === undefined || Rollback === 'none') return undefined
+  return Rollback === 'stack' && Stack !== undefined
+    ? ['Roll back stack', { type: 'rollback-stack', stack: Stack }]
+    : ['Roll back', { type: 'rollback', service: Name }]
 }

@@ -8,6 +8,7 @@ import {
   formatHeadline,
   formatStackScope,
 } from '../../../core/status/wording.ts'
+import { actionPanel } from './action-panel.ts'
 import { fleetLines } from './fleet-screen.ts'
 import { isFolded, nodeRows, smallMap } from './node-map.ts'
 import { eventList, heading, note } from './parts.ts'
@@ -33,6 +34,8 @@ export function clusterScreen(view: View): Content {
       fleetLines(view),
       !isFolded(view) && smallMap(view),
       Conditions.length === 0 && isWhole && h('p', { class: 'dim' }, summary(view, running)),
+      // The panel outlasts the problem that its command ends.
+      actionPanel(view),
       problemList(view),
       MoreConditions > 0 && note(`And ${MoreConditions} more.`),
       upgrades.map(({ Message }) => note(Message)),

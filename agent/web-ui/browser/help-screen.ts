@@ -18,7 +18,7 @@ const actions: readonly (readonly [name: string, meaning: string])[] = [
   ['Run job', 'Run all tasks of a job now.'],
   [
     'Roll back',
-    'Return a service to its previous configuration, or a stack to an earlier revision.',
+    'Return a service to its previous configuration, or a stack to a revision that has not failed.',
   ],
   ['Back up', 'Store a backup of a volume now.'],
   ['Verify backup', 'Test the latest backup of a volume without changing the volume.'],

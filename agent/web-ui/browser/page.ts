@@ -78,6 +78,11 @@ function set(change: Local): void {
   }
   local = { ...local, ...change }
   drawSoon()
+  // The button of a problem can be far below the panel, which the next frame draws.
+  if (change.panel !== undefined)
+    requestAnimationFrame(() =>
+      document.getElementById('panel')?.scrollIntoView({ block: 'nearest' }),
+    )
 }
 
 function run(panel: Panel): void {

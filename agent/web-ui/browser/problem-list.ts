@@ -4,6 +4,7 @@
 import { splitChoices } from '../../../core/status/choices.ts'
 import type { ConditionRow, ConsequenceRow } from '../../../core/status/overview.ts'
 import { formatAge } from '../../../core/status/wording.ts'
+import { actionButton } from './action-panel.ts'
 import { copyableCommand } from './copy.ts'
 import { lastLines } from './logs-screen.ts'
 import { boxOf, mark } from './marks.ts'
@@ -43,11 +44,14 @@ export function problemList(view: View): Content {
     // The link to the log replaces a command that would only show the log.
     const isLogCommand = service !== undefined && Command?.startsWith('agent service logs ')
     const command = isLogCommand && !Help?.endsWith(':') ? undefined : Command
-    const stack = /^agent stack rollback ([\w.-]+)$/.exec(Command ?? '')?.[1]
+    const stack = stackToRollBack(view, condition)
     // The problem of one node in a fleet must not show the lines of another node.
     const node = view.statuses.nodes.get(condition.NodeID ?? '')
     const box = node?.row.Fleets && node
     const links = [
+      stack &&
+        ['cluster', 'stack', 'service'].includes(view.place.type) &&
+        actionButton(view, 'Roll back stack', { type: 'rollback-stack', stack }),
       stack && view.place.type !== 'stack' && revisionsLink(stack),
       href && h('a', { href }, linkText(href)),
       service &&
@@ -94,6 +98,18 @@ export function problemList(view: View): Content {
       h('ul', { class: 'wrong' }, shown.map(item)),
     )
   )
+}
+
+/** Returns the stack whose rollback the problem advises, or the note about the failed deployment of its service. */
+function stackToRollBack(
+  { overview, statuses }: View,
+  { Kind, Command, ServiceID = '' }: ConditionRow,
+): string | undefined {
+  const own = Kind === 'task-fails' ? statuses.services.get(ServiceID)?.row.Stack : undefined
+  const note = overview.Cluster.StackNotes?.find(({ Stack }) => Stack === own)?.Text
+  return [Command, note]
+    .map((text = '') => /agent stack rollback ([\w.-]+)$/.exec(text)?.[1])
+    .find(Boolean)
 }
 
 /** Links to the screen that can roll a stack back. */

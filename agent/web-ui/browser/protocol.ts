@@ -252,13 +252,16 @@ export interface PortCounts {
 /** The actions that the web UI can run. */
 export type Action =
   | { readonly type: 'scale'; readonly service: string; readonly replicas: number }
-  | { readonly type: 'restart' | 'rollback'; readonly service: string }
+  /** With `stack`, the restart follows the dependencies of that stack. */
+  | { readonly type: 'restart'; readonly service: string; readonly stack?: string }
+  | { readonly type: 'rollback'; readonly service: string }
   /** `node` is the node's host name, or its ID if the host name is ambiguous. */
   | { readonly type: 'drain' | 'activate'; readonly node: string }
   | {
       readonly type: 'rollback-stack'
       readonly stack: string
-      readonly revision: number
+      /** By default, the cluster chooses a revision that has not failed. */
+      readonly revision?: number
       /** Set if the rollback ends a pilot. */
       readonly isPilot?: true
     }
@@ -276,7 +279,9 @@ export function wordsOf(action: Action): readonly string[] {
     case 'scale':
       return ['service', 'scale', `${action.service}=${action.replicas}`]
     case 'restart':
-      return ['service', 'update', '--force', action.service]
+      return action.stack === undefined
+        ? ['service', 'update', '--force', action.service]
+        : ['stack', 'restart', '-p', action.stack, action.service]
     case 'rollback':
       return ['service', 'rollback', action.service]
     case 'drain':
@@ -284,7 +289,12 @@ export function wordsOf(action: Action): readonly string[] {
     case 'activate':
       return ['node', 'update', '--availability', 'active', action.node]
     case 'rollback-stack':
-      return ['stack', 'rollback', action.stack, String(action.revision)]
+      return [
+        'stack',
+        'rollback',
+        action.stack,
+        ...(action.revision === undefined ? [] : [String(action.revision)]),
+      ]
     case 'promote':
       return ['stack', 'promote', '--rollback-on-failure', action.stack, String(action.revision)]
     case 'backup':

@@ -5,6 +5,7 @@ import { withAddress } from '../../../core/object/service.ts'
 import { type PortRow, shortId, type UpdateRow } from '../../../core/status/overview.ts'
 import { formatAge, formatClock } from '../../../core/status/wording.ts'
 import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
+import { rollbackOf } from './actions.ts'
 import type { Marker } from './chart.ts'
 import { units } from './chart.ts'
 import type { EarlierTask, Setting } from './details.ts'
@@ -35,7 +36,9 @@ const onFailure: Readonly<Record<UpdateRow['OnFailure'], string>> = {
 }
 
 export function serviceScreen(view: View, service: ServiceStatus): Content {
-  const { Name, Mode, Desired, PreviousImage, IsPilot } = service.row
+  const { Name, Mode, Desired, Stack, IsPilot } = service.row
+  const isJob = Mode.endsWith('-job')
+  const rollback = rollbackOf(service.row)
   const fleet = findFleet(view.overview, fetchedValue(view.local.config)?.stack)
   const isManager = view.overview.Cluster.Scope === 'cluster'
   const problems = problemsAt(view)
@@ -63,13 +66,12 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
           { key: 'actions', class: 'actions' },
           Mode === 'replicated' && scaleButtons(view, Name, Desired),
           !IsPilot &&
-            actionButton(view, Mode.endsWith('-job') ? 'Run job' : 'Restart', {
+            actionButton(view, isJob ? 'Run job' : 'Restart', {
               type: 'restart',
               service: Name,
+              ...(Stack !== undefined && !isJob && { stack: Stack }),
             }),
-          !IsPilot &&
-            PreviousImage !== undefined &&
-            actionButton(view, 'Roll back', { type: 'rollback', service: Name }),
+          !IsPilot && rollback && actionButton(view, ...rollback),
           h('a', { key: 'logs', href: formatPlace({ type: 'logs', name: Name }) }, 'Logs'),
         ),
       actionPanel(view),

@@ -1,6 +1,6 @@
 // Renders the screen of one stack: its problems, its services, and its revisions with their
-// differences. Each revision that can be restored has a button for the rollback. A pilot can only be
-// promoted, or rolled back to the revision of the other nodes.
+// differences. Each revision that can be restored and has not failed has a button for the rollback.
+// A pilot can only be promoted, or rolled back to the revision of the other nodes.
 
 import type { FleetRow } from '../../../core/status/overview.ts'
 import { formatClock } from '../../../core/status/wording.ts'
@@ -40,7 +40,8 @@ export function stackScreen(view: View, name: string): Content {
       ),
       fleet && [fleetLine(view, fleet), pilotActions(view, fleet)],
       // The panel outlasts the pilot that its command ends.
-      (action?.type !== 'rollback-stack' || action.isPilot) && actionPanel(view),
+      (action?.type !== 'rollback-stack' || action.isPilot || action.revision === undefined) &&
+        actionPanel(view),
     ),
     problemSection(view),
     stack && [
@@ -107,7 +108,7 @@ function revisionList(view: View, stack: string, { revisions, problem }: Revisio
     const button =
       pilot === undefined &&
       obstacle === '' &&
-      !(isCurrent && state === 'failed') &&
+      state !== 'failed' &&
       actionButton(view, label, { type: 'rollback-stack', stack, revision: number })
     return h(
       'li',

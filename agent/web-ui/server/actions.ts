@@ -41,6 +41,8 @@ function actionsOn(before: string, last: string): readonly Action[] {
   if (namePattern.test(last)) {
     actions.push({ type: 'restart', service: last }, { type: 'rollback', service: last })
     actions.push({ type: 'drain', node: last }, { type: 'activate', node: last })
+    actions.push({ type: 'rollback-stack', stack: last })
+    if (namePattern.test(before)) actions.push({ type: 'restart', stack: before, service: last })
   }
   if (namePattern.test(before) && /^\d{1,9}$/.test(last))
     actions.push(

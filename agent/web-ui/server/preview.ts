@@ -38,7 +38,10 @@ async function predict(get: Get, action: Action, agent: AgentCall): Promise<Part
     case 'rollback': {
       const replicas = action.type === 'scale' ? String(action.replicas) : undefined
       const path = `/skep/services/${action.service}/preview`
-      return fromJson(await get(path, { action: action.type, replicas }))
+      const preview = fromJson(await get(path, { action: action.type, replicas }))
+      if (!('stack' in action)) return preview
+      const others = 'Services that depend on it with "restart: true" are restarted too.'
+      return { ...preview, effects: [...(preview.effects ?? []), others] }
     }
     case 'drain':
       return fromJson(await get(`/skep/nodes/${action.node}/drain`))
@@ -88,10 +91,14 @@ async function planPromotion(
 
 async function planRollback(
   { api, signal }: AgentCall,
-  { stack, revision }: Extract<Action, { type: 'rollback-stack' }>,
+  { stack, revision: asked }: Extract<Action, { type: 'rollback-stack' }>,
 ): Promise<Partial<Preview>> {
-  const body = { Revision: revision, DryRun: true }
-  const plan = await api.post<PlanJson>(`/skep/stacks/${stack}/rollback`, { body, signal })
+  const body = { Revision: asked, DryRun: true }
+  const plan = await api.post<PlanJson & { readonly Revision: number }>(
+    `/skep/stacks/${stack}/rollback`,
+    { body, signal },
+  )
+  const { Revision: revision } = plan
   const changes = changesOf(
     plan.Steps.map((step) => ({ ...step, Details: redactDifferences(step.Details) })),
   )

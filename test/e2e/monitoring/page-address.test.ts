@@ -191,10 +191,8 @@ t.test(
     await tab.awaitText(/FATAL: no database/, '#log')
     await tab.go('#/', /shop_web: a new task failed: .*agent stack rollback shop/)
     t.notMatch(await tab.text(), /service rollback|early termination/)
-    await tab.choose('Revisions of stack shop')
-    await tab.awaitText(/Roll back to revision 1/)
-    await tab.choose('Roll back to revision 1')
-    await tab.awaitText(/Run/, '#panel')
+    await tab.choose('Roll back stack')
+    await tab.awaitText(/returns to revision 1.*Run/, '#panel')
     await tab.choose('Run')
     await tab.awaitText(/^Done/, '[role=status]')
     t.equal(

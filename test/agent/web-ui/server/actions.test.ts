@@ -19,7 +19,7 @@ t.test("any command other than the web UI's actions is rejected", async (t) => {
       'service rollback web=1',
       'service rollback ',
     ],
-    ...['stack rollback shop', 'stack rollback shop 01', 'stack rollback -c 1', 'stack rm shop'],
+    ...['stack rollback -d', 'stack rollback shop 01', 'stack rollback -c 1', 'stack rm shop'],
     ...['volume restore data', 'volume restore --node n1 data', 'volume backup --accept-shrink'],
     ...['volume backup --node -x data', 'volume backup --target other data', 'volume backup /a\n'],
     ...['node update --availability pause n1', 'node update --role manager n1'],
@@ -38,6 +38,8 @@ t.test("any command other than the web UI's actions is rejected", async (t) => {
 t.test('the actions on stacks and volumes are accepted', async (t) => {
   const actions: readonly Action[] = [
     { type: 'rollback-stack', stack: 'shop', revision: 12 },
+    { type: 'rollback-stack', stack: 'shop' },
+    { type: 'restart', stack: 'shop', service: 'shop_web' },
     { type: 'backup', volume: '/srv/my data' },
     { type: 'backup', volume: 'backup' },
     { type: 'verify', volume: 'data', node: 'n1' },
