@@ -140,7 +140,8 @@ function outcome(view: View, { action, output, result, undo }: Panel): Content {
         'p',
         { class: 'move' },
         mark('move'),
-        'volume' in action
+        'volume' in action ||
+          ('stack' in action && ['stop', 'start', 'restart'].includes(action.type))
           ? ' The command is running. Keep this panel open until it has finished.'
           : ' The command is running. The change continues if you close this panel.',
       ),

@@ -12,6 +12,8 @@ const roles: Readonly<Record<Action['type'], 'deploy' | 'admin'>> = {
   restart: 'deploy',
   rollback: 'deploy',
   'rollback-stack': 'deploy',
+  stop: 'deploy',
+  start: 'deploy',
   promote: 'deploy',
   drain: 'admin',
   activate: 'admin',
@@ -63,6 +65,8 @@ export function undoOf(
         return now === 'active' ? { ...action, type: 'activate' } : undefined
       return now === 'drain' ? { ...action, type: 'drain' } : undefined
     }
+    case 'stop':
+    case 'start':
     case 'promote':
     case 'restart':
     case 'backup':

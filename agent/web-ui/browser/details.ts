@@ -181,6 +181,8 @@ export interface Stack {
   readonly rules: 'compose' | 'swarm'
   /** The names of the stack's services. */
   readonly services: readonly string[]
+  /** Present if `stack stop` has stopped any of the services. */
+  readonly hasStopped?: true
   /** Present if the stack follows a repository or URL. */
   readonly source?: { readonly url: string; readonly summary: string; readonly hasFailed: boolean }
 }

@@ -20,6 +20,7 @@ const actions: readonly (readonly [name: string, meaning: string])[] = [
     'Roll back',
     'Return a service to its previous configuration, or a stack to a revision that has not failed.',
   ],
+  ['Stop and Start', 'Stop all services of a stack, or start its stopped services.'],
   ['Back up', 'Store a backup of a volume now.'],
   ['Verify backup', 'Test the latest backup of a volume without changing the volume.'],
   ['Promote pilot', 'Give the revision of a pilot to all nodes of its stack.'],
@@ -87,7 +88,7 @@ export function helpScreen(): Content {
       h(
         'p',
         {},
-        'Each action first shows its command and the effect that the cluster predicts. Nothing changes until you click Run. If the command would endanger data or stop the last task of a service, there is no Run button; copy the command into a terminal instead. You see only the actions that your role allows.',
+        'Each action first shows its command and the effect that the cluster predicts. Nothing changes until you click Run. If the command would endanger data, or stop the last task of a service as a side effect, there is no Run button; copy the command into a terminal instead. You see only the actions that your role allows.',
       ),
       h('p', {}, 'With ', code('--listen-addr'), ', the web UI is read-only.'),
     ),

@@ -265,6 +265,7 @@ export type Action =
       /** Set if the rollback ends a pilot. */
       readonly isPilot?: true
     }
+  | { readonly type: 'stop' | 'start'; readonly stack: string }
   /** The cluster refuses the promotion if `revision` is no longer the pilot. */
   | { readonly type: 'promote'; readonly stack: string; readonly revision: number }
   /** `node` is set if several nodes have a volume with this name. */
@@ -295,6 +296,9 @@ export function wordsOf(action: Action): readonly string[] {
         action.stack,
         ...(action.revision === undefined ? [] : [String(action.revision)]),
       ]
+    case 'stop':
+    case 'start':
+      return ['stack', action.type, '-p', action.stack]
     case 'promote':
       return ['stack', 'promote', '--rollback-on-failure', action.stack, String(action.revision)]
     case 'backup':

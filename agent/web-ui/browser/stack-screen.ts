@@ -11,8 +11,8 @@ import type { Tone } from './marks.ts'
 import { changeList, heading, note, status, whenLoaded } from './parts.ts'
 import { problemSection } from './problem-list.ts'
 import { serviceTable } from './service-table.ts'
-import { findFleet } from './status.ts'
-import { type Content, h, type Tree } from './tree.ts'
+import { findFleet, findService } from './status.ts'
+import { type Content, flatten, h, type Tree } from './tree.ts'
 import { fetchedValue, type View } from './view.ts'
 import { asSentence } from './words.ts'
 
@@ -38,7 +38,9 @@ export function stackScreen(view: View, name: string): Content {
       whenLoaded(view, { asked: stacks, what: 'the stack' }, () =>
         stack ? facts(stack) : note('This stack does not exist.'),
       ),
-      fleet && [fleetLine(view, fleet), pilotActions(view, fleet)],
+      fleet
+        ? [fleetLine(view, fleet), pilotActions(view, fleet)]
+        : stack && stopActions(view, stack),
       // The panel outlasts the pilot that its command ends.
       (action?.type !== 'rollback-stack' || action.isPilot || action.revision === undefined) &&
         actionPanel(view),
@@ -69,6 +71,15 @@ function facts({ rules, source }: Stack): Tree {
       status(source.hasFailed ? 'warn' : 'well', source.summary),
     ],
   )
+}
+
+function stopActions(view: View, { name: stack, services, hasStopped }: Stack): Content {
+  const isRunning = services.some((name) => findService(view.statuses, name)?.row.Desired)
+  const buttons = flatten([
+    isRunning && actionButton(view, 'Stop', { type: 'stop', stack }),
+    hasStopped && actionButton(view, 'Start', { type: 'start', stack }),
+  ])
+  return buttons.length > 0 && h('div', { key: 'actions', class: 'actions' }, buttons)
 }
 
 function pilotActions(view: View, { Stack: stack, Revision: revision, Pilot }: FleetRow): Content {

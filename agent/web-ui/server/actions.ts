@@ -29,7 +29,7 @@ export function parseAction(words: readonly string[]): Action {
   if (found !== undefined) return found
   throw new CodedError(
     'bad-request',
-    'the web UI can only scale, restart and roll back services, promote and roll back stacks, drain and activate nodes, and back up and verify volumes; run other commands in a terminal',
+    'the web UI can only scale, restart and roll back services, stop, start, promote and roll back stacks, drain and activate nodes, and back up and verify volumes; run other commands in a terminal',
   )
 }
 
@@ -41,7 +41,8 @@ function actionsOn(before: string, last: string): readonly Action[] {
   if (namePattern.test(last)) {
     actions.push({ type: 'restart', service: last }, { type: 'rollback', service: last })
     actions.push({ type: 'drain', node: last }, { type: 'activate', node: last })
-    actions.push({ type: 'rollback-stack', stack: last })
+    for (const type of ['rollback-stack', 'stop', 'start'] as const)
+      actions.push({ type, stack: last })
     if (namePattern.test(before)) actions.push({ type: 'restart', stack: before, service: last })
   }
   if (namePattern.test(before) && /^\d{1,9}$/.test(last))

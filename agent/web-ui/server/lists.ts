@@ -7,6 +7,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { scheduleLabel } from '../../../core/object/schedule.ts'
+import { stoppedLabel } from '../../../core/spec/stopped.ts'
 import type { StorageJson } from '../../../core/status/volume/volume-json.ts'
 import type { KeyJson } from '../../cli/access/access.ts'
 import { formatFilters } from '../../cli/api.ts'
@@ -44,6 +45,9 @@ export async function readStacks(get: Get): Promise<readonly Stack[]> {
         name,
         rules: storedRules(members.map(({ service }) => service.Spec?.Labels)).rules,
         services: members.map((each) => each.name).sort(),
+        ...(members.some(({ service }) => service.Spec?.Labels?.[stoppedLabel]) && {
+          hasStopped: true as const,
+        }),
         ...defined({ source: sources.get(name) }),
       }
     })

@@ -49,6 +49,17 @@ async function predict(get: Get, action: Action, agent: AgentCall): Promise<Part
       return { effects: ['New tasks can be scheduled on this node again.'] }
     case 'rollback-stack':
       return planRollback(agent, action)
+    case 'stop':
+      return {
+        effects: [
+          `All services of ${action.stack} stop until the stack is started or deployed again.`,
+        ],
+        warnings: [
+          'The containers are removed with their logs and their own files. Named volumes and bind mounts stay.',
+        ],
+      }
+    case 'start':
+      return { effects: ['The stopped services start with their earlier numbers of replicas.'] }
     case 'promote':
       return planPromotion(agent, action)
     case 'backup': {

@@ -96,3 +96,9 @@ t.test('neither a button nor Undo restores a failed revision', async (t) => {
     undefined,
   )
 })
+
+t.test('a running stack can be stopped, and a stopped stack can be started', async (t) => {
+  t.strictSame(commandsOf(ofStack, {}, { stacks: { value: [stack] } }), ['stack stop -p shop'])
+  const stopped = { stacks: { value: [{ ...stack, hasStopped: true as const }] } }
+  t.strictSame(commandsOf(ofStack, { tasks: [] }, stopped), ['stack start -p shop'])
+})

@@ -40,6 +40,8 @@ t.test('the actions on stacks and volumes are accepted', async (t) => {
     { type: 'rollback-stack', stack: 'shop', revision: 12 },
     { type: 'rollback-stack', stack: 'shop' },
     { type: 'restart', stack: 'shop', service: 'shop_web' },
+    { type: 'stop', stack: 'shop' },
+    { type: 'start', stack: 'shop' },
     { type: 'backup', volume: '/srv/my data' },
     { type: 'backup', volume: 'backup' },
     { type: 'verify', volume: 'data', node: 'n1' },
