@@ -320,3 +320,8 @@ function codeOf(status: number): ErrorCode {
 function commonVersion(offered: string): string {
   return compareVersions(offered, commandVersionMax) < 0 ? offered : commandVersionMax
 }
+
+/** An older manager passes such a request to its engine, or refuses it to an access key. */
+export function isUnknownRoute(error: unknown): boolean {
+  return error instanceof CodedError && [403, 404, 501].includes(Number(error.detail['status']))
+}

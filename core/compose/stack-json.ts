@@ -13,12 +13,6 @@ import { isZero } from './reader.ts'
 
 export { namespaceLabel }
 
-/**
- * The service label that holds the image as written in the Compose file, before it was pinned to a
- * digest.
- */
-export const imageLabel = 'com.docker.stack.image'
-
 /** A JSON object that is sent to the API unchanged. */
 export type Json = Readonly<Record<string, unknown>>
 

@@ -15,6 +15,7 @@ import { privilegedLabel } from '../object/host-access.ts'
 import { eachNodeParallelism } from '../object/node-scope.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
 import { emptyTemplate } from '../object/secret.ts'
+import { imageLabel } from '../object/stack.ts'
 import { splitPorts } from '../spec/bound-ports.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
@@ -43,7 +44,6 @@ import { servicePorts } from './service/ports.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
-  imageLabel,
   type Json,
   nanoseconds,
   prune,

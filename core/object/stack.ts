@@ -42,6 +42,12 @@ export function hasComposeRules(labels: Labels): boolean {
 export const editionLabel = 'io.skep.stack.edition'
 
 /**
+ * The service label that holds the image as written in the Compose file, before it was pinned to a
+ * digest.
+ */
+export const imageLabel = 'com.docker.stack.image'
+
+/**
  * The container label with the ID of an image that was pushed by hand under a service's default name.
  * That name never changes, so older managers need the label to replace the tasks.
  */

@@ -2,12 +2,12 @@
 // version refuses the files, or converts them so that no rollback helps. Editing the `image` line is consent.
 
 import { defined } from '../base/defined.ts'
-import { imageOfSpec, provenSpecOf } from '../command/volume/left-service.ts'
-import { imageLabel } from '../compose/stack-json.ts'
+import { lookUp } from '../base/look-up.ts'
 import { withLeftVolumes } from '../control/replica-volumes.ts'
+import { isGoodVersion } from '../control/version/last-good.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
-import type { ServiceSpec } from '../object/service.ts'
-import { imageIdLabel } from '../object/stack.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
+import { imageIdLabel, imageLabel } from '../object/stack.ts'
 import type { RevisionService } from '../object/stack-revision.ts'
 import { firstVolumeOf, replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { describeVolume, type LeftService } from '../object/volume/volume.ts'
@@ -111,4 +111,14 @@ export function keepMajorVersion(
       `Service ${spec.name} keeps ${cause} ${effect} the database in ${describeVolume(firstVolumeOf(source))}. To get the updates of the present version, write ${tagged(from)} in the file. To upgrade, ${upgrade}.`,
     ],
   }
+}
+
+/** Returns the last spec that has worked. A version that has failed may never have opened the files. */
+export function provenSpecOf(view: View, service: Service, nowMs: number): ServiceSpec | undefined {
+  return isGoodVersion(view, service, nowMs) ? service.spec : service.healthySpec
+}
+
+export function imageOfSpec({ imageIds }: Service, { labels, task }: ServiceSpec): Image {
+  const { image: name } = task.container
+  return { line: labels[imageLabel] ?? name, name, ...defined({ id: lookUp(imageIds, name) }) }
 }

@@ -5,11 +5,12 @@
 //       TaskTemplate.ContainerSpec.Image: "shop/web:1.0" -> "shop/web:2.0"
 //   - service shop_old (with --prune)
 
-import { CodedError } from '../../../core/base/error.ts'
+import type { CodedError } from '../../../core/base/error.ts'
 import { formatPlace } from '../../../core/compose/place.ts'
 import { newFileId } from '../../../core/object/stack-revision.ts'
 import { formatPlan, type PlanJson, type StepJson } from '../../../core/stack/plan-json.ts'
 import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
+import { isUnknownRoute } from '../api.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { exitError } from '../command.ts'
@@ -27,11 +28,6 @@ export interface AppliedJson extends PlanJson {
 
 export function stackPath(stack: string, action: string): string {
   return `/skep/stacks/${encodeURIComponent(stack)}/${action}`
-}
-
-/** An older manager passes such a request to its engine, or refuses it to an access key. */
-export function isUnknownRoute(error: unknown): boolean {
-  return error instanceof CodedError && [403, 404, 501].includes(Number(error.detail['status']))
 }
 
 interface FetchedPlan {

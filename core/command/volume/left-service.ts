@@ -2,17 +2,15 @@
 // stack's rules nor the version of a database. The record ends with the data.
 
 import { defined } from '../../base/defined.ts'
-import { lookUp } from '../../base/look-up.ts'
-import { imageLabel } from '../../compose/stack-json.ts'
-import { isGoodVersion } from '../../control/version/last-good.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import { isOneOff } from '../../object/one-off.ts'
-import type { Service, ServiceSpec } from '../../object/service.ts'
+import type { Service } from '../../object/service.ts'
 import { hasComposeRules } from '../../object/stack.ts'
 import { firstVolumeOf } from '../../object/volume/replica-volumes.ts'
 import { claimsOf, type LeftService, type Volume } from '../../object/volume/volume.ts'
 import { likelyDatabaseOf } from '../../spec/databases.ts'
 import { writtenData } from '../../spec/writers.ts'
+import { imageOfSpec, provenSpecOf } from '../../stack/major-versions.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 
@@ -49,19 +47,6 @@ export function recordLeftService(draft: Draft, service: Service): void {
         : { stack, hasComposeRules: hasComposeRules(spec.labels), ...defined({ image }) }
     draft.put<Volume>({ ...rest, ...defined({ database, left }) })
   }
-}
-
-/** Returns the last spec that has worked. A version that has failed may never have opened the files. */
-export function provenSpecOf(view: View, service: Service, nowMs: number): ServiceSpec | undefined {
-  return isGoodVersion(view, service, nowMs) ? service.spec : service.healthySpec
-}
-
-export function imageOfSpec(
-  { imageIds }: Service,
-  { labels, task }: ServiceSpec,
-): NonNullable<LeftService['image']> {
-  const { image: name } = task.container
-  return { line: labels[imageLabel] ?? name, name, ...defined({ id: lookUp(imageIds, name) }) }
 }
 
 /** Returns the latest record of a removed stack whose data still exists. */

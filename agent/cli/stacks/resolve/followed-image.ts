@@ -3,8 +3,8 @@
 // tag again would bypass the schedule and could bring back an image that was rolled back.
 
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
-import { imageLabel } from '../../../../core/compose/stack-json.ts'
 import { imagePolicyOf, versionOf } from '../../../../core/object/image-policy.ts'
+import { imageLabel } from '../../../../core/object/stack.ts'
 import { imageName, parseImage } from '../../../../core/spec/image.ts'
 import type { ServiceSpecJson } from '../../api-json.ts'
 

@@ -14,9 +14,8 @@ import {
   contentImageName,
   isBuildHandled,
 } from '../../../../core/compose/service/build.ts'
-import { imageLabel } from '../../../../core/compose/stack-json.ts'
 import { isSelected, wholeFile } from '../../../../core/compose/whole-file.ts'
-import { imageIdLabel } from '../../../../core/object/stack.ts'
+import { imageIdLabel, imageLabel } from '../../../../core/object/stack.ts'
 import type { ApiClient } from '../../api.ts'
 import type { ServiceSpecJson } from '../../api-json.ts'
 import type { CommandContext } from '../../command.ts'

@@ -18,12 +18,12 @@ import { chooseRules, type RulesChoice } from '../../../../core/compose/rules-ch
 import type { Json } from '../../../../core/compose/stack-json.ts'
 import { eachNodeKey } from '../../../../core/object/node-scope.ts'
 import { editionLabel, rulesLabel } from '../../../../core/object/stack.ts'
+import { isUnknownRoute } from '../../api.ts'
 import type { CliIo } from '../../cli-io.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import type { FlagValues } from '../../flags/flags.ts'
 import { writeLine, writeWarning } from '../../messages.ts'
 import { stackServices } from '../stack-list.ts'
-import { isUnknownRoute } from '../stack-plan.ts'
 import { formatFinding, hasPlace, type Source } from './source-file.ts'
 
 /** The cluster's answer about the rules of a stack. `stored` is absent for a new stack. */

@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { followedImage } from '../../../../agent/cli/stacks/resolve/followed-image.ts'
-import { imageLabel } from '../../../../core/compose/stack-json.ts'
+import { imageLabel } from '../../../../core/object/stack.ts'
 
 const digest = `@sha256:${'a'.repeat(64)}`
 
