@@ -7,6 +7,7 @@ import { equal } from '../../core/base/equal.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { CertificateCommand } from '../../core/command/command.ts'
+import { reservedName } from '../../core/control/domains/certificate-trouble.ts'
 import { type CertificateJob, stepTimeoutMs } from '../../core/control/domains/certificate-work.ts'
 import { acmeOf, lacksContact } from '../../core/object/cluster.ts'
 import type { OrderFault } from '../../core/object/domains/certificate.ts'
@@ -89,7 +90,7 @@ export class AuthorityJobs {
         try {
           if (isExampleForDefault(job)) {
             const detail = `${name} is reserved for documentation; use your own domain name, or skep.host.https=local`
-            throw new OrderFailure(makeProblem({ problem: 'rejectedIdentifier', detail }))
+            throw new OrderFailure(makeProblem({ problem: reservedName, detail }))
           }
           if (job.type === 'register' && lacksContact(job)) {
             const detail = 'the server was not asked, because it requires a contact address'

@@ -339,6 +339,9 @@ function connectionFault(detail: string): string {
   )
 }
 
+/** The problem of a name for which Skep has not asked the authority. */
+export const reservedName = 'reservedName'
+
 function refusal(
   { problem, detail }: Problem,
   { authority, name }: { authority: string; name: string },
@@ -347,7 +350,9 @@ function refusal(
   const sentence =
     problem === 'externalAccountRequired'
       ? `${authority} requires an external account: supply its key with "agent swarm update --acme URL --acme-eab KID:KEY"`
-      : `${authority} rejected ${name}: ${words}`
+      : problem === reservedName
+        ? words
+        : `${authority} rejected ${name}: ${words}`
   return {
     kind: 'refused',
     sentence,
