@@ -54,6 +54,7 @@ import { validateReferences } from '../spec/references.ts'
 import { serviceRollbackWarnings } from '../spec/rollback-warnings.ts'
 import { isSameService, withContainer } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
+import { restartCommand } from '../spec/service-advice.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { withoutStop } from '../spec/stopped.ts'
 import { retentionNotes } from '../spec/storage-rules.ts'
@@ -175,7 +176,8 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
 }
 
 /** A task keeps the label with which it was created, because a disconnected node would miss a change. */
-function leaseWarnings(view: View, { name, labels, task: spec }: ServiceSpec): readonly string[] {
+function leaseWarnings(view: View, wanted: ServiceSpec): readonly string[] {
+  const { name, labels, task: spec } = wanted
   const service = labels[failoverLabel] ? undefined : view.named('service', name)
   const isOutdated = (task: Task): boolean =>
     (task.serviceLabels[onDisconnectLabel] === 'stop') !== (labels[onDisconnectLabel] === 'stop') &&
@@ -184,7 +186,7 @@ function leaseWarnings(view: View, { name, labels, task: spec }: ServiceSpec): r
   if (service === undefined || service.job || !view.tasksOfService(service.id).some(isOutdated))
     return []
   return [
-    `The change of the label ${onDisconnectLabel} applies only to new tasks of ${name}. To replace the present ones, run "agent service update --force ${name}".`,
+    `The change of the label ${onDisconnectLabel} applies only to new tasks of ${name}. To replace the present ones, run "${restartCommand(wanted)}".`,
   ]
 }
 

@@ -6,12 +6,15 @@ import { type Node, nodeName } from '../object/node.ts'
 import { type OutdatedVariable, outdatedVariables } from '../object/node-env.ts'
 import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
 import { labelObstacles } from '../schedule/node-labels.ts'
+import { restartCommand } from '../spec/service-advice.ts'
 import type { View } from '../store/view.ts'
 
 export interface OutdatedEnv extends Pick<Task, 'serviceId' | 'serviceName'> {
   readonly message: string
   readonly help: string
   readonly command: string
+  /** The command that replaces the tasks on all nodes. */
+  readonly restart: string
 }
 
 /** Returns one entry for each affected service on the node. A job gets the new values in its next run. */
@@ -30,7 +33,13 @@ export function findOutdatedEnv(view: View, node: Node): readonly OutdatedEnv[] 
     if (first === undefined) return []
     const { serviceId, serviceName } = first
     const message = `Service ${serviceName} on ${nodeName(node)} still has ${variablesOf(first).map(describe).join(', and ')}.`
-    return { serviceId, serviceName, message, ...remedyFor(node, first, tasks) }
+    return {
+      serviceId,
+      serviceName,
+      message,
+      restart: restartCommand(first),
+      ...remedyFor(node, first, tasks),
+    }
   })
 }
 
@@ -59,7 +68,7 @@ function remedyFor(
   if (first.spec.restart?.condition === 'none') {
     return {
       help: 'To replace its tasks on all nodes, run:',
-      command: `agent service update --force ${first.serviceName}`,
+      command: restartCommand(first),
     }
   }
   return {

@@ -5,6 +5,7 @@ import { networkOwnerOf } from '../object/host-access.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { isEnded, isWanted, stateRank, type Task } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
+import { startCommand, stoppedLabel } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
 
 /** The error of a guest that its node has stopped because the owner's container exited. */
@@ -53,7 +54,7 @@ export function explainMissingOwner(view: View, task: Task): string | undefined 
   }
   const { mode } = owner.spec
   return mode.type === 'replicated' && mode.replicas === 0
-    ? `${wait}, which has 0 replicas. To start it, run "agent service scale ${name}=1".`
+    ? `${wait}, which has 0 replicas. To start it, run "${owner.spec.labels[stoppedLabel] ? startCommand(owner.spec) : `agent service scale ${name}=1`}".`
     : `${wait}, which has no task on a node. To see why, run "agent service ps --no-trunc ${name}".`
 }
 

@@ -17,6 +17,7 @@ import { copiedNames } from '../object/volume/volume-copy.ts'
 import type { VolumeGroup, VolumeMove } from '../object/volume/volume-group.ts'
 import { areDisjoint, matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { homeOf, writtenConstraints } from '../spec/project-home.ts'
+import { changeAdvice } from '../spec/service-advice.ts'
 import { heldData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import {
@@ -103,8 +104,12 @@ function explainChoice(
 ): string {
   const names = nodeIds.map((nodeId) => nameOfNode(view, nodeId))
   const shown = names.length > 3 ? [...names.slice(0, 3), `${names.length - 3} others`] : names
-  const command = `agent service update --constraint-add node.hostname==${names[0]} ${task.serviceName}`
-  const reason = `${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, run "${command}".`
+  const constraint = `node.hostname==${names[0]}`
+  const advice = changeAdvice(task, {
+    flags: `--constraint-add ${constraint}`,
+    edit: `add ${constraint} to deploy.placement.constraints`,
+  })
+  const reason = `${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, ${advice}.`
   return formatTaskWait({ type: 'choice', reason })
 }
 

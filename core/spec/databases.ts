@@ -81,7 +81,8 @@ export function databaseOf(spec: ServiceSpec): Database | undefined {
 
 /**
  * Also recognizes a server that a script starts, except in a job, whose script may be a migration. The
- * service may still be a client, so only warnings may depend on this.
+ * service may still be a client, so only warnings and the guard of major versions, which
+ * also requires a data volume, may depend on this.
  */
 export function likelyDatabaseOf(spec: ServiceSpec): Database | undefined {
   return isJob(spec.mode) ? databaseOf(spec) : databaseOfImage(spec)

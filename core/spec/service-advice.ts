@@ -27,6 +27,13 @@ export function restartCommand(of: Advised): string {
     : `agent stack restart -p ${shellWord(stack)} ${nameOf(of)}`
 }
 
+export function rollbackCommand(of: Advised): string {
+  const stack = owningStack(of)
+  return stack === undefined
+    ? `agent service rollback ${nameOf(of)}`
+    : `agent stack rollback ${shellWord(stack)}`
+}
+
 export function stopCommand(of: Advised): string {
   const stack = owningStack(of)
   return stack === undefined

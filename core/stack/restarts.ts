@@ -5,6 +5,7 @@ import { isTaskChange } from '../control/task-change.ts'
 import { restartCausesOf } from '../object/dependency.ts'
 import { isJob } from '../object/service.ts'
 import { isBackward, type Rollout } from '../object/stack-revision.ts'
+import { restartCommand } from '../spec/service-advice.ts'
 import { isStopped } from '../spec/stopped.ts'
 import type { PlanStep, ServiceStep } from './steps.ts'
 
@@ -47,7 +48,7 @@ export function skippedRestartText(
   { wanted: { spec }, restartCauses = [] }: ServiceStep,
   scope: 'deployment' | 'pilot',
 ): string {
-  return `Service ${spec.name} does not restart after ${restartCauses.join(', ')}, because it is not part of this ${scope}. To restart it, run "agent service update --force ${spec.name}".`
+  return `Service ${spec.name} does not restart after ${restartCauses.join(', ')}, because it is not part of this ${scope}. To restart it, run "${restartCommand(spec)}".`
 }
 
 /** An unchanged job that runs again does not count, so that a repeated deployment restarts nothing. */

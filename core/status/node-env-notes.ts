@@ -19,14 +19,14 @@ export function findNodeEnvNotes(
     const isSummary = entries.length > nodesMax
     return entries
       .slice(0, isSummary ? 1 : nodesMax)
-      .map(({ serviceId, serviceName, message, help, command }) => ({
+      .map(({ serviceId, serviceName, message, help, command, restart }) => ({
         id: `node-env:${serviceId}`,
         kind: 'service',
         subject: serviceName,
         serviceId,
         title: `${serviceName} has the old value of a node label`,
         message: isSummary
-          ? `${message} It also has old values on ${formatCount(entries.length - 1, 'other node')}, and "agent service update --force ${serviceName}" replaces all its tasks.`
+          ? `${message} It also has old values on ${formatCount(entries.length - 1, 'other node')}, and "${restart}" replaces all its tasks.`
           : message,
         help,
         command,

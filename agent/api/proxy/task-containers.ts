@@ -16,7 +16,7 @@ import type { Labels } from '../../../core/object/meta.ts'
 import { isEnded, isWanted, type Task } from '../../../core/object/task.ts'
 import { unnamedPattern } from '../../../core/object/volume/volume.ts'
 import { decideRestart } from '../../../core/schedule/restart-policy.ts'
-import { restartCommand } from '../../../core/spec/service-advice.ts'
+import { changeAdvice, restartCommand } from '../../../core/spec/service-advice.ts'
 import { systemClock } from '../../base/clock.ts'
 import { nodeLabel, serviceNameLabel, taskLabel } from '../../containers/labels.ts'
 import { parseSignal } from '../../containers/runtime/signals.ts'
@@ -96,7 +96,7 @@ export async function updateContainer(call: ClusterRequestContext): Promise<void
   if (policy === '' || policy === 'no') return forward(call, body)
   throw new CodedError(
     'conflict',
-    `a task's container cannot have the restart policy ${policy}, because it would then run beside the task's replacement; run "agent service update --restart-condition any ${found.task.serviceName}" instead`,
+    `a task's container cannot have the restart policy ${policy}, because it would then run beside the task's replacement; instead, ${changeAdvice(found.task, { flags: '--restart-condition any', edit: 'set "restart: always"' })}`,
   )
 }
 

@@ -3,10 +3,8 @@
 // names the service, describes its state and suggests the next command.
 
 import type { CodedError } from '../../../core/base/error.ts'
-import { shellWord } from '../../../core/base/shell-word.ts'
-import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import { healthMessages, isFailureRetried } from '../../../core/spec/lifecycle-labels.ts'
-import { restartCommand } from '../../../core/spec/service-advice.ts'
+import { restartCommand, rollbackCommand } from '../../../core/spec/service-advice.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { isFailedStart } from '../../../core/status/task-messages.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
@@ -20,10 +18,8 @@ export function pauseError(service: ServiceJson): CodedError {
   const name = nameOf(service)
   const what = state === 'paused' ? 'update' : 'rollback'
   const canRollBack = what === 'update' && service.PreviousSpec !== undefined
-  const stack = service.Spec?.Labels?.[namespaceLabel]
-  const command =
-    stack === undefined ? `service rollback ${name}` : `stack rollback ${shellWord(stack)}`
-  const rollback = canRollBack ? `, or "agent ${command}" to undo the update` : ''
+  const command = rollbackCommand(parseServiceSpec(service.Spec))
+  const rollback = canRollBack ? `, or "${command}" to undo the update` : ''
   const advice = `The ${what} of ${name} is paused, and some replicas may be down. ${inspectAdvice(name)}${rollback}.`
   return exitError(`service ${what} paused: ${message}\n${advice}`, 1)
 }

@@ -15,6 +15,7 @@ import { isAvailable } from '../../object/node.ts'
 import type { Service } from '../../object/service.ts'
 import { isUp } from '../../object/task.ts'
 import { healthMessages } from '../../spec/lifecycle-labels.ts'
+import { rollbackCommand } from '../../spec/service-advice.ts'
 import { historyOf } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
 import { isAwaitingNodes, isSlotAbsent } from '../absence.ts'
@@ -135,7 +136,7 @@ export function reasonToSkip(
   // A new image, and also its rollback, would spread the paused change to the tasks that still work.
   const isPaused = unattended !== 'image' && updateStatus?.state.endsWith('paused') === true
   if (isPaused && serving.some((task) => isDirty(service, task))) {
-    return `an update was paused while older tasks kept running; deploy a correction, or run "agent service rollback ${spec.name}"`
+    return `an update was paused while older tasks kept running; deploy a correction, or run "${rollbackCommand(spec)}"`
   }
   if (isAway && !isPaused && tasks.some(({ status }) => status.container !== undefined))
     return undefined

@@ -13,6 +13,7 @@ import { filters, ownerFilter, splitFilter, unavailableState } from '../../sched
 import { usageOf, withTask } from '../../schedule/node-usage.ts'
 import { volumesOn } from '../../schedule/volumes.ts'
 import { homeOf, withoutHome } from '../../spec/project-home.ts'
+import { restartCommand } from '../../spec/service-advice.ts'
 import type { View } from '../../store/view.ts'
 import { holdersOf, holdsCopy, isNodeLost, nameOfNode } from '../../store/volume-groups.ts'
 import { homeObstacle } from '../project-home.ts'
@@ -114,14 +115,13 @@ export function moveObstacle(view: View, used: UsedGroup, nodeId: NodeId): strin
 /** A move would leave an anonymous volume behind. Only the loss of the primary justifies that. */
 function adoptionObstacle(view: View, { group, uses }: UsedGroup): string | undefined {
   if (isNodeLost(view, group.primaryId)) return undefined
-  for (const {
-    task: { serviceId: id, serviceName, slot },
-  } of uses) {
+  for (const { task: user } of uses) {
+    const { serviceId: id, serviceName, slot } = user
     const [volume] = currentTasks(view, { id })
       .filter((task) => task.slot === slot && task.nodeId === group.primaryId)
       .flatMap(unadoptedVolumes)
     if (volume === undefined) continue
-    return `service ${serviceName} still keeps ${volume.target} in an anonymous volume, which would stay behind; first run "agent service update --force ${serviceName}" while its node is active`
+    return `service ${serviceName} still keeps ${volume.target} in an anonymous volume, which would stay behind; first run "${restartCommand(user)}" while its node is active`
   }
   return undefined
 }

@@ -5,6 +5,7 @@ import { shellWord } from '../../base/shell-word.ts'
 import { type Node, nodeName, troubleKeyOf } from '../../object/node.ts'
 import type { SecondWriter } from '../../object/volume/second-writer.ts'
 import { describeVolume, sharedVolumesLabel } from '../../object/volume/volume.ts'
+import { restartCommand } from '../../spec/service-advice.ts'
 import { isSharing } from '../../spec/writers.ts'
 import type { View } from '../../store/view.ts'
 import type { FoundCondition } from '../condition.ts'
@@ -31,7 +32,7 @@ function conditionOf(view: View, node: Node, writer: SecondWriter): FoundConditi
   const { type, name, service, data } = writer
   const noun = data === undefined ? 'a stray container' : 'a second writer'
   return {
-    ...describe(writer, nodeName(node)),
+    ...describe(view, writer, nodeName(node)),
     ...defined({ serviceId: view.named('service', service)?.id }),
     id: `second-writer:${node.id}:${name}`,
     kind: 'second-writer',
@@ -45,17 +46,19 @@ function conditionOf(view: View, node: Node, writer: SecondWriter): FoundConditi
 }
 
 function describe(
+  view: View,
   { type, name, service, data }: SecondWriter,
   node: string,
 ): Pick<FoundCondition, 'message' | 'help' | 'command'> {
   const volume = describeVolume(data ?? '')
+  const spec = view.named('service', service)?.spec
   const sharing = `If both are meant to write there, give ${service} the label ${sharedVolumesLabel}=true.`
   const command = `agent container stop ${shellWord(name)}`
   switch (type) {
     case 'stray':
       return {
         message: `${service} has a container on ${node} that belongs to no running task: ${name}.${data === undefined ? '' : ` It can become a second writer of ${volume}.`}`,
-        help: `The container was started outside Skep. To get a new task, run "agent service update --force ${shellWord(service)}". To stop the container, run on ${node}:`,
+        help: `The container was started outside Skep. ${spec ? `To get a new task, run "${restartCommand(spec)}". ` : ''}To stop the container, run on ${node}:`,
         command,
       }
     case 'stopped':
