@@ -3,7 +3,12 @@
 import t from 'tap'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import { oneOffLabel } from '../../../core/object/one-off.ts'
-import { changeAdvice, restartCommand, stopCommand } from '../../../core/spec/service-advice.ts'
+import {
+  changeAdvice,
+  restartCommand,
+  rollbackCommand,
+  stopCommand,
+} from '../../../core/spec/service-advice.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { berlin, nowMs, service, viewOf } from '../status/objects.ts'
 
@@ -16,17 +21,20 @@ t.test("only a stack's service gets the commands of its stack", async (t) => {
     [plain, member].map((spec) => [
       restartCommand(spec),
       stopCommand(spec),
+      rollbackCommand(spec),
       changeAdvice(spec, change),
     ]),
     [
       [
         'agent service update --force web',
         'agent service scale web=0',
+        'agent service rollback web',
         'run "agent service update --image a web"',
       ],
       [
         'agent stack restart -p shop web',
         'agent stack stop -p shop web',
+        'agent stack rollback shop',
         'set the image a in the Compose file of web and run "agent stack deploy"',
       ],
     ],

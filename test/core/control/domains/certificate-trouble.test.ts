@@ -202,6 +202,12 @@ const rows: readonly {
     minutes: tenfold,
   },
   {
+    name: 'the authority is not blamed for a name about which it was never asked',
+    fault: problemOf('reservedName', 'a.example.com is reserved for documentation'),
+    sentence: 'a.example.com is reserved for documentation',
+    minutes: tenfold,
+  },
+  {
     name: 'a closed port 80 is diagnosed for an IP address',
     host: '198.51.100.9',
     fault: problemOf('connection', timeout, { addresses: [] }),
