@@ -7,22 +7,24 @@ import { isOneOff } from '../object/one-off.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 
-type Advised = ServiceSpec | Task
+/** A spec without a mode is not that of a job. */
+type Advised = (Pick<ServiceSpec, 'name' | 'labels'> & Partial<Pick<ServiceSpec, 'mode'>>) | Task
 
 /** Returns the stack whose commands act on the service. */
 export function owningStack(of: Advised): string | undefined {
-  const labels = 'mode' in of ? of.labels : of.serviceLabels
+  const labels = 'name' in of ? of.labels : of.serviceLabels
   return isOneOff(labels) ? undefined : labels[namespaceLabel]
 }
 
 function nameOf(of: Advised): string {
-  return 'mode' in of ? of.name : of.serviceName
+  return 'name' in of ? of.name : of.serviceName
 }
 
 /** Returns the command that replaces all tasks of the service. `stack restart` skips jobs. */
 export function restartCommand(of: Advised): string {
   const stack = owningStack(of)
-  return stack === undefined || ('mode' in of ? isJob(of.mode) : of.jobIteration !== undefined)
+  return stack === undefined ||
+    ('name' in of ? of.mode && isJob(of.mode) : of.jobIteration !== undefined)
     ? `agent service update --force ${nameOf(of)}`
     : `agent stack restart -p ${shellWord(stack)} ${nameOf(of)}`
 }

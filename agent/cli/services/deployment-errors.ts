@@ -5,7 +5,6 @@
 import type { CodedError } from '../../../core/base/error.ts'
 import { healthMessages, isFailureRetried } from '../../../core/spec/lifecycle-labels.ts'
 import { restartCommand, rollbackCommand } from '../../../core/spec/service-advice.ts'
-import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { isFailedStart } from '../../../core/status/task-messages.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { exitError } from '../command.ts'
@@ -18,7 +17,7 @@ export function pauseError(service: ServiceJson): CodedError {
   const name = nameOf(service)
   const what = state === 'paused' ? 'update' : 'rollback'
   const canRollBack = what === 'update' && service.PreviousSpec !== undefined
-  const command = rollbackCommand(parseServiceSpec(service.Spec))
+  const command = rollbackCommand({ name, labels: service.Spec?.Labels ?? {} })
   const rollback = canRollBack ? `, or "${command}" to undo the update` : ''
   const advice = `The ${what} of ${name} is paused, and some replicas may be down. ${inspectAdvice(name)}${rollback}.`
   return exitError(`service ${what} paused: ${message}\n${advice}`, 1)
@@ -128,7 +127,7 @@ export function checkStuck(service: ServiceJson, tasks: readonly TaskJson[]): vo
     if (!isOnce || wanted.length > 0 || hasEndedWell) continue
     const failed = slot.findLast(({ Status }) => Status?.State === 'failed')
     if (failed === undefined) continue
-    const text = `Service ${name} failed and will not be restarted (${failed.Status?.Err}). ${advice}, and "${restartCommand(parseServiceSpec(service.Spec))}" to start it again.`
+    const text = `Service ${name} failed and will not be restarted (${failed.Status?.Err}). ${advice}, and "${restartCommand({ name, labels: service.Spec?.Labels ?? {} })}" to start it again.`
     throw exitError(text, 1)
   }
 }
