@@ -8,9 +8,9 @@
 
 import { rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Container } from './checkout.ts'
+import type { Container, Mount } from './checkout.ts'
 import { dataPrefix, type Facts, fateOf, filesIn, type History } from './facts.ts'
-import { directories } from './images.ts'
+import { directories, imageVolumeOf } from './images.ts'
 import {
   type ComposeService,
   database,
@@ -28,7 +28,7 @@ export type Difference =
 
 /** The functions are called in this order at each step. */
 export interface Adjustment {
-  readonly beforeCommand?: (scene: Scene) => void
+  readonly beforeCommand?: (scene: Scene) => void | Promise<void>
   /** Changes a service in the file that Compose reads. */
   readonly service?: (service: ComposeService, name: string) => ComposeService
   /** Changes the files in Compose's containers. */
@@ -43,6 +43,8 @@ export interface Scene {
   readonly command: Command
   readonly containers: readonly Container[]
   readonly history: History
+  /** Removes a container if it still exists, and keeps its volumes. */
+  readonly remove: (container: Container) => Promise<unknown>
 }
 
 export const accepted: readonly Difference[] = [
@@ -93,6 +95,11 @@ export const accepted: readonly Difference[] = [
     type: 'adjusted',
     text: '`stack rm` keeps anonymous volumes for the next deployment. A replica, a service or a mount that you remove and add again also gets its earlier anonymous volume.',
     adjust: keepAnonymousVolumes,
+  },
+  {
+    type: 'adjusted',
+    text: "If you remove a named volume or a bind mount, the service stops using it at once. Compose keeps that mount until `down` if the path is also an anonymous volume or the image's `VOLUME`.",
+    adjust: () => ({ beforeCommand: dropRemovedMounts }),
   },
   {
     type: 'adjusted',
@@ -150,11 +157,12 @@ function keepAnonymousVolumes(): Adjustment {
   const earlier = new Map<string, { readonly name: string; readonly files: readonly string[] }>()
   const volumesOf = ({ containers }: Scene) =>
     containers.flatMap((container) =>
-      container.mounts.flatMap(({ Name: name = '', Destination: path }) =>
-        /^[0-9a-f]{64}$/.test(name)
-          ? [{ key: `${container.replica} ${path}`, container, name, path }]
-          : [],
-      ),
+      container.mounts.filter(isAnonymous).map(({ Name: name = '', Destination: path }) => ({
+        key: `${container.replica} ${path}`,
+        container,
+        name,
+        path,
+      })),
     )
   return {
     beforeCommand: (scene) => {
@@ -168,6 +176,23 @@ function keepAnonymousVolumes(): Adjustment {
         if (volume !== undefined && volume.name !== name) setFiles(container, path, volume.files)
       }
     },
+  }
+}
+
+function isAnonymous({ Name = '' }: Mount): boolean {
+  return /^[0-9a-f]{64}$/.test(Name)
+}
+
+/** Removes each container from which its successor would inherit a mount that has left the file. */
+async function dropRemovedMounts({ project, command, history, remove }: Scene): Promise<void> {
+  if (command.type !== 'up') return
+  for (const container of history.values()) {
+    const { image = '', sections } = project.services[container.service] ?? {}
+    const isInherited = container.mounts.some((mount) => {
+      const written = sections?.volumes?.[mount.Destination] ?? imageVolumeOf(image)
+      return written === mount.Destination && !isAnonymous(mount)
+    })
+    if (isInherited) await remove(container)
   }
 }
 

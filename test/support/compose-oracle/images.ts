@@ -44,7 +44,7 @@ export function publishImage(
   const version = `${build.major}.${build.minor}`
   const layer = layerOf(image, version)
   const isDatabase = image === database.image
-  const volume = isDatabase ? database.path : image.startsWith('store:') ? '/state' : undefined
+  const volume = imageVolumeOf(image)
   const config = {
     Cmd: command,
     Env: [
@@ -64,6 +64,12 @@ export function publishImage(
   )
   write(digestOf(manifest), manifest)
   write(`${project}/${image.replace(':', '/manifests/')}`, manifest)
+}
+
+/** Returns the path that the image declares as a VOLUME. */
+export function imageVolumeOf(image: string): string | undefined {
+  if (image === database.image) return database.path
+  return image.startsWith('store:') ? '/state' : undefined
 }
 
 /** Each directory has a file that names the build, which shows which image has filled a volume. */

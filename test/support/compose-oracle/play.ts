@@ -81,9 +81,14 @@ class Playing {
     this.#edit(step, number)
     const scene = (): Scene => {
       const { containers, history } = compose
-      return { project: this.#project, command, containers, history }
+      const remove = ({ id }: Container): Promise<unknown> =>
+        compose.checkout.site.daemon.request({
+          method: 'DELETE',
+          path: `/containers/${id}?force=1`,
+        })
+      return { project: this.#project, command, containers, history, remove }
     }
-    for (const { beforeCommand } of this.#adjustments) beforeCommand?.(scene())
+    for (const { beforeCommand } of this.#adjustments) await beforeCommand?.(scene())
     this.#writeFiles()
     // Both commands must have ended before a failure of either one leads to the cleanup.
     const runs = sides.map(({ checkout }) => checkout.run(command))
