@@ -98,11 +98,6 @@ export const accepted: readonly Difference[] = [
   },
   {
     type: 'adjusted',
-    text: "If you remove a named volume or a bind mount, the service stops using it at once. Compose keeps that mount until `down` if the path is also an anonymous volume or the image's `VOLUME`.",
-    adjust: () => ({ beforeCommand: dropRemovedMounts }),
-  },
-  {
-    type: 'adjusted',
     text: 'A deployment fetches tags that have moved, like `docker compose up --pull always`. However, a known database keeps its major version while its `image` line and its volume stay the same.',
     adjust: fetchMovedTags,
   },
@@ -115,6 +110,12 @@ export const accepted: readonly Difference[] = [
     type: 'adjusted',
     text: 'If you replace a mounted file, as `sed -i` does, the next deployment replaces the containers that still see the old file.',
     adjust: remountReplacedFiles,
+  },
+  // This entry comes last, because it removes containers that the other entries read.
+  {
+    type: 'adjusted',
+    text: "If you remove a named volume or a bind mount, the service stops using it at once. Compose keeps that mount until `down` if the path is also an anonymous volume or the image's `VOLUME`.",
+    adjust: () => ({ beforeCommand: dropRemovedMounts }),
   },
 ]
 
