@@ -100,7 +100,12 @@ export class Checkout {
   /** Replaces `--detach=false`, whose frequent polling would take much of the test's CPU time. */
   async #awaitServices(): Promise<void> {
     const what = `stable services on ${this.site.name}`
-    await waitFor({ what, timeoutMs: timeoutSeconds * 1000, everyMs: 1000 }, async () => {
+    const describe = async (): Promise<string> => {
+      const { daemon, program } = this.site
+      const words = ['--host', daemon.url, 'stack', 'ps', '--no-trunc', this.name]
+      return (await daemon.host.run([program, ...words])).stdout
+    }
+    await waitFor({ what, timeoutMs: timeoutSeconds * 1000, everyMs: 1000, describe }, async () => {
       let desired = 0
       for (const service of await this.#list<ServiceJson>('/services?status=true&')) {
         const { RunningTasks, DesiredTasks } = service.ServiceStatus
