@@ -17,11 +17,15 @@ export const composeHints: readonly (readonly [
     'Write this flag after the command. A Compose file is named with -c, as in "agent stack deploy -c FILE STACK".',
   ],
   [
-    [...changes, ...lists, 'stack run'],
+    [...changes, ...lists, 'stack run', 'stack exec'],
     '-f --file',
     'If you meant to name a Compose file, use -c FILE.',
   ],
-  [['stack rm', ...lists], '-p --project-name', 'Pass the name of the stack as an argument.'],
+  [
+    ['stack rm', ...lists.filter((each) => each !== 'stack ps')],
+    '-p --project-name',
+    'Pass the name of the stack as an argument.',
+  ],
   [
     [...changes, ...lists, 'stack logs'],
     '--env-file --profile --project-directory',

@@ -18,6 +18,9 @@ const oneOff =
 const ca =
   'Prints the root certificate with which nodes identify the cluster. --rotate replaces the cluster key. For the root certificate of HTTPS host names, use "agent host ca" instead.'
 
+export const domainAdvice =
+  'To give a service of a stack a domain, add skep.host=DOMAIN to its "labels" in the Compose file, and run "agent stack deploy". For any other service, use "agent service update --label-add skep.host=DOMAIN SERVICE".'
+
 /**
  * Maps the name of a command to its paragraph. A command has no entry if its one-line description
  * is enough.
@@ -44,6 +47,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   exec: 'Runs a command in the container of a task, on whichever node the task runs. A worker reaches only its own tasks. Name the task by its ID, or by its service and slot, such as web.1. In the directory of a Compose project, the name of a service in the project is enough.',
   'port-forward':
     'Listens on 127.0.0.1 and forwards each connection to PORT in the container of a task, until you press Ctrl-C. The service needs no published port, and its program may listen on localhost only. LOCAL defaults to PORT, and 0 selects a free port. Run this command on a manager, through ssh://, or with an access key of the role admin.',
+  host: domainAdvice,
   'host ls':
     'Lists the domains that services declare with the label skep.host, and the state of their certificates. Problems and suggested fixes are printed as warnings.',
   'image push':
@@ -85,7 +89,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'service rm':
     'Stops and removes all tasks of the services, without asking for confirmation. Their logs, anonymous volumes and container files are deleted. Named volumes are kept.',
   'service rollback':
-    'Returns a service to the configuration that it had before its last update. Data in volumes is not rolled back.',
+    'Returns a service to the configuration that it had before its last update, even if that configuration has failed. Data in volumes is not rolled back. For a service of a stack, use "agent stack rollback", which skips failed revisions.',
   'service run': `${oneOff} The service need not be running.`,
   'service scale':
     'Sets the number of replicas. Scale a service to 0 to stop it while keeping its configuration and its named volumes.',
@@ -95,6 +99,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'A grant lets the deploy keys and the repository of a stack use one thing outside the stack, such as a port, a host name or a directory. Without GRANT, the command lists the grants. Removing a grant stops no service.',
   'stack deploy':
     'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Missing images of services with the key build are built first. By default the command returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
+  'stack exec':
+    'Runs the command in the container of a service, on whichever node it runs. As in Compose, the command receives piped input, and gets a pseudo-TTY if you use a terminal.',
   'stack logs':
     'Prints the logs of all services, or of the named ones, ordered by time. With --follow, lines are printed as they arrive. --tail applies to each task.',
   'stack recipient':
@@ -116,7 +122,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Open connections stay open, because another process serves ports, domains and DNS. Overlay traffic between nodes waits until the agent is back. The agent runs the executable that is installed now, with the same flags. A manager with autolock stays unlocked. The command returns when the agent is back. To restart the tasks of a service, use "agent service update --force SERVICE".',
   start:
     'Starts the system service, or else starts the agent in the background with the flags that it had before. On a new machine, use "agent init" or "agent join" instead.',
-  stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "agent start". To stop a single service, use "agent service scale SERVICE=0".',
+  stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "agent start". To stop only a stack or some of its services, use "agent stack stop". On a terminal in the directory of a Compose project, this command asks for confirmation.',
   'swarm ca': ca,
   'swarm import':
     'Copies the services, networks, configs, secrets and node labels of a Docker Swarm that runs on the same machines. Without arguments, all stacks and services are copied. The command checks everything first, and never changes the Swarm. It prints the commands that complete the move. You can run it again after an interruption.',

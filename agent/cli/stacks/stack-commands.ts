@@ -5,6 +5,7 @@ import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import {
   confirmFlag,
   durationUnits,
+  execFlags,
   listFlags,
   listFormatFlag,
   logFlags,
@@ -26,7 +27,6 @@ const nameUses: Readonly<Record<string, NameUse>> = {
   logs: { isChange: false, rest: 'services' },
   nodes: { isChange: false },
   promote: { isChange: true, rest: 'revision' },
-  ps: { isChange: false },
   restart: { isChange: true, rest: 'services' },
   rm: { isChange: true },
   rollback: { isChange: true, rest: 'revision' },
@@ -38,6 +38,28 @@ const nameUses: Readonly<Record<string, NameUse>> = {
 const commands: readonly CliCommand[] = [
   allowCommand,
   ...deployCommands,
+  {
+    type: 'command',
+    name: 'exec',
+    usage: '[OPTIONS] SERVICE COMMAND [ARG...]',
+    short: 'Run a command in a running service of a stack',
+    arguments: atLeast(2),
+    isInterspersed: false,
+    flags: [
+      ...execFlags.map((flag) =>
+        ['interactive', 'tty'].includes(flag.name) ? { ...flag, default: 'true' } : flag,
+      ),
+      ...runFlags.filter(({ name }) => name === 'no-tty'),
+      composeFileFlag,
+      projectNameFlag,
+      {
+        name: 'index',
+        kind: 'string',
+        help: 'Number of the replica, or node of a global service (default: the first running replica)',
+      },
+    ],
+    run: async (context) => (await import('./stack-exec.ts')).execInStack(context),
+  },
   {
     type: 'command',
     name: 'follow',
@@ -163,11 +185,11 @@ const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'ps',
-    usage: '[OPTIONS] [STACK]',
+    usage: '[OPTIONS] [STACK] [SERVICE...]',
     short: 'List the tasks in the stack',
-    arguments: between(0, 1),
-    flags: taskFlags,
-    run: async (context) => (await import('./stack-list.ts')).listStackTasks(context),
+    arguments: atLeast(0),
+    flags: [...taskFlags, composeFileFlag, projectNameFlag],
+    run: async (context) => (await import('./stack-ps.ts')).listChosenTasks(context),
   },
   {
     type: 'command',

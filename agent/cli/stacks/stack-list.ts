@@ -14,7 +14,7 @@ import { warnOfHosts } from '../hosts/service-hosts.ts'
 import { writeLine } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
-import { writeServices } from '../services/service-list.ts'
+import { noteDeviations, writeServices } from '../services/service-list.ts'
 import { printTasks } from '../tasks/task-list.ts'
 import { readFleet, sampledNodesMax, sampleTasks } from './stack-nodes.ts'
 
@@ -140,15 +140,19 @@ export async function listStacks({ api, flags, io }: CommandContext): Promise<un
   return undefined
 }
 
-/** Runs `stack ps`. */
-export async function listStackTasks(context: CommandContext): Promise<undefined> {
+/** Runs `stack ps` for the chosen services, or else for the whole stack. */
+export async function listStackTasks(
+  context: CommandContext,
+  chosen?: readonly ServiceJson[],
+): Promise<undefined> {
   const stack = context.args[0] ?? ''
   checkStackName(stack)
   const filters = stackFilter(stack, filtersOf(context.flags.all('filter')))
-  const tasks = await context.api.get<readonly TaskJson[]>('/tasks', {
+  const all = await context.api.get<readonly TaskJson[]>('/tasks', {
     query: { filters: formatFilters(filters) },
   })
-  if (tasks.length === 0) {
+  const tasks = all.filter(({ ServiceID }) => chosen?.some(({ ID }) => ID === ServiceID) ?? true)
+  if (all.length === 0) {
     const services = await stackServices(context.api, stack)
     if (!services.some(({ Spec: spec }) => spec?.Labels?.[stoppedLabel]))
       throw exitError(`nothing found in stack: ${stack}`, 1)
@@ -205,5 +209,6 @@ export async function listStackServices(context: CommandContext): Promise<undefi
   const isPlain = !flags.isOn('quiet') && !flags.isSet('format')
   const fleet = isPlain && services.some(isGlobal) ? await readFleet(api, stack) : undefined
   if (fleet !== undefined) writeLine(io.stderr, `${stack}: ${fleet.Summary}`)
+  else await noteDeviations(context, services)
   return undefined
 }

@@ -38,7 +38,10 @@ async function predict(get: Get, action: Action, agent: AgentCall): Promise<Part
     case 'rollback': {
       const replicas = action.type === 'scale' ? String(action.replicas) : undefined
       const path = `/skep/services/${action.service}/preview`
-      return fromJson(await get(path, { action: action.type, replicas }))
+      const preview = fromJson(await get(path, { action: action.type, replicas }))
+      if (!('stack' in action)) return preview
+      const others = 'Services that depend on it with "restart: true" are restarted too.'
+      return { ...preview, effects: [...(preview.effects ?? []), others] }
     }
     case 'drain':
       return fromJson(await get(`/skep/nodes/${action.node}/drain`))
@@ -46,6 +49,17 @@ async function predict(get: Get, action: Action, agent: AgentCall): Promise<Part
       return { effects: ['New tasks can be scheduled on this node again.'] }
     case 'rollback-stack':
       return planRollback(agent, action)
+    case 'stop':
+      return {
+        effects: [
+          `All services of ${action.stack} stop until the stack is started or deployed again.`,
+        ],
+        warnings: [
+          'The containers are removed with their logs and their own files. Named volumes and bind mounts stay.',
+        ],
+      }
+    case 'start':
+      return { effects: ['The stopped services start with their earlier numbers of replicas.'] }
     case 'promote':
       return planPromotion(agent, action)
     case 'backup': {
@@ -88,10 +102,14 @@ async function planPromotion(
 
 async function planRollback(
   { api, signal }: AgentCall,
-  { stack, revision }: Extract<Action, { type: 'rollback-stack' }>,
+  { stack, revision: asked }: Extract<Action, { type: 'rollback-stack' }>,
 ): Promise<Partial<Preview>> {
-  const body = { Revision: revision, DryRun: true }
-  const plan = await api.post<PlanJson>(`/skep/stacks/${stack}/rollback`, { body, signal })
+  const body = { Revision: asked, DryRun: true }
+  const plan = await api.post<PlanJson & { readonly Revision: number }>(
+    `/skep/stacks/${stack}/rollback`,
+    { body, signal },
+  )
+  const { Revision: revision } = plan
   const changes = changesOf(
     plan.Steps.map((step) => ({ ...step, Details: redactDifferences(step.Details) })),
   )

@@ -4,6 +4,8 @@
 import { hostname } from 'node:os'
 import t, { type Test } from 'tap'
 import { encodeFrame } from '../../../../agent/base/log-frames.ts'
+import type { CommandContext } from '../../../../agent/cli/command.ts'
+import { askToStop, localCommands } from '../../../../agent/local/local-commands.ts'
 import { type Routes, startApiServer } from '../support/api-server.ts'
 import { type MemoryOptions, run } from '../support/memory-io.ts'
 
@@ -93,6 +95,7 @@ t.test('a guessed name never changes the stack of another project', async (t) =>
     'stack run web',
     'service rm web',
     'exec web sh',
+    'stack exec web sh',
   ]) {
     const { exitCode, err, changes } = await cli(line)
     t.strictSame([exitCode, changes], [1, []], line)
@@ -284,4 +287,104 @@ t.test('a rebalancing names the bind mounts that stay behind', async (t) => {
   const cli = await open(t, { services: [service('files', { mounts }), service('web')] })
   t.match((await cli('service rebalance files', {})).err, 'without their data in /srv/a')
   t.hasStrict(await cli('service rebalance web', {}), { exitCode: 0, err: '' })
+})
+
+t.test('stack ps takes services, but a stack of the same name comes first', async (t) => {
+  const services = [...shop, service('db_main')]
+  const list: Routes[string] = ({ query }) => ({
+    body: services
+      .filter(({ Spec }) => query.get('filters')?.includes(`=${Spec.Labels[namespace]}"`))
+      .map(({ ID }) => ({ ID, ServiceID: ID, Slot: 1 })),
+  })
+  const cli = await open(t, { services, routes: { 'GET /tasks': list } })
+  for (const [words, out] of [
+    ['', 'shop_db\nshop_web\n'],
+    [' web', 'shop_web\n'],
+    [' shop db', 'shop_db\n'],
+    [' -p shop db', 'shop_db\n'],
+    [' db', 'db_main\n'],
+  ])
+    t.hasStrict(await cli(`stack ps -q${words}`), { exitCode: 0, out }, words)
+  t.match(await cli('stack ps shop cache'), { exitCode: 1, err: 'shop has no service cache' })
+})
+
+t.test("the volume commands accept the keys of the project's volumes", async (t) => {
+  const volumes = '{data: , own: , named: {name: other}, outer: {external: true}}'
+  const files = { 'compose.yaml': `${project['compose.yaml']}\nvolumes: ${volumes}` }
+  const sources: unknown[] = []
+  const routes: Routes = {
+    'GET /skep/volumes': () => ({ body: { Volumes: [{ Name: 'own' }, { Name: 'shop_own' }] } }),
+    'POST /skep/volumes/': ({ query }) => ({
+      body: { Message: `${sources.push(query.get('from'))}` },
+    }),
+  }
+  const cli = await open(t, { routes })
+  const changed = async (line: string, options: MemoryOptions = {}) =>
+    (await cli(`volume ${line}`, { files, ...options })).changes.map((path) => path.split('/')[3])
+  t.strictSame(await changed('accept data own named outer x'), [
+    'shop_data',
+    'own',
+    'other',
+    'outer',
+    'x',
+  ])
+  t.strictSame(await changed('restore --from data named'), ['other'])
+  t.equal(sources.at(-1), 'shop_data')
+  t.strictSame(await changed('rm -f data'), ['data'], 'a script deletes only what it names')
+  t.strictSame(await changed('rm data', { isTty: true, input: 'n' }), [])
+  t.strictSame(await changed('rm data', { isTty: true, input: 'y' }), ['shop_data'])
+  const foreign = await open(t, { routes, origin: 'elsewhere:/srv/blog' })
+  const blog = { 'compose.yaml': `name: shop\nservices: {blog: {image: a}}\nvolumes: ${volumes}` }
+  t.match(await foreign('volume restore data', { files: blog }), {
+    exitCode: 1,
+    err: /another project.*"shop_data"/,
+    changes: { length: 0 },
+  })
+})
+
+t.test('agent stop asks first only on a terminal in the directory of a project', async (t) => {
+  // The rest of the command would act on the machine that runs this test.
+  const asking = localCommands.map((row) => ({
+    ...row,
+    run: (call: CommandContext) => askToStop(call).then(() => 0),
+  }))
+  const typed = { files: project, isTty: true }
+  t.match(await run(['stop'], { ...typed, input: 'n' }, asking), {
+    exitCode: 1,
+    out: /ALL containers .*"agent stack stop"/,
+    err: 'the agent was not stopped',
+  })
+  t.equal((await run(['stop'], { ...typed, input: 'y' }, asking)).exitCode, 0)
+  for (const [line, options] of [
+    ['stop', { files: project }],
+    ['stop', { isTty: true }],
+    ['stop -y', typed],
+  ] as const)
+    t.strictSame(await run(line.split(' '), options, asking), { exitCode: 0, out: '', err: '' })
+})
+
+t.test('the lists of a stack reveal unhealthy tasks, and an image that no task runs', async (t) => {
+  const task = (ServiceID: string, Image: string, Message: string) => ({
+    ID: ServiceID,
+    ServiceID,
+    Slot: 1,
+    DesiredState: 'running',
+    Spec: { ContainerSpec: { Image } },
+    Status: { State: 'running', Message, Timestamp: '2026-11-22T16:00:00Z' },
+  })
+  const body = [task('shop_db', 'a', 'started (unhealthy)'), task('shop_web', 'old:1', 'started')]
+  const services = shop.map((each) => ({ ...each, UpdateStatus: { State: 'paused' } }))
+  const cli = await open(t, {
+    services,
+    routes: { 'GET /tasks': () => ({ body }), 'GET /skep/hosts': () => ({ status: 404 }) },
+  })
+  for (const line of ['stack services', 'service ls']) {
+    t.match(
+      (await cli(line)).err,
+      /^shop_db: 1 of 1 running task is unhealthy\.\nshop_web: 1 of 1 running task uses old:1 instead of a\S*\.\n$/,
+    )
+    t.equal((await cli(`${line} --format {{.Image}}`)).err, '')
+  }
+  t.match((await cli('stack ps shop', { isTty: true })).out, /shop_db.* ago \(unhealthy\)/)
+  t.notMatch((await cli('stack ps shop')).out, 'unhealthy', 'a script gets the columns of Docker')
 })
