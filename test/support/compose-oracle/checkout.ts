@@ -52,7 +52,7 @@ interface ServiceJson {
   readonly UpdateStatus?: { readonly State: string }
 }
 
-const timeoutSeconds = 120
+const timeoutSeconds = 300
 
 export class Checkout {
   readonly site: Site
