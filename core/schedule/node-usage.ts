@@ -129,12 +129,13 @@ function tasksWithRoom(tasks: readonly Task[]): readonly Task[] {
 type Reservation = 'nanoCpus' | 'memoryBytes'
 
 /**
- * A node that returns starts its orphaned tasks, unless the leader has stopped them. It may never have received
- * a replica that has no container, and that task would keep its replacement away for ever.
+ * A node that returns starts its orphaned tasks, unless the leader has stopped them. It never reports a replica
+ * that was still waiting for its start without a container, which would keep its replacement away for ever.
  */
 function isPresent(task: Task): boolean {
   const { state, container } = task.status
-  const mayResume = state === 'orphaned' && (task.slot === 0 || container !== undefined)
+  const mayResume =
+    state === 'orphaned' && (task.slot === 0 || mayRun(task) || container !== undefined)
   return state !== 'pending' && (mayResume || !isEnded(state)) && isWanted(task)
 }
 
