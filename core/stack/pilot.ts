@@ -135,7 +135,7 @@ function stackObstacle(view: View, stack: string, only: readonly string[]): stri
   if (!nodes.some(isAvailable))
     return `all nodes that match --only ${only.join(' and ')} are down, drained or paused: wait for one of them, or choose other nodes`
   const history = historyOf(view, stack)
-  const verdict = revisionOf(history, history?.current)?.verdict
+  const verdict = revisionOf(history, history?.pilot?.base ?? history?.current)?.verdict
   // The held nodes would get a version that has failed, or that has not been tried on them in order.
   const unsettled = services.find(
     (service) => service.pilot === undefined && isUnsettled(view, service, verdict === 'good'),
