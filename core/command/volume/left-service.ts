@@ -27,6 +27,7 @@ export function recordLeftService(draft: Draft, service: Service): void {
     stack === undefined ? [] : [...claims, ...writtenData(spec.task).map(firstVolumeOf)]
   const proven = sources.length > 0 ? provenSpecOf(draft, service, draft.nowMs) : undefined
   const found = proven && likelyDatabaseOf(proven)
+  const hasFailed = draft.tasksOfService(service.id).some(({ status }) => status.state === 'failed')
   for (const source of new Set([...sources, ...others])) {
     const volume = draft.get('volume', source)
     if (volume === undefined) continue
@@ -35,12 +36,10 @@ export function recordLeftService(draft: Draft, service: Service): void {
     const own = isOwn && found?.version ? { title: found.title, version: found.version } : undefined
     // Another service of the stack may mount a database's volume too.
     const database = sources.includes(source) ? own : earlier
-    const image =
-      isOwn && proven
-        ? imageOfSpec(service, proven)
-        : before?.stack === stack
-          ? before?.image
-          : undefined
+    // A first version that is still on trial has opened the files too, unless it has failed.
+    const first = sources.includes(source) && !hasFailed ? imageOfSpec(service, spec) : undefined
+    const known = before?.stack === stack ? before?.image : undefined
+    const image = isOwn && proven ? imageOfSpec(service, proven) : (known ?? first)
     const left: LeftService | undefined =
       stack === undefined
         ? before

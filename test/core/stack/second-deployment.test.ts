@@ -189,6 +189,16 @@ for (const [past, act, key] of [
     )
   })
 
+t.test('a database keeps its version after a removal during its first trial', async (t) => {
+  const site = new Site()
+  site.deploy({ db: database('postgres:latest', 1) })
+  site.run(1)
+  t.equal(
+    resolve(remove(site), database('postgres:latest', 2), 'PG_MAJOR=17', 'PG_MAJOR=18')[0],
+    pinned('postgres:latest', 1),
+  )
+})
+
 t.test('a stack that was stopped before its removal keeps its rules', async (t) => {
   const site = new Site().settle({
     db: { data: ['shop_db'], labels: { 'io.skep.stack.rules': 'compose' } },
