@@ -10,6 +10,7 @@ import { findStackProblems, trialService } from '../../../core/compose/check.ts'
 import { readComposeFile } from '../../../core/compose/read.ts'
 import { stackFiles, stackNetworks } from '../../../core/compose/stack.ts'
 import { unsentLabelWarnings } from '../../../core/compose/unsent-labels.ts'
+import { movedFamilyOf } from '../../../core/object/label-families.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import { type LabelPlace, labelsWhere, labelTable } from '../../../core/spec/label-table.ts'
 import { labelsOfVolume } from '../../../core/spec/lifted-labels.ts'
@@ -348,6 +349,8 @@ async function faultOf(attempt: Attempt, place: LabelPlace, label: string, writt
   const { messages, effective } = await attempt({ [written]: sample.value }, sample)
   const own = messages.filter((text) => text.includes(`label ${written}`))
   const isHere = places.includes(place)
+  // A deployment moves the corrected label to the service.
+  const isMoved = written !== label && place === 'container' && movedFamilyOf(label) !== undefined
   const isPlaceNamed = (text: string): boolean =>
     new RegExp(`(belongs on (a|the)|set it on the) ${places[0]}`).test(text)
   const isRight =
@@ -357,7 +360,7 @@ async function faultOf(attempt: Attempt, place: LabelPlace, label: string, writt
         : own.length === 0 && effective?.[label] === sample.value
       : own.some(
           (text) =>
-            (isHere || isPlaceNamed(text)) &&
+            (isHere || isMoved || isPlaceNamed(text)) &&
             (written === label || new RegExp(`did you mean ${label}[?,]`).test(text)),
         )
   return isRight ? [] : [`${written}: ${messages.join(' ') || 'no message'}`]

@@ -146,6 +146,6 @@ t.test('old values on many nodes share a note, which never stops a task for good
   for (const box of fleet.boxes) fleet.label(box, { site: box })
   t.match(
     fleet.notes().join('\n'),
-    /^.*on 3 other nodes.*run: agent service update --force shop_web$/,
+    /^.*on 3 other nodes.*run: agent stack restart -p shop shop_web$/,
   )
 })

@@ -145,6 +145,7 @@ const forBoth = [
   ]),
   ...['GET /services/{id}/logs', 'GET /tasks/{id}/logs', 'GET /skep/services/{id}/access-log'],
   ...['GET /skep/volumes', 'GET /skep/hosts', 'GET /skep/stacks/{name}/recipient'],
+  'GET /skep/stacks/{name}/rules',
   ...['GET /skep/sources', 'GET /skep/stacks/{name}/grants'],
   'GET /skep/services/{id}/requests',
   'GET /skep/stacks/{name}/nodes',

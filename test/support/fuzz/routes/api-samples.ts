@@ -221,6 +221,7 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
     },
   },
   'GET /skep/stacks/{name}/nodes': stack,
+  'GET /skep/stacks/{name}/rules': stack,
   'POST /skep/stacks/{name}/rollback': { ...stack, body: { Revision: '$revision', DryRun: false } },
   'GET /skep/stacks/{name}/history': {
     ...stack,
