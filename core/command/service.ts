@@ -27,7 +27,6 @@ import { socketDefaultAfter } from '../object/docker-socket.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
 import { macOption } from '../object/lan.ts'
 import { onDisconnectLabel } from '../object/lease.ts'
-import { pickLabels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
@@ -49,10 +48,15 @@ import { imagePolicyObstacle } from '../spec/image-policy.ts'
 import { describeLabel, labelRowAt } from '../spec/label-table.ts'
 import { liftLabels, writtenLabels } from '../spec/lifted-labels.ts'
 import { serviceLabelFault } from '../spec/own-labels.ts'
-import { effectiveLabels, protectionLabels, protectionWarnings } from '../spec/protections.ts'
+import {
+  effectiveLabels,
+  protectionLabels,
+  protectionWarnings,
+  withKeptValues,
+} from '../spec/protections.ts'
 import { validateReferences } from '../spec/references.ts'
 import { serviceRollbackWarnings } from '../spec/rollback-warnings.ts'
-import { isSameService, withContainer } from '../spec/same-service.ts'
+import { isSameService } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import { restartCommand } from '../spec/service-advice.ts'
 import { makeServiceName } from '../spec/service-name.ts'
@@ -309,18 +313,11 @@ function withLiftedLabels(
     }
   }
   const lifted = liftLabels(written, faultOf)
-  // A value that is ignored must not end the protection that the present value gives.
-  const { labels = {} } = written.task.container
-  const kept = protectionLabels.filter(
-    (label) => labels[label] && active[label] && !lifted.spec.labels[label],
-  )
-  if (kept.length === 0) return lifted
-  const { spec } = liftLabels(
-    withContainer(written, { labels: { ...labels, ...pickLabels(active, kept) } }),
-    faultOf,
-  )
-  const notes = kept.flatMap((label) =>
-    spec.labels[label]
+  const kept = withKeptValues(written, active, lifted.spec.labels)
+  if (kept === written) return lifted
+  const { spec } = liftLabels(kept, faultOf)
+  const notes = protectionLabels.flatMap((label) =>
+    spec.labels[label] && !lifted.spec.labels[label]
       ? `Service ${spec.name} keeps ${describeLabel(label, spec.labels[label])}.`
       : [],
   )

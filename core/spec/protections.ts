@@ -6,7 +6,7 @@ import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
 import { memoized, setOf } from '../base/maps.ts'
 import { foreignGuard, hasHostLabel } from '../object/domains/host-labels.ts'
-import type { Labels } from '../object/meta.ts'
+import { type Labels, pickLabels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { hasNodeScope, scopeLabel } from '../object/node-scope.ts'
 import { unversionedName } from '../object/secret.ts'
@@ -17,6 +17,7 @@ import { openedPorts, openingWarnings, portsOf, withPorts } from './bound-ports.
 import { describeLabel, isQuotable, type LabelRow, labelsWhere, labelTable } from './label-table.ts'
 import { liftedLabel, liftLabels } from './lifted-labels.ts'
 import { serviceLabelFault } from './own-labels.ts'
+import { withContainer } from './same-service.ts'
 
 export type Protection = NonNullable<LabelRow['protection']>
 
@@ -90,6 +91,17 @@ function withRunningLabel(spec: ServiceSpec, running: ServiceSpec, label: string
   if (!container.labels?.[label] || value === undefined || value !== spec.labels[label]) return spec
   const labels = { ...container.labels, [label]: value }
   return { ...spec, task: { ...spec.task, container: { ...container, labels } } }
+}
+
+/**
+ * A container label whose value is ignored must not end the protection that the present value gives. `active` and
+ * `lifted` are the service's labels before and after the change.
+ */
+export function withKeptValues(spec: ServiceSpec, active: Labels, lifted: Labels): ServiceSpec {
+  const { labels = {} } = spec.task.container
+  const kept = protectionLabels.filter((label) => labels[label] && active[label] && !lifted[label])
+  if (kept.length === 0) return spec
+  return withContainer(spec, { labels: { ...labels, ...pickLabels(active, kept) } })
 }
 
 /** Returns the spec without the protections for whose labels `isDropped` returns true. */

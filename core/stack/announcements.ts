@@ -4,9 +4,12 @@
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
+import { isServiceSetting } from '../object/label-families.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { RevisionService } from '../object/stack-revision.ts'
 import { portsOf } from '../spec/bound-ports.ts'
+import { describeLabel } from '../spec/label-table.ts'
+import { effectiveLabels } from '../spec/protections.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { serviceDifferences } from './differences.ts'
 import { hasOtherImage } from './plan.ts'
@@ -39,6 +42,7 @@ export function announcementsOf(
     const undone = undoneIn(deployed.get(wanted.spec.name), before.spec, wanted.spec)
     lines.push(
       ...imageLines(before, wanted),
+      ...liftedLines(before.spec, wanted.spec),
       ...lossesOf(before.spec),
       ...undone.map(
         (each) => `Service ${wanted.spec.name} loses a change that was made by hand: ${each}`,
@@ -54,6 +58,17 @@ function addressesOf(spec: ServiceSpec): readonly string[] {
     ...hostRoutesOf(spec.labels).map((route) => `domain ${formatRoute(route).replace(/\/$/, '')}`),
     ...new Set(ports.map(({ publishedPort, protocol }) => `port ${publishedPort}/${protocol}`)),
   ]
+}
+
+/** The client names the labels that it has moved, but only the cluster knows which ones it lifts. */
+function liftedLines(before: ServiceSpec, wanted: ServiceSpec): readonly string[] {
+  const had = effectiveLabels(before)
+  const texts = Object.entries(effectiveLabels(wanted)).flatMap(([label, value]) =>
+    had[label] || wanted.labels[label] || !isServiceSetting(label)
+      ? []
+      : describeLabel(label, value),
+  )
+  return texts.length === 0 ? [] : [`Service ${wanted.name} now uses ${texts.join(', ')}.`]
 }
 
 function imageLines(before: RevisionService, wanted: RevisionService): readonly string[] {

@@ -23,6 +23,7 @@ import {
   effectiveLabels,
   type Protection,
   protectionWarnings,
+  withKeptValues,
   withProtections,
 } from '../spec/protections.ts'
 import { changesAccess, restoredWarnings } from '../spec/rollback-warnings.ts'
@@ -69,7 +70,8 @@ export function planStack(
     let { spec } = service
     for (const [kind, running] of from) {
       if (retained[intent].includes(kind)) spec = withProtections(spec, running, { kinds: [kind] })
-      warnings.push(...protectionWarnings(running, spec, [kind]))
+      const kept = withKeptValues(spec, effectiveLabels(running), effectiveLabels(spec))
+      warnings.push(...protectionWarnings(running, kept, [kind]))
     }
     if (spec !== service.spec) warnings.push(`${keptText(service.spec, spec)} during the rollback.`)
     const running = state.services.get(spec.name)

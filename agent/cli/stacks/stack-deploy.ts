@@ -6,6 +6,7 @@ import { rulesTitles } from '../../../core/compose/rules.ts'
 import { restartNote } from '../../../core/compose/service/lifecycle.ts'
 import { scopedName } from '../../../core/compose/stack-json.ts'
 import { describeLabel } from '../../../core/spec/label-table.ts'
+import { protectionLabels } from '../../../core/spec/protections.ts'
 import type { PlanJson } from '../../../core/stack/plan-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -117,13 +118,15 @@ function warnOfSwitch(io: CliIo, { stack, deployed, file }: LoadedFiles, plan: P
   writeChanges(io, io.stderr, redactPlan(plan))
 }
 
-/** Names the labels that this deployment moves to a service which does not have them yet. */
+/** Names the labels that this deployment moves to a service which does not have these values yet. */
 function activeLabelLines({ loaded, deployed }: ResolvedStack): readonly string[] {
   return Object.keys(loaded.file.services).flatMap((key) => {
     const name = scopedName(loaded.stack, key)
     const active = deployed.get(name)?.Spec?.Labels ?? {}
     const added = Object.entries(loaded.movedLabels.get(key) ?? {}).filter(
-      ([label]) => !active[label],
+      // The plan warns about a changed protection.
+      ([label, value]) =>
+        !active[label] || (active[label] !== value && !protectionLabels.includes(label)),
     )
     const texts = added.map(([label, value]) => describeLabel(label, value))
     return texts.length === 0 ? [] : `Service ${name} now uses ${texts.join(', ')}.`

@@ -2,7 +2,7 @@
 // does this, so the labels need the same grants in both places, and no stored label can become a privilege.
 
 import { formatRoute, hostRoutesOf } from '../../object/domains/host-labels.ts'
-import { movedFamilyOf } from '../../object/label-families.ts'
+import { isServiceSetting, movedFamilyOf } from '../../object/label-families.ts'
 import type { Labels } from '../../object/meta.ts'
 import { isMeantForSkep, labelAdvice, meantLabel } from '../../spec/label-advice.ts'
 import { labelTable } from '../../spec/label-table.ts'
@@ -40,6 +40,8 @@ export function withMovedLabels(
   const routes = new Set(Object.values(services).flatMap(({ deploy }) => routesIn(deploy?.labels)))
   for (const [key, written] of Object.entries(file.services)) {
     const own = written.deploy?.labels ?? {}
+    if (isSelected(selection, key))
+      problems.push(...mistypedProtections(key, written, deployedLabelsOf(key)))
     // A label under `deploy.labels` takes precedence, and the cluster warns about the other value.
     const free = Object.entries(written.labels ?? {}).filter(
       ([label, value]) => value !== '' && (own[label] ?? value) === value,
@@ -86,6 +88,22 @@ export function withMovedLabels(
     warnings,
     problems,
   }
+}
+
+/** The leader lifts the labels for backups and copies, and would take a typing error for their removal. */
+function mistypedProtections(
+  key: string,
+  { labels = {}, deploy }: ComposeService,
+  active: Labels,
+): readonly Finding[] {
+  const place = ['services', key, 'labels']
+  return Object.keys(labels).flatMap((label) => {
+    if (!isMeantForSkep(label) || labelTable.has(label)) return []
+    const meant = meantLabel(label, 'service') ?? ''
+    const isLost = active[meant] && !labels[meant] && !deploy?.labels?.[meant]
+    if (!isLost || movedFamilyOf(meant) || !isServiceSetting(meant)) return []
+    return { place, message: `${formatPlace(place)}: label ${label}: did you mean ${meant}?` }
+  })
 }
 
 function routesIn(labels: Labels = {}): readonly string[] {
