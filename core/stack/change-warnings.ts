@@ -134,7 +134,10 @@ function formatWarnings(
   before: Service | undefined,
   spec: ServiceSpec,
 ): readonly string[] {
-  const [running, to] = [before && likelyDatabaseOf(before.spec), likelyDatabaseOf(spec)]
+  const to = likelyDatabaseOf(spec)
+  // A version whose update has not completed cannot have rewritten files that no other version opens.
+  const isOpen = before?.updateStatus?.state.endsWith('completed') === false && !to?.isConverting
+  const running = before && likelyDatabaseOf((isOpen && before.healthySpec) || before.spec)
   const writerOf = (source: string) =>
     running?.sources.includes(source) ? running : view.get('volume', source)?.database
   const source = to?.sources.find(writerOf)

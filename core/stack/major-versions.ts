@@ -1,5 +1,6 @@
 // Keeps a moved tag, such as postgres:latest, from giving a database's files to another major version. Such a
-// version refuses the files, or converts them so that no rollback helps. Editing the `image` line is consent.
+// version refuses the files, or converts them so that no rollback helps. Editing the `image` line is consent,
+// and causes only a warning.
 
 import { defined } from '../base/defined.ts'
 import { lookUp } from '../base/look-up.ts'
@@ -27,7 +28,7 @@ export interface MovedDatabase {
   readonly before?: ServiceSpec
 }
 
-/** Returns undefined unless the service gets another image for existing files, although its line is unchanged. */
+/** Returns undefined unless existing files get another image, and the `image` lines do not show both versions. */
 export function findMovedDatabase(
   view: View,
   { spec, imageId }: RevisionService,
@@ -42,9 +43,6 @@ export function findMovedDatabase(
     own ? withImpliedMounts(spec, replicaPaths(spec.name, own.task)) : withLeftVolumes(view, spec),
   )
   if (database === undefined) return undefined
-  // A tag such as postgres:17 or mysql:8.4 never leaves its version.
-  if (database.version !== undefined && (!database.isConverting || database.version.includes('.')))
-    return undefined
   for (const source of database.sources) {
     // The service may have been renamed.
     const writers = services.filter((each) => likelyDatabaseOf(each.spec)?.sources.includes(source))
@@ -54,13 +52,21 @@ export function findMovedDatabase(
     const before =
       writer && (provenSpecOf(view, writer, nowMs) ?? (recorded ? undefined : writer.spec))
     const old = writer && before ? imageOfSpec(writer, before) : recorded
-    if (old === undefined || old.line !== spec.labels[imageLabel] || !isFixed(old)) continue
+    if (old === undefined || !isFixed(old)) continue
+    if (hasFixedVersion(likelyDatabaseOf(withContainer(spec, { image: old.line })))) continue
     const isSame =
       old.name === spec.task.container.image &&
       (old.id === undefined || old.id === (imageId ?? old.id))
     if (!isSame) return { database, source, old, ...defined({ before }) }
   }
   return undefined
+}
+
+/** A tag such as postgres:17 or mysql:8.4 never leaves its version. */
+function hasFixedVersion(database: Database | undefined): boolean {
+  return (
+    database?.version !== undefined && (!database.isConverting || database.version.includes('.'))
+  )
 }
 
 /** A name without a digest or an ID cannot bring the old image back. */
@@ -79,6 +85,13 @@ export function keepMajorVersion(
 ): { readonly service: RevisionService; readonly warnings: readonly string[] } {
   const [from, to] = [versionInImage(database, env.old), versionInImage(database, env.next)]
   const isKnown = from !== undefined && to !== undefined
+  const { title, isConverting } = database
+  const effect = isConverting ? 'may irreversibly convert' : 'cannot open'
+  const place = describeVolume(firstVolumeOf(source))
+  if (old.line !== wanted.spec.labels[imageLabel]) {
+    const text = `Service ${wanted.spec.name} changes from ${title} ${from} to ${to}, which ${effect} the database in ${place}.`
+    return { service: wanted, warnings: isKnown && from !== to ? [text] : [] }
+  }
   if (isKnown ? from === to : database.version !== undefined)
     return { service: wanted, warnings: [] }
   const { imageId: _id, imageOrigin: _origin, spec, ...rest } = wanted
@@ -93,11 +106,9 @@ export function keepMajorVersion(
   const placement = { ...others, ...defined({ platforms: before?.task.placement?.platforms }) }
   const tagged = (version: string | undefined): string =>
     `${old.line.replace(/:[^/]*$/, '')}:${version ?? 'VERSION'}`
-  const { title, isConverting } = database
   const cause = isKnown
     ? `${title} ${from}, because ${old.line} is now version ${to}, which`
     : `its image, because ${old.line} has changed, and its versions could not be compared. Another major version`
-  const effect = isConverting ? 'may irreversibly convert' : 'cannot open'
   const upgrade = isConverting
     ? `make a backup, and then write ${tagged(to)}`
     : `dump the database, write ${tagged(to)} with a new volume, and load the dump`
@@ -108,7 +119,7 @@ export function keepMajorVersion(
       ...defined({ imageId: old.id }),
     },
     warnings: [
-      `Service ${spec.name} keeps ${cause} ${effect} the database in ${describeVolume(firstVolumeOf(source))}. To get the updates of the present version, write ${tagged(from)} in the file. To upgrade, ${upgrade}.`,
+      `Service ${spec.name} keeps ${cause} ${effect} the database in ${place}. To get the updates of the present version, write ${tagged(from)} in the file. To upgrade, ${upgrade}.`,
     ],
   }
 }

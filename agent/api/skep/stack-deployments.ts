@@ -79,13 +79,14 @@ const promotionJson = schema.object<{
 type Propose = (view: View, state: StackState) => StackProposal
 
 export async function previewStack(call: ClusterRequestContext): Promise<void> {
-  const { plan } = await proposalOf(call, await readDeployment(call))
+  const { propose, keptImages } = await readDeployment(call)
+  const { plan } = await proposalOf(call, propose)
   const json = await planJson(call, await withContentRefusal(call, plan))
-  sendJson(call, 200, { ...json, Changes: plan.announce?.() ?? [] })
+  sendJson(call, 200, { ...json, Changes: plan.announce?.() ?? [], KeptImages: keptImages })
 }
 
 export async function deployStack(call: ClusterRequestContext): Promise<void> {
-  await carryOut(call, await readDeployment(call))
+  await carryOut(call, (await readDeployment(call)).propose)
 }
 
 /** With `Revision`, the promotion is refused if another pilot has replaced that revision. */
@@ -191,7 +192,9 @@ async function readRequest(call: ClusterRequestContext): Promise<DeployRequest> 
   return { ...request, services }
 }
 
-async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
+async function readDeployment(
+  call: ClusterRequestContext,
+): Promise<{ readonly propose: Propose; readonly keptImages: readonly string[] }> {
   const { backend, access } = call.api
   const request = await readRequest(call)
   await checkSpecs(
@@ -265,7 +268,10 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
           ),
       },
     )
-  return (view, state) => hurried(propose(view, state), request.isUrgent)
+  return {
+    propose: (view, state) => hurried(propose(view, state), request.isUrgent),
+    keptImages: services.flatMap((each, at) => (each === built[at] ? [] : each.spec.name)),
+  }
 }
 
 /** The plan sees the whole cluster, but names nothing outside the stack to the role `deploy`. */

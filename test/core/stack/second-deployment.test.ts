@@ -143,10 +143,11 @@ for (const [line, old, next, warning] of [
     },
   )
 
-t.test('an edited line gets the new major version', async (t) => {
+t.test('an edited line gets the new major version, with a warning', async (t) => {
   const site = new Site().settle({ db: database('postgres:latest', 1) })
   t.same(resolve(site, database('postgres:trixie', 2), 'PG_MAJOR=17', 'PG_MAJOR=18'), [
     pinned('postgres:trixie', 2),
+    'Service shop_db changes from PostgreSQL 17 to 18, which cannot open the database in volume shop_db.',
   ])
 })
 
@@ -159,6 +160,33 @@ t.test("the volumes of a removed stack remember its rules and its database's ima
     resolve(site, database('postgres:latest', 2), 'PG_MAJOR=17', 'PG_MAJOR=18')[0],
     pinned('postgres:latest', 1),
   )
+})
+
+t.test('the version of a failed update is not taken for that of the files', async (t) => {
+  const site = new Site().settle({ db: database('postgres:16', 1) })
+  site.cluster.imageOn = () => 'crash:100'
+  site.settle({ db: database('postgres:166', 2) })
+  const warningsOf = (line: string, version: number) =>
+    site.propose({ db: database(line, version) }).plan.warnings.join(' ')
+  t.match(warningsOf('postgres:17', 3), 'changes from PostgreSQL 16 to 17')
+  site.settle({ db: database('postgres:17', 3) })
+  t.notMatch(warningsOf('postgres:16', 1), 'changes from')
+})
+
+t.test('a plan names a new backup label, and no loss if its value is invalid', async (t) => {
+  const db = database('postgres:16', 1)
+  const labelled = (labels: Record<string, string>) => ({
+    db: { ...db, container: { ...db.container, labels } },
+  })
+  const site = new Site().settle({ db })
+  t.same(announce(site, labelled(schedule)), [
+    'Service shop_db now uses skep.backup.schedule="0 3 * * *".',
+  ])
+  site.settle(labelled(schedule))
+  const warningsOf = (labels: Record<string, string>) =>
+    site.propose(labelled(labels)).plan.warnings.join(' ')
+  t.notMatch(warningsOf({ 'skep.backup.schedule': '0 25 * * *' }), 'no longer backed up')
+  t.match(warningsOf({}), 'no longer backed up')
 })
 
 const remove = (site: Site): Site => {
