@@ -49,5 +49,6 @@ export async function showLeftRules(call: ClusterRequestContext): Promise<void> 
   const left = leftByStack(await unscoped(call.api).backend.read(), stackParam(call))
   sendJson(call, 200, {
     Rules: left === undefined ? '' : left.hasComposeRules ? 'compose' : 'swarm',
+    Origin: left?.origin ?? '',
   })
 }

@@ -20,6 +20,7 @@ import { flagValues } from '../flags/flags.ts'
 import { withoutMessages, writeLine, writeWarning } from '../messages.ts'
 import { findProject, type Project } from './find-project.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
+import type { DeployedRules } from './resolve/stack-rules.ts'
 
 export interface NameUse {
   /** True if the command can stop, change or delete something. */
@@ -171,10 +172,16 @@ export async function checkOrigin(
 /** A deployment only warns, because a colleague's checkout may have added or removed a service. */
 export async function warnOfOtherProject(
   context: CommandContext,
-  project: Checkout,
+  project: Checkout & { readonly deployed: DeployedRules },
   services: readonly ServiceJson[],
 ): Promise<void> {
   if ((await context.io.localFiles()).isRepository) return
+  const { leftOrigin } = project.deployed
+  if (leftOrigin && leftOrigin !== `${hostname()}:${project.directory}`)
+    writeWarning(
+      context.io,
+      `Stack ${project.stack} was last deployed from ${leftOrigin}, and its data still exists. A deployment from here uses its named volumes, but not the data in that directory. If this is another project, choose another name with "agent stack deploy NAME".`,
+    )
   const found = await compareCheckout(context, project, services)
   if (found.type !== 'other') return
   writeWarning(
@@ -196,8 +203,11 @@ async function compareCheckout(
   const deployed = namesIn(services, stack)
   if (deployed.length === 0) return { type: 'same' }
   const path = `/skep/stacks/${encodeURIComponent(stack)}/history`
-  const { Revisions = [] } = (await unlessFailing(context.api.get<HistoryJson>(path))) ?? {}
-  const origin = Revisions.findLast(({ Origin }) => Origin !== 'found running')?.Origin
+  const { Revisions = [], Current } =
+    (await unlessFailing(context.api.get<HistoryJson>(path))) ?? {}
+  const known = Revisions.filter(({ Origin }) => Origin !== 'found running')
+  // A rollback makes an earlier revision the current one.
+  const origin = (known.find((each) => each.Revision === Current) ?? known.at(-1))?.Origin
   if (origin === `${hostname()}:${directory}`) return { type: 'same' }
   if (origin === undefined) {
     const keys = servicesInFiles(sources).map(([key]) => key)

@@ -3,6 +3,7 @@
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { type ListForm, writeFormatted } from '../output/list.ts'
+import { warnOfOtherProject } from './project-names.ts'
 import { resolveStack } from './resolve/stack-resolve.ts'
 import { changesOf, fetchPlan, refusalOf, writeChanges, writePlanWarnings } from './stack-plan.ts'
 import { spareUnselected } from './unselected-services.ts'
@@ -24,6 +25,7 @@ export async function diffStack(typed: CommandContext): Promise<number> {
   if (format !== '') writeFormatted(io.stdout, { form: changeForm, format, rows })
   else if (rows.length > 0) writeChanges(io, io.stdout, plan)
   else writeLine(io.stdout, `Nothing would change in stack ${resolved.loaded.stack}`)
+  await warnOfOtherProject(context, resolved.loaded, [...resolved.deployed.values()])
   writePlanWarnings(io, plan)
   if (plan.Refusals.length > 0) {
     writeWarning(io, 'This deployment would be refused:')

@@ -6,12 +6,14 @@ import { namespaceLabel } from '../../object/name-scope.ts'
 import { isOneOff } from '../../object/one-off.ts'
 import type { Service } from '../../object/service.ts'
 import { hasComposeRules } from '../../object/stack.ts'
+import { revisionOf } from '../../object/stack-revision.ts'
 import { firstVolumeOf } from '../../object/volume/replica-volumes.ts'
 import { claimsOf, type LeftService, type Volume } from '../../object/volume/volume.ts'
 import { likelyDatabaseOf } from '../../spec/databases.ts'
 import { writtenData } from '../../spec/writers.ts'
 import { imageOfSpec, provenSpecOf } from '../../stack/major-versions.ts'
 import type { Draft } from '../../store/draft.ts'
+import { historyOf } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
 
 export function recordLeftService(draft: Draft, service: Service): void {
@@ -27,6 +29,9 @@ export function recordLeftService(draft: Draft, service: Service): void {
     stack === undefined ? [] : [...claims, ...writtenData(spec.task).map(firstVolumeOf)]
   const proven = sources.length > 0 ? provenSpecOf(draft, service, draft.nowMs) : undefined
   const found = proven && likelyDatabaseOf(proven)
+  const history = historyOf(draft, stack ?? '')
+  const from = revisionOf(history, history?.current)?.origin
+  const origin = from?.type === 'files' ? `${from.machine}:${from.directory}` : undefined
   const hasFailed = draft.tasksOfService(service.id).some(({ status }) => status.state === 'failed')
   for (const source of new Set([...sources, ...others])) {
     const volume = draft.get('volume', source)
@@ -43,7 +48,7 @@ export function recordLeftService(draft: Draft, service: Service): void {
     const left: LeftService | undefined =
       stack === undefined
         ? before
-        : { stack, hasComposeRules: hasComposeRules(spec.labels), ...defined({ image }) }
+        : { stack, hasComposeRules: hasComposeRules(spec.labels), ...defined({ image, origin }) }
     draft.put<Volume>({ ...rest, ...defined({ database, left }) })
   }
 }

@@ -82,6 +82,8 @@ export interface Volume extends Meta<VolumeId> {
 export interface LeftService {
   readonly stack: string
   readonly hasComposeRules: boolean
+  /** The machine and the directory of the stack's files, separated by a colon. */
+  readonly origin?: string
   /** Present for a database. `line` is the image as the file has named it. */
   readonly image?: { readonly line: string; readonly name: string; readonly id?: string }
 }

@@ -31,6 +31,8 @@ export interface DeployedRules {
   readonly stored?: StoredRules
   /** The rules of a removed stack of this name, whose data still exists. */
   readonly left?: StackRules
+  /** The machine and the directory from which that stack was deployed. */
+  readonly leftOrigin?: string
   readonly hasEdition?: boolean
   /** The labels of the deployed services, by their names. */
   readonly labels?: ReadonlyMap<string | undefined, Readonly<Record<string, string>> | undefined>
@@ -59,9 +61,14 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
       const path = `/skep/stacks/${encodeURIComponent(stack)}/rules`
       const answer = (await api.isOlderThan('0.4.0'))
         ? undefined
-        : await api.get<{ readonly Rules?: string }>(path).catch(unlessUnknownRoute)
+        : await api
+            .get<{ readonly Rules?: string; readonly Origin?: string }>(path)
+            .catch(unlessUnknownRoute)
       const left = stackRules.find((each) => each === answer?.Rules)
-      return { hasEdition: !(await api.isOlderThan('0.3.0')), ...defined({ left }) }
+      return {
+        hasEdition: !(await api.isOlderThan('0.3.0')),
+        ...defined({ left, leftOrigin: answer?.Origin }),
+      }
     }
     const labels = services.map(({ Spec: spec }) => spec?.Labels)
     return {
