@@ -1,7 +1,10 @@
 // Finds the files of a project that have changed since a deployment sent them. Compose mounts the files
 // themselves, so its users expect a restart to pick up an edit.
 
+import type { ComposeService } from '../../../core/compose/compose-file.ts'
+import { scopedName } from '../../../core/compose/stack-json.ts'
 import { unversionedName } from '../../../core/object/secret.ts'
+import { formatNames } from '../../../core/status/wording.ts'
 import { type CommandContext, unlessFailing } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { forProject, loadProject, projectIfAny } from './project-names.ts'
@@ -15,35 +18,43 @@ export async function warnOfOutdatedFiles(
   stack: string,
   members: readonly StackMember[],
 ): Promise<void> {
-  const used = new Set(
-    members.flatMap(
-      ({
-        spec: {
-          task: { container },
-        },
-      }) => [
-        ...(container.configs ?? []).map(({ configName }) => configName),
-        ...(container.secrets ?? []).map(({ secretName }) => secretName),
-      ],
-    ),
-  )
-  if (used.size === 0 || (await projectIfAny(context))?.stack !== stack) return
-  const families = new Set([...used].map(unversionedName))
-  const paths = (await unlessFailing(readVersions(context))) ?? []
-  const changed = paths.flatMap(({ name, path }) =>
-    families.has(unversionedName(name)) && !used.has(name) ? path : [],
-  )
+  if (members.every((each) => filesOf(each).length === 0)) return
+  if ((await projectIfAny(context))?.stack !== stack) return
+  const versions = await unlessFailing(readVersions(context))
+  const changed = members.flatMap((member) => {
+    const [used, wanted] = [filesOf(member), versions?.get(member.spec.name)]
+    if (wanted === undefined) return []
+    const isGone = ({ name }: SentFile): boolean =>
+      !wanted.some((each) => unversionedName(each.name) === unversionedName(name))
+    const added = wanted.filter(({ name }) => !used.some((each) => each.name === name))
+    return [...added, ...used.filter(isGone)].flatMap(({ path }) => path ?? [])
+  })
   if (changed.length === 0) return
   writeWarning(
     context.io,
-    `A restart keeps the deployed copy of ${[...new Set(changed)].join(', ')}, which has changed since. To apply the change, run "agent stack deploy".`,
+    `A restart keeps the deployed files, but the project has since changed ${formatNames([...new Set(changed)])}. To apply the change, run "agent stack deploy".`,
   )
 }
 
-/** Returns the names that a deployment would give to the project's files now. */
+interface SentFile {
+  /** The name of the secret or config. */
+  readonly name: string
+  readonly path: string | undefined
+}
+
+/** A deployed file is known only by its path in the container. */
+function filesOf({ spec }: StackMember): readonly SentFile[] {
+  const { configs = [], secrets = [] } = spec.task.container
+  return [
+    ...configs.map(({ configName, file }) => ({ name: configName, path: file?.name })),
+    ...secrets.map(({ secretName, file }) => ({ name: secretName, path: file?.name })),
+  ]
+}
+
+/** Returns the files that a deployment would give to each service now. */
 async function readVersions(
   outer: CommandContext,
-): Promise<readonly { readonly name: string; readonly path: string }[]> {
+): Promise<ReadonlyMap<string, readonly SentFile[]>> {
   const context = forProject(outer)
   const written = await loadProject(outer)
   const { loaded, contents } = await withPlannedBinds(
@@ -53,8 +64,16 @@ async function readVersions(
   )
   const { stack, file, directory } = loaded
   const files = await findVersions(context, { stack, file, contents, isPreview: true })
-  return files.flatMap(({ kind, key, name }) => {
-    const path = file[`${kind}s`]?.[key]?.file
-    return path === undefined ? [] : { name, path: path.replace(`${directory}/`, './') }
-  })
+  const mountedBy = (service: ComposeService): readonly SentFile[] =>
+    (['config', 'secret'] as const).flatMap((kind) =>
+      (service[`${kind}s`] ?? []).map(({ source }) => {
+        const object = file[`${kind}s`]?.[source]
+        const { name = object?.name ?? source } =
+          files.find((each) => each.kind === kind && each.key === source) ?? {}
+        return { name, path: object?.file?.replace(`${directory}/`, './') }
+      }),
+    )
+  return new Map(
+    Object.entries(file.services).map(([key, each]) => [scopedName(stack, key), mountedBy(each)]),
+  )
 }

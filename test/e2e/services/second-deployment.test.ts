@@ -1,7 +1,7 @@
 // Takes one Compose project through the edits of its first month. n1 is a manager with the built-in runtime and
 // a registry, and n2 is a worker with Docker.
 
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { shellWord } from '../../../core/base/shell-word.ts'
@@ -102,6 +102,9 @@ t.test('a moved tag is fetched and named, but brings no new major version', asyn
 
 t.test('the rules, the data and the version of the database outlast "stack down"', async (t) => {
   await agent('stack down --detach=false')
+  await t.rejects(agent('stack run db true'), /tag of service shop_db has moved/)
+  writeProject('', 'yours/shop')
+  t.match(await agent('stack diff', 'yours/shop'), /last deployed from \S+mine\/shop, and its data/)
   writeProject('deploy: {labels: {skep.host: "shop.example:80", skep.host.https: "off"}}')
   t.match(
     await agent('stack deploy --wait'),
@@ -121,7 +124,11 @@ t.test('replicas spread with a read-only directory, and a restart names an edit'
     async () => new Set((await tasksOf('shop_web', '{{.Node}}')).trim().split('\n')).size === 2,
   )
   write('mine/shop/config/motd', 'two')
-  t.match(await agent('stack restart web'), /keeps the deployed copy of \.\/config\/motd/)
+  t.match(await agent('stack restart web'), /has since changed \.\/config\/motd\./)
+  const [motd, news] = ['motd', 'news'].map((name) => join(lab.directory, 'mine/shop/config', name))
+  renameSync(motd, news)
+  t.match(await agent('stack restart web'), /changed \.\/config\/news.* \/config\/motd/)
+  renameSync(news, motd)
 })
 
 t.test('a second checkout is the same project, and a namesake is not', async (t) => {
@@ -147,4 +154,9 @@ t.test('a terminal shows a failure without changing the exit status', async (t) 
     await agent('stack deploy', 'other/shop'),
     /WARNING: Stack shop was deployed from .* replaces that project's services/,
   )
+})
+
+t.test('after a rollback, the namesake is refused again', async (t) => {
+  await agent('stack rollback --detach shop')
+  await t.rejects(agent('stack down', 'other/shop'), /may belong to another project/)
 })
