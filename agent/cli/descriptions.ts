@@ -98,7 +98,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'stack allow':
     'A grant lets the deploy keys and the repository of a stack use one thing outside the stack, such as a port, a host name or a directory. Without GRANT, the command lists the grants. Removing a grant stops no service.',
   'stack deploy':
-    'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Missing images of services with the key build are built first. By default the command returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
+    'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Missing images of services with the key build are built first. On a terminal, the command shows the progress for up to a minute. Otherwise, or with --detach, it returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
   'stack exec':
     'Runs the command in the container of a service, on whichever node it runs. As in Compose, the command receives piped input, and gets a pseudo-TTY if you use a terminal.',
   'stack logs':

@@ -44,7 +44,9 @@ export function restoredWarnings(from: ServiceSpec, to: ServiceSpec): readonly s
     .map((each) => `variable ${nameOf(each)}`)
   return [
     ...(ports.length > 0
-      ? [`Service ${to.name} publishes port ${formatList(ports)} on all addresses again.`]
+      ? [
+          `Service ${to.name} publishes its container port ${formatList(ports)} on all addresses again.`,
+        ]
       : []),
     ...(variables.length > 0 ? [restoredSecretText(`${formatList(variables)} of ${to.name}`)] : []),
   ]
