@@ -14,7 +14,7 @@ const [manager, worker] = [cluster.agent(0), cluster.agent(1)]
 
 t.test('an empty audit trail names the command that starts it', async (t) => {
   t.match(await manager.cli('audit'), { code: 0, stderr: /run "agent audit --start"/ })
-  t.match(await manager.cli('audit', '--start'), { code: 0, stderr: /now uses state version 4/ })
+  t.match(await manager.cli('audit', '--start'), { code: 0, stderr: /^$/ })
   t.equal((await manager.cli('audit', '--start')).stderr, '')
   await manager.mustCli(
     ...['service', 'create', '-d', '--name', 'shop_web', '--replicas', '2'],

@@ -88,7 +88,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
         services: { db: shell('sleep 999', { configs: ['motd'] }), web: shell(program), ...more },
         configs: { motd: { content: motd } },
       })
-      t.match((await mustUp('a', version('one', 'sleep 999'))).stderr, /state version 4/)
+      t.notMatch((await mustUp('a', version('one', 'sleep 999'))).stderr, /state version/)
       const good = await specs('a')
       const broken = version('two', 'echo no database; exit 3', { extra: shell('sleep 999') })
       // A busy Docker can take seconds to report an exit, and a later failure does not count.
