@@ -101,7 +101,8 @@ export async function followDeployment(context: CommandContext, deployed: Deploy
     const { ending, errors } = await waitOnStack(context, deployed, options)
     checkWait({
       ending,
-      errors: errors.length === 0 ? [] : [...errors, ...(await adviceAfter(context, deployed))],
+      errors:
+        errors.length === 0 ? [] : [...errors, ...(await adviceAfter(context, deployed, errors))],
     })
   }
   await showHosts(context, ids, options)
@@ -123,7 +124,7 @@ async function glance(context: CommandContext, deployed: Deployed): Promise<void
     throw error
   })
   const advice =
-    ending === 'finished' && errors.length > 0 ? await adviceAfter(context, deployed) : []
+    ending === 'finished' && errors.length > 0 ? await adviceAfter(context, deployed, errors) : []
   for (const line of [...errors, ...advice]) writeLine(io.stderr, line)
   if (ending === 'timeout')
     writeLine(
@@ -148,6 +149,7 @@ function waitOnStack(
 async function adviceAfter(
   { api }: CommandContext,
   { stack, revision }: Deployed,
+  errors: readonly string[],
 ): Promise<readonly string[]> {
   if (revision === undefined) return []
   const signal = AbortSignal.timeout(adviceMsMax)
@@ -160,6 +162,7 @@ async function adviceAfter(
     return [
       `Revision ${revision} was replaced by revision ${Current} during the wait, so these errors may not be its own.`,
     ]
+  if (errors.some((each) => each.includes(`"agent stack rollback ${stack}"`))) return []
   const canUndo =
     Rollout.Kind === 'deploy' &&
     Revisions.some((each) => each.Revision < revision && each.State !== 'failed')

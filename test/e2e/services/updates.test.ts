@@ -219,7 +219,11 @@ t.test('stack deploy reports every service that was rolled back or paused', asyn
   t.same(failed.stdout.match(/\w+ converged/g), ['s_fine converged'])
   t.match(failed.stderr, /^s_back: service update failed: .*exit \(7\)\nService s_back was rolled/m)
   t.match(failed.stderr, /^s_late: service update failed: .*exit \(7\)\nService s_late was rolled/m)
-  t.match(failed.stderr, /^s_stop: service update paused: .*exit \(7\)\n.*service rollback s_stop/m)
+  t.match(
+    failed.stderr,
+    /^s_stop: service update paused: .*exit \(7\)\n.*"agent stack rollback s"/m,
+  )
+  t.equal(failed.stderr.match(/stack rollback/g)?.length, 1)
   const fixed = await deploy(false)
   t.equal(fixed.code, 0, `the earlier failures do not fail the next deployment: ${fixed.stderr}`)
   // The Docker client of Debian 12 does not know --detach.
