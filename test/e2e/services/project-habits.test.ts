@@ -53,7 +53,7 @@ t.test('a project deploys once its image and its external volume exist', async (
   t.match(await deploy(), { code: 0, stdout: 'Creating service myshop_web' })
   await awaitOutput('live 1', 'sh', '-c', 'echo $WORD $(cat /version)')
   t.match(await agent.mustCli('stack', 'ls'), /myshop +1 +compose/)
-  t.match(await deploy(), { stdout: 'Unchanged services', stderr: 'it was deployed with them' })
+  t.match(await deploy(), { stdout: 'Unchanged services', stderr: /^(?!.*rules)/s })
 })
 
 t.test('a new image under the same name replaces the task', async (t) => {

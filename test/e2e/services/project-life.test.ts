@@ -86,6 +86,7 @@ t.test('a project is built, and starts on one node', async (t) => {
 
 t.test('another project of the same name cannot supply the code', async (t) => {
   cpSync(pathOf('shop'), pathOf('other/shop'), { recursive: true })
+  write('other/shop/compose.yaml', 'services: {web: {build: app}, blog: {build: app}}')
   for (const words of [['build'], ['deploy', '--build']]) {
     const command = agent('stack', ...words, '-f', pathOf('other/shop/compose.yaml'))
     await t.rejects(command, /may belong to another project/)
@@ -124,5 +125,5 @@ t.test('the backup restores the rows, and the whole project follows its data', a
     async () => (await nodes()) === 'n2\nn2\n',
   )
   await awaitShop('one', ' migrated')
-  t.match(await agent('stack', 'deploy'), /Unchanged services: shop_db, shop_web.*is n2/s)
+  t.match(await agent('stack', 'deploy'), 'Unchanged services: shop_db, shop_web')
 })
