@@ -28,7 +28,7 @@ export function factsOf(containers: readonly Container[], history: History): Fac
       ['image', read(identityPath)],
       ...environment.map((each) => [`variable ${each.split('=')[0]}`, each.replace(/^.*?=/, '')]),
       ['label', labels['com.example.team']],
-      ...directories.map((path) => [`directory ${path}`, filesIn(container, path).join(' ')]),
+      ...directories.map((path) => [`directory ${path}`, listingOf(container, path)]),
       ...Object.keys(mountedFiles).map((path) => [`file ${path}`, read(path)]),
     ]
     return entries.flatMap(([subject, value]) =>
@@ -36,6 +36,13 @@ export function factsOf(containers: readonly Container[], history: History): Fac
     )
   })
   return Object.fromEntries(facts)
+}
+
+/** Neither program defines which of two independent services fills a new volume that they share. */
+function listingOf(container: Container, path: string): string {
+  const listing = filesIn(container, path).join(' ')
+  const { Name = '' } = container.mounts.find(({ Destination }) => Destination === path) ?? {}
+  return Name.endsWith('_shared') ? listing.replace(/from-\S+/, 'from-an-image') : listing
 }
 
 export function fateOf({ replica, id, pid }: Container, history: History): Fate {
