@@ -101,7 +101,7 @@ await onBoth("requests on the agent's socket leave one writer", async (t, agent)
   await must(agent, 'restart', name)
   await serves('xxx')
   const updated = await docker({ host: agent.url }, 'update', '--restart', 'always', name)
-  t.match(updated.stderr, '--restart-condition')
+  t.match(updated.stderr, 'set "restart: always" in the Compose file')
 
   await must(agent, 'stop', first)
   await must(agent, 'start', first)
