@@ -25,7 +25,7 @@ export function disableOutputProcessing(fd: number): void {
   checked('set the terminal to raw output', libc().ioctl(fd, TCSETS, settings))
 }
 
-/** Returns the number of bytes that wait to be read, or 0 if the descriptor cannot tell. */
+/** Returns the number of bytes that wait to be read, or 0 if the descriptor does not report it. */
 export function countUnreadBytes(fd: number): number {
   const count = Buffer.alloc(4)
   libc().ioctl(fd, FIONREAD, count)

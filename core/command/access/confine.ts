@@ -175,7 +175,7 @@ export function checkAdminEdits(draft: Draft, edits: readonly Edit[]): readonly 
       member.kind === 'service'
         ? changeNeeds(member.spec, { ...scope, predecessors: [member.spec] })
         : memberNeeds(member, scope)
-    // The administrator has been told about the earlier needs.
+    // An earlier warning has already reported the grants that were missing before.
     const had = isMember(before) && belongsTo(before.spec, stack) ? needsOf(before) : []
     const missing = missingGrants(needsOf(after), [
       ...(draft.get('stack', stack)?.grants ?? []),

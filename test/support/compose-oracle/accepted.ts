@@ -66,7 +66,7 @@ export const accepted: readonly Difference[] = [
   {
     type: 'unobserved',
     text: 'A deployment restarts ended replicas only if all have ended.',
-    reason: 'No program ends by itself.',
+    reason: 'Every program runs until it is stopped.',
   },
   {
     type: 'adjusted',
@@ -114,7 +114,7 @@ export const accepted: readonly Difference[] = [
   // This entry comes last, because it removes containers that the other entries read.
   {
     type: 'adjusted',
-    text: "If you remove a named volume or a bind mount, the service stops using it at once. Compose keeps that mount until `down` if the path is also an anonymous volume or the image's `VOLUME`.",
+    text: "If you remove a named volume or a bind mount, the service stops using it immediately. Compose keeps that mount until `down` if the path is also an anonymous volume or the image's `VOLUME`.",
     adjust: () => ({ beforeCommand: dropRemovedMounts }),
   },
 ]

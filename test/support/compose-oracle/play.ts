@@ -110,7 +110,7 @@ class Playing {
     return compareFacts(expected, found)
   }
 
-  /** A failed removal must not hide the story's result, and closing the lab removes what is left. */
+  /** A failed removal must not hide the story's result, and closing the lab removes the remaining containers. */
   async close(): Promise<void> {
     await Promise.allSettled(this.#sides.map(({ checkout }) => checkout.remove()))
   }
