@@ -230,3 +230,14 @@ export function goodBefore(
     (each) => each?.verdict === 'good' && each.number !== number,
   )?.number
 }
+
+/** Clients compare this text with their own machine and directory. */
+export function formatCheckout({
+  machine,
+  directory,
+}: {
+  readonly machine: string
+  readonly directory: string
+}): string {
+  return `${machine}:${directory}`
+}

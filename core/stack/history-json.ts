@@ -8,6 +8,7 @@ import {
   type RolloutPhase,
 } from '../object/rollout-phase.ts'
 import type { Intent, Revision, StackHistory } from '../object/stack-revision.ts'
+import { formatCheckout } from '../object/stack-revision.ts'
 import { shortRevision } from '../object/stack-source.ts'
 import { redactWarning } from '../spec/released-warnings.ts'
 import { contentOf } from '../store/stack-history.ts'
@@ -73,7 +74,7 @@ export function formatHistory(
       Author: hasAuthors ? revision.author : '',
       Origin:
         origin.type === 'files'
-          ? `${origin.machine}:${origin.directory}`
+          ? formatCheckout(origin)
           : origin.type === 'commit'
             ? `commit ${shortRevision(origin.commit)}`
             : 'found running',

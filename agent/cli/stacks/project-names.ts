@@ -13,6 +13,7 @@ import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import { splitSlot } from '../../../core/object/name-meaning.ts'
 import { isOneOff } from '../../../core/object/one-off.ts'
 import { imageLabel } from '../../../core/object/stack.ts'
+import { formatCheckout } from '../../../core/object/stack-revision.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import type { ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError, unlessFailing } from '../command.ts'
@@ -177,7 +178,10 @@ export async function warnOfOtherProject(
 ): Promise<void> {
   if ((await context.io.localFiles()).isRepository) return
   const { leftOrigin } = project.deployed
-  if (leftOrigin && leftOrigin !== `${hostname()}:${project.directory}`)
+  if (
+    leftOrigin &&
+    leftOrigin !== formatCheckout({ machine: hostname(), directory: project.directory })
+  )
     writeWarning(
       context.io,
       `Stack ${project.stack} was last deployed from ${leftOrigin}, and its data still exists. A deployment from here uses its named volumes, but not the data in that directory. If this is another project, choose another name with "agent stack deploy NAME".`,
@@ -208,7 +212,7 @@ async function compareCheckout(
   const known = Revisions.filter(({ Origin }) => Origin !== 'found running')
   // A rollback makes an earlier revision the current one.
   const origin = (known.find((each) => each.Revision === Current) ?? known.at(-1))?.Origin
-  if (origin === `${hostname()}:${directory}`) return { type: 'same' }
+  if (origin === formatCheckout({ machine: hostname(), directory })) return { type: 'same' }
   if (origin === undefined) {
     const keys = servicesInFiles(sources).map(([key]) => key)
     return keys.length === 0 || keys.some((key) => fullName(stack, key, deployed))

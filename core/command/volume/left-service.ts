@@ -6,7 +6,7 @@ import { namespaceLabel } from '../../object/name-scope.ts'
 import { isOneOff } from '../../object/one-off.ts'
 import type { Service } from '../../object/service.ts'
 import { hasComposeRules } from '../../object/stack.ts'
-import { revisionOf } from '../../object/stack-revision.ts'
+import { formatCheckout, revisionOf } from '../../object/stack-revision.ts'
 import { firstVolumeOf } from '../../object/volume/replica-volumes.ts'
 import { claimsOf, type LeftService, type Volume } from '../../object/volume/volume.ts'
 import { likelyDatabaseOf } from '../../spec/databases.ts'
@@ -21,18 +21,16 @@ export function recordLeftService(draft: Draft, service: Service): void {
   const sources = likelyDatabaseOf(spec)?.sources.map(firstVolumeOf) ?? []
   const stack = isOneOff(spec.labels) ? undefined : spec.labels[namespaceLabel]
   // A stopped service may have no tasks left.
-  const claims = draft
-    .tasksOfService(service.id)
-    .flatMap(claimsOf)
-    .map(({ name }) => name)
+  const tasks = draft.tasksOfService(service.id)
+  const claims = tasks.flatMap(claimsOf).map(({ name }) => name)
   const others =
     stack === undefined ? [] : [...claims, ...writtenData(spec.task).map(firstVolumeOf)]
   const proven = sources.length > 0 ? provenSpecOf(draft, service, draft.nowMs) : undefined
   const found = proven && likelyDatabaseOf(proven)
   const history = historyOf(draft, stack ?? '')
   const from = revisionOf(history, history?.current)?.origin
-  const origin = from?.type === 'files' ? `${from.machine}:${from.directory}` : undefined
-  const hasFailed = draft.tasksOfService(service.id).some(({ status }) => status.state === 'failed')
+  const origin = from?.type === 'files' ? formatCheckout(from) : undefined
+  const hasFailed = tasks.some(({ status }) => status.state === 'failed')
   for (const source of new Set([...sources, ...others])) {
     const volume = draft.get('volume', source)
     if (volume === undefined) continue
