@@ -32,6 +32,7 @@ export class World extends Site implements Evidence {
   readonly #peers = new Map<Container, Run | undefined>()
   readonly #trace: ((line: string) => void) | undefined
   #number = 1
+  #returnSinceMs = 0
   #flags: Options = {}
   #earlier: World['files'] | undefined
   #restore: (() => void) | undefined
@@ -63,7 +64,11 @@ export class World extends Site implements Evidence {
   }
 
   get returnSinceMs(): number {
-    return this.history.rollout.intent === 'return' ? this.history.rollout.sinceMs : 0
+    // A manager that has just started has an empty view.
+    if (!this.cluster.hasLeader) return this.#returnSinceMs
+    const { intent, sinceMs } = this.history.rollout
+    this.#returnSinceMs = intent === 'return' ? sinceMs : 0
+    return this.#returnSinceMs
   }
 
   note(text: string): void {
