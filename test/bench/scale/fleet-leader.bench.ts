@@ -5,7 +5,8 @@
 //
 //   node test/bench/scale/fleet-leader.bench.ts [BOXES...]    default: 250 500 1000
 //
-// For a shorter run, SKIP=history or SKIP=update omits that phase.
+// For a shorter run, SKIP=history or SKIP=update omits that phase. MONITOR=10s sets the length of the trials,
+// which is needed to compare versions whose defaults differ.
 
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -23,6 +24,7 @@ const patience = { timeoutMs: 600_000, everyMs: 500 }
 /** The headers of Ethernet, IP and TCP. */
 const packetHeadBytes = 66
 const memoryBudgetMb = 250
+const monitor = process.env['MONITOR'] ? `monitor: ${process.env['MONITOR']}` : ''
 
 function composeFile(version: number, updateConfig: string): string {
   return `
@@ -57,7 +59,7 @@ async function feed(manager: Agent, input: string, command: string): Promise<voi
   if (code !== 0) throw new Error(`agent ${command} failed: ${stderr}`)
 }
 
-async function deploy(manager: Agent, version: number, updateConfig = ''): Promise<void> {
+async function deploy(manager: Agent, version: number, updateConfig = monitor): Promise<void> {
   const command = 'stack deploy --rules compose --resolve-image never -c - shop'
   await feed(manager, composeFile(version, updateConfig), command)
   await waitFor({ what: `a good revision ${version}`, ...patience }, async () => {
