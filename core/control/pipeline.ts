@@ -15,7 +15,7 @@ import { evictTasks, orphanLost } from './enforce.ts'
 import { admitBoxes } from './fleet/admission.ts'
 import { downloadsIdOf, dropDownloads } from './fleet/downloads.ts'
 import { followTasks } from './fleet/follow-tasks.ts'
-import { isOfFleet } from './fleet/records.ts'
+import { fleetServicesOf, isOfFleet } from './fleet/records.ts'
 import { coverNodes } from './global.ts'
 import { handOver } from './handover.ts'
 import { recordImageUpdate } from './images/image-revisions.ts'
@@ -37,6 +37,7 @@ import { endLingering } from './stop-order.ts'
 import { updateTasks } from './update.ts'
 import { inCohorts } from './version/cohorts.ts'
 import { fallBackNodes } from './version/fallback.ts'
+import { holdsNodes } from './version/node-version.ts'
 import { admitPilotNodes } from './version/pilot.ts'
 import { recordTrials } from './version/trial.ts'
 import { withdrawRevisions } from './version/withdrawal.ts'
@@ -83,6 +84,8 @@ export function runControllers(
     /** The default returns true for every task. */
     readonly isHeard?: ControlPass['isHeard']
     readonly leadingSinceMs?: number
+    /** Returns the time at which boxes may be admitted. The default is now. */
+    readonly claimAdmissions?: () => number
     readonly bugs?: Bugs
   },
 ): void {
@@ -110,6 +113,9 @@ export function runControllers(
     run(id, `the reconciliation of ${describe(draft, id)}`, (pass) => control(pass, id))
   for (const [stack, id] of fleets)
     run(id, `the admissions to stack ${stack}`, (pass) => {
+      const isHolding = fleetServicesOf(draft, stack).some(holdsNodes)
+      const dueMs = (isHolding && options.claimAdmissions?.()) || draft.nowMs
+      if (dueMs > draft.nowMs) return pass.wake(dueMs)
       for (const changed of admitBoxes(pass, stack)) wake(changed, draft.nowMs)
     })
   schedule(boundary, wake)

@@ -181,6 +181,7 @@ export class ControllerRunner {
           random: this.#options.random,
           isHeard: this.#options.isHeard,
           leadingSinceMs: this.#leadingSinceMs,
+          claimAdmissions: () => this.#context.pace.claimAdmissions(nowMs),
           wake: (id, atMs) => later.set(id, Math.min(atMs, later.get(id) ?? Infinity)),
         })
       }

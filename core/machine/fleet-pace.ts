@@ -12,6 +12,8 @@ const pauseMsPerNode = 1
 /** A slow leader pauses for this multiple of a round's duration, so that it still answers heartbeats. */
 const restFactor = 4
 const restMsMax = 5_000
+/** Admitting boxes costs as much as the rest of a round, and no running task waits for it. */
+const admissionPause = { msPerNode: 20, msMax: 5_000 }
 /** The rounds of a smaller cluster are cheap, and have no pauses. */
 const pacedNodesMin = 20
 
@@ -20,6 +22,7 @@ export class FleetPace {
   #nextRoundAtMs = -Infinity
   #isInRound = false
   #roundAtMs = Infinity
+  #admittedAtMs = -Infinity
 
   constructor(view: Pick<View, 'count'>) {
     this.#view = view
@@ -40,9 +43,18 @@ export class FleetPace {
     this.#isInRound = true
   }
 
+  /** Returns the time at which the boxes of the fleets may be admitted. If that is now, a pause follows. */
+  claimAdmissions(nowMs: number): number {
+    const count = this.#view.count('node')
+    const pauseMs = Math.min(admissionPause.msMax, admissionPause.msPerNode * count)
+    if (count < pacedNodesMin || nowMs >= this.#admittedAtMs + pauseMs) this.#admittedAtMs = nowMs
+    return this.#admittedAtMs === nowMs ? nowMs : this.#admittedAtMs + pauseMs
+  }
+
   /** Lets the next round start immediately, so that a user's change does not wait. */
   skipPause(): void {
     this.#nextRoundAtMs = -Infinity
+    this.#admittedAtMs = -Infinity
     this.#isInRound = false
   }
 
