@@ -92,7 +92,7 @@ export class LeaderSessions {
     this.#stopped.delete(nodeId)
     this.#sessions.set(nodeId, { gateway, id, incarnation, seq: 0 })
     const { description, address, reports, volumes, sentAtMs, fault, manager, trustedKey } = open
-    const { startCpuMs } = open
+    const { startCpuMs, fleets } = open
     dispatch({
       type: 'sessionOpened',
       nowMs: clock.nowMs(),
@@ -105,7 +105,7 @@ export class LeaderSessions {
       reports,
       sentAtMs,
       ...defined({ clock: open.clock }),
-      ...defined({ volumes, fault, trustedKey, manager, startCpuMs }),
+      ...defined({ volumes, fault, trustedKey, manager, startCpuMs, fleets }),
     })
     return { heartbeatMs: this.#options.heartbeatMs(), isQuorate: this.#options.isQuorate() }
   }

@@ -1047,6 +1047,7 @@ export class ClusterNode {
       description: this.#upgrades.describe(description),
       address,
       reports: this.#worker.host.reports(),
+      fleets: this.#worker.host.fleets(),
       ...defined({ volumes }),
       tableIndex: this.#tableIndex(),
       trustedKey: this.#certificates.signer(),

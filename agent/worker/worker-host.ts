@@ -325,6 +325,10 @@ export class WorkerHost implements TaskControl {
     this.#dispatch({ type: 'stopExpected', nowMs: this.#nowMs(), taskId, isExpected })
   }
 
+  fleets(): readonly string[] {
+    return this.#options.machine.fleets()
+  }
+
   /** Returns the named volumes on this node, or undefined if they have not been listed yet. */
   volumes(): NodeVolumes | undefined {
     return this.#options.machine.volumes()

@@ -158,6 +158,8 @@ export const limits = {
   attachmentsPerNodeMax: 1_000,
   /** The maximum number of named volumes that one node reports to the managers. */
   volumesPerNodeMax: 1_000,
+  /** The maximum number of fleets that one node names to the managers, which store those names after a restore. */
+  fleetsPerNodeMax: 100,
   /**
    * The maximum length of a volume's name. The name is used as a directory name, so the same limit
    * applies.

@@ -169,6 +169,8 @@ export type Command =
       readonly trustedKey?: Uint8Array
       /** The reason why the node currently cannot run any tasks. */
       readonly fault?: string
+      /** The names of the fleets that the node runs. */
+      readonly fleets?: readonly string[]
       /** The length of the silence that this session ends, if the node's agent has kept running. */
       readonly dropoutMs?: number
       /** Sent by a node that is becoming a manager, once it has generated its manager key. */

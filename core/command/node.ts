@@ -7,6 +7,7 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { withRunningFleets } from '../control/fleet/restore.ts'
 import { findOutdatedEnv } from '../control/outdated-env.ts'
 import { formerNodeOf, rememberRemoved } from '../control/replace/former-node.ts'
 import { releaseNodeVolumes } from '../control/volume/volumes.ts'
@@ -127,7 +128,8 @@ export function updateNode(
   const isPromoted = node.spec.role === 'worker' && command.spec.role === 'manager'
   if (isPromoted) checkLevel(draft, agentOf(node))
   const ofWindow = acceptWindow(draft, command.spec.labels, node)
-  const put = (): Node => draft.put<Node>({ ...node, spec: command.spec })
+  const kept = command.spec.availability === 'drain' ? withRunningFleets(draft, node, []) : node
+  const put = (): Node => draft.put<Node>({ ...kept, spec: command.spec })
   if (isDemoted || isPromoted) keepClusterName(draft, put)
   else put()
   const domain = draft.cluster()?.webUi?.domain
@@ -303,7 +305,7 @@ export function describeNode(
     ...(description.deafPorts ?? []).map((port) => port.reason),
   ]
   const message = faults.join('; ')
-  const { troublesSinceMs: _before, ...rest } = node
+  const { troublesSinceMs: _before, ...rest } = withRunningFleets(draft, node, command.fleets ?? [])
   const described: Node = {
     ...rest,
     description,

@@ -8,7 +8,9 @@ import { type OverlayState, overlayOf } from '../dispatch/overlay.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
 import { applySites, packSites, type SiteState } from '../dispatch/sites.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
-import type { Task } from '../object/task.ts'
+import { allFleets } from '../object/node.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
+import { isWanted, type Task } from '../object/task.ts'
 
 /** What the box has now. */
 export interface Holdings {
@@ -21,7 +23,14 @@ export interface Holdings {
 
 /** The downloads for the next release are not kept, because they come from the leader. */
 export function isKept({ serviceLabels, downloadFor }: Task, stacks: readonly string[]): boolean {
-  return downloadFor === undefined && stacks.includes(serviceLabels[namespaceLabel] ?? '')
+  const isNamed = stacks.includes(allFleets) || stacks.includes(serviceLabels[namespaceLabel] ?? '')
+  return isNamed && downloadFor === undefined && isOnEachNode(serviceLabels)
+}
+
+/** Returns the names of the fleets to which the wanted tasks belong. */
+export function fleetsAmong(tasks: readonly Task[]): readonly string[] {
+  const own = tasks.filter((task) => isWanted(task) && isKept(task, [allFleets]))
+  return [...new Set(own.flatMap(({ serviceLabels }) => serviceLabels[namespaceLabel] ?? []))]
 }
 
 export function withKeptStacks(

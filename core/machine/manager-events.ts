@@ -68,6 +68,8 @@ export type ManagerEvent =
        * listed them yet.
        */
       readonly volumes?: NodeVolumes
+      /** The names of the fleets that the node runs. */
+      readonly fleets?: readonly string[]
       /** The cluster key that signed the node's certificate. */
       readonly trustedKey?: Uint8Array
       /** The reason why the node currently cannot run tasks. */

@@ -149,7 +149,7 @@ export class Sessions {
         id: nodeId,
         description,
         address,
-        ...defined({ fault: event.fault, trustedKey, dropoutMs }),
+        ...defined({ fault: event.fault, fleets: event.fleets, trustedKey, dropoutMs }),
         ...(manager === undefined || isRetired ? {} : { manager }),
       },
       nowMs,

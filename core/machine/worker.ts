@@ -31,7 +31,7 @@ import { noOrders, type StorageOrders } from '../object/volume/storage-order.ts'
 import type { NodeVolumes } from '../object/volume/volume.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
 import { devicesChecked } from './device-checks.ts'
-import { isKept, withKeptStacks } from './kept-stacks.ts'
+import { fleetsAmong, isKept, withKeptStacks } from './kept-stacks.ts'
 import { OverlayView } from './overlay-view.ts'
 import { type CheckedContainer, checkedContainer } from './port-checks.ts'
 import { PublishedPorts } from './published-ports.ts'
@@ -160,6 +160,11 @@ export class WorkerMachine {
     return [...this.#drivers.values()]
       .filter((driver) => driver.isSeen || isEnded(driver.status.state))
       .map(({ task, status }) => ({ id: task.id, status }))
+  }
+
+  /** Returns the names of the fleets that this node runs, which are sent when a session opens. */
+  fleets(): readonly string[] {
+    return fleetsAmong([...this.#storedTasks.values()]).slice(0, limits.fleetsPerNodeMax)
   }
 
   /**

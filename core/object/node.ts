@@ -347,6 +347,11 @@ export interface Node extends Meta<NodeId> {
   }
   /** Takes the place of the host name in the names of the node's backup repositories. */
   readonly backupName?: string
+  /**
+   * The fleets that the node runs although a restored cluster state lacks them (core/control/fleet/restore.ts).
+   * From the restore until the node's first session, this is `allFleets`.
+   */
+  readonly keptStacks?: readonly string[]
   /** Present if the node has replaced another node, or has begun to. */
   readonly replacement?: NodeReplacement
   readonly description?: NodeDescription
@@ -373,6 +378,9 @@ export interface Node extends Meta<NodeId> {
 export function nodeName(node: Pick<Node, 'id' | 'description'>): string {
   return node.description?.hostname ?? node.id
 }
+
+/** No stack has this name. */
+export const allFleets = '*'
 
 /** Returns the name that follows the "@" in the repositories of the node's global services. */
 export function backupNameOf(node: Node): string {

@@ -18,7 +18,7 @@ import { checkEach } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { failureText } from './fleet-json.ts'
 import { groupMark, separateNodesMax } from './groups.ts'
-import { findHoldConditions } from './hold-conditions.ts'
+import { findHoldConditions, findUnknownFleets } from './hold-conditions.ts'
 import { withSourceCause } from './source-conditions.ts'
 import { isFailedStart } from './task-messages.ts'
 import { asSentence } from './wording.ts'
@@ -64,7 +64,7 @@ export function findFleetConditions(view: View, context: StatusContext): FleetCo
       return [...shown, ...findHoldConditions(view, stack, services, nodes)]
     },
   )
-  return { found, reported }
+  return { found: [...found, ...(context.alone ? [] : findUnknownFleets(view))], reported }
 }
 
 /** Returns the prefixes of the IDs of the failures that have not ended, although a new attempt may hide them. */

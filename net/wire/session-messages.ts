@@ -149,6 +149,8 @@ export interface SessionOpen {
    * regardless of the current load.
    */
   readonly startCpuMs?: number
+  /** The names of the fleets that the node runs. A restored leader may not know them. */
+  readonly fleets?: readonly string[]
 }
 
 interface SessionManager {
@@ -567,6 +569,7 @@ export const readSessionOpen = struct<SessionOpen>('session.open', {
   epoch: optional(readEpoch),
   manager: optional(struct<SessionManager>('manager', { key: bytes(32), address: managerAddress })),
   startCpuMs: optional(count()),
+  fleets: optional(list(shown(nameMax), limits.fleetsPerNodeMax)),
 })
 
 export const readSessionReport = struct<SessionReport>('session.report', {

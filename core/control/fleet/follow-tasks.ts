@@ -13,10 +13,11 @@ import { lostPartOf } from '../version/last-good.ts'
 import { fallbackOn, holdsNodes, serviceOn, targetOn } from '../version/node-version.ts'
 import { holdBoxes } from './holds.ts'
 import { fleetServicesOf, isLackingOn, keptVersionsOf, putKept, withLacking } from './records.ts'
-import { keptStacksOn } from './restore.ts'
+import { freezeKeepers, keptStacksOn } from './restore.ts'
 import { hasRun, runningTaskOf, versionOf } from './running.ts'
 
 export function followTasks(draft: Draft, stack: string): void {
+  freezeKeepers(draft, stack)
   const services = (): readonly Service[] => fleetServicesOf(draft, stack)
   const before = services()
   if (before.every(({ hold }) => hold === undefined)) {

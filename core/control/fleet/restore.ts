@@ -5,18 +5,20 @@
 //   restored --next deployment--> waits for its window and wave --admitted--> gets new tasks
 //
 // The versions of the backup may be older than a box's data, so none of them counts as good any more, and
-// nothing returns to them automatically.
+// nothing returns to them automatically. A box also keeps a fleet that the backup lacks, and is frozen in
+// that fleet's services when they are deployed.
 
 import { CodedError } from '../../base/error.ts'
 import type { NodeId } from '../../base/id.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
-import { nodeName } from '../../object/node.ts'
+import { allFleets, type Node, nodeName } from '../../object/node.ts'
 import type { ClusterObject } from '../../object/object.ts'
 import { isOneOff } from '../../object/one-off.ts'
-import type { ServiceSpec } from '../../object/service.ts'
+import type { Service, ServiceSpec } from '../../object/service.ts'
 import type { Revision } from '../../object/stack-revision.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import { isStopped } from '../../spec/stopped.ts'
+import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import { isFrozenOn } from '../version/node-version.ts'
@@ -34,6 +36,7 @@ export function withFrozenFleets(objects: readonly ClusterObject[]): readonly Cl
     ),
   )
   return objects.map((object): ClusterObject => {
+    if (object.kind === 'node') return { ...object, keptStacks: [allFleets] }
     if (object.kind === 'stack' && object.history !== undefined && stacks.has(object.name)) {
       const { pilot: _pilot, good: _good, ...history } = object.history
       return { ...object, history: { ...history, revisions: history.revisions.map(asRestored) } }
@@ -51,12 +54,39 @@ function asRestored({ withdrawnWith: _with, ...revision }: Revision): Revision {
 
 /** Returns the stacks whose tasks the node must keep. A drain and the stop of a whole stack never wait. */
 export function keptStacksOn(view: View, nodeId: NodeId): readonly string[] {
-  if (view.get('node', nodeId)?.spec.availability === 'drain') return []
+  const node = view.get('node', nodeId)
+  if (node?.spec.availability === 'drain') return []
   const stacks = view
     .all('service')
     .filter((each) => isFrozenOn(each, nodeId) && each.job === undefined && !isStopped(each.spec))
     .map(({ spec }) => spec.labels[namespaceLabel] ?? '')
-  return [...new Set(stacks)].sort()
+  return [...new Set([...stacks, ...(node?.keptStacks ?? [])])].sort()
+}
+
+/** Returns the node without the kept stacks that it does not run, or in whose services it is frozen. */
+export function withRunningFleets(view: View, node: Node, running: readonly string[]): Node {
+  const { keptStacks: before, ...rest } = node
+  if (before === undefined) return node
+  const keptStacks = running
+    .filter((stack) => before.includes(stack) || before.includes(allFleets))
+    .filter((stack) => !fleetServicesOf(view, stack).some((each) => isFrozenOn(each, node.id)))
+  return keptStacks.length > 0 ? { ...rest, keptStacks } : rest
+}
+
+/** Freezes the boxes that have kept the stack since before its first deployment in the restored state. */
+export function freezeKeepers(draft: Draft, stack: string): void {
+  const keepers = draft.all('node').filter(({ keptStacks }) => keptStacks?.includes(stack))
+  for (const service of keepers.length > 0 ? fleetServicesOf(draft, stack) : []) {
+    const { frozenIds = [], ...hold } = service.hold ?? { versions: [] }
+    const ids = nodesOfAny(draft, [service.spec]).flatMap((node) =>
+      keepers.includes(node) ? node.id : [],
+    )
+    draft.put<Service>({ ...service, hold: { ...hold, frozenIds: [...frozenIds, ...ids] } })
+  }
+  for (const node of keepers) {
+    const others = node.keptStacks?.filter((each) => each !== stack) ?? []
+    draft.put<Node>(withRunningFleets(draft, node, others))
+  }
 }
 
 /** Throws if a one-off job may run on a box that would ignore it. */

@@ -123,3 +123,31 @@ t.test('a one-off job is refused while its box would ignore it', async (t) => {
   fleet.settle(shop(3)).run(30)
   t.doesNotThrow(run)
 })
+
+/** The boxes run release 2, and the manager returns to the time before the first deployment. */
+function restoredWithoutStack(): TimedShops {
+  const fleet = new TimedShops()
+  fleet.cluster.plugins = reportedFeatures('docker')
+  for (const box of 'abc') fleet.cluster.restart(box, { isReboot: false })
+  fleet.run(5).open('* 1 * * *', 'c')
+  const restore = fleet.cluster.backUpState()
+  fleet.settle(shop(2)).takeStarts()
+  restore()
+  return fleet.run(120)
+}
+
+t.test('the boxes keep a stack that the backup lacks until it is deployed again', async (t) => {
+  const fleet = restoredWithoutStack()
+  t.same([fleet.versions(), fleet.takeStarts()], ['2 2 2', []])
+  t.match(fleet.problems(), [/lacks the stack shop, which keeps running on a, b and c/])
+  fleet.reboot('b').run(60).cluster.changeLeader()
+  t.equal(fleet.run(60).versions(), '2 2 2')
+  t.same([fleet.settle(shop(3)).run(60).versions(), fleet.problems()], ['3 3 2', []])
+  t.same([fleet.until(1.1).versions(), fleet.fleet.Counts.current], ['3 3 3', 3])
+})
+
+t.test('a drain stops a stack that the backup lacks', async (t) => {
+  const fleet = restoredWithoutStack().set('c', 'drain').run(30).set('c', 'active').run(30)
+  t.equal(fleet.versions(), '2 2 -')
+  t.match(fleet.problems(), [/keeps running on a and b,/])
+})
