@@ -110,6 +110,8 @@ function tasksWithRoom(tasks: readonly Task[]): readonly Task[] {
   const isOnTrial = (task: Task): boolean =>
     task.hasPassedTrial === false &&
     !task.restarts?.hasProved &&
+    // A task that has never started may be waiting for the very service that needs the room.
+    (task.hold === undefined || task.restarts !== undefined) &&
     isWanted(task) &&
     isOnEachNode(task.serviceLabels)
   const kept = [...new Set(tasks.filter(isOnTrial).map(({ serviceId }) => serviceId))].flatMap(

@@ -58,6 +58,8 @@ export class Oracle {
   readonly #changedAtMs = new Map<string, number>()
   #soundSchema = 1
   #soundRunCount = 0
+  /** A restored manager does not know which boxes have tried a version. */
+  #restoredRunCount = 0
   /** Flawed targets that the rules allow: a pilot's base, and a site's version that had crashed only twice. */
   readonly #tolerated = new Set<Version>()
 
@@ -96,6 +98,7 @@ export class Oracle {
         new Set(),
         [],
       ]
+    if (step.do === 'restore') this.#restoredRunCount = this.#world.runs.length
     if (step.do === 'release') this.#isGuarded = step.isGuarded === true
     if (step.do === 'promote') this.#isGuarded = true
     if (/release|repeat|revert/.test(step.do)) this.#asked = [...this.#world.files.values()]
@@ -391,10 +394,12 @@ export class Oracle {
 
   #checkContainment(): void {
     const { plan, runs } = this.#world
-    const hit = runs.filter(
-      ({ version, node }) =>
-        isFlawed(version) && plan.nodes.includes(node) && !this.#disturbed.has(node),
-    )
+    const hit = runs
+      .slice(this.#restoredRunCount)
+      .filter(
+        ({ version, node }) =>
+          isFlawed(version) && plan.nodes.includes(node) && !this.#disturbed.has(node),
+      )
     for (const [{ image }, own] of plan.isFleet ? Map.groupBy(hit, (each) => each.version) : []) {
       // A box that runs another flawed version has nothing to lose.
       const hadServed = ({ node, version }: Run): boolean =>

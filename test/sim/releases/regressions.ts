@@ -747,4 +747,33 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'calm' },
     ],
   },
+  'a box that was drained during a rollback gets the room of a version that it no longer runs': {
+    isFleet: true,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'api', kind: 'server', needs: { db: 'healthy' }, memoryGiB: 2 },
+      { key: 'web', kind: 'server', needs: { api: 'started' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['api', 'web'], isShifting: true, isPilot: true },
+      { do: 'calm' },
+      { do: 'rollback', thenS: 1 },
+      { do: 'drain', node: 'b', forS: 20 },
+    ],
+  },
+  'a flawed version that is deployed again after a restore reaches two further boxes at most': {
+    isFleet: true,
+    parts: [{ key: 'web', kind: 'server', needs: {} }],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'sick', thenS: 4 },
+      { do: 'restore' },
+      { do: 'release', keys: ['web'] },
+      { do: 'revert' },
+    ],
+  },
 }
