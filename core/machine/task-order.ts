@@ -27,14 +27,16 @@ export interface LocalWait {
 /**
  * Returns the dependency that a task must wait for, or undefined if the task may start. Tasks that
  * a manager starts never wait here, because the manager has already taken their dependencies into
- * account. `aloneSinceMs` is set while the node runs without a manager.
+ * account. A box's job is the exception: if the box has rebooted since then, the job would run before its
+ * database. `aloneSinceMs` is set while the node runs without a manager.
  */
 export function findLocalWait(
   { task, restarts }: TaskDriver,
   drivers: Iterable<TaskDriver>,
   { nowMs, aloneSinceMs }: { readonly nowMs: number; readonly aloneSinceMs: number | undefined },
 ): LocalWait | undefined {
-  if (restarts === undefined && aloneSinceMs === undefined) return undefined
+  const isBoxJob = task.jobIteration !== undefined && isOnEachNode(task.serviceLabels)
+  if (restarts === undefined && aloneSinceMs === undefined && !isBoxJob) return undefined
   if (knownDependencies(task.serviceLabels).length === 0) return undefined
   const all = [...drivers]
   const dependencies = dependenciesAmong(all.map((driver) => driver.task))(task)

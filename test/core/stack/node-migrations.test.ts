@@ -9,6 +9,7 @@ import { chance, pick } from '../../support/fuzz/corrupt.ts'
 import { seeds } from '../../support/seeds.ts'
 import { Fleet, release } from './support/fleet.ts'
 import { outcomeOf } from './support/outcome.ts'
+import { Shops, shopWithDatabase } from './support/shops.ts'
 
 t.setTimeout(600_000)
 
@@ -158,3 +159,26 @@ t.test('a failed deployment names the node', async (t) => {
   fleet.run(2).kill('b', 'job').run(30)
   t.match(fleet.history.revisions.at(-1).failure, / on b\b/)
 })
+
+t.test(
+  'a migration that was about to start waits for its database after a power cut',
+  async (t) => {
+    const fleet = new Shops('a').settle(shopWithDatabase({ db: 1, job: 1, web: 1 }))
+    const { cluster } = fleet
+    const isReleased = (): boolean =>
+      cluster.view
+        .tasksOfService(fleet.service('job').id)
+        .some(
+          ({ desiredState, status }) => desiredState === 'complete' && status.state !== 'complete',
+        )
+    cluster.lagMsOf = () => 3_000
+    fleet.deploy(shopWithDatabase({ db: 1, job: 2, web: 2 }))
+    while (!isReleased()) cluster.advance(100)
+    fleet.run(1.5).takeStarts()
+    fleet.reboot('a').run(90)
+    t.same(
+      fleet.starts.filter((each) => /db|job/.test(each)),
+      ['a db 1', 'a job 2'],
+    )
+  },
+)
