@@ -8,6 +8,7 @@ import type { Random } from '../base/random.ts'
 import { estimateSize } from '../base/size.ts'
 import type { ControlContext } from '../control/controller.ts'
 import { runControllers } from '../control/pipeline.ts'
+import { holdsNodes } from '../control/version/node-version.ts'
 import { isEnded } from '../object/task.ts'
 import type { Change } from '../store/change.ts'
 import type { View } from '../store/view.ts'
@@ -133,8 +134,11 @@ export class ControllerRunner {
     const mayWait = isReport
       ? !changes.some(isOfEnded)
       : changes.every((change) => isOfJoining(newest, change))
+    const isProgress = isReport && !changes.some(leavesGap)
     for (const id of dirtyServices(newest, changes)) {
-      this.#wake(id, nowMs + (mayWait ? this.#paceMs(id) : 0))
+      const isRelease = isProgress && holdsNodes(newest.get('service', id) ?? {})
+      const paceMs = isRelease ? this.#context.pace.progressMs : mayWait ? this.#paceMs(id) : 0
+      this.#wake(id, nowMs + paceMs)
     }
   }
 
@@ -285,4 +289,12 @@ function isOfEnded(change: Change): boolean {
   return (
     change.type === 'put' && change.object.kind === 'task' && isEnded(change.object.status.state)
   )
+}
+
+/** Reports whether a task has ended that may need a successor. A completed job and a download do not. */
+function leavesGap(change: Change): boolean {
+  if (change.type !== 'put' || change.object.kind !== 'task') return false
+  const { status, jobIteration, downloadFor } = change.object
+  const isDone = jobIteration !== undefined && status.state === 'complete'
+  return isEnded(status.state) && !isDone && downloadFor === undefined
 }

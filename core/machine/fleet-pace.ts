@@ -14,6 +14,8 @@ const restFactor = 4
 const restMsMax = 5_000
 /** Admitting boxes costs as much as the rest of a round, and no running task waits for it. */
 const admissionPause = { msPerNode: 20, msMax: 5_000 }
+/** The boxes of a wave report each step at about the same time. */
+const progressPause = { msPerNode: 10, msMax: 2_000 }
 /** The rounds of a smaller cluster are cheap, and have no pauses. */
 const pacedNodesMin = 20
 
@@ -38,6 +40,11 @@ export class FleetPace {
     return Math.max(atMs, this.#nextRoundAtMs)
   }
 
+  /** How long the reports of a fleet's release are collected before a round, if no box lacks a service meanwhile. */
+  get progressMs(): number {
+    return this.#pauseMs(progressPause)
+  }
+
   /** Makes the current step a round. Call this method before the work. */
   beginRound(): void {
     this.#isInRound = true
@@ -45,9 +52,8 @@ export class FleetPace {
 
   /** Returns the time at which the boxes of the fleets may be admitted. If that is now, a pause follows. */
   claimAdmissions(nowMs: number): number {
-    const count = this.#view.count('node')
-    const pauseMs = Math.min(admissionPause.msMax, admissionPause.msPerNode * count)
-    if (count < pacedNodesMin || nowMs >= this.#admittedAtMs + pauseMs) this.#admittedAtMs = nowMs
+    const pauseMs = this.#pauseMs(admissionPause)
+    if (nowMs >= this.#admittedAtMs + pauseMs) this.#admittedAtMs = nowMs
     return this.#admittedAtMs === nowMs ? nowMs : this.#admittedAtMs + pauseMs
   }
 
@@ -69,5 +75,10 @@ export class FleetPace {
     const restMs = Math.min(restMsMax, restFactor * (nowMs - this.#roundAtMs))
     this.#nextRoundAtMs = nowMs + Math.max(restMs, pauseMsPerNode * this.#view.count('node'))
     this.#roundAtMs = Infinity
+  }
+
+  #pauseMs({ msPerNode, msMax }: typeof admissionPause): number {
+    const count = this.#view.count('node')
+    return count < pacedNodesMin ? 0 : Math.min(msMax, msPerNode * count)
   }
 }

@@ -222,3 +222,18 @@ t.test('a job that will be retried never looks as if all its tasks had ended', a
   for (let at = 0; at < 20; at++) site.cluster.kill('shop_job.0', Number(at === 10), `b${at}`)
   t.equal(site.cluster.view.count('task'), 21)
 })
+
+t.test(
+  'a large fleet admits its boxes after pauses, unless a user has changed something',
+  async (t) => {
+    const pace = new FleetPace({ count: () => 100 })
+    t.same(
+      [0, 0, 100, 2_000, 2_100].map((nowMs) => pace.claimAdmissions(nowMs)),
+      [0, 0, 2_000, 2_000, 4_000],
+    )
+    pace.skipPause()
+    t.equal(pace.claimAdmissions(2_200), 2_200)
+    const small = new FleetPace({ count: () => 19 })
+    t.same([small.claimAdmissions(0), small.claimAdmissions(1), small.progressMs], [0, 1, 0])
+  },
+)
