@@ -19,7 +19,14 @@
 import { displacedTasks, sharesAddress } from '../allocate/slot-addresses.ts'
 import { defined } from '../base/defined.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, isStarted, isWaitingVersion, isWanted, type Task } from '../object/task.ts'
+import {
+  isEnded,
+  isFirstAttempt,
+  isStarted,
+  isWaitingVersion,
+  isWanted,
+  type Task,
+} from '../object/task.ts'
 import { lanWait } from '../schedule/lan.ts'
 import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { ControlPass } from './controller.ts'
@@ -156,7 +163,7 @@ function awaitsDependencies(
 ): boolean {
   if (task.hold === undefined) {
     // A dependency may have restarted while the task was waiting for its image or for room.
-    const isDue = task.status.state === 'ready' && task.restarts === undefined
+    const isDue = task.status.state === 'ready' && isFirstAttempt(task)
     if (!isDue || findWait(pass, service, true, task.nodeId) === undefined) return false
     pass.draft.put<Task>({ ...task, hold: { next: 'ready', isAgain: true } })
     pass.wake(pass.draft.nowMs)

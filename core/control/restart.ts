@@ -6,6 +6,7 @@ import { formatDuration, nsPerMs } from '../base/time.ts'
 import type { Service } from '../object/service.ts'
 import {
   compareInSlot,
+  displacedHistory,
   isEnded,
   isExcused,
   isWaitingVersion,
@@ -117,7 +118,7 @@ function replaceTask(
     putTask(pass, service, {
       slot: task,
       desiredState: 'ready',
-      ...(displacedFrom && { restarts: { count: 0, failures: 0, displacedFrom } }),
+      ...defined({ restarts: displacedHistory(displacedFrom ?? task.restarts?.displacedFrom) }),
     })
     return true
   }

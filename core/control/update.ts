@@ -13,7 +13,7 @@ import { isAvailable } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { isPrevented, isStarted, isUp, isWaitingVersion } from '../object/task.ts'
+import { displacedHistory, isPrevented, isStarted, isUp, isWaitingVersion } from '../object/task.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { restingUntilMs, stableMs } from '../schedule/restart-policy.ts'
@@ -333,8 +333,11 @@ function beginSlot(pass: ControlPass, service: Service, slot: TaskSlot): void {
   const next = nextStateOf(service)
   const elsewhere =
     last && restarts && stateOnOtherNode(pass.draft, { ...last, restarts }, next === 'running')
+  // The scheduler cannot choose a node that is still down, so the replica returns there later.
+  const home = pass.draft.get('node', last?.restarts?.displacedFrom ?? '')
+  const displaced = displacedHistory(home?.status.state === 'down' ? home.id : undefined)
   const task = putTask(pass, service, {
-    ...defined({ restarts }),
+    ...defined({ restarts: restarts ?? displaced }),
     slot: { slot: slot.number, ...defined({ nodeId: last?.nodeId }) },
     desiredState: elsewhere ?? next,
   })

@@ -10,6 +10,7 @@
 // `status.state` is the observed state, which only the worker advances once the task is assigned.
 // `desiredState` is the target state, which only managers change. Both move only forward.
 
+import { equal } from '../base/equal.ts'
 import type { NetworkId, NodeId, ServiceId, TaskId } from '../base/id.ts'
 import type { FailedCheck } from './failed-check.ts'
 import type { ImageDownload } from './image-download.ts'
@@ -227,6 +228,16 @@ export interface RestartHistory {
   readonly displacedFrom?: NodeId
   /** The nodes on which the slot has failed since it was stable (core/schedule/failed-nodes.ts). */
   readonly failedOn?: readonly { readonly nodeId: NodeId; readonly attempts: number }[]
+}
+
+/** Reports whether the task is its slot's first attempt at its version. Such a task may still record a displacement. */
+export function isFirstAttempt({ restarts }: Pick<Task, 'restarts'>): boolean {
+  return restarts === undefined || equal(restarts, displacedHistory(restarts.displacedFrom))
+}
+
+/** Returns the history with which a new version begins in a slot that a lost node has displaced. */
+export function displacedHistory(displacedFrom: NodeId | undefined): RestartHistory | undefined {
+  return displacedFrom && { count: 0, failures: 0, displacedFrom }
 }
 
 /** Marks a task that is waiting for its service's dependencies (core/control/dependencies.ts). */

@@ -15,7 +15,15 @@ import { slotStateOf } from '../control/version/slot-state.ts'
 import { describeCheck } from '../object/failed-check.ts'
 import { isAvailable, type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, isExcused, isStarted, isUp, isWaitingVersion, type Task } from '../object/task.ts'
+import {
+  isEnded,
+  isExcused,
+  isFirstAttempt,
+  isStarted,
+  isUp,
+  isWaitingVersion,
+  type Task,
+} from '../object/task.ts'
 import { awaitedService, parseTaskWait } from '../object/task-wait.ts'
 import { claimsOf, staysWithData } from '../object/volume/volume.ts'
 import { isRestartOnPausedNode } from '../schedule/filters.ts'
@@ -451,7 +459,7 @@ function volumesOfSlot(
 /** Reports whether a task is on its way to running or completing, and has no failures behind it. */
 function isComingUp(task: Task): boolean {
   const isUnplaceable = task.status.state === 'pending' && task.hold === undefined
-  return isActive(task) && task.restarts === undefined && !isUnplaceable
+  return isActive(task) && isFirstAttempt(task) && !isUnplaceable
 }
 
 /**

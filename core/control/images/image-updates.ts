@@ -13,7 +13,7 @@ import { imagePolicyOf, imageScheduleLabel } from '../../object/image-policy.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import { isAvailable } from '../../object/node.ts'
 import type { Service } from '../../object/service.ts'
-import { isUp } from '../../object/task.ts'
+import { isFirstAttempt, isUp } from '../../object/task.ts'
 import { healthMessages } from '../../spec/lifecycle-labels.ts'
 import { rollbackCommand } from '../../spec/service-advice.ts'
 import { historyOf } from '../../store/stack-history.ts'
@@ -158,9 +158,10 @@ function isAbandoned(view: View, { number, active, tasks }: TaskSlot): boolean {
 
 /** Reports whether the slot waits for a node or a dependency, or is in its first attempt to start. */
 function isWaiting({ active }: TaskSlot): boolean {
-  return active.some(({ status, hold, isHeldBack, restarts }) => {
+  return active.some((task) => {
+    const { status, hold, isHeldBack } = task
     if (hold !== undefined || (status.state === 'pending' && isHeldBack !== true)) return true
     const isStarting = status.state !== 'running' || status.message === healthMessages.starting
-    return isStarting && restarts === undefined
+    return isStarting && isFirstAttempt(task)
   })
 }

@@ -251,3 +251,17 @@ t.test('dropouts are noted for an hour, but a reboot is not', async (t) => {
   t.match(notes(), /^n2 had 2 dropouts of up to 2[01] s, most recently 2 min ago\./)
   t.strictSame(notesOf(cluster.view, { nowMs: cluster.nowMs + 3_600_000 }), [])
 })
+
+t.test('a displaced replica also returns if it was updated in the meantime', async (t) => {
+  const { cluster, id, serving } = open(4)
+  cluster.cut('n2')
+  cluster.advance(30_000)
+  const { version, spec } = cluster.view.get('service', id)
+  const task = { ...spec.task, container: { image: 'good:2' } }
+  cluster.submit({ type: 'service.update', id, version, spec: { ...spec, task }, rollback: false })
+  cluster.advance(60_000)
+  t.equal(cluster.view.get('service', id).updateStatus.state, 'completed')
+  cluster.repair('n2')
+  cluster.advance(120_000)
+  t.strictSame(serving(), names)
+})
