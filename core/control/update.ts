@@ -9,7 +9,7 @@
 
 import { defined } from '../base/defined.ts'
 import { describeCheck } from '../object/failed-check.ts'
-import { isAvailable } from '../object/node.ts'
+import { isAvailable, type Node } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -131,9 +131,20 @@ function isWaiting(
   const constraints = parseConstraints(service.spec.task.placement?.constraints ?? [])
   return (
     node !== undefined &&
-    isAvailable(node) &&
+    (isAvailable(node) || isRestartOfPausedBox(service, node, newest)) &&
     matchesNode(constraints, node) &&
     !fallbackOn(draft, service, node.id)
+  )
+}
+
+/** A pause holds a box on its version, and does not keep `stack restart` from restarting that version. */
+function isRestartOfPausedBox(service: Service, node: Node | undefined, task: Task): boolean {
+  const spec = { ...task.spec, forceUpdate: service.spec.task.forceUpdate }
+  return (
+    node?.status.state === 'ready' &&
+    node.spec.availability === 'pause' &&
+    isOnEachNode(service.spec.labels) &&
+    !isDirty(service, { ...task, spec })
   )
 }
 
@@ -336,8 +347,11 @@ function beginSlot(pass: ControlPass, service: Service, slot: TaskSlot): void {
   // The scheduler cannot choose a node that is still down, so the replica returns there later.
   const home = pass.draft.get('node', last?.restarts?.displacedFrom ?? '')
   const displaced = displacedHistory(home?.status.state === 'down' ? home.id : undefined)
+  // The scheduler gives a paused node only the tasks that have a restart history.
+  const isPaused =
+    last && isRestartOfPausedBox(service, pass.draft.get('node', last.nodeId ?? ''), last)
   const task = putTask(pass, service, {
-    ...defined({ restarts: restarts ?? displaced }),
+    ...defined({ restarts: restarts ?? (isPaused ? { count: 0, failures: 0 } : displaced) }),
     slot: { slot: slot.number, ...defined({ nodeId: last?.nodeId }) },
     desiredState: elsewhere ?? next,
   })

@@ -2,9 +2,10 @@
 
 import { nodesOfAny } from '../control/absence.ts'
 import { hasCompleted, slotsOf } from '../control/slots.ts'
-import { offeredOn } from '../control/version/node-version.ts'
+import { isDueOn, offeredOn } from '../control/version/node-version.ts'
 import { isAvailable } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
+import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { slotKey, type Task } from '../object/task.ts'
 import type { ServiceCounts } from '../store/query.ts'
@@ -20,7 +21,7 @@ export function countTasks(view: View, service: Service): ServiceCounts {
     const { state } = task.status
     if (service.job !== undefined) {
       if (!isOfCurrentRun(view, service, task)) continue
-      if (state === 'complete') completed++
+      if (state === 'complete' && !isOwed(view, service, task.nodeId)) completed++
     }
     // The controllers normally end the tasks of a lost node, but a bug may have stopped them.
     if (state === 'running' && view.get('node', task.nodeId ?? '')?.status.state !== 'down')
@@ -56,8 +57,14 @@ function countUnfinishedNodes(view: View, service: Service): number {
     view.tasksOfService(service.id).filter((task) => isOfCurrentRun(view, service, task)),
   ).filter(
     ({ tasks, active }) =>
-      !tasks.some(hasCompleted) && (active.length > 0 || nodeIds.has(tasks[0]?.nodeId)),
+      (!tasks.some(hasCompleted) || isOwed(view, service, tasks[0]?.nodeId)) &&
+      (active.length > 0 || nodeIds.has(tasks[0]?.nodeId)),
   ).length
+}
+
+/** Reports whether a held box has yet to run the job of a release. A scheduled job runs in any version. */
+function isOwed(view: View, service: Service, nodeId: Task['nodeId']): boolean {
+  return !service.spec.labels[scheduleLabel] && isDueOn(view, service, nodeId)
 }
 
 /** Counts the slots whose latest task has exited with code 0 and, by its policy, stays stopped. */

@@ -4,6 +4,7 @@ import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { agentCapabilities } from '../../../core/object/agent-capability.ts'
 import { withStop } from '../../../core/spec/stopped.ts'
+import { countTasks } from '../../../core/status/task-counts.ts'
 import { everywhere } from './support/fleet.ts'
 import { onEachNode, only, shop, withLabels } from './support/shops.ts'
 import type { Services } from './support/site.ts'
@@ -63,6 +64,27 @@ t.test('a held box restarts its own version', async (t) => {
   fleet.cluster.submit({ type: 'service.update', id, version, spec, rollback: false })
   t.same(fleet.run(30).takeStarts(), ['a web 1', 'b web 1', 'c web 1'])
   t.equal(fleet.until(2.1).versions(), '2 2 2')
+})
+
+t.test('a paused box restarts on request, whether or not a release waits for it', async (t) => {
+  for (const version of [1, 2]) {
+    const fleet = new TimedShops().settle(shop(1)).set('b', 'pause')
+    if (version > 1) fleet.settle(shop(version)).run(30)
+    fleet.takeStarts()
+    const { id, version: index, spec: old } = fleet.service('web')
+    const spec = { ...old, task: { ...old.task, forceUpdate: old.task.forceUpdate + 1 } }
+    fleet.cluster.submit({ type: 'service.update', id, version: index, spec, rollback: false })
+    t.same(fleet.run(60).takeStarts(), [`a web ${version}`, 'b web 1', `c web ${version}`])
+    t.same([fleet.versions(), fleet.problems()], [`${version} 1 ${version}`, []])
+  }
+})
+
+t.test('the job of a release is not counted as completed on a held box', async (t) => {
+  const fleet = zones().settle(shop(2)).until(1.5)
+  const counts = () => countTasks(fleet.cluster.view, fleet.service('job'))
+  t.same(counts(), { running: 0, desired: 1, completed: 2 })
+  fleet.until(2.1)
+  t.same(counts(), { running: 0, desired: 0, completed: 3 })
 })
 
 t.test('a held box runs the old version of a scheduled job, and no added service', async (t) => {
