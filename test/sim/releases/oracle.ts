@@ -498,9 +498,7 @@ export class Oracle {
         failure === '',
         `reported: a ${intent} that has worked is called failed: ${failure}`,
       )
-      // A replaced box leaves a note about its data.
-      if (!world.plan.steps.some((step) => step.do === 'replace'))
-        this.#expect(problems.length === 0, `reported: false alarm: ${problems[0]}`)
+      this.#expect(problems.length === 0, `reported: false alarm: ${problems[0]}`)
     }
     for (const { name, state, revision, message } of boxes) {
       const absent = (revisions.get(revision)?.versions ?? [])
