@@ -12,7 +12,7 @@ import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
 import { isOneOff } from '../object/one-off.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, isUp, isWaitingVersion, type Task } from '../object/task.ts'
+import { isEnded, isUp, isWaitingVersion, isWanted, type Task } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
 import { hasBetterNodeForGuests } from '../schedule/guests.ts'
 import { isAtHome } from '../schedule/home.ts'
@@ -33,6 +33,7 @@ import { servingOf } from './version/trial.ts'
 export function evictTasks(pass: ControlPass, service: Service): void {
   orphanLost(pass, service.id)
   for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
+    if (slot.number > 0 && slot.active.length > 0) stopOrphans(pass, slot, reportMsMax)
     const unwelcome = slot.active.filter((task) => !mayStayOnNode(pass, service, task))
     if (isOneOff(service.spec.labels)) for (const task of unwelcome) putShutdown(pass, task)
     else if (unwelcome.length > 0) evict(pass, { service, slot, unwelcome })
@@ -74,7 +75,8 @@ function evict(
   const isKept =
     working !== undefined && (next === undefined ? failed.length < triesMax : isFollowed)
   for (const task of unwelcome) if (!isKept || task !== working) putShutdown(pass, task)
-  if (slot.number === 0) stopOrphans(pass, slot)
+  // The restart controller would otherwise replace them on the same node again, and without end.
+  if (slot.number === 0) stopOrphans(pass, slot, 0)
   if (next !== undefined || slot.number === 0 || last === undefined) return
   const atMs = isKept ? retryAtMs(tries) : 0
   if (atMs > pass.draft.nowMs) return pass.wake(atMs)
@@ -86,11 +88,17 @@ function evict(
   })
 }
 
-/** The restart controller would otherwise replace them on the same node again, and without end. */
-function stopOrphans(pass: ControlPass, { tasks }: TaskSlot): void {
+/** An orphan that its node has not reported this long after its return has never arrived there, and must free its room. */
+const reportMsMax = 5_000
+
+/** Stops the slot's orphaned tasks on the nodes that have been back for `afterMs`. */
+function stopOrphans(pass: ControlPass, { tasks }: TaskSlot, afterMs: number): void {
   for (const task of tasks) {
-    const isNodeBack = pass.draft.get('node', task.nodeId ?? '')?.status.state === 'ready'
-    if (task.status.state === 'orphaned' && isNodeBack) putShutdown(pass, task)
+    if (task.status.state !== 'orphaned' || !isWanted(task)) continue
+    const node = pass.draft.get('node', task.nodeId ?? '')
+    const atMs = node?.status.state === 'ready' ? node.updatedAtMs + afterMs : Infinity
+    if (atMs > pass.draft.nowMs) pass.wake(atMs)
+    else putShutdown(pass, task)
   }
 }
 

@@ -130,15 +130,10 @@ function tasksWithRoom(tasks: readonly Task[]): readonly Task[] {
 
 type Reservation = 'nanoCpus' | 'memoryBytes'
 
-/**
- * A node that returns starts its orphaned tasks, unless the leader has stopped them. It never reports a replica
- * that was still waiting for its start without a container, which would keep its replacement away for ever.
- */
+/** A node that returns starts the orphaned tasks that it knows, unless the leader has stopped them. */
 function isPresent(task: Task): boolean {
-  const { state, container } = task.status
-  const mayResume =
-    state === 'orphaned' && (task.slot === 0 || mayRun(task) || container !== undefined)
-  return state !== 'pending' && (mayResume || !isEnded(state)) && isWanted(task)
+  const { state } = task.status
+  return state !== 'pending' && (state === 'orphaned' || !isEnded(state)) && isWanted(task)
 }
 
 /** Returns the usage of a node that has these tasks. */
