@@ -13,6 +13,8 @@ import { hasPassedCheck, trialStartMs } from './trial.ts'
 
 /** The clocks of two nodes differ, and their reports take time. */
 const slackMs = 5_000
+/** Within this time, a leader marks a silent node as down. */
+const noticeMsMax = 15_000
 
 export interface Failure {
   /**
@@ -60,10 +62,16 @@ export function isBlamed(view: View, task: Task, nowMs: number): boolean {
   if (status.state === 'rejected') return true
   const endMs = isEnded(status.state) ? status.atMs : nowMs
   const startMs = status.runningSinceMs ?? endMs
-  return !knownDependencies(task.serviceLabels).some(
-    ({ service, isOptional }) =>
-      !isOptional && wasAway(tasksOfServer(view, service, task), { startMs, endMs }),
-  )
+  // The node of a dependency may have died, and the leader notices that only after some seconds.
+  const isKnown = ({ nodeId }: Task): boolean =>
+    nodeId === task.nodeId || !isEnded(status.state) || nowMs >= endMs + noticeMsMax
+  return knownDependencies(task.serviceLabels).every(({ service, isOptional }) => {
+    const servers = isOptional ? [] : tasksOfServer(view, service, task)
+    return (
+      servers.length === 0 ||
+      (!wasAway(servers, { startMs, endMs }) && servers.filter(isWanted).some(isKnown))
+    )
+  })
 }
 
 /** Returns the tasks of a dependency that `client` uses, or none if that dependency is not meant to run. */
@@ -94,7 +102,7 @@ function wasAway(
   const isSteady = (task: Task): boolean => {
     const { state, atMs, runningSinceMs = Infinity } = task.status
     // A node reports a power cut only when it returns, so the task may have ended at any time before.
-    if (isExcused(task.status)) return false
+    if (isExcused(task.status) || state === 'orphaned') return false
     // A task that crashed before the end of its trial may have served for only a moment.
     if (isChecked && task.hasPassedTrial === false && hasCrashed(task)) return false
     const upMs = state === 'running' && isChecked ? trialStartMs(task) : runningSinceMs
@@ -102,7 +110,7 @@ function wasAway(
     const sinceMs = upMs + ((task.restarts?.failures ?? 0) > 1 ? stableMs : 0)
     return sinceMs <= Math.min(startMs + slackMs, endMs) && (!isEnded(state) || atMs > endMs)
   }
-  return tasks.length > 0 && (tasks.some(isLost) || !tasks.some(isSteady))
+  return tasks.some(isLost) || !tasks.some(isSteady)
 }
 
 /** Returns the cause of a task's failure as a clause. */
