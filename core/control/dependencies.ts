@@ -26,6 +26,7 @@ import {
 } from '../object/dependency.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { compareInSlot, isEnded, isUp, isWanted, slotKey, type Task } from '../object/task.ts'
@@ -44,6 +45,7 @@ import { isDirty } from './task-change.ts'
 import { isUnderWay } from './update-settings.ts'
 import { failureOf, isBlamed } from './version/failure.ts'
 import { fallbackOn, isDueOn, serviceOn } from './version/node-version.ts'
+import { type AwaitedSlot, currentSlotOn, isRefused, obstacleFinder } from './version/obstacle.ts'
 import { slotStateOf } from './version/slot-state.ts'
 
 /** Describes what a task is waiting for. */
@@ -105,10 +107,11 @@ export function findWait(
       ? dependencyStateOnce(pass, key, () => replacementStateOf(pass, dependency, node))
       : undefined
     const isOrder = isAgain || (isOptional && replacement === undefined)
+    const isRelease = (!isOrder || isReturning) && !needsRoomOf(pass.draft, dependency, spec, node)
     const dependencyState =
       replacement ??
-      dependencyStateOnce(pass, `${key} ${isOrder}`, () =>
-        dependencyStateOf(pass, dependency, { isOrder, isRelease: !isOrder || isReturning }, node),
+      dependencyStateOnce(pass, `${key} ${isOrder} ${isRelease}`, () =>
+        dependencyStateOf(pass, dependency, { isOrder, isRelease }, node),
       )
     if (dependencyState === undefined || closesCycle(pass, spec, dependency)) return []
     if (isOrder && !dependencyState.isComing) return []
@@ -125,6 +128,26 @@ export function findWait(
     ]
   })
   return waits.find(({ isFailing }) => isFailing) ?? waits[0]
+}
+
+/**
+ * Reports whether the dependency's new task fits on a box only after the update of the waiting service, or of
+ * one that waits for it. The waiting service then starts with the dependency's old version, or both would wait for ever.
+ */
+function needsRoomOf(
+  view: View,
+  dependency: Dependency,
+  { name, labels }: Service['spec'],
+  node: Node | undefined,
+): boolean {
+  if (!isOnEachNode(labels)) return false
+  const service = node && view.named('service', dependency.service)
+  const slot = node && service && currentSlotOn(view, service, node.id)
+  const task = slot?.active.at(-1)
+  const obstacle = slot && task && isRefused(task) ? obstacleFinder(view)(task, slot) : undefined
+  const isAwaiting = ({ service: { spec } }: AwaitedSlot): boolean =>
+    spec.name === name || findCycle(view, name, knownDependencies(spec.labels)) !== undefined
+  return obstacle?.type === 'room' && obstacle.awaited.some(isAwaiting)
 }
 
 /** Returns the dependencies in the labels, and those of the jobs among them. */
