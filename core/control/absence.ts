@@ -119,6 +119,6 @@ export function canAwaitNode(view: View, id: NodeId): boolean {
 }
 
 /** A node whose agent is restarting is present, because its containers keep running. */
-function isPresent({ status }: Node): boolean {
+export function isPresent({ status }: Node): boolean {
   return status.state !== 'down'
 }

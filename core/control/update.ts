@@ -196,7 +196,7 @@ function hasEnded(pass: ControlPass, service: Service, progress: Progress): bool
   // If no node has been able to try the version, the update stays open, so that the first one is monitored.
   const isUndecided = isOnEachNode(service.spec.labels) && verdict.type !== 'failed'
   const isTried = countOf(progress, 'done') > 0 || (verdict.failed.length > 0 && !isUndecided)
-  if (!isTried && progress.awaitsNode) return false
+  if (!isTried && (progress.awaitsNode || verdict.failed.length > 0)) return false
   const describe = (count: number, fate: string): readonly string[] =>
     count === 0 ? [] : [`${count} ${count === 1 ? 'task' : 'tasks'} that ${fate}`]
   const aside = slots.flatMap(({ role, state }) => (role === 'aside' ? state : []))
@@ -286,9 +286,11 @@ function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly
       !isDirty(service, task)
     const last = active.findLastIndex(isFitting)
     // A waiting task would start as soon as the migration of the newer version has completed.
+    const isSpare = (task: Task): boolean =>
+      task.slot === 0 || active.length > 1 || isRollingBack(service)
     const waiting =
       last < 0
-        ? active.filter((task) => (task.slot === 0 || active.length > 1) && isWaitingVersion(task))
+        ? active.filter((task) => isSpare(task) && isWaitingVersion(task))
         : active.slice(last + 1)
     return waiting.filter((task) => isDirty(service, task))
   })

@@ -16,7 +16,7 @@ import { phaseOf } from '../../object/rollout-phase.ts'
 import type { BoxWait, Service } from '../../object/service.ts'
 import { windowOf } from '../../object/window.ts'
 import { historyOf, putHistory } from '../../store/stack-history.ts'
-import { nodesOfAny } from '../absence.ts'
+import { isPresent, nodesOfAny } from '../absence.ts'
 import type { ControlPass } from '../controller.ts'
 import { isActive } from '../slots.ts'
 import { pauseUpdate, stopUpdate } from '../update-failure.ts'
@@ -116,8 +116,10 @@ function mayPrepare(fleet: Fleet, box: Box): boolean {
   return isAble(box) && !failedFor(fleet, box)
 }
 
+/** A box whose agent is restarting keeps its turn. */
 function isAble(box: Box): boolean {
-  return isAvailable(box.node) && !box.refusal && !isRestored(box)
+  const { node, refusal } = box
+  return isPresent(node) && node.spec.availability === 'active' && !refusal && !isRestored(box)
 }
 
 function isRestored({ node, due }: Box): boolean {
@@ -188,7 +190,7 @@ function delayedRetryOf(fleet: Fleet): Box | undefined {
 /** A box that is admitted while it is off would begin whenever it returns. */
 function isHeard({ draft, isHeard, wake }: ControlPass, { node }: Box): boolean {
   const tasks = draft.tasksOfNode(node.id).filter(isActive)
-  if (tasks.length === 0 || tasks.some(isHeard)) return true
+  if (isAvailable(node) && (tasks.length === 0 || tasks.some(isHeard))) return true
   wake(draft.nowMs + silenceCheckMs)
   return false
 }

@@ -99,7 +99,9 @@ export function planFallback(
 ): FallbackPlan | undefined {
   const { specVersion, updateStatus } = offered
   const isRecent = (task: Task): boolean =>
-    task.specVersion >= specVersion || task.createdAtMs >= (updateStatus?.startedAtMs ?? Infinity)
+    task.specVersion >= specVersion ||
+    (isActive(task) ? task.status.atMs : task.createdAtMs) >=
+      (updateStatus?.startedAtMs ?? Infinity)
   // A rejected task has not run, and its download is retried while the old version serves.
   const hasRun = ({ status, restarts }: Task): boolean =>
     status.state !== 'rejected' || (restarts?.failures ?? 0) >= failuresMin - 1

@@ -296,12 +296,13 @@ export class Oracle {
     const reservedGiB = versions.reduce((sum, { memoryGiB }) => sum + memoryGiB, 0)
     const demands = versions.flatMap((each) => each.demands)
     if (!world.isOn(node) || reservedGiB > world.memoryGiBOf(node)) return false
-    // A part cannot use the room of a part that waits for it.
+    // On a site, a part cannot use the room of a part that waits for it.
     const growthOf = ({ part, memoryGiB }: Version): number =>
       memoryGiB -
       (world.runs.findLast((each) => each.node === node && each.version.part === part)?.version
         .memoryGiB ?? memoryGiB)
-    const grown = world.plan.isTight ? versions.filter((each) => growthOf(each) > 0) : []
+    const grown =
+      world.plan.isTight && !world.plan.isFleet ? versions.filter((each) => growthOf(each) > 0) : []
     if (
       grown.some(({ part: { key } }) =>
         versions.some((each) => each.part.needs[key] && growthOf(each) < 0),
@@ -394,12 +395,14 @@ export class Oracle {
 
   #checkContainment(): void {
     const { plan, runs } = this.#world
-    const hit = runs
-      .slice(this.#restoredRunCount)
-      .filter(
-        ({ version, node }) =>
-          isFlawed(version) && plan.nodes.includes(node) && !this.#disturbed.has(node),
-      )
+    const forgotten = runs.slice(0, this.#restoredRunCount)
+    const hit = runs.filter(
+      ({ version, node }) =>
+        isFlawed(version) &&
+        plan.nodes.includes(node) &&
+        !this.#disturbed.has(node) &&
+        !forgotten.some((each) => each.node === node && each.version === version),
+    )
     for (const [{ image }, own] of plan.isFleet ? Map.groupBy(hit, (each) => each.version) : []) {
       // A box that runs another flawed version has nothing to lose.
       const hadServed = ({ node, version }: Run): boolean =>

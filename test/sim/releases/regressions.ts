@@ -776,4 +776,89 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'revert' },
     ],
   },
+  'a crash does not count while the node of its dependency may have died': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, hasVolume: true },
+      {
+        key: 'web',
+        kind: 'server',
+        needs: { db: 'healthy' },
+        replicas: 2,
+        healthyAfterS: 40,
+        isFragile: true,
+      },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'full' },
+    steps: [
+      { do: 'past', key: 'db', count: 3 },
+      { do: 'release', keys: ['web'], thenS: 45 },
+      { do: 'off', node: 'n2', forS: 20 },
+    ],
+  },
+  'a service that a box needs room from does not wait for its dependency': {
+    isFleet: true,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'api', kind: 'server', needs: { db: 'healthy' }, memoryGiB: 2, isStartFirst: true },
+      { key: 'web', kind: 'server', needs: { api: 'healthy' }, memoryGiB: 2 },
+      { key: 'cache', kind: 'server', needs: {}, memoryGiB: 2, isStartFirst: true },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: { a: 'slow', z: 'absent' },
+    steps: [
+      { do: 'release', keys: ['db', 'api'], isShifting: true },
+      { do: 'release', keys: ['web', 'cache'], isShifting: true },
+    ],
+  },
+  'a replica that its node never received frees its port when the node returns': {
+    isFleet: false,
+    parts: [{ key: 'web', kind: 'server', needs: {}, replicas: 3, hasHostPort: true }],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'crash', key: 'web', node: 'n1' },
+      { do: 'off', node: 'n1', forS: 300 },
+    ],
+  },
+  'a waiting replica of a version that was rolled back never starts': {
+    isFleet: false,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' }, replicas: 2 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'late', thenS: 45 },
+      { do: 'pause', node: 'n1', forS: 300, thenS: 45 },
+      { do: 'scale', key: 'web', replicas: 1, thenS: 10 },
+      { do: 'release', keys: ['migrate'], flaw: 'crash', isGuarded: true },
+    ],
+  },
+  'a box falls back from an unhealthy task that an earlier revision has started': {
+    isFleet: true,
+    parts: [{ key: 'web', kind: 'server', needs: {} }],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'sick', thenS: 4 },
+      { do: 'release', keys: ['web'] },
+      { do: 'revert' },
+    ],
+  },
+  'a repeated release waits for a box whose agent is restarting': {
+    isFleet: true,
+    parts: [{ key: 'cache', kind: 'server', needs: {} }],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['cache'], flaw: 'crash', thenS: 4 },
+      { do: 'repeat' },
+      { do: 'agents' },
+    ],
+  },
 }

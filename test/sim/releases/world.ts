@@ -160,8 +160,8 @@ export class World extends Site implements Evidence {
       case 'repeat':
         return this.#deployFiles()
       case 'revert':
-        // The reverse of a shift can need the room of a part that waits for the growing one.
-        if (this.#earlier === undefined || this.plan.isTight) return false
+        // On a site, the reverse of a shift can need the room of a part that waits for the growing one.
+        if (this.#earlier === undefined || (this.plan.isTight && !this.plan.isFleet)) return false
         this.files = new Map(this.#earlier)
         return this.#deployFiles()
       case 'promote':
