@@ -2,19 +2,20 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { type JsonRecord, list, record, text } from '../../core/base/loose-json.ts'
+import { oneOffLabel } from '../../core/object/one-off.ts'
+import type { ServiceSpec } from '../../core/object/service.ts'
 import type { RevisionService } from '../../core/object/stack-revision.ts'
 import { parseImage, registryOfTask } from '../../core/spec/image.ts'
 import { withContainer } from '../../core/spec/same-service.ts'
 import { findMovedDatabase, keepMajorVersion } from '../../core/stack/major-versions.ts'
-import type { View } from '../../core/store/view.ts'
 import { type ClusterRequestContext, unscoped } from './cluster-context.ts'
 import { imageIdOf, inspectLocalImage, registryTimeoutMs } from './proxy/digest.ts'
 
 export async function withSameMajorVersion(
   call: ClusterRequestContext,
-  view: View,
   service: RevisionService,
 ): Promise<ReturnType<typeof keepMajorVersion>> {
+  const { view } = unscoped(call.api).backend.stale()
   const moved = findMovedDatabase(view, service, call.api.backend.leaderTime().nowMs)
   if (moved === undefined) return { service, warnings: [] }
   const { spec, imageId, registryAuth } = service
@@ -34,6 +35,19 @@ export async function withSameMajorVersion(
     envOf(imageId ?? spec.task.container.image),
   ])
   return keepMajorVersion(service, moved, { old, next })
+}
+
+/** Guards a service that is created on its own, as `stack run` does. A one-off job counts as the service that it copies. */
+export async function withCreatedVersion(
+  call: ClusterRequestContext,
+  created: RevisionService,
+): Promise<ReturnType<typeof keepMajorVersion>> {
+  const { spec } = created
+  const name = spec.labels[oneOffLabel]
+  if (name === undefined) return withSameMajorVersion(call, created)
+  const copied: ServiceSpec = { ...spec, name, mode: { type: 'replicated', replicas: 1 } }
+  const { service, warnings } = await withSameMajorVersion(call, { ...created, spec: copied })
+  return { service: { ...service, spec: { ...spec, task: service.spec.task } }, warnings }
 }
 
 /** Returns undefined if neither this manager nor the registry has the image. */

@@ -39,6 +39,7 @@ import { isOlder } from '../base/api-version.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { isRestricted } from './cluster-context.ts'
 import { ingressNetwork } from './cluster-networks.ts'
+import { withCreatedVersion } from './database-images.ts'
 import { sendList } from './http/paced.ts'
 import {
   param,
@@ -184,21 +185,25 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   const swarm = await findSwarmWriters(call, isRestricted(call) ? [] : [spec])
   const hold = swarm.heldData[0]?.hold
   const labels = { ...pinned.spec.labels, ...(hold && { [swarmHoldLabel]: formatSwarmHold(hold) }) }
-  const answer = await submitSpec(call, {
-    type: 'service.create',
+  const guarded = await withCreatedVersion(call, {
     spec: { ...pinned.spec, labels },
-    ...(losses.length > 0 && { losses }),
     ...defined({
       registryAuth,
       imageId: keptImageId(view, spec) ?? local.imageId,
       imageOrigin: local.imageOrigin,
-      listedIndex: listedIndexOf(call, spec),
     }),
+  })
+  const answer = await submitSpec(call, {
+    type: 'service.create',
+    ...guarded.service,
+    ...(losses.length > 0 && { losses }),
+    ...defined({ listedIndex: listedIndexOf(call, spec) }),
   })
   const warnings = [
     ...pinned.warnings,
     ...answer.warnings,
     ...local.warnings,
+    ...guarded.warnings,
     ...swarm.warnings,
     ...losses,
   ]

@@ -108,6 +108,7 @@ export class ImageChecks {
     const { nodeId, log, signal } = this.#options
     const { id, specVersion, spec, imageUpdates } = service
     let fault: string | undefined
+    let isHeld: true | undefined
     try {
       const found = await finder.find(leaderClient.stale().view, service, signal)
       if (found !== undefined) {
@@ -121,10 +122,12 @@ export class ImageChecks {
     } catch (error) {
       if (signal.aborted || hasCode(error, 'conflict') || isBug(error)) throw error
       fault = sanitizeText(reasonOf(error), limits.reasonCharactersMax)
+      if (hasCode(error, 'failed-precondition') && error.detail['isHeld']) isHeld = true
       log('warn', 'image-update.check-failed', { service: spec.name, reason: fault })
     }
     if (fault === imageUpdates?.failedCheck?.reason) return
-    await leaderClient.submit({ type: 'service.checked', id, specVersion, ...defined({ fault }) })
+    const result = defined({ fault, isHeld })
+    await leaderClient.submit({ type: 'service.checked', id, specVersion, ...result })
   }
 }
 

@@ -2,7 +2,7 @@
 // uses only HEAD requests and the tag list, which do not count towards Docker Hub's pull limit.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
-import { text } from '../../core/base/loose-json.ts'
+import { list, record, text } from '../../core/base/loose-json.ts'
 import { dayMs, minuteMs } from '../../core/base/time.ts'
 import {
   imagePolicyLabel,
@@ -13,15 +13,19 @@ import {
 import type { Platform } from '../../core/object/node.ts'
 import type { Service } from '../../core/object/service.ts'
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
+import { likelyDatabaseOf } from '../../core/spec/databases.ts'
 import {
   formatImage,
   type ImageReference,
+  imageName,
   parseImage,
   splitReference,
 } from '../../core/spec/image.ts'
 import { imagePolicyObstacle } from '../../core/spec/image-policy.ts'
 import { hasLogin, parseRegistryAuth } from '../../core/spec/registry-login.ts'
+import { withContainer } from '../../core/spec/same-service.ts'
 import { changeAdvice } from '../../core/spec/service-advice.ts'
+import { findMajorChange } from '../../core/stack/major-versions.ts'
 import type { View } from '../../core/store/view.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import type { Clock } from '../base/clock.ts'
@@ -45,6 +49,10 @@ interface Lookup {
   readonly auth: string
   readonly signal: AbortSignal
 }
+interface Config {
+  readonly created: string
+  readonly env: readonly string[]
+}
 type Platforms = readonly Partial<Platform>[]
 
 /** Leaves time for the several hundred pages of a long tag list. */
@@ -62,7 +70,7 @@ export class ImageFinder {
   readonly #clock: Clock
   /** Facts are kept by image, so that the checks of a skipped image do not use up the pull limit. */
   readonly #platforms = new Map<string, Platforms>()
-  readonly #buildDates = new Map<string, string>()
+  readonly #configs = new Map<string, Config>()
 
   constructor(options: Omit<RegistryClientOptions, 'clock'>, clock: Clock) {
     this.#registry = new RegistryClient({ ...options, clock })
@@ -112,7 +120,7 @@ export class ImageFinder {
     const { service, running, auth, signal } = lookup
     const { spec, imageUpdates } = service
     const access = { credentials: parseRegistryAuth(auth), signal }
-    let tooOld: CodedError | undefined
+    let passedOver: CodedError | undefined
     for (const tag of await this.#candidates(lookup)) {
       const digest =
         (await this.#registry.digestOf(running, tag, access)) ??
@@ -130,10 +138,16 @@ export class ImageFinder {
       const byHand = changeAdvice(spec, { flags: `--image ${name}`, edit: `set the image ${name}` })
       // A publisher who moves the running tag to an older image does so on purpose.
       if (tag !== running.tag && (await this.#isTooOld(image, lookup))) {
-        tooOld ??= new CodedError(
+        passedOver ??= new CodedError(
           'failed-precondition',
           `${name} was built more than a year before the running image; exclude its tag with a narrower pattern in ${imagePolicyLabel}, or, if it is a newer version, ${byHand}`,
         )
+        continue
+      }
+      const change = await this.#majorChange(image, lookup)
+      if (change !== undefined) {
+        const text = `${name} ${change}; to upgrade, back up or dump the database, and deploy a tag that names the new version`
+        passedOver ??= new CodedError('failed-precondition', text, { detail: { isHeld: true } })
         continue
       }
       const missing = await this.#missingPlatforms(image, lookup)
@@ -143,7 +157,7 @@ export class ImageFinder {
         `the new image ${name} lacks a platform of the running image (${missing.join(', ')}); if the service does not need the nodes with that platform, ${byHand}`,
       )
     }
-    if (tooOld !== undefined) throw tooOld
+    if (passedOver !== undefined) throw passedOver
     return undefined
   }
 
@@ -161,16 +175,35 @@ export class ImageFinder {
   }
 
   /** Returns false if the date of either image is unknown. */
-  async #isTooOld(next: ImageReference, { running, auth, signal }: Lookup): Promise<boolean> {
-    const dateOf = (image: ImageReference): Promise<string> =>
-      remember(this.#buildDates, image, () =>
-        findConfig(this.#registry, { image, auth, signal }).then(({ created }) => text(created)),
-      )
-    const builtMs = Date.parse(await dateOf(next))
-    return (
-      builtMs >= builtMsMin &&
-      Date.parse(await unlessDeleted(dateOf(running), '')) - builtMs > olderMsMax
+  async #isTooOld(next: ImageReference, lookup: Lookup): Promise<boolean> {
+    const builtMs = Date.parse((await this.#configOf(next, lookup)).created)
+    if (!(builtMs >= builtMsMin)) return false
+    const running = await unlessDeleted(this.#configOf(lookup.running, lookup), undefined)
+    return Date.parse(running?.created ?? '') - builtMs > olderMsMax
+  }
+
+  /** Returns a clause about the image if it would give a database's files to another major version. */
+  async #majorChange(image: ImageReference, lookup: Lookup): Promise<string | undefined> {
+    const { spec } = lookup.service
+    const old = likelyDatabaseOf(spec)
+    const next = likelyDatabaseOf(
+      withContainer(spec, { image: `${imageName(image)}:${image.tag}` }),
     )
+    if (old === undefined || next === undefined || old.sources.length === 0) return undefined
+    const running = await unlessDeleted(this.#configOf(lookup.running, lookup), undefined)
+    const env = { old: running?.env ?? [], next: (await this.#configOf(image, lookup)).env }
+    const change = findMajorChange({ old, next }, env)
+    if (change === undefined) return undefined
+    return change.old && change.next
+      ? `is ${old.title} ${change.next}, but the data belongs to version ${change.old}`
+      : `may be another major version of ${old.title} than that of the data`
+  }
+
+  #configOf(image: ImageReference, { auth, signal }: Lookup): Promise<Config> {
+    return remember(this.#configs, image, async () => {
+      const { created, config } = await findConfig(this.#registry, { image, auth, signal })
+      return { created: text(created), env: list(record(config)['Env']).map(text) }
+    })
   }
 
   /** Returns the platforms of the service's possible nodes that only the running image supports. */

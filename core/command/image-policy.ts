@@ -61,11 +61,11 @@ export function noteImageCheck(
 ): CommandAnswer {
   const service = checkedService(draft, command)
   const { rejected = [], rollback, failedCheck: before } = service.imageUpdates ?? {}
-  const { fault: reason, isSkipped } = command
+  const { fault: reason, isSkipped, isHeld } = command
   const failedCheck =
     reason === undefined
       ? undefined
-      : { sinceMs: before?.sinceMs ?? draft.nowMs, reason, ...defined({ isSkipped }) }
+      : { sinceMs: before?.sinceMs ?? draft.nowMs, reason, ...defined({ isSkipped, isHeld }) }
   draft.put<Service>({
     ...service,
     imageUpdates: { rejected, ...defined({ rollback, failedCheck }) },

@@ -20,6 +20,8 @@ export interface ImageUpdates {
     readonly sinceMs: number
     readonly reason: string
     readonly isSkipped?: true
+    /** The new image is another major version of a database, so that waiting does not help. */
+    readonly isHeld?: true
   }
 }
 
@@ -48,6 +50,7 @@ export type ImagePolicyCommand =
       readonly specVersion: number
       readonly fault?: string
       readonly isSkipped?: true
+      readonly isHeld?: true
     }
 
 /** Returns "tag", a version pattern, or undefined if the service does not follow its image. */

@@ -10,6 +10,7 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import { nodeVariablesOf, withNodeVariables } from '../object/node-env.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import type { ContainerSpec, Mount, ServiceSpec } from '../object/service.ts'
+import { imageLabel } from '../object/stack.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
 import { expandMounts } from '../template/expand.ts'
 import { hasDefaultHostname } from './default-hostname.ts'
@@ -48,6 +49,8 @@ export function oneOffSpec(spec: ServiceSpec, options: OneOffOptions): ServiceSp
   const labels = [
     ...copiedLabels,
     ...(options.hasDependencies ? [dependsOnLabel] : []),
+    // With this label, a database keeps its major version although its tag has moved.
+    ...(changes.image === undefined ? [imageLabel] : []),
     // A job that has both a home and a constraint would hold the whole stack on that node.
     ...(nodeId === undefined ? [hostPathsLabel] : []),
   ]

@@ -2,7 +2,7 @@
 // that introduces the danger, so a user who accepts it is not warned again.
 
 import { withPilot } from '../control/version/pilot.ts'
-import { imagePolicyLabel, imagePolicyOf } from '../object/image-policy.ts'
+import { imagePolicyOf } from '../object/image-policy.ts'
 import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { describeVolume, pinLabel } from '../object/volume/volume.ts'
@@ -32,7 +32,6 @@ export function changeWarnings(
     ...leaseQuorumWarnings(view, spec, before?.spec),
     ...movableDataWarnings(view, before?.spec, spec),
     ...(before ? anonymousDataWarnings(view, before, spec) : []),
-    ...followedFormatWarnings(before?.spec, spec),
     ...formatWarnings(view, before, spec),
     ...(before
       ? [
@@ -199,26 +198,6 @@ function initialPasswords({ task: { container } }: ServiceSpec): ReadonlyMap<str
     if (identity !== undefined) passwords.set(`${name}${suffix}`, identity)
   }
   return passwords
-}
-
-function followedFormatWarnings(
-  before: ServiceSpec | undefined,
-  spec: ServiceSpec,
-): readonly string[] {
-  const source = exposedToNewFormats(spec)
-  if (source === undefined || (before && exposedToNewFormats(before) !== undefined)) return []
-  return [
-    `The label ${imagePolicyLabel} can give service ${spec.name} a new major version, which may refuse or irreversibly convert the database in ${describeVolume(source)}. Follow a tag or a pattern that names the major version.`,
-  ]
-}
-
-/** Returns the data of a database whose automatic updates are not limited to one major version. */
-function exposedToNewFormats(spec: ServiceSpec): string | undefined {
-  const policy = imagePolicyOf(spec.labels)
-  const database = policy === undefined ? undefined : likelyDatabaseOf(spec)
-  if (policy === undefined || database === undefined) return undefined
-  const isLimited = policy === 'tag' ? database.version !== undefined : database.format.test(policy)
-  return isLimited ? undefined : database.sources[0]
 }
 
 /** Warns if a stack's file replaces an automatic update with a lower version. */

@@ -18,6 +18,7 @@ import { servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 
 type Image = NonNullable<LeftService['image']>
+type Pair<T> = Readonly<Record<'old' | 'next', T>>
 
 export interface MovedDatabase {
   readonly database: Database
@@ -75,25 +76,39 @@ function isFixed({ name, id }: Image): boolean {
 }
 
 /**
- * Returns the service with its old image, unless the variables of both images show the same version. A tag
- * without a version gets no benefit of the doubt.
+ * Returns the versions of two images, unless both use the same format for their files. The variables of the
+ * images count first, and then the tags. A tag without a version gets no benefit of the doubt.
  */
+export function findMajorChange(
+  databases: Pair<Database>,
+  env: Pair<readonly string[]>,
+): Pair<string | undefined> | undefined {
+  const [old, next] = [
+    versionInImage(databases.old, env.old),
+    versionInImage(databases.next, env.next),
+  ]
+  if (old !== undefined && next !== undefined) return old === next ? undefined : { old, next }
+  const { version } = databases.next
+  return version !== undefined && version === databases.old.version ? undefined : { old, next }
+}
+
+/** Returns the service with its old image if the same `image` line has come to mean another major version. */
 export function keepMajorVersion(
   wanted: RevisionService,
   { database, source, old, before }: MovedDatabase,
-  env: { readonly old: readonly string[]; readonly next: readonly string[] },
+  env: Pair<readonly string[]>,
 ): { readonly service: RevisionService; readonly warnings: readonly string[] } {
-  const [from, to] = [versionInImage(database, env.old), versionInImage(database, env.next)]
+  const change = findMajorChange({ old: database, next: database }, env)
+  if (change === undefined) return { service: wanted, warnings: [] }
+  const { old: from, next: to } = change
   const isKnown = from !== undefined && to !== undefined
   const { title, isConverting } = database
   const effect = isConverting ? 'may irreversibly convert' : 'cannot open'
   const place = describeVolume(firstVolumeOf(source))
   if (old.line !== wanted.spec.labels[imageLabel]) {
     const text = `Service ${wanted.spec.name} changes from ${title} ${from} to ${to}, which ${effect} the database in ${place}.`
-    return { service: wanted, warnings: isKnown && from !== to ? [text] : [] }
+    return { service: wanted, warnings: isKnown ? [text] : [] }
   }
-  if (isKnown ? from === to : database.version !== undefined)
-    return { service: wanted, warnings: [] }
   const { imageId: _id, imageOrigin: _origin, spec, ...rest } = wanted
   const { labels } = spec.task.container
   const id = labels?.[imageIdLabel] && (before?.task.container.labels?.[imageIdLabel] ?? old.id)

@@ -127,8 +127,6 @@ export interface PlanJson {
   readonly Warnings: readonly string[]
   /** In a preview, sentences about the new images, and about what the deployment takes away. */
   readonly Changes?: readonly string[]
-  /** In a preview, the services that keep their images, because their databases would change versions. */
-  readonly KeptImages?: readonly string[]
   /** Confirms that the manager has understood the field `Only` of the request. */
   readonly Pilot?: true
   readonly Refusals: readonly {

@@ -55,7 +55,8 @@ function rolledBack(service: Service, nowMs: number): readonly FoundCondition[] 
 
 function checksFail({ id, spec, imageUpdates }: Service, nowMs: number): readonly FoundCondition[] {
   const { failedCheck } = imageUpdates ?? {}
-  if (failedCheck === undefined || nowMs - failedCheck.sinceMs < failingMsMin) return []
+  const patienceMs = failedCheck?.isHeld ? 0 : failingMsMin
+  if (failedCheck === undefined || nowMs - failedCheck.sinceMs < patienceMs) return []
   if (spec.mode.type === 'replicated' && spec.mode.replicas === 0) return []
   return [
     {
@@ -64,8 +65,10 @@ function checksFail({ id, spec, imageUpdates }: Service, nowMs: number): readonl
       subject: spec.name,
       serviceId: id,
       title: `${spec.name} gets no automatic updates`,
-      message: `${spec.name} keeps its current image, because its checks for a new image have ${failedCheck.isSkipped ? 'been skipped' : 'failed'} for ${formatAge(nowMs - failedCheck.sinceMs)}: ${failedCheck.reason}`,
-      sinceMs: failedCheck.sinceMs + failingMsMin,
+      message: failedCheck.isHeld
+        ? `${spec.name} keeps its current image, because ${failedCheck.reason}`
+        : `${spec.name} keeps its current image, because its checks for a new image have ${failedCheck.isSkipped ? 'been skipped' : 'failed'} for ${formatAge(nowMs - failedCheck.sinceMs)}: ${failedCheck.reason}`,
+      sinceMs: failedCheck.sinceMs + patienceMs,
       isUrgent: false,
       follows: [],
     },

@@ -79,14 +79,13 @@ const promotionJson = schema.object<{
 type Propose = (view: View, state: StackState) => StackProposal
 
 export async function previewStack(call: ClusterRequestContext): Promise<void> {
-  const { propose, keptImages } = await readDeployment(call)
-  const { plan } = await proposalOf(call, propose)
+  const { plan } = await proposalOf(call, await readDeployment(call))
   const json = await planJson(call, await withContentRefusal(call, plan))
-  sendJson(call, 200, { ...json, Changes: plan.announce?.() ?? [], KeptImages: keptImages })
+  sendJson(call, 200, { ...json, Changes: plan.announce?.() ?? [] })
 }
 
 export async function deployStack(call: ClusterRequestContext): Promise<void> {
-  await carryOut(call, (await readDeployment(call)).propose)
+  await carryOut(call, await readDeployment(call))
 }
 
 /** With `Revision`, the promotion is refused if another pilot has replaced that revision. */
@@ -192,9 +191,7 @@ async function readRequest(call: ClusterRequestContext): Promise<DeployRequest> 
   return { ...request, services }
 }
 
-async function readDeployment(
-  call: ClusterRequestContext,
-): Promise<{ readonly propose: Propose; readonly keptImages: readonly string[] }> {
+async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
   const { backend, access } = call.api
   const request = await readRequest(call)
   await checkSpecs(
@@ -241,9 +238,8 @@ async function readDeployment(
       }
     },
   )
-  const { view: whole } = unscoped(call.api).backend.stale()
   const services = await mapPaced(call, built, async (each) => {
-    const { service, warnings } = await withSameMajorVersion(call, whole, each)
+    const { service, warnings } = await withSameMajorVersion(call, each)
     imageWarnings.push(...warnings)
     return service
   })
@@ -268,10 +264,7 @@ async function readDeployment(
           ),
       },
     )
-  return {
-    propose: (view, state) => hurried(propose(view, state), request.isUrgent),
-    keptImages: services.flatMap((each, at) => (each === built[at] ? [] : each.spec.name)),
-  }
+  return (view, state) => hurried(propose(view, state), request.isUrgent)
 }
 
 /** The plan sees the whole cluster, but names nothing outside the stack to the role `deploy`. */

@@ -160,15 +160,6 @@ async function checkPlan(
       Service === '' || (Place[0] === 'volumes' && specs.some(({ name }) => name === Service)),
   )
   if (Refusals.length > 0) throw refusalOf(resolved.loaded, { ...plan, Refusals })
-  // Only a deployment can give a removed database the image that has written its files.
-  const moved = specs.find(
-    ({ name }) => plan.KeptImages?.includes(name) && !resolved.deployed.has(name),
-  )
-  if (moved === undefined) return
-  throw exitError(
-    `the tag of service ${moved.name} has moved, and may now be another major version than its database: run "agent stack deploy" first, which keeps the earlier image`,
-    1,
-  )
 }
 
 function isMounted({ task: { container } }: ServiceSpec, { kind, name }: StackFile): boolean {

@@ -5,12 +5,13 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import { ImageFinder } from '../../../agent/image-updates/image-finder.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { formatRegistryAuth } from '../../../core/spec/registry-login.ts'
+import { withContainer } from '../../../core/spec/same-service.ts'
 import { create, open, service, spec } from '../../core/machine/support/one-service.ts'
 import { digestOf } from '../../support/images/image-store.ts'
 import { type Intercept, startRegistry } from '../../support/images/local-registry.ts'
 import { makeManifestStore } from '../../support/images/manifests.ts'
 
-async function setUp(t: Test, policy: string, intercept?: Intercept) {
+async function setUp(t: Test, policy: string, intercept?: Intercept, repository = 'shop') {
   const registry = await startRegistry(t, intercept)
   const settings = { insecure: [], mirrors: [], proxies: {}, manifests: makeManifestStore(t) }
   let finder = new ImageFinder(settings, systemClock)
@@ -23,19 +24,25 @@ async function setUp(t: Test, policy: string, intercept?: Intercept) {
   const put = (kind: string, json: object, tag?: string) => {
     const bytes = Buffer.from(JSON.stringify(json))
     const digest = digestOf(bytes)
-    for (const name of [digest, tag ?? digest]) registry.put(`/v2/shop/${kind}/${name}`, bytes)
+    for (const name of [digest, tag ?? digest])
+      registry.put(`/v2/${repository}/${kind}/${name}`, bytes)
     return { digest, size: bytes.length }
   }
   /** Pushes an image. Several architectures, separated by spaces, make an index. */
-  const push = (tag: string, architectures: string, created?: string): string => {
+  const push = (
+    tag: string,
+    architectures: string,
+    created?: string,
+    Env?: readonly string[],
+  ): string => {
     const manifests = architectures.split(' ').map((architecture) => {
       const platform = { os: 'linux', architecture }
-      const config = put('blobs', { ...platform, created, comment: `${count++}` })
+      const config = put('blobs', { ...platform, created, config: { Env }, comment: `${count++}` })
       return { ...put('manifests', { schemaVersion: 2, config }, tag), platform }
     })
     const top =
       manifests.length > 1 ? put('manifests', { schemaVersion: 2, manifests }, tag) : manifests[0]
-    return `${registry.host}/shop:${tag}@${top?.digest}`
+    return `${registry.host}/${repository}:${tag}@${top?.digest}`
   }
   const cluster = open()
   const running = push('1.2', 'amd64 s390x', '2026-06-01T10:00:00.123456789Z')
@@ -50,7 +57,7 @@ async function setUp(t: Test, policy: string, intercept?: Intercept) {
   }
   const find = async (more?: Partial<Service>) => (await search(more))?.image
   const lines = (): readonly string[] => registry.requests.map(({ line }) => line)
-  return { registry, cluster, push, search, find, lines, restart }
+  return { registry, cluster, id, push, search, find, lines, restart }
 }
 
 function authOf(user: string): string {
@@ -61,7 +68,7 @@ function authOf(user: string): string {
 function paged(tags: () => readonly string[], size: number): Intercept {
   return (request, response) => {
     const { pathname, searchParams } = new URL(request.url ?? '', 'http://registry')
-    if (pathname !== '/v2/shop/tags/list') return false
+    if (!pathname.endsWith('/tags/list')) return false
     const from = Number(searchParams.get('from'))
     const link = `<http://127.0.0.1:1/elsewhere?from=${from + size}>; rel="next"`
     if (from + size < tags().length) response.setHeader('Link', link)
@@ -223,4 +230,37 @@ t.test("a service's own login takes precedence over the cluster's login", async 
   await find()
   await find({ registryAuth: authOf('own') })
   t.same(users, ['all:p', 'own:p'])
+})
+
+t.test("a database's files never get another major version", async (t) => {
+  const mounts = [{ type: 'volume', source: 'data', target: '/var/lib/postgresql/data' }] as const
+  const follow = async (policy: string, tag: string) => {
+    const site = await setUp(
+      t,
+      policy,
+      paged(() => ['17.1', '17.2', '18.0'], 10),
+      'postgres',
+    )
+    const push = (name: string, version: string): string =>
+      site.push(name, 'amd64', undefined, version ? [`PG_VERSION=${version}`] : [])
+    const bare = withContainer(service(site.cluster, site.id).spec, { image: push(tag, '17.1') })
+    return {
+      push,
+      find: () => site.find({ spec: withContainer(bare, { mounts }) }),
+      findWithoutData: () => site.find({ spec: bare }),
+    }
+  }
+  const latest = await follow('tag', 'latest')
+  t.equal(latest.push('latest', '17.2'), await latest.find())
+  const major = latest.push('latest', '18.0')
+  await t.rejects(latest.find(), {
+    message: /:latest is PostgreSQL 18, but the data belongs to version 17; to upgrade/,
+    detail: { isHeld: true },
+  })
+  t.equal(await latest.findWithoutData(), major)
+  latest.push('latest', '')
+  await t.rejects(latest.find(), /may be another major version/)
+  const any = await follow('*', '17.1')
+  any.push('18.0', '')
+  t.equal(any.push('17.2', ''), await any.find(), 'a pattern takes the highest tag of its version')
 })

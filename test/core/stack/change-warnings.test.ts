@@ -164,19 +164,6 @@ t.test("a project's database warns if it changes to a volume that does not exist
   t.match(preview(new Site().settle(project('shop_pg')), project()), /EMPTY DATABASE\./)
 })
 
-t.test('a database is warned once if it follows all major versions', async (t) => {
-  for (const [image, policy, expected] of [
-    ['postgres:latest', 'tag', /new major version/],
-    ['postgres:16.4', '*', /new major version/],
-    ['postgres:16', 'tag', /^$/],
-    ['postgres:16.4', '16.*', /^$/],
-  ] as const) {
-    const service = database(image, 'data', { 'skep.update': policy })
-    t.match(warn(undefined, service), expected)
-    t.equal(warn(service, service), '')
-  }
-})
-
 t.test('a file that is older than the followed image causes a warning', async (t) => {
   const web = (written: string, running: string, policy = '1.*'): Service =>
     writer('shop_web', {

@@ -100,9 +100,26 @@ t.test('a moved tag is fetched and named, but brings no new major version', asyn
   t.equal(await versionOfDatabase(), '17.2')
 })
 
+t.test('an automatic update brings no new major version either, and status says so', async (t) => {
+  const labels = ['skep.update=tag', 'skep.update.schedule=* * * * *']
+  await manager.mustCli(
+    'service',
+    'update',
+    '-d',
+    ...labels.flatMap((each) => ['--label-add', each]),
+    'shop_db',
+  )
+  await waitFor({ what: 'the report', timeoutMs: 90_000 }, async () =>
+    /shop_db keeps its current image, because \S+ is\s+PostgreSQL\s+18/.test(
+      (await manager.cli('status')).stdout.replace(/\s+/g, ' '),
+    ),
+  )
+  t.equal(await versionOfDatabase(), '17.2')
+})
+
 t.test('the rules, the data and the version of the database outlast "stack down"', async (t) => {
   await agent('stack down --detach=false')
-  await t.rejects(agent('stack run db true'), /tag of service shop_db has moved/)
+  t.match(await agent('stack run db cat /proc/self/environ'), 'PG_VERSION=17.2')
   writeProject('', 'yours/shop')
   t.match(await agent('stack diff', 'yours/shop'), /last deployed from \S+mine\/shop, and its data/)
   writeProject('deploy: {labels: {skep.host: "shop.example:80", skep.host.https: "off"}}')

@@ -22,7 +22,7 @@ interface Image {
   readonly layer: string
   /** Builds the layer instead, if Debian lacks the program. */
   readonly build?: () => Promise<Buffer>
-  readonly config: object
+  readonly config: { readonly Env?: readonly string[]; readonly [key: string]: unknown }
 }
 
 const path = 'PATH=/usr/local/bin:/usr/sbin:/usr/bin'
@@ -46,7 +46,7 @@ const images: Readonly<Record<string, Image>> = {
     config: {
       Entrypoint: entrypoint,
       Cmd: ['postgres'],
-      Env: [path, 'LANG=C.UTF-8', 'PGDATA=/var/lib/postgresql/18/docker'],
+      Env: [path, 'LANG=C.UTF-8', 'PGDATA=/var/lib/postgresql/18/docker', 'PG_MAJOR=18'],
       Volumes: { '/var/lib/postgresql': {} },
       ExposedPorts: { '5432/tcp': {} },
       StopSignal: 'SIGINT',
@@ -121,9 +121,15 @@ export async function applicationsOf(text: string): Promise<Applications> {
     if (image === undefined) throw new Error(`the tests have no image that can replace ${name}`)
     const [layer, config] = [`${image.layer}.tar`, `${image.layer}.json`]
     const content = (await image.build?.()) ?? read(image.layer)
+    // Each release of Debian has another version of PostgreSQL.
+    const [, major] =
+      (image === images['postgres'] &&
+        /usr\/lib\/postgresql\/(\d+)/.exec(content.toString('latin1'))) ||
+      []
+    const Env = [...(image.config.Env ?? [path]), ...(major ? [`PG_MAJOR=${major}`] : [])]
     members.push(
       { path: layer, content },
-      { path: config, content: configOf([base, content], { Env: [path], ...image.config }) },
+      { path: config, content: configOf([base, content], { ...image.config, Env }) },
     )
     manifest.push({ Config: config, RepoTags: [name], Layers: ['base.tar', layer] })
   }
