@@ -50,5 +50,6 @@ export async function showLeftRules(call: ClusterRequestContext): Promise<void> 
   sendJson(call, 200, {
     Rules: left === undefined ? '' : left.hasComposeRules ? 'compose' : 'swarm',
     Origin: left?.origin ?? '',
+    Services: left?.services ?? {},
   })
 }

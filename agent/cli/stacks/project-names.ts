@@ -3,6 +3,7 @@
 //
 // Projects in different directories can have the same name. If the stack of that name comes from
 // elsewhere and has other services, a command that changes something is refused, and any other command warns.
+// A removed stack counts for as long as its data exists.
 
 import { hostname } from 'node:os'
 import { CodedError } from '../../../core/base/error.ts'
@@ -186,6 +187,7 @@ export async function warnOfOtherProject(
       context.io,
       `Stack ${project.stack} was last deployed from ${leftOrigin}, and its data still exists. A deployment from here uses its named volumes, but not the data in that directory. If this is another project, choose another name with "agent stack deploy NAME".`,
     )
+  if (namesIn(services, project.stack).length === 0) return
   const found = await compareCheckout(context, project, services)
   if (found.type !== 'other') return
   writeWarning(
@@ -205,13 +207,13 @@ async function compareCheckout(
   { readonly type: 'same' | 'assumed' } | { readonly type: 'other'; readonly doubt: string }
 > {
   const deployed = namesIn(services, stack)
-  if (deployed.length === 0) return { type: 'same' }
-  const path = `/skep/stacks/${encodeURIComponent(stack)}/history`
-  const { Revisions = [], Current } =
-    (await unlessFailing(context.api.get<HistoryJson>(path))) ?? {}
-  const known = Revisions.filter(({ Origin }) => Origin !== 'found running')
-  // A rollback makes an earlier revision the current one.
-  const origin = (known.find((each) => each.Revision === Current) ?? known.at(-1))?.Origin
+  const { readLeftStack, stackPath } = await import('./stack-plan.ts')
+  const left =
+    deployed.length === 0
+      ? ((await unlessFailing(readLeftStack(context.api, stack))) ?? {})
+      : undefined
+  if (left !== undefined && !left.Origin) return { type: 'same' }
+  const origin = left?.Origin ?? (await readOrigin(context, stackPath(stack, 'history')))
   if (origin === formatCheckout({ machine: hostname(), directory })) return { type: 'same' }
   if (origin === undefined) {
     const keys = servicesInFiles(sources).map(([key]) => key)
@@ -233,13 +235,20 @@ async function compareCheckout(
   const difference = checkoutDifference(
     stack,
     whole ? [whole.written, idle] : documents,
-    new Map(running),
+    new Map(left ? Object.entries(left.Services ?? {}) : running),
   )
   if (difference === undefined) return { type: 'same' }
   return {
     type: 'other',
-    doubt: `${stack} was deployed from ${origin}, and not from ${directory} on this machine, and ${difference}`,
+    doubt: `${stack} ${left ? 'still has data, and ' : ''}was deployed from ${origin}, and not from ${directory} on this machine, and ${difference}`,
   }
+}
+
+async function readOrigin({ api }: CommandContext, path: string): Promise<string | undefined> {
+  const { Revisions = [], Current } = (await unlessFailing(api.get<HistoryJson>(path))) ?? {}
+  const known = Revisions.filter(({ Origin }) => Origin !== 'found running')
+  // A rollback makes an earlier revision the current one.
+  return (known.find((each) => each.Revision === Current) ?? known.at(-1))?.Origin
 }
 
 /**

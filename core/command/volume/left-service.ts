@@ -5,7 +5,7 @@ import { defined } from '../../base/defined.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import { isOneOff } from '../../object/one-off.ts'
 import type { Service } from '../../object/service.ts'
-import { hasComposeRules } from '../../object/stack.ts'
+import { hasComposeRules, imageLabel } from '../../object/stack.ts'
 import { formatCheckout, revisionOf } from '../../object/stack-revision.ts'
 import { firstVolumeOf } from '../../object/volume/replica-volumes.ts'
 import { claimsOf, type LeftService, type Volume } from '../../object/volume/volume.ts'
@@ -13,8 +13,11 @@ import { likelyDatabaseOf } from '../../spec/databases.ts'
 import { writtenData } from '../../spec/writers.ts'
 import { imageOfSpec, provenSpecOf } from '../../stack/major-versions.ts'
 import type { Draft } from '../../store/draft.ts'
-import { historyOf } from '../../store/stack-history.ts'
+import { contentOf, historyOf } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
+
+/** Each volume of the stack repeats the list of its services. */
+const recordedServicesMax = 100
 
 export function recordLeftService(draft: Draft, service: Service): void {
   const { spec } = service
@@ -27,9 +30,7 @@ export function recordLeftService(draft: Draft, service: Service): void {
     stack === undefined ? [] : [...claims, ...writtenData(spec.task).map(firstVolumeOf)]
   const proven = sources.length > 0 ? provenSpecOf(draft, service, draft.nowMs) : undefined
   const found = proven && likelyDatabaseOf(proven)
-  const history = historyOf(draft, stack ?? '')
-  const from = revisionOf(history, history?.current)?.origin
-  const origin = from?.type === 'files' ? formatCheckout(from) : undefined
+  const checkout = sources.length + others.length > 0 ? checkoutOf(draft, stack ?? '') : {}
   const hasFailed = tasks.some(({ status }) => status.state === 'failed')
   for (const source of new Set([...sources, ...others])) {
     const volume = draft.get('volume', source)
@@ -46,8 +47,27 @@ export function recordLeftService(draft: Draft, service: Service): void {
     const left: LeftService | undefined =
       stack === undefined
         ? before
-        : { stack, hasComposeRules: hasComposeRules(spec.labels), ...defined({ image, origin }) }
+        : {
+            stack,
+            hasComposeRules: hasComposeRules(spec.labels),
+            ...checkout,
+            ...defined({ image }),
+          }
     draft.put<Volume>({ ...rest, ...defined({ database, left }) })
+  }
+}
+
+function checkoutOf(view: View, stack: string): Pick<LeftService, 'origin' | 'services'> {
+  const history = historyOf(view, stack)
+  const revision = revisionOf(history, history?.current)
+  if (revision?.origin.type !== 'files') return {}
+  const lines = contentOf(view, revision).services.map(({ spec }) => [
+    spec.name,
+    spec.labels[imageLabel] ?? '',
+  ])
+  return {
+    origin: formatCheckout(revision.origin),
+    ...(lines.length <= recordedServicesMax && { services: Object.fromEntries(lines) }),
   }
 }
 

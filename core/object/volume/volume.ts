@@ -84,6 +84,8 @@ export interface LeftService {
   readonly hasComposeRules: boolean
   /** The machine and the directory of the stack's files, separated by a colon. */
   readonly origin?: string
+  /** The `image` lines of all services by their names, which identify the project. A very large stack has none. */
+  readonly services?: Readonly<Record<string, string>>
   /** Present for a database. `line` is the image as the file has named it. */
   readonly image?: { readonly line: string; readonly name: string; readonly id?: string }
 }

@@ -121,7 +121,16 @@ t.test('the rules, the data and the version of the database outlast "stack down"
   await agent('stack down --detach=false')
   t.match(await agent('stack run db cat /proc/self/environ'), 'PG_VERSION=17.2')
   writeProject('', 'yours/shop')
-  t.match(await agent('stack diff', 'yours/shop'), /last deployed from \S+mine\/shop, and its data/)
+  t.match(
+    await agent('stack diff', 'yours/shop'),
+    /last deployed from \S+mine\/shop, and its data.*"agent stack deploy NAME"/,
+  )
+  t.match(await agent('stack down', 'yours/shop'), 'Removing network', 'an equal checkout passes')
+  write('other/shop/compose.yaml', `services: {blog: {image: a}, db: {image: ${database}}}`)
+  await t.rejects(
+    agent('stack down -v --force', 'other/shop'),
+    /deployed from \S+mine\/shop, .* another project and nothing was changed/,
+  )
   writeProject('deploy: {labels: {skep.host: "shop.example:80", skep.host.https: "off"}}')
   t.match(
     await agent('stack deploy --wait'),

@@ -17,6 +17,7 @@ import { parseConfigSpec, parseSecretSpec } from '../../../../core/spec/secret-j
 import { parseServiceSpec } from '../../../../core/spec/service-json.ts'
 import { Store } from '../../../../core/store/store.ts'
 import { type CommandContext, exitError } from '../../command.ts'
+import { stackPath } from '../stack-plan.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import type { Contents } from './secret-versions.ts'
 
@@ -32,7 +33,7 @@ export async function checkGrants(
   contents: Contents,
 ): Promise<void> {
   const { stack } = loaded
-  const path = `/skep/stacks/${encodeURIComponent(stack)}/grants`
+  const path = stackPath(stack, 'grants')
   const { Grants, Enforced } = await api.get<GrantsJson>(path)
   const missing = Enforced
     ? formatGrants(missingGrants(neededGrants(loaded, contents), Grants))

@@ -18,12 +18,12 @@ import { chooseRules, type RulesChoice } from '../../../../core/compose/rules-ch
 import type { Json } from '../../../../core/compose/stack-json.ts'
 import { eachNodeKey } from '../../../../core/object/node-scope.ts'
 import { editionLabel, rulesLabel } from '../../../../core/object/stack.ts'
-import { isUnknownRoute } from '../../api.ts'
 import type { CliIo } from '../../cli-io.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import type { FlagValues } from '../../flags/flags.ts'
 import { writeLine, writeWarning } from '../../messages.ts'
 import { stackServices } from '../stack-list.ts'
+import { readLeftStack } from '../stack-plan.ts'
 import { formatFinding, hasPlace, type Source } from './source-file.ts'
 
 /** The cluster's answer about the rules of a stack. `stored` is absent for a new stack. */
@@ -58,16 +58,11 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
     const services = await stackServices(api, stack)
     // An older manager refuses the edition's label to access keys, because it does not know the label.
     if (services.length === 0) {
-      const path = `/skep/stacks/${encodeURIComponent(stack)}/rules`
-      const answer = (await api.isOlderThan('0.4.0'))
-        ? undefined
-        : await api
-            .get<{ readonly Rules?: string; readonly Origin?: string }>(path)
-            .catch(unlessUnknownRoute)
-      const left = stackRules.find((each) => each === answer?.Rules)
+      const answer = await readLeftStack(api, stack)
+      const left = stackRules.find((each) => each === answer.Rules)
       return {
         hasEdition: !(await api.isOlderThan('0.3.0')),
-        ...defined({ left, leftOrigin: answer?.Origin }),
+        ...defined({ left, leftOrigin: answer.Origin }),
       }
     }
     const labels = services.map(({ Spec: spec }) => spec?.Labels)
@@ -80,11 +75,6 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
     if (error instanceof CodedError) return { failure: error }
     throw error
   }
-}
-
-function unlessUnknownRoute(error: unknown): undefined {
-  if (isUnknownRoute(error)) return undefined
-  throw error
 }
 
 interface RulesSources {
