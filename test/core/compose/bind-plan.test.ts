@@ -32,6 +32,8 @@ interface Given {
   readonly volumes?: unknown
   readonly labels?: unknown
   readonly ownSocket?: string
+  readonly replicas?: number
+  readonly idleWrites?: readonly string[]
 }
 
 const data = '/var/lib/skep-projects/shop/data'
@@ -41,7 +43,14 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
   const { directory = '/p/shop', isLocal = true, local = {}, before } = given
   const keys = new Set(Object.keys(lists))
   const services = Object.fromEntries(
-    [...keys].map((key) => [key, { volumes: lists[key], labels: given.labels ?? {} }]),
+    [...keys].map((key) => [
+      key,
+      {
+        volumes: lists[key],
+        labels: given.labels ?? {},
+        ...(given.replicas && { deploy: { replicas: given.replicas } }),
+      },
+    ]),
   )
   const { file: read } = readComposeFile(
     { 'x-skep-each-node': given.isOnEachNode ?? false, services, volumes: given.volumes ?? {} },
@@ -105,6 +114,7 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
   const fixed = {
     isCopying: given.isCopying ?? false,
     canPin: true,
+    idleWrites: given.idleWrites,
     agentSockets,
     digest: () => '0',
   }
@@ -397,3 +407,19 @@ t.test('a changed constraint does not pretend that the data has moved', async (t
   t.strictSame(compared, [])
   t.match(warnings, [{ message: 'agent volume mv /p/shop/d n2' }])
 })
+
+t.test(
+  "replicas get no copy of a directory that a disabled profile's service writes",
+  async (t) => {
+    const shownWith = (idleWrites: readonly string[]): string =>
+      shown(
+        plan(
+          { app: ['./site:/site:ro'] },
+          { local: { site: 'directory' }, replicas: 2, isCopying: true, idleWrites },
+        ),
+      )
+    t.match(shownWith(['/p/shop/other']), /^any .*config:\/site\/a/)
+    for (const path of ['/p/shop/site', '/p/shop/site/build', '/p/shop'])
+      t.match(shownWith([path]), /^n1 \/p\/shop\/site/, path)
+  },
+)

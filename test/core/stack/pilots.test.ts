@@ -146,6 +146,11 @@ t.test('a change that cannot be held is refused', async (t) => {
     [{ more: cloud }, {}, /shop_more is new/],
     [{ cloud: 'good:2' }, {}, /shop_cloud changes, and is not global/],
     [{ web: { ...web, labels: { ...web.labels, x: '1' } } }, {}, /the label x of/],
+    [
+      { web: { ...web, container: { ...web.container, labels: { 'skep.volume.pin': 'false' } } } },
+      {},
+      /the label skep.volume.pin of/,
+    ],
     [{ web: { ...web, data: ['files'] } }, {}, /the volumes of/],
     [{ web: { ...web, task: {} } }, {}, /the constraints of/],
     [

@@ -16,6 +16,7 @@ export function largeStack(count: number): Readonly<Record<string, string>> {
     read_only: false,
     env_file: 'app.env',
     environment: { A: '$TAG' },
+    labels: { 'skep.update': 'tag' },
     networks: [`n${at}`],
     volumes: [`v${at}:/data`, `/srv/${at}:/host`],
     secrets: [`k${at}`],

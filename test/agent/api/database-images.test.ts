@@ -1,0 +1,35 @@
+// Tests which logins the guard of a database's major version sends when it reads the images.
+
+import t from 'tap'
+import { withSameMajorVersion } from '../../../agent/api/database-images.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { formatRegistryAuth } from '../../../core/spec/registry-login.ts'
+import { type Entry, pinned, Site, specOf } from '../../core/stack/support/site.ts'
+
+const loginOf = (user: string): string =>
+  formatRegistryAuth({ user, password: 'p', identityToken: '', registryToken: '' })
+
+const database = (registry: string): Entry => ({
+  image: pinned(`${registry}/postgres:latest`),
+  container: { mounts: [{ type: 'volume', source: 'shop_db', target: '/var/lib/postgresql' }] },
+})
+
+t.test('each login is sent only to the registry for which it was given', async (t) => {
+  const { cluster } = new Site().settle({
+    db: { ...database('a.example'), registryAuth: loginOf('ann') },
+  })
+  const loginsSent = async (registryAuth?: string): Promise<Record<string, string>> => {
+    const sent = {}
+    const manifest = async ({ domain }, _reference, { credentials }) => {
+      sent[domain] = credentials?.user ?? ''
+      throw new CodedError('not-found', 'manifest unknown')
+    }
+    const backend = { stale: () => cluster, leaderTime: () => cluster }
+    const api = { backend, engine: {}, registry: async () => ({ manifest }) }
+    const call = { api, signal: new AbortController().signal }
+    await withSameMajorVersion(call, { spec: specOf('db', database('b.example')), registryAuth })
+    return sent
+  }
+  t.same(await loginsSent(), { 'a.example': 'ann', 'b.example': '' })
+  t.same(await loginsSent(loginOf('bob')), { 'a.example': 'ann', 'b.example': 'bob' })
+})
