@@ -24,6 +24,7 @@ import {
   parseRollback,
   parseServiceSpec,
 } from '../../core/spec/service-json.ts'
+import { rollbackKindOf } from '../../core/status/stack-conditions.ts'
 import { countTasks } from '../../core/status/task-counts.ts'
 import {
   findNetworkId,
@@ -63,7 +64,8 @@ import { findSwarmWriters } from './swarm-writers.ts'
 
 /**
  * GET /services. With `status=true` (API 1.41), the response includes task counts. `nodes=true` adds
- * the Skep field `Nodes`, which counts the nodes of a global service or job.
+ * the Skep field `Nodes`, which counts the nodes of a global service or job, and for a paused
+ * update the field `Rollback`.
  */
 export async function listServices(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
@@ -83,7 +85,9 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
       Inactive: excusedCount,
       ...(delayedCount > 0 && { Held: delayedCount }),
     }
-    return `${toText(service).slice(0, -1)},"Nodes":${JSON.stringify(nodes)}}`
+    const isPaused = service.updateStatus?.state === 'paused'
+    const rollback = isPaused ? `,"Rollback":"${rollbackKindOf(view, service)}"` : ''
+    return `${toText(service).slice(0, -1)},"Nodes":${JSON.stringify(nodes)}${rollback}}`
   }
   await sendList(call, services, readFlag(call, 'nodes') ? withNodes : toText)
 }

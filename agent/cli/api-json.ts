@@ -290,6 +290,8 @@ export interface ServiceJson {
     readonly Message?: string
   }
   readonly Nodes?: AttendanceJson
+  /** A Skep extension: the kind of rollback that leads from a paused update to a version that has worked. */
+  readonly Rollback?: 'stack' | 'service' | 'none'
   readonly ServiceStatus?: {
     readonly RunningTasks?: number
     readonly DesiredTasks?: number

@@ -2,7 +2,10 @@
 // objects by ID and rarely suggest a fix. The CLI replaces the IDs with names and adds a hint below
 // the error. This file is loaded only after a command has failed.
 
-import type { CommandContext } from './command.ts'
+import { changeAdvice } from '../../core/spec/service-advice.ts'
+import type { ApiClient } from './api.ts'
+import type { ServiceJson } from './api-json.ts'
+import { type CommandContext, unlessFailing } from './command.ts'
 import { withNames } from './object-names.ts'
 import { workerInfo } from './tasks/own-tasks.ts'
 
@@ -11,8 +14,8 @@ interface Hint {
   readonly commands: readonly string[]
   /** A pattern for one line of the error, after IDs have been replaced with names. */
   readonly pattern: RegExp
-  /** Returns the hint. The arguments are the capture groups of `pattern`. */
-  readonly text: (...groups: readonly string[]) => string
+  /** Returns the hint. The arguments are the capture groups of `pattern`. A hint that must ask the cluster is a function. */
+  readonly text: (...groups: readonly string[]) => string | ((api: ApiClient) => Promise<string>)
 }
 
 const joinCommands = ['join', 'swarm join']
@@ -82,8 +85,12 @@ const hints: readonly Hint[] = [
   {
     commands: ['network rm'],
     pattern: /network (\S+) is in use by service (\S+)/,
-    text: (network, service) =>
-      `Remove the service first, or detach it with "agent service update --network-rm ${network} ${service}".`,
+    text: (network, name) => async (api) => {
+      const path = `/services/${encodeURIComponent(name)}`
+      const labels = (await unlessFailing(api.get<ServiceJson>(path)))?.Spec?.Labels ?? {}
+      const change = { flags: `--network-rm ${network}`, edit: 'remove the network' }
+      return `Remove the service first, or ${changeAdvice({ name, labels }, change)}.`
+    },
   },
   {
     commands: ['service rollback', 'service update'],
@@ -114,10 +121,14 @@ export async function explainError(
   const hasIds = commandsWithIds.test(command) || noPreviousSpec.test(message)
   const named = hasIds ? await withNames(api, message) : message
   const own = hints.filter(({ commands }) => commands.includes(command))
-  const lines = named
+  const lines: string[] = []
+  for (const line of named
     .replace(dockerRecovery, 'run "agent recover" on a remaining manager')
-    .split('\n')
-    .flatMap((line) => [line, ...own.flatMap((hint) => hintFor(hint, line))])
+    .split('\n')) {
+    lines.push(line)
+    for (const text of own.flatMap((hint) => hintFor(hint, line)))
+      lines.push(typeof text === 'string' ? text : await text(api))
+  }
   if (message.includes('too few managers are online') && !joinCommands.includes(command))
     lines.push('Run "agent status" to see which managers are unreachable or locked.')
   return [...lines, ...(needsManager.test(message) ? await managerHint(api) : [])].join('\n')
@@ -134,7 +145,7 @@ async function managerHint(api: CommandContext['api']): Promise<readonly string[
   ]
 }
 
-function hintFor({ pattern, text }: Hint, line: string): readonly string[] {
+function hintFor({ pattern, text }: Hint, line: string): readonly ReturnType<Hint['text']>[] {
   const match = pattern.exec(line)
   return match === null ? [] : [text(...match.slice(1))]
 }

@@ -44,11 +44,11 @@ export function parseSwarmHold(text: string): SwarmHold | undefined {
   return { swarmId, services }
 }
 
-/** Returns the reason why the tasks of the service `name` are pending. */
-export function explainSwarmHold({ services }: SwarmHold, name: string): string {
+/** Returns the reason why the tasks of a service are pending. `remedy` says how to end the hold. */
+export function explainSwarmHold({ services }: SwarmHold, remedy: string): string {
   const names = services
     .map((each) => each.name)
     .slice(0, 5)
     .join(', ')
-  return `waits for Docker Swarm to remove ${names}${services.length > 5 ? ' and others' : ''}, and to stop the tasks on all nodes; if that Swarm no longer runs on any machine, run "agent service update --label-add ${swarmHoldLabel}=false ${name}"`
+  return `waits for Docker Swarm to remove ${names}${services.length > 5 ? ' and others' : ''}, and to stop the tasks on all nodes; if that Swarm no longer runs on any machine, ${remedy}`
 }

@@ -5,6 +5,7 @@ import { networkOwnerOf } from '../object/host-access.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { isEnded, isWanted, stateRank, type Task } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
+import { changeAdvice } from '../spec/service-advice.ts'
 import { startCommand, stoppedLabel } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
 
@@ -52,9 +53,12 @@ export function explainMissingOwner(view: View, task: Task): string | undefined 
   if (owner === undefined) {
     return `${wait}, but that service does not exist. Create ${name}, or remove ${task.serviceName}.`
   }
-  const { mode } = owner.spec
+  const { mode, labels } = owner.spec
+  const start = labels[stoppedLabel]
+    ? `run "${startCommand(owner.spec)}"`
+    : changeAdvice(owner.spec, { flags: '--replicas 1', edit: 'set deploy.replicas to 1' })
   return mode.type === 'replicated' && mode.replicas === 0
-    ? `${wait}, which has 0 replicas. To start it, run "${owner.spec.labels[stoppedLabel] ? startCommand(owner.spec) : `agent service scale ${name}=1`}".`
+    ? `${wait}, which has 0 replicas. To start it, ${start}.`
     : `${wait}, which has no task on a node. To see why, run "agent service ps --no-trunc ${name}".`
 }
 

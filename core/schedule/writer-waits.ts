@@ -5,12 +5,18 @@
 import type { ServiceId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
-import { explainSwarmHold } from '../object/swarm-hold.ts'
+import { explainSwarmHold, swarmHoldLabel } from '../object/swarm-hold.ts'
 import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
 import { formatTaskWait, writerWait } from '../object/task-wait.ts'
 import { describeVolume } from '../object/volume/volume.ts'
+import { changeAdvice } from '../spec/service-advice.ts'
 import { allHeldData, heldData, isSharing, sharingAdvice, writtenData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
+
+const holdEnd = {
+  flags: `--label-add ${swarmHoldLabel}=false`,
+  edit: `temporarily add ${swarmHoldLabel}=false to deploy.labels`,
+}
 
 /** Returns a function that says why a task must wait. The function is valid for one scheduler pass. */
 export function writerWaits(view: View): (task: Task) => string | undefined {
@@ -25,7 +31,7 @@ export function writerWaits(view: View): (task: Task) => string | undefined {
     const [stack, names] = [serviceLabels[namespaceLabel], writtenData(spec)]
     const service = view.get('service', serviceId)
     if (service?.swarmHold !== undefined)
-      return explainSwarmHold(service.swarmHold, service.spec.name)
+      return explainSwarmHold(service.swarmHold, changeAdvice(service.spec, holdEnd))
     if (
       service === undefined ||
       stack === undefined ||

@@ -74,20 +74,6 @@ export function webPortOf(ports: readonly PortConfig[]): number | undefined {
 }
 
 /**
- * Returns the reason why the cluster cannot start to read Traefik or Caddy labels now, or undefined
- * if it can. While a reverse proxy is still running, routes from these labels would let requests
- * bypass that proxy and its access control.
- */
-export function hostLabelsObstacle(view: View): string | undefined {
-  for (const { spec, endpoint } of view.all('service')) {
-    const port = webPortOf(endpoint.ports)
-    if (port === undefined) continue
-    return `service ${spec.name} publishes port ${port}, and requests would bypass it and any passwords that it requires: unpublish its ports 80 and 443 ("agent service update --publish-rm"), or remove the service`
-  }
-  return undefined
-}
-
-/**
  * Returns a function that gives the routes of each spec, as if all the specs were stored. They are read
  * together, because a router can use the middleware of another service.
  */

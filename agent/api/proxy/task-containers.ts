@@ -106,10 +106,11 @@ export function refuseTaskLabels(call: ClusterRequestContext, labels: Labels): v
 }
 
 function copyError(labels: Labels): CodedError {
-  const service = shellWord(labels[serviceNameLabel] ?? 'SERVICE')
+  const name = shellWord(labels[serviceNameLabel] ?? 'SERVICE')
+  const update = changeAdvice({ name, labels }, { flags: '--image IMAGE', edit: 'set it' })
   return new CodedError(
     'conflict',
-    `this container has the labels of a task of service ${service}, and could corrupt that task's data as a second writer; Skep replaces the containers of a service itself, so run "agent service update --force ${service}", with --image for a new image`,
+    `this container has the labels of a task of service ${name}, and could corrupt that task's data as a second writer; Skep replaces the containers of a service itself, so run "${restartCommand({ name, labels })}"; for a new image, ${update}`,
   )
 }
 

@@ -3,8 +3,8 @@
 // ?proxy=traefik, GET shows the routes that this value would produce. POST with {"Proxy":
 // "traefik"} changes the setting.
 
-import { readHostLabels } from '../../../core/command/domains/host-labels.ts'
-import { hostLabelsObstacle, readingsIf } from '../../../core/store/foreign-hosts.ts'
+import { hostLabelsObstacle, readHostLabels } from '../../../core/command/domains/host-labels.ts'
+import { readingsIf } from '../../../core/store/foreign-hosts.ts'
 import { findUnreadLabel } from '../../../core/store/unread-proxy-labels.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readSettings, sendJson, sendWarnings } from '../http/request-context.ts'

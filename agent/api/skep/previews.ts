@@ -14,6 +14,7 @@ import type { Service, ServiceSpec } from '../../../core/object/service.ts'
 import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import { writtenSpec } from '../../../core/spec/same-service.ts'
 import { isSameTask } from '../../../core/spec/same-task.ts'
+import { changeAdvice, owningStack } from '../../../core/spec/service-advice.ts'
 import { sharingAdvice } from '../../../core/spec/writers.ts'
 import { serviceDifferences } from '../../../core/stack/differences.ts'
 import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
@@ -59,7 +60,10 @@ export async function previewService(call: ClusterRequestContext): Promise<void>
     ? [replacementEffect(rehearsal.after.get('service', id) ?? service)]
     : scalingEffects(rehearsal, service)
   sendJson(call, 200, {
-    Effects: effects.length === 0 ? ['No task starts or stops.'] : effects,
+    Effects: [
+      ...(effects.length === 0 ? ['No task starts or stops.'] : effects),
+      ...(action === 'scale' ? lastingAdvice(spec) : []),
+    ],
     Changes: redactDifferences(differences),
     // The warnings of scaling only repeat its risks, but a rollback can also end a protection.
     Warnings:
@@ -81,6 +85,16 @@ export async function previewNodeDrain(call: ClusterRequestContext): Promise<voi
 }
 
 /** Throws `bad-request`, or `conflict` if the action does not apply to the service. */
+/** No command scales a stack's service for good, so the preview leads to the file. */
+function lastingAdvice(spec: ServiceSpec): readonly string[] {
+  if (owningStack(spec) === undefined) return []
+  const advice = changeAdvice(spec, {
+    flags: '',
+    edit: `set deploy.replicas to ${replicasOf(spec)}`,
+  })
+  return [`The next deployment can undo this. To keep the number, ${advice}.`]
+}
+
 function specAfter({ spec, previousSpec }: Service, action: string, count: string): ServiceSpec {
   if (action === 'restart')
     return { ...spec, task: { ...spec.task, forceUpdate: spec.task.forceUpdate + 1 } }

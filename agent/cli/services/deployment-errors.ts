@@ -11,13 +11,19 @@ import { exitError } from '../command.ts'
 import { checkError } from '../tasks/task-errors.ts'
 import { oldestFirst } from './obstacles.ts'
 
-/** Returns the error for a service whose update or rollback is paused. */
-export function pauseError(service: ServiceJson): CodedError {
+/** Returns the error for a service whose update or rollback is paused. The wait of a deployment adds its own advice. */
+export function pauseError(service: ServiceJson, isOfDeployment = false): CodedError {
   const { State: state, Message: message = '' } = service.UpdateStatus ?? {}
   const name = nameOf(service)
   const what = state === 'paused' ? 'update' : 'rollback'
-  const canRollBack = what === 'update' && service.PreviousSpec !== undefined
-  const command = rollbackCommand({ name, labels: service.Spec?.Labels ?? {} })
+  const { PreviousSpec, Rollback, Spec } = service
+  const canRollBack =
+    what === 'update' && PreviousSpec !== undefined && Rollback !== 'none' && !isOfDeployment
+  // A stack that Docker's CLI has deployed has no revisions to return to.
+  const command = rollbackCommand({
+    name,
+    labels: Rollback === 'service' ? {} : (Spec?.Labels ?? {}),
+  })
   const rollback = canRollBack ? `, or "${command}" to undo the update` : ''
   const advice = `The ${what} of ${name} is paused, and some replicas may be down. ${inspectAdvice(name)}${rollback}.`
   return exitError(`service ${what} paused: ${message}\n${advice}`, 1)

@@ -38,6 +38,8 @@ export interface ServiceChange {
   readonly before?: ServiceJson | undefined
   /** Whether the user requested a rollback, in which case a completed rollback is a success. */
   readonly isRollback?: boolean
+  /** Whether the change belongs to a revision of a stack, whose wait says how to undo it. */
+  readonly isOfDeployment?: boolean
 }
 
 type Verdict =
@@ -217,7 +219,8 @@ function isAwaitingFirstRun({ JobStatus: job }: ServiceJson): boolean {
 /** Throws if the update or rollback is paused, and announces a rollback. */
 function readUpdateStatus(watch: Watch, service: ServiceJson): void {
   const { State: state, Message: message = '' } = service.UpdateStatus ?? {}
-  if (state === 'paused' || state === 'rollback_paused') throw pauseError(service)
+  if (state === 'paused' || state === 'rollback_paused')
+    throw pauseError(service, watch.change.isOfDeployment)
   if (state !== 'rollback_started' || message === '') return
   if (watch.rollbackReason === undefined) watch.write({ id: 'rollback', action: message })
   watch.rollbackReason = message

@@ -101,8 +101,7 @@ export async function followDeployment(context: CommandContext, deployed: Deploy
     const { ending, errors } = await waitOnStack(context, deployed, options)
     checkWait({
       ending,
-      errors:
-        errors.length === 0 ? [] : [...errors, ...(await adviceAfter(context, deployed, errors))],
+      errors: errors.length === 0 ? [] : [...errors, ...(await adviceAfter(context, deployed))],
     })
   }
   await showHosts(context, ids, options)
@@ -124,7 +123,7 @@ async function glance(context: CommandContext, deployed: Deployed): Promise<void
     throw error
   })
   const advice =
-    ending === 'finished' && errors.length > 0 ? await adviceAfter(context, deployed, errors) : []
+    ending === 'finished' && errors.length > 0 ? await adviceAfter(context, deployed) : []
   for (const line of [...errors, ...advice]) writeLine(io.stderr, line)
   if (ending === 'timeout')
     writeLine(
@@ -142,14 +141,17 @@ function waitOnStack(
   const { stack, revision, changes, isPilot } = deployed
   return revision !== undefined && (isPilot || changes.some(({ isOnEachNode }) => isOnEachNode))
     ? waitOnFleet(context, { stack, revision, ids: changes.map(({ id }) => id) }, options)
-    : waitOnServices(context, changes, options)
+    : waitOnServices(
+        context,
+        changes.map((each) => ({ ...each, isOfDeployment: revision !== undefined })),
+        options,
+      )
 }
 
 /** Says how to undo a failed deployment, or that the errors belong to a later one. */
 async function adviceAfter(
   { api }: CommandContext,
   { stack, revision }: Deployed,
-  errors: readonly string[],
 ): Promise<readonly string[]> {
   if (revision === undefined) return []
   const signal = AbortSignal.timeout(adviceMsMax)
@@ -162,7 +164,6 @@ async function adviceAfter(
     return [
       `Revision ${revision} was replaced by revision ${Current} during the wait, so these errors may not be its own.`,
     ]
-  if (errors.some((each) => each.includes(`"agent stack rollback ${stack}"`))) return []
   const canUndo =
     Rollout.Kind === 'deploy' &&
     Revisions.some((each) => each.Revision < revision && each.State !== 'failed')

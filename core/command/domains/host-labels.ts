@@ -7,8 +7,9 @@ import { CodedError } from '../../base/error.ts'
 import type { Cluster, HostLabels } from '../../object/cluster.ts'
 import type { ServiceSpec } from '../../object/service.ts'
 import { portsOf } from '../../spec/bound-ports.ts'
+import { changeAdvice } from '../../spec/service-advice.ts'
 import type { Draft } from '../../store/draft.ts'
-import { hostLabelsObstacle, webPortOf } from '../../store/foreign-hosts.ts'
+import { webPortOf } from '../../store/foreign-hosts.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 import type { Command, CommandAnswer } from '../command.ts'
@@ -52,4 +53,21 @@ export function checkWebPorts(view: View, spec: ServiceSpec): void {
   if (proxy === undefined) return
   const text = `service ${spec.name} cannot publish port ${port} while the cluster itself serves ${proxy} labels on that port: remove the port, or first run "agent swarm update --host-labels none"`
   throw new CodedError('failed-precondition', text)
+}
+
+/**
+ * Returns the reason why the cluster cannot start to read Traefik or Caddy labels now, or undefined
+ * if it can. While a reverse proxy is still running, routes from these labels would let requests
+ * bypass that proxy and its access control.
+ */
+export function hostLabelsObstacle(view: View): string | undefined {
+  for (const { spec, endpoint } of view.all('service')) {
+    const port = webPortOf(endpoint.ports)
+    if (port === undefined) continue
+    const targets = endpoint.ports.filter((each) => webPortOf([each]) !== undefined)
+    const flags = targets.map(({ targetPort }) => `--publish-rm ${targetPort}`).join(' ')
+    const advice = changeAdvice(spec, { flags, edit: 'remove its ports 80 and 443' })
+    return `service ${spec.name} publishes port ${port}, and requests would bypass it and any passwords that it requires: remove the service, or ${advice}`
+  }
+  return undefined
 }

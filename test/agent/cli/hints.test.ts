@@ -21,6 +21,9 @@ async function failing(t: Test, line: string, message: string) {
     [`GET /nodes/${unknown}`]: () => ({ status: 404 }),
     'GET /nodes/': () => ({ body: { ID: node, Description: { Hostname: 'n3' } } }),
     'GET /networks/': () => ({ body: { Name: 'front' } }),
+    'GET /services/shop_web': () => ({
+      body: { Spec: { Labels: { 'com.docker.stack.namespace': 'shop' } } },
+    }),
     'GET /services/': () => ({ body: { Spec: { Name: 'web' } } }),
     'GET /tasks/': () => ({ body: { ServiceID: service, Slot: 2 } }),
   })
@@ -124,7 +127,7 @@ t.test('errors identify nodes, networks, services and tasks by name', async (t) 
     [
       'network rm front',
       `${inUse} service ${service}`,
-      'network front is in use by service web\nRemove the service first, or detach it with "agent service update --network-rm front web".\nexit status 1\n',
+      'network front is in use by service web\nRemove the service first, or run "agent service update --network-rm front web".\nexit status 1\n',
     ],
     [
       'network rm front',
@@ -135,6 +138,11 @@ t.test('errors identify nodes, networks, services and tasks by name', async (t) 
       'network rm front',
       `${inUse} container 1f of node ${node}`,
       'network front is in use by container 1f of node n3\nexit status 1\n',
+    ],
+    [
+      'network rm front',
+      `${inUse} service shop_web`,
+      'network front is in use by service shop_web\nRemove the service first, or remove the network in the Compose file of shop_web and run "agent stack deploy".\nexit status 1\n',
     ],
     ['recover', `the managers have a leader (${node})`, 'the managers have a leader (n3)\n'],
     ['node rm x', `node ${unknown} not found`, `node ${unknown} not found\n`],

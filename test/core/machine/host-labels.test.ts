@@ -166,3 +166,18 @@ t.test("a service is told that its container's proxy labels are ignored", async 
     t.match(notes.map(({ message }) => message).join(), lasting, 'the status')
   }
 })
+
+t.test("the advice to unpublish a proxy's ports leads to its stack", async (t) => {
+  const proxy = publishing(80, 'ingress')
+  for (const [labels, message] of [
+    [{}, /run "agent service update --publish-rm \d+ proxy"$/],
+    [
+      { 'com.docker.stack.namespace': 'edge' },
+      /Compose file of proxy and run "agent stack deploy"$/,
+    ],
+  ] as const) {
+    const cluster = open()
+    create(cluster, { ...proxy, labels })
+    t.throws(() => set(cluster, 'traefik'), { message })
+  }
+})

@@ -77,7 +77,10 @@ t.test('a guest says why it waits, and starts on the node of its owner', async (
   update(cluster, owner, { ...service(cluster, owner).spec, ...replicas(0) })
   cluster.advance(5_000)
   t.same(guests(cluster), [])
-  t.match(waitText(cluster, guest), /0 replicas\. To start it, run "agent service scale vpn=1"/)
+  t.match(
+    waitText(cluster, guest),
+    /0 replicas\. To start it, run "agent service update --replicas 1 vpn"/,
+  )
 })
 
 t.test('an owner goes to the node that its guest needs, whichever is created first', async (t) => {

@@ -3,6 +3,7 @@
 import t from 'tap'
 import type { ServiceId } from '../../../core/base/id.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
+import { Site } from '../stack/support/site.ts'
 import { create, open, places, service, spec, update } from './support/one-service.ts'
 
 const awaiting = (value: string, image = 'good'): ServiceSpec =>
@@ -48,6 +49,18 @@ t.test('the value false ends the wait, and another value is refused', async (t) 
   cluster.advance(20_000)
   t.strictSame(places(cluster, id), ['good@n1'])
   t.strictSame(service(cluster, id).spec.labels, {})
+})
+
+t.test("a stack's service is advised to end the wait with a deployment, which works", async (t) => {
+  const site = new Site().settle({ db: 'good:1' })
+  site.change('db', { labels: { 'skep.await-swarm': 'swarm1,shop_db=abc' }, image: 'good:2' })
+  const { cluster } = site.run(60)
+  t.match(
+    cluster.view.pendingTasks().at(-1)?.status.error,
+    /add skep.await-swarm=false to deploy.labels .* "agent stack deploy"$/,
+  )
+  site.settle({ db: { image: 'good:2', labels: { 'skep.await-swarm': 'false' } } })
+  t.match(places(cluster, site.service('db').id), [/^good:2@/])
 })
 
 function writer(name: string, source: string, labels = {}): ServiceSpec {

@@ -62,7 +62,10 @@ for (const runtime of selectVariants(['built-in', 'Docker'], ['built-in'])) {
     t.match(await deployAfter('true'), 'Unchanged services')
     const clone = 'mv "$0" ../old; cp -a ../old "$0"; cd "$0"; echo c >conf/a; rm -r data/*'
     const tasks = await agent.mustCli('service', 'ps', '-q', 'shop_app')
-    t.match(await deployAfter(clone), 'would find no data in ./data')
+    t.match(
+      await deployAfter(clone),
+      /would find no data in \.\/data.*"agent stack restart -p shop shop_app"/,
+    )
     t.equal(await agent.mustCli('service', 'ps', '-q', 'shop_app'), tasks)
     await deployAfter('rmdir data; mv ../old/data .')
     await awaitStarts('a a\nb a\nb c\n')

@@ -5,7 +5,9 @@
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { type BindUse, hasContent } from '../../../../core/compose/service/bind-uses.ts'
 import { scopedName } from '../../../../core/compose/stack-json.ts'
+import type { ServiceSpec } from '../../../../core/object/service.ts'
 import { isWithin } from '../../../../core/object/volume/task-storage.ts'
+import { restartCommand } from '../../../../core/spec/service-advice.ts'
 import { formatFilters } from '../../api.ts'
 import type { ServiceJson, TaskJson } from '../../api-json.ts'
 import type { CommandContext } from '../../command.ts'
@@ -47,8 +49,12 @@ export async function withRemounts(
     const name = scopedName(stack, key)
     const { ID, Spec } = deployed.get(name) ?? {}
     const value =
-      (await findOutdatedTask(context, name, tasksOf.get(ID) ?? [], usesOf.get(key) ?? [])) ??
-      Spec?.TaskTemplate?.ContainerSpec?.Labels?.[remountedLabel]
+      (await findOutdatedTask(
+        context,
+        { name, labels: Spec?.Labels ?? {} },
+        tasksOf.get(ID) ?? [],
+        usesOf.get(key) ?? [],
+      )) ?? Spec?.TaskTemplate?.ContainerSpec?.Labels?.[remountedLabel]
     if (value === undefined) continue
     labelled[key] = { ...service, labels: { ...service.labels, [remountedLabel]: value } }
   }
@@ -57,7 +63,7 @@ export async function withRemounts(
 
 async function findOutdatedTask(
   { io }: CommandContext,
-  service: string,
+  service: Pick<ServiceSpec, 'name' | 'labels'>,
   tasks: readonly TaskJson[],
   uses: readonly BindUse[],
 ): Promise<string | undefined> {
@@ -87,13 +93,13 @@ async function findOutdatedTask(
     if (lost.length === 0) {
       writeLine(
         io.stderr,
-        `Service ${service} needs new tasks to mount the new ${namesOf(replaced)}.`,
+        `Service ${service.name} needs new tasks to mount the new ${namesOf(replaced)}.`,
       )
       return ID
     }
     writeWarning(
       io,
-      `Service ${service} still uses the previous ${namesOf(replaced)}, and its next task would find no data in ${namesOf(lost)}. Move the data back, and deploy again. To continue WITHOUT THE EXISTING DATA, create any missing path and run "agent service update --force ${service}".`,
+      `Service ${service.name} still uses the previous ${namesOf(replaced)}, and its next task would find no data in ${namesOf(lost)}. Move the data back, and deploy again. To continue WITHOUT THE EXISTING DATA, create any missing path and run "${restartCommand(service)}".`,
     )
     break
   }

@@ -226,3 +226,14 @@ t.test("the paused update of a stack's service leads to the rollback of the stac
   const { message } = pauseError({ ID: 's', Spec, PreviousSpec: Spec, ...status('paused') })
   t.match(message, 'or "agent stack rollback shop" to undo the update')
 })
+
+t.test(
+  'a paused update offers no failed version, and leaves a deployment its own advice',
+  async (t) => {
+    const Spec = { Name: 'shop_web', Labels: { 'com.docker.stack.namespace': 'shop' } }
+    const paused = { ID: 's', Spec, PreviousSpec: Spec, ...status('paused') }
+    t.notMatch(pauseError({ ...paused, Rollback: 'none' }).message, 'rollback')
+    t.match(pauseError({ ...paused, Rollback: 'service' }).message, 'service rollback shop_web')
+    t.notMatch(pauseError(paused, true).message, 'rollback')
+  },
+)

@@ -145,3 +145,13 @@ t.test('a stack has revisions with differences, and can be rolled back', async (
   })
   t.match(await preview({ ...action, revision: 9 }), { refusals: [/has no revision 9/] })
 })
+
+t.test("the preview of scaling a stack's service leads to its Compose file", async (t) => {
+  const { api, preview } = await open(t)
+  const Labels = { 'com.docker.stack.namespace': 'shop' }
+  await api.ask('POST', '/services/create', { ...serviceBody('shop_web'), Labels })
+  await api.ask('POST', '/services/create', serviceBody('plain'))
+  const adviceFor = async (name: string) => (await preview(scale(name, 2))).effects.at(-1)
+  t.match(await adviceFor('shop_web'), /set deploy.replicas to 2 .* "agent stack deploy"/)
+  t.notMatch(await adviceFor('plain'), 'deploy')
+})
