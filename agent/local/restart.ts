@@ -1,9 +1,9 @@
 // Implements `restart`, which asks the agent to restart in its own process and waits until it is
 // back. The request goes through the API, because a signal would terminate an older agent.
 
-import { CodedError, hasCode } from '../../core/base/error.ts'
+import { CodedError } from '../../core/base/error.ts'
 import type { Clock } from '../base/clock.ts'
-import type { ApiClient } from '../cli/api.ts'
+import { type ApiClient, isUnknownRoute } from '../cli/api.ts'
 import type { CommandContext } from '../cli/command.ts'
 import { writeLine } from '../cli/messages.ts'
 
@@ -67,9 +67,4 @@ async function readRun(api: ApiClient): Promise<RunJson | undefined> {
   } catch (error) {
     return isUnknownRoute(error) ? {} : undefined
   }
-}
-
-/** An older agent passes the request to its container engine, and the engines' errors differ. */
-function isUnknownRoute(error: unknown): boolean {
-  return hasCode(error, 'not-found', 'not-supported', 'bad-request')
 }
