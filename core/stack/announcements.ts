@@ -2,6 +2,7 @@
 // an edit, and what the deployment takes away.
 
 import { limits } from '../base/limits.ts'
+import { lookUp } from '../base/look-up.ts'
 import { sanitizeText } from '../base/text.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
 import { isServiceSetting } from '../object/label-families.ts'
@@ -107,7 +108,40 @@ function undoneIn(
   )
   const byHand = changedVariables(deployed, running)
   const names = [...changedVariables(running, wanted)].filter((name) => byHand.has(name))
-  return [...redactDifferences(fields), ...names.map((name) => `the variable ${name}`)]
+  const settings = new Set(redactDifferences(fields).map(inComposeTerms))
+  return [...settings, ...names.map((name) => `the variable ${name}`)]
+}
+
+/** The Compose keys of the fields whose names differ by more than their spelling. */
+const composeKeys: Readonly<Record<string, string>> = {
+  Mode: 'deploy.replicas',
+  UpdateConfig: 'deploy.update_config',
+  RollbackConfig: 'deploy.rollback_config',
+  EndpointSpec: 'deploy.endpoint_mode',
+  Resources: 'deploy.resources',
+  RestartPolicy: 'deploy.restart_policy',
+  Placement: 'deploy.placement',
+  LogDriver: 'logging',
+  Mounts: 'volumes',
+  Command: 'entrypoint',
+  Args: 'command',
+  Dir: 'working_dir',
+  Hosts: 'extra_hosts',
+  Groups: 'group_add',
+  CapabilityAdd: 'cap_add',
+  CapabilityDrop: 'cap_drop',
+  DNSConfig: 'dns',
+}
+
+/** Replaces the API's field at the start of a difference with the key that a user would write. */
+function inComposeTerms(line: string): string {
+  return line.replace(
+    /^(?:TaskTemplate\.)?(?:ContainerSpec\.)?(\w+)(.*?)(?=: )/,
+    (_, name: string, rest: string) =>
+      name === 'Labels'
+        ? `the label ${rest.slice(1)}`
+        : (lookUp(composeKeys, name) ?? name.replace(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()),
+  )
 }
 
 function changedVariables(a: ServiceSpec, b: ServiceSpec): ReadonlySet<string> {

@@ -518,7 +518,7 @@ function withoutCopies({ all, removed, view }: Members, name: string): Members {
   const others = all.filter(({ id }) => id === undefined || !holdsCopy(view, id, name))
   const ids = [...others, ...removed].flatMap(({ id }) => id ?? [])
   if (ids.length === 0) {
-    const text = `remove ${name}: node ${all[0]?.name} has only a copy, which Skep manages; lower the service's label ${copiesLabel} to delete the copy`
+    const text = `remove ${name}: node ${all[0]?.name} has only a copy, which Skep manages; to delete the copy, give the service the label ${copiesLabel} with a lower number, such as 1`
     throw new CodedError('conflict', text)
   }
   checkRemoval(view, name, ids)

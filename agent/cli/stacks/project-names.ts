@@ -23,6 +23,7 @@ import { withoutMessages, writeLine, writeWarning } from '../messages.ts'
 import { findProject, type Project } from './find-project.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
 import type { DeployedRules } from './resolve/stack-rules.ts'
+import { readLeftStack, stackPath } from './stack-list.ts'
 
 export interface NameUse {
   /** True if the command can stop, change or delete something. */
@@ -207,13 +208,12 @@ async function compareCheckout(
   { readonly type: 'same' | 'assumed' } | { readonly type: 'other'; readonly doubt: string }
 > {
   const deployed = namesIn(services, stack)
-  const { readLeftStack, stackPath } = await import('./stack-plan.ts')
   const left =
     deployed.length === 0
       ? ((await unlessFailing(readLeftStack(context.api, stack))) ?? {})
       : undefined
   if (left !== undefined && !left.Origin) return { type: 'same' }
-  const origin = left?.Origin ?? (await readOrigin(context, stackPath(stack, 'history')))
+  const origin = left?.Origin ?? (await readOrigin(context, stack))
   if (origin === formatCheckout({ machine: hostname(), directory })) return { type: 'same' }
   if (origin === undefined) {
     const keys = servicesInFiles(sources).map(([key]) => key)
@@ -244,8 +244,9 @@ async function compareCheckout(
   }
 }
 
-async function readOrigin({ api }: CommandContext, path: string): Promise<string | undefined> {
-  const { Revisions = [], Current } = (await unlessFailing(api.get<HistoryJson>(path))) ?? {}
+async function readOrigin({ api }: CommandContext, stack: string): Promise<string | undefined> {
+  const { Revisions = [], Current } =
+    (await unlessFailing(api.get<HistoryJson>(stackPath(stack, 'history')))) ?? {}
   const known = Revisions.filter(({ Origin }) => Origin !== 'found running')
   // A rollback makes an earlier revision the current one.
   return (known.find((each) => each.Revision === Current) ?? known.at(-1))?.Origin

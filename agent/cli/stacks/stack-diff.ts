@@ -19,17 +19,27 @@ export async function diffStack(typed: CommandContext): Promise<number> {
   const context = withOwnFlags(typed)
   const { flags, io } = context
   const resolved = await spareUnselected(context, await resolveStack(context, { isPreview: true }))
+  const { loaded } = resolved
   const { plan } = await fetchPlan(context, resolved)
   const format = flags.text('format')
   const rows = changesOf(plan).map((change) => ({ fields: { ...change } }))
+  const refusal = plan.Refusals.length > 0 ? refusalOf(loaded, plan).message : resolved.refusal
+  // A job, and a service that has failed or was rolled back, is updated although its settings stay.
+  const repeated = plan.Steps.flatMap(({ Action, Name }) => (Action === 'repeat' ? Name : []))
   if (format !== '') writeFormatted(io.stdout, { form: changeForm, format, rows })
   else if (rows.length > 0) writeChanges(io, io.stdout, plan)
-  else writeLine(io.stdout, `Nothing would change in stack ${resolved.loaded.stack}`)
-  await warnOfOtherProject(context, resolved.loaded, [...resolved.deployed.values()])
+  else if (refusal === undefined)
+    writeLine(
+      io.stdout,
+      repeated.length === 0
+        ? `Nothing would change in stack ${loaded.stack}`
+        : `No settings would change in stack ${loaded.stack}, but a deployment would apply them again to ${repeated.join(', ')}`,
+    )
+  await warnOfOtherProject(context, loaded, [...resolved.deployed.values()])
   writePlanWarnings(io, plan)
-  if (plan.Refusals.length > 0) {
+  if (refusal !== undefined) {
     writeWarning(io, 'This deployment would be refused:')
-    writeLine(io.stderr, refusalOf(resolved.loaded, plan).message)
+    writeLine(io.stderr, refusal)
   }
   return flags.isOn('exit-code') && rows.length > 0 ? 1 : 0
 }

@@ -6,7 +6,7 @@ import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { isOneOff } from '../../../core/object/one-off.ts'
 import { stoppedLabel } from '../../../core/spec/stopped.ts'
-import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
+import { type ApiClient, type FilterValues, formatFilters, isUnknownRoute } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
@@ -86,6 +86,25 @@ export interface SourceJson {
   readonly Summary: string
 }
 
+export function stackPath(stack: string, action: string): string {
+  return `/skep/stacks/${encodeURIComponent(stack)}/${action}`
+}
+
+/** Describes a removed stack whose data still exists. `Services` maps names to `image` lines. */
+interface LeftStackJson {
+  readonly Rules?: string
+  readonly Origin?: string
+  readonly Services?: Readonly<Record<string, string>>
+}
+
+export async function readLeftStack(api: ApiClient, stack: string): Promise<LeftStackJson> {
+  if (await api.isOlderThan('0.4.0')) return {}
+  return api.get<LeftStackJson>(stackPath(stack, 'rules')).catch((error: unknown) => {
+    if (isUnknownRoute(error)) return {}
+    throw error
+  })
+}
+
 export function sourcePath(stack: string): string {
   return `/skep/sources/${encodeURIComponent(stack)}`
 }
@@ -140,10 +159,11 @@ export async function listStacks({ api, flags, io }: CommandContext): Promise<un
   return undefined
 }
 
-/** Runs `stack ps` for the chosen services, or else for the whole stack. */
+/** Runs `stack ps` for the chosen services, or else for the whole stack. `hint` follows the error for an empty stack. */
 export async function listStackTasks(
   context: CommandContext,
   chosen?: readonly ServiceJson[],
+  hint = '',
 ): Promise<undefined> {
   const stack = context.args[0] ?? ''
   checkStackName(stack)
@@ -155,7 +175,7 @@ export async function listStackTasks(
   if (all.length === 0) {
     const services = await stackServices(context.api, stack)
     if (!services.some(({ Spec: spec }) => spec?.Labels?.[stoppedLabel]))
-      throw exitError(`nothing found in stack: ${stack}`, 1)
+      throw exitError(`nothing found in stack: ${stack}${hint}`, 1)
     writeLine(
       context.io.stderr,
       `Stack ${stack} is stopped. To start it, run "agent stack start ${stack}".`,

@@ -10,7 +10,7 @@ import { formatPlace } from '../../../core/compose/place.ts'
 import { newFileId } from '../../../core/object/stack-revision.ts'
 import { formatPlan, type PlanJson, type StepJson } from '../../../core/stack/plan-json.ts'
 import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
-import { type ApiClient, isUnknownRoute } from '../api.ts'
+import { isUnknownRoute } from '../api.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { exitError } from '../command.ts'
@@ -20,30 +20,14 @@ import { asLines } from '../output/terminal-text.ts'
 import type { LoadedFiles } from './resolve/compose-files.ts'
 import { combineProblems } from './resolve/source-file.ts'
 import type { ResolvedStack } from './resolve/stack-resolve.ts'
+import { stackPath } from './stack-list.ts'
 
 /** The response to a deployment or a rollback. An older leader stores no revision. */
 export interface AppliedJson extends PlanJson {
   readonly Revision?: number
 }
 
-export function stackPath(stack: string, action: string): string {
-  return `/skep/stacks/${encodeURIComponent(stack)}/${action}`
-}
-
-/** Describes a removed stack whose data still exists. `Services` maps names to `image` lines. */
-interface LeftStackJson {
-  readonly Rules?: string
-  readonly Origin?: string
-  readonly Services?: Readonly<Record<string, string>>
-}
-
-export async function readLeftStack(api: ApiClient, stack: string): Promise<LeftStackJson> {
-  if (await api.isOlderThan('0.4.0')) return {}
-  return api.get<LeftStackJson>(stackPath(stack, 'rules')).catch((error: unknown) => {
-    if (isUnknownRoute(error)) return {}
-    throw error
-  })
-}
+export { stackPath }
 
 interface FetchedPlan {
   readonly plan: PlanJson

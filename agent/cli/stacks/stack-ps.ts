@@ -8,10 +8,9 @@ import { selectMembers } from './stack-members.ts'
 export async function listChosenTasks(context: CommandContext): Promise<undefined> {
   const [first] = context.args
   // Scripts name a stack here, so a stack precedes a service of the project that has the same name.
+  const project = first === undefined ? undefined : await projectIfAny(context)
   const mayBeService =
-    first !== undefined &&
-    (await projectIfAny(context)) !== undefined &&
-    (await stackServices(context.api, first)).length === 0
+    project !== undefined && (await stackServices(context.api, first ?? '')).length === 0
   const args = await withStackName(context, {
     isChange: false,
     ...(mayBeService && { rest: 'services' }),
@@ -21,5 +20,8 @@ export async function listChosenTasks(context: CommandContext): Promise<undefine
   return listStackTasks(
     named,
     chosen?.map(({ service }) => service),
+    mayBeService && args[0] !== project.stack
+      ? `\nStack ${project.stack} has no deployed service of that name either. "agent stack services" lists its services.`
+      : '',
   )
 }

@@ -44,7 +44,7 @@ export async function withVolumeNames(
   if (effect === 'deletes' && !(io.stdin.isTty && io.stdout.isTty)) {
     writeWarning(
       io,
-      `Without a terminal, this command needs the full name of a volume: ${example}.`,
+      `Without a terminal, this command takes ${[...full.keys()].join(', ')} literally, and no volume has that name. To delete the project's data, give the full name: ${example}.`,
     )
     return context
   }

@@ -22,7 +22,7 @@ import { hostsOf } from '../../store/hosts.ts'
 import type { NamedKind } from '../../store/view.ts'
 import type { Command } from '../command.ts'
 import type { Edit, Outcome } from './edits.ts'
-import { formatGrants, missingGrants } from './grants.ts'
+import { formatGrants, grantRemedy, missingGrants } from './grants.ts'
 import { dataNeeds, isShared, networkNeeds, serviceNeeds } from './needs.ts'
 import { isOwnName, type Scope } from './scope.ts'
 import { checkSharedHosts } from './shared-hosts.ts'
@@ -269,8 +269,7 @@ export function checkGrants(
 ): void {
   const missing = missingGrants(needs, view.get('stack', stack)?.grants ?? [])
   if (missing.length === 0) return
-  const list = formatGrants(missing)
-  const text = `${subject} needs ${list}, which stack ${stack} is not allowed to use; an administrator can allow it with: agent stack allow ${stack} ${list}`
+  const text = `${subject} needs ${formatGrants(missing)}, which stack ${stack} is not allowed to use; ${grantRemedy(stack, missing)}`
   throw new CodedError('forbidden', text)
 }
 

@@ -8,6 +8,8 @@ import { sanitizeText } from '../../base/text.ts'
 import { parseHostName } from '../../object/domains/host-labels.ts'
 import { unversionedName } from '../../object/secret.ts'
 import { normalCapability } from '../../spec/capabilities.ts'
+import { meantLabel } from '../../spec/label-advice.ts'
+import { labelTable } from '../../spec/label-table.ts'
 
 /** For each kind of grant, whether it gives access to a node's files, devices or kernel. */
 const isHostKind = {
@@ -123,6 +125,16 @@ export function parseGrant(text: string): string {
     )
   }
   return formatPorts(ports)
+}
+
+/** Returns a clause that says how to proceed without these grants. No grant would make a misspelled label work. */
+export function grantRemedy(stack: string, missing: readonly string[]): string {
+  for (const grant of missing.slice(0, shownMax)) {
+    const [, label = ''] = /^label:(skep\..*)/.exec(grant) ?? []
+    const meant = label === '' || labelTable.has(label) ? undefined : meantLabel(label, 'service')
+    if (meant !== undefined) return `did you mean the label ${meant}?`
+  }
+  return `an administrator can allow it with: agent stack allow ${stack} ${formatGrants(missing)}`
 }
 
 /** Lists grants as the arguments of a command. A long list is cut off. */

@@ -290,7 +290,7 @@ function sentWarnings(placed: Placed, around: TextContext): string[] {
 export function homesText(
   homes: ReadonlyMap<string, HostNode>,
   home: HostNode | undefined,
-  { stack, nodes }: { readonly stack: string; readonly nodes: readonly HostNode[] },
+  { stack, nodes, deployed }: TextContext & { readonly nodes: readonly HostNode[] },
 ): string {
   if (nodes.length < 2) return ''
   return [...Map.groupBy(homes.keys(), (key) => homes.get(key))]
@@ -298,7 +298,7 @@ export function homesText(
     .map(([node, keys], at) =>
       at === 0
         ? `The home of stack ${stack} is ${node?.name}.`
-        : `The home of ${keys.join(', ')} is ${node?.name}, because of the data or devices there.`,
+        : `The home of ${keys.join(', ')} is ${node?.name}, ${keys.every((key) => deployed.has(key) || node?.running.has(key)) ? 'as before' : 'because of the data or devices there'}.`,
     )
     .join(' ')
 }

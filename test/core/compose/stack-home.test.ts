@@ -108,3 +108,8 @@ t.test('the home is named, and adds no constraint', async (t) => {
   )
   t.equal(file.services['a']?.deploy?.placement, undefined)
 })
+
+t.test('a service that only stays on its node is not said to have data there', async (t) => {
+  const apart = plan({ n1: { running: new Set('a') }, n2: { running: new Set('b') } })
+  t.match(apart.summary, 'The home of b is n2, as before.')
+})

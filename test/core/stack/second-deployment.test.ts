@@ -3,6 +3,7 @@
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { leftByStack } from '../../../core/command/volume/left-service.ts'
+import { withContainer } from '../../../core/spec/same-service.ts'
 import { withStop } from '../../../core/spec/stopped.ts'
 import { findMovedDatabase, keepMajorVersion } from '../../../core/stack/major-versions.ts'
 import { running } from '../machine/support/one-service.ts'
@@ -48,6 +49,22 @@ t.test("only an administrator's deployment lifts a backup label without a grant"
   t.ok(isActive(), "and so does the key's next deployment")
 })
 
+t.test('a change by hand is named by its key in a Compose file', async (t) => {
+  const site = new Site().settle({ web: 'good:1' })
+  const { id, version, spec: old } = site.service('web')
+  const spec = withContainer(
+    { ...old, labels: { ...old.labels, team: 'x' } },
+    { dir: '/a', args: ['b'], stopSignal: 'SIGINT' },
+  )
+  site.cluster.submit({ type: 'service.update', id, version, spec, rollback: false })
+  t.same(
+    announce(site, { web: 'good:1' })
+      ?.map((line) => line.split(': ')[1])
+      .toSorted(),
+    ['command', 'stop_signal', 'the label team', 'working_dir'],
+  )
+})
+
 t.test('a plan names new images, lost addresses, and undone changes by hand', async (t) => {
   const web = (version: number): Entry => ({
     image: pinned('good:1', version),
@@ -74,7 +91,7 @@ t.test('a plan names new images, lost addresses, and undone changes by hand', as
     'Service shop_web gets another image under the name good:1 (2aaaaaaaaaaa instead of 1aaaaaaaaaaa).',
     'Service shop_web loses the domain a.example.',
     'Service shop_web loses the port 8080/tcp.',
-    'Service shop_web loses a change that was made by hand: Mode.Replicated.Replicas: 3 -> 1',
+    'Service shop_web loses a change that was made by hand: deploy.replicas: 3 -> 1',
     'Service shop_web loses a change that was made by hand: the variable PASSWORD',
     'Service shop_db gets the image good:2 instead of good:1.',
   ])

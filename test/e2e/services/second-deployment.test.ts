@@ -186,3 +186,51 @@ t.test('after a rollback, the namesake is refused again', async (t) => {
   await agent('stack rollback --detach shop')
   await t.rejects(agent('stack down', 'other/shop'), /may belong to another project/)
 })
+
+t.test('stack diff foresees the refusal of a deploy key, and a misspelled label', async (t) => {
+  const project = (more: string): void =>
+    write('mine/cafe/compose.yaml', `services: {web: {image: "skep/shell:1", ${more}}}`)
+  const created = await manager.mustCli(
+    'key',
+    'create',
+    '--role',
+    'deploy',
+    '--stack',
+    'cafe',
+    '-q',
+    'ci',
+  )
+  project('ports: ["8099:80"]')
+  await agent('stack deploy', 'mine/cafe')
+  const withKey = (verb: string): Promise<string> =>
+    run(['env', `AGENT_KEY=${created.trim()}`, ...agentCommand(), 'stack', verb], 'mine/cafe')
+  await t.rejects(withKey('deploy'), /not allowed to use port:8099/)
+  const diff = await withKey('diff')
+  t.match(diff, /would be refused:\n.*agent stack allow cafe port:8099/)
+  t.notMatch(diff, 'Nothing would change')
+  project('labels: {skep.backup.shedule: "@daily"}')
+  await t.rejects(withKey('deploy'), /not allowed .*; did you mean the label skep.backup.schedule/)
+})
+
+t.test('after a rollback, stack diff agrees with the deployment', async (t) => {
+  const project = (command: string): void =>
+    write(
+      'mine/bar/compose.yaml',
+      `services: {web: {image: "skep/shell:1", init: true, command: ${command}, deploy: {update_config: {failure_action: rollback}}}}`,
+    )
+  project('sleep 1d')
+  await agent('stack deploy --wait', 'mine/bar')
+  project('"false"')
+  await t.rejects(agent('stack deploy --wait', 'mine/bar'), /rolled back/)
+  project('sleep 1d')
+  t.match(await agent('stack diff', 'mine/bar'), 'would apply them again to bar_web')
+  t.notMatch(await agent('stack deploy', 'mine/bar'), 'Unchanged services')
+})
+
+t.test('a second failed update of a plain service offers no rollback to the first', async (t) => {
+  await agent('service create -q --name plain --init --update-monitor 3s skep/shell:1 sleep 1d')
+  await t.rejects(agent('service update -q --args false plain'), /service rollback plain/)
+  const second = await manager.cli('service', 'update', '-q', '--args', 'false 2', 'plain')
+  t.match(second.stderr, 'is paused')
+  t.notMatch(second.stderr, 'rollback')
+})

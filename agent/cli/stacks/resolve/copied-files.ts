@@ -14,7 +14,7 @@ import type { CliIo } from '../../cli-io.ts'
 import { attempt, type CommandContext, unlessFailing } from '../../command.ts'
 import { writeLine, writeWarning } from '../../messages.ts'
 import { readSmallFile } from '../../small-file.ts'
-import { stackPath } from '../stack-plan.ts'
+import { stackPath } from '../stack-list.ts'
 import type { LoadedFiles } from './compose-files.ts'
 
 /** A larger directory, such as a media library, should not reach a node's system disk unasked. */

@@ -1,7 +1,7 @@
 // Finds the grants that a stack's files need, so that a missing grant stops a deployment before it has
 // changed anything.
 
-import { formatGrants, missingGrants } from '../../../../core/command/access/grants.ts'
+import { formatGrants, grantRemedy, missingGrants } from '../../../../core/command/access/grants.ts'
 import { dataNeeds, networkNeeds, serviceNeeds } from '../../../../core/command/access/needs.ts'
 import {
   type NamedId,
@@ -16,8 +16,8 @@ import { serviceLabelFault } from '../../../../core/spec/own-labels.ts'
 import { parseConfigSpec, parseSecretSpec } from '../../../../core/spec/secret-json.ts'
 import { parseServiceSpec } from '../../../../core/spec/service-json.ts'
 import { Store } from '../../../../core/store/store.ts'
-import { type CommandContext, exitError } from '../../command.ts'
-import { stackPath } from '../stack-plan.ts'
+import type { CommandContext } from '../../command.ts'
+import { stackPath } from '../stack-list.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import type { Contents } from './secret-versions.ts'
 
@@ -26,21 +26,18 @@ interface GrantsJson {
   readonly Enforced: boolean
 }
 
-/** Throws if the client has a deploy key, and the files need more than the stack's grants. */
-export async function checkGrants(
+/** Returns the refusal if the client has a deploy key, and the files need more than the stack's grants. */
+export async function grantRefusal(
   { api }: CommandContext,
   loaded: LoadedFiles,
   contents: Contents,
-): Promise<void> {
+): Promise<string | undefined> {
   const { stack } = loaded
   const path = stackPath(stack, 'grants')
   const { Grants, Enforced } = await api.get<GrantsJson>(path)
-  const missing = Enforced
-    ? formatGrants(missingGrants(neededGrants(loaded, contents), Grants))
-    : ''
-  if (missing === '') return
-  const text = `nothing was deployed, because stack ${stack} is not allowed to use ${missing}; an administrator can allow this with: agent stack allow ${stack} ${missing}`
-  throw exitError(text, 1)
+  const missing = Enforced ? missingGrants(neededGrants(loaded, contents), Grants) : []
+  if (missing.length === 0) return undefined
+  return `stack ${stack} is not allowed to use ${formatGrants(missing)}; ${grantRemedy(stack, missing)}`
 }
 
 /** The leader checks each command again, and also considers the objects of other stacks. */

@@ -4,6 +4,7 @@
 
 import { hostname } from 'node:os'
 import { present } from '../../../../core/base/assert.ts'
+import { CodedError } from '../../../../core/base/error.ts'
 import { limits } from '../../../../core/base/limits.ts'
 import type { JsonRecord } from '../../../../core/base/loose-json.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
@@ -46,6 +47,8 @@ export interface ResolvedStack {
   readonly pendingImages: readonly string[]
   /** The external networks that the deployment must replace with cluster networks. */
   readonly localNetworks: readonly JsonRecord[]
+  /** In a preview, the reason why this client's deploy key could not deploy the files. */
+  readonly refusal: string | undefined
   /** Returns the body of POST /skep/stacks/{name}/plan and /deploy, with these files' IDs. */
   readonly request: (files: readonly StackFile[]) => Json
 }
@@ -88,9 +91,13 @@ export async function resolveStack(
   await warnOfSelinuxMounts(context, loaded, { written: written.file, contents })
   const logins = await readCredentials(context, file)
   let localNetworks: readonly JsonRecord[] = []
+  const grants = api.host === keyHost ? await import('./stack-grants.ts') : undefined
+  const refusal = await grants?.grantRefusal(context, loaded, contents).catch((error: unknown) => {
+    if (isPreview && error instanceof CodedError) return error.message
+    throw error
+  })
   if (!isPreview) {
-    if (api.host === keyHost)
-      await (await import('./stack-grants.ts')).checkGrants(context, loaded, contents)
+    if (refusal !== undefined) throw exitError(`nothing was deployed, because ${refusal}`, 1)
     localNetworks = await checkExternalNetworks(context, loaded, { isDeploying })
     await checkCluster(context, loaded)
     await checkPlacement(context, loaded, contents)
@@ -167,7 +174,7 @@ export async function resolveStack(
       Warnings: [...warnings, ...images.warnings].slice(0, limits.listItemsMax),
     }
   }
-  return { loaded, deployed, files, pendingImages, localNetworks, request }
+  return { loaded, deployed, files, pendingImages, localNetworks, refusal, request }
 }
 
 /** Returns each service's label for `restart` in `depends_on`. An older manager would refuse it to a key. */

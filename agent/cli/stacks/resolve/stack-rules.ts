@@ -22,8 +22,7 @@ import type { CliIo } from '../../cli-io.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import type { FlagValues } from '../../flags/flags.ts'
 import { writeLine, writeWarning } from '../../messages.ts'
-import { stackServices } from '../stack-list.ts'
-import { readLeftStack } from '../stack-plan.ts'
+import { readLeftStack, stackServices } from '../stack-list.ts'
 import { formatFinding, hasPlace, type Source } from './source-file.ts'
 
 /** The cluster's answer about the rules of a stack. `stored` is absent for a new stack. */

@@ -306,6 +306,11 @@ t.test('stack ps takes services, but a stack of the same name comes first', asyn
   ])
     t.hasStrict(await cli(`stack ps -q${words}`), { exitCode: 0, out }, words)
   t.match(await cli('stack ps shop cache'), { exitCode: 1, err: 'shop has no service cache' })
+  t.match(await cli('stack ps wbe'), {
+    exitCode: 1,
+    err: /^nothing found in stack: wbe\nStack shop has no deployed service of that name/,
+  })
+  t.equal((await cli('stack ps wbe', {})).err, 'nothing found in stack: wbe\n')
 })
 
 t.test("the volume commands accept the keys of the project's volumes", async (t) => {
@@ -331,6 +336,10 @@ t.test("the volume commands accept the keys of the project's volumes", async (t)
   t.strictSame(await changed('restore --from data named'), ['other'])
   t.equal(sources.at(-1), 'shop_data')
   t.strictSame(await changed('rm -f data'), ['data'], 'a script deletes only what it names')
+  t.match(
+    (await cli('volume rm data', { files })).err,
+    /takes data literally.*full name: shop_data/,
+  )
   t.strictSame(await changed('rm data', { isTty: true, input: 'n' }), [])
   t.strictSame(await changed('rm data', { isTty: true, input: 'y' }), ['shop_data'])
   const foreign = await open(t, { routes, origin: 'elsewhere:/srv/blog' })
@@ -388,3 +397,38 @@ t.test('the lists of a stack reveal unhealthy tasks, and an image that no task r
   t.match((await cli('stack ps shop', { isTty: true })).out, /shop_db.* ago \(unhealthy\)/)
   t.notMatch((await cli('stack ps shop')).out, 'unhealthy', 'a script gets the columns of Docker')
 })
+
+t.test(
+  "a removed stack's data is guarded against a namesake, but not against a checkout",
+  async (t) => {
+    const left = (Services: object): Routes => ({
+      'GET /skep/stacks/shop/rules': () => ({ body: { Origin: 'laptop:/srv/shop', Services } }),
+    })
+    const other = await open(t, { services: [], routes: left({ shop_db: 'a', shop_blog: 'a' }) })
+    t.match(await other('stack down -v --force'), {
+      exitCode: 1,
+      err: /still has data, and was deployed from laptop:\/srv\/shop.*"agent stack \w+ shop"/,
+      changes: { length: 0 },
+    })
+    const same = await open(t, { services: [], routes: left({ shop_db: 'a', shop_web: 'a' }) })
+    t.match(await same('stack down -v --force'), { exitCode: 0 })
+  },
+)
+
+t.test(
+  'the services of included files decide whether a checkout is the same project',
+  async (t) => {
+    const cli = await open(t, { origin: 'laptop:/srv/shop' })
+    const including = (text: string): MemoryOptions => {
+      const main = 'name: shop\ninclude: [more.yaml]\nservices: {web: {image: a}}'
+      return {
+        files: { 'compose.yaml': main, '/home/me/compose.yaml': main, '/home/me/more.yaml': text },
+      }
+    }
+    t.match(await cli('stack stop', including('services: {db: {image: a}}')), { exitCode: 0 })
+    t.match(await cli('stack stop', including('services: {blog: {image: a}}')), {
+      exitCode: 1,
+      err: 'it has no service shop_blog',
+    })
+  },
+)

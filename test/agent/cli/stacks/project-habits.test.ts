@@ -359,3 +359,25 @@ t.test('the data of a removed stack outweighs the signs of the other rules', asy
   t.match(await rulesOf(global), "Compose's rules because its existing data")
   t.match(await rulesOf(`x-skep-rules: swarm\n${global}`), "Swarm's rules")
 })
+
+t.test('stack diff names the unchanged services that a deployment would update', async (t) => {
+  const { stack } = await open(t)
+  const files = {
+    'a.yml': 'services: {web: {image: a}, job: {image: a, deploy: {mode: replicated-job}}}',
+  }
+  await stack('deploy -c a.yml shop', files)
+  t.match(await stack('diff --exit-code -c a.yml shop', files), {
+    exitCode: 0,
+    out: 'No settings would change in stack shop, but a deployment would apply them again to shop_job\n',
+  })
+})
+
+t.test('a label that conflicts with a stack on each node is ignored with a warning', async (t) => {
+  const { stack } = await open(t)
+  const text =
+    'x-skep-each-node: true\nservices: {web: {image: a, labels: {skep.ingress.scope: cluster}}}'
+  t.match(await stack('diff -c a.yml shop', { 'a.yml': text }), {
+    exitCode: 0,
+    err: /Skep ignores skep.ingress.scope until .* conflicts with x-skep-each-node/,
+  })
+})

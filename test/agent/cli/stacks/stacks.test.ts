@@ -291,7 +291,7 @@ t.test('a job has one replica by default', async (t) => {
     ['-H', server.host, 'stack', 'diff', '-c', 'a.yml', 'shop'],
     file(job('')),
   )
-  t.equal(out, 'Nothing would change in stack shop\n')
+  t.match(out, /^No settings would change in stack shop/)
 })
 
 t.test(
