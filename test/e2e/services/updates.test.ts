@@ -221,7 +221,7 @@ t.test('stack deploy reports every service that was rolled back or paused', asyn
   t.match(failed.stderr, /^s_late: service update failed: .*exit \(7\)\nService s_late was rolled/m)
   t.match(
     failed.stderr,
-    /^s_stop: service update paused: .*exit \(7\)\n.*"agent stack rollback s"/m,
+    /^s_stop: service update paused: .*exit \(7\)\n.*\nTo undo .*"agent stack rollback s"/m,
   )
   t.equal(failed.stderr.match(/stack rollback/g)?.length, 1)
   const fixed = await deploy(false)
