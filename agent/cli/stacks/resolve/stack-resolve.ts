@@ -93,8 +93,9 @@ export async function resolveStack(
   let localNetworks: readonly JsonRecord[] = []
   const grants = api.host === keyHost ? await import('./stack-grants.ts') : undefined
   const refusal = await grants?.grantRefusal(context, loaded, contents).catch((error: unknown) => {
-    if (isPreview && error instanceof CodedError) return error.message
-    throw error
+    if (!isPreview || !(error instanceof CodedError)) throw error
+    // A failed request says nothing about the files.
+    return error.detail['status'] === undefined ? error.message : undefined
   })
   if (!isPreview) {
     if (refusal !== undefined) throw exitError(`nothing was deployed, because ${refusal}`, 1)
