@@ -42,7 +42,7 @@ import { expectedUntilMs, longPatienceMs, patienceMs } from './patience.ts'
 import type { TaskSlot } from './slots.ts'
 import { slotsOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
-import { isUnderWay } from './update-settings.ts'
+import { isHalted, isUnderWay } from './update-settings.ts'
 import { failureOf, isBlamed } from './version/failure.ts'
 import { fallbackOn, isDueOn, serviceOn } from './version/node-version.ts'
 import { type AwaitedSlot, currentSlotOn, isRefused, obstacleFinder } from './version/obstacle.ts'
@@ -370,7 +370,7 @@ function isBeingReplaced(
   node: Node | undefined,
 ): boolean {
   // A node that returns takes an update that has long been completed.
-  const isUpdating = node ? !updateStatus?.state.endsWith('paused') : isUnderWay(updateStatus)
+  const isUpdating = node ? !isHalted(updateStatus) : isUnderWay(updateStatus)
   const isSame =
     isSameTask(task.spec, spec.task) && isSameHostAccess(task.serviceLabels, spec.labels)
   return isUpdating && !isSame
@@ -428,7 +428,7 @@ function progressOf(
   const active = tasks.filter((task) => isWanted(task) && !isEnded(task.status.state))
   // The failure of a version that is about to be replaced says nothing about its successor.
   const isRepaired = (task: Task): boolean =>
-    isDirty(service, task) && !service.updateStatus?.state.endsWith('paused')
+    isDirty(service, task) && !isHalted(service.updateStatus)
   const failures = slotsOf(tasks).flatMap((slot) =>
     slot.active.length > 0
       ? [slot.active.every(isRepaired) ? undefined : failureOf(slot, nowMs)?.type]

@@ -28,6 +28,7 @@ import { findWait } from './dependencies.ts'
 import { putTask } from './new-tasks.ts'
 import { hasCompleted, putShutdown, slotsOf, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
+import { isUnfinished } from './update-settings.ts'
 import { lostPartOf, versionSinceMs } from './version/last-good.ts'
 import { withheldVersion } from './version/node-version.ts'
 import { hasPassedTrial } from './version/trial.ts'
@@ -170,7 +171,7 @@ function delayText(
  * until the new one can start there.
  */
 function keepsSpec(pass: ControlPass, service: Service, task: Task): boolean {
-  if (!(service.updateStatus?.state ?? 'completed').endsWith('completed')) return true
+  if (isUnfinished(service.updateStatus)) return true
   if (task.slot === 0 && isDirty(service, task)) return true
   return findWait(pass, service, false, task.nodeId) !== undefined
 }

@@ -5,12 +5,13 @@ import { allocatePorts } from '../allocate/ports.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { isHostLabel } from '../object/domains/host-labels.ts'
-import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
 import { isStopped, withoutStop } from '../spec/stopped.ts'
 import type { Draft } from '../store/draft.ts'
 import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
 import { isTaskChange } from './task-change.ts'
+import { isHalted, isUnfinished } from './update-settings.ts'
 
 /** Stores a new spec. The update controller notices the change through `specVersion`. */
 export function putSpec(
@@ -31,8 +32,8 @@ export function putSpec(
   // update by sending the same spec again.
   const isContinued =
     !isTaskChange(service.spec, spec) &&
-    isOpen(updateStatus) &&
-    !(/paused$/.test(updateStatus.state) && equal(service.spec, spec))
+    isUnfinished(updateStatus) &&
+    !(isHalted(updateStatus) && equal(service.spec, spec))
   const isChangedWhileStopped =
     isStopped(service.spec) && isTaskChange(withoutStop(service.spec), withoutStop(spec))
   return draft.put<Service>({
@@ -74,9 +75,4 @@ export function withoutTakenHosts(
     ...Object.entries(service.spec.labels).filter(([label]) => isHostLabel(label)),
   ])
   return { ...target, labels }
-}
-
-/** Reports whether an update is running or paused. */
-function isOpen(status: UpdateStatus | undefined): status is UpdateStatus {
-  return status !== undefined && !/completed$/.test(status.state)
 }

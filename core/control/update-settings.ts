@@ -27,6 +27,16 @@ export function isUnderWay(status: UpdateStatus | undefined): boolean {
   return status?.state === 'updating' || status?.state === 'rollback_started'
 }
 
+/** Reports whether an update or a rollback has stopped after failures. */
+export function isHalted(status: UpdateStatus | undefined): boolean {
+  return status?.state === 'paused' || status?.state === 'rollback_paused'
+}
+
+/** Reports whether an update or a rollback is in progress or has stopped. */
+export function isUnfinished(status: UpdateStatus | undefined): boolean {
+  return isUnderWay(status) || isHalted(status)
+}
+
 /** Returns the update settings. An unattended update always rolls back after a failure. */
 export function forwardConfigOf(service: Service): Required<UpdateConfig> {
   const config = fullUpdate(service.spec.update)

@@ -39,6 +39,7 @@ import { stopUpdate } from './update-failure.ts'
 import type { Progress } from './update-progress.ts'
 import { countOf, inTurn, progressOf, roomOf } from './update-progress.ts'
 import {
+  isHalted,
   isRollingBack,
   isUnderWay,
   nextStateOf,
@@ -64,7 +65,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   // Clients that wait for the update to complete need a status, even if no task is replaced.
   if (keepWellPlaced(pass, service) && status === undefined)
     return updateTasks(pass, startUpdate(pass, service))
-  if (status?.state.endsWith('paused')) return completeRecovered(pass, service)
+  if (isHalted(status)) return completeRecovered(pass, service)
   const slots = dropObsoleteReplacements(pass, service)
   // Without a node, the update stays open, so that the first node to return or join is monitored.
   if (status === undefined && isUntried(pass, service))

@@ -5,6 +5,7 @@
 
 import { equal } from '../base/equal.ts'
 import { isTaskChange } from '../control/task-change.ts'
+import { isUnfinished } from '../control/update-settings.ts'
 import type { Service } from '../object/service.ts'
 import {
   type Intent,
@@ -78,7 +79,7 @@ function needsProof(service: Service, before: Service | undefined): boolean {
   // With --now or after a restore, the boxes that were waiting get the version.
   if (before === undefined || service.hold?.isUrgent || before.hold?.isRestored) return true
   // An update that is under way or has paused has not shown that its spec works, whatever its origin.
-  if (!(before.updateStatus?.state ?? 'completed').endsWith('completed')) return true
+  if (isUnfinished(before.updateStatus)) return true
   // Most services of a large stack are untouched, and comparing their specs would slow down each batch.
   if (before.specVersion === service.specVersion) return false
   // Further nodes get the version, or try it again.

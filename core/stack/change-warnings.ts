@@ -1,6 +1,7 @@
 // Warns about a change to a service that endangers it or its data. Each warning appears only for the change
 // that introduces the danger, so a user who accepts it is not warned again.
 
+import { isUnfinished } from '../control/update-settings.ts'
 import { withPilot } from '../control/version/pilot.ts'
 import { imagePolicyOf } from '../object/image-policy.ts'
 import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
@@ -135,7 +136,7 @@ function formatWarnings(
 ): readonly string[] {
   const to = likelyDatabaseOf(spec)
   // A version whose update has not completed cannot have rewritten files that no other version opens.
-  const isOpen = before?.updateStatus?.state.endsWith('completed') === false && !to?.isConverting
+  const isOpen = isUnfinished(before?.updateStatus) && !to?.isConverting
   const running = before && likelyDatabaseOf((isOpen && before.healthySpec) || before.spec)
   const writerOf = (source: string) =>
     running?.sources.includes(source) ? running : view.get('volume', source)?.database

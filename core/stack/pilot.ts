@@ -6,6 +6,7 @@ import { attendanceOf, nodesOfAny } from '../control/absence.ts'
 import type { TaskSlot } from '../control/slots.ts'
 import { slotsOf } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
+import { isHalted } from '../control/update-settings.ts'
 import { holdsNodes } from '../control/version/node-version.ts'
 import { agentCapabilities } from '../object/agent-capability.ts'
 import { knownDependencies } from '../object/dependency.ts'
@@ -141,7 +142,7 @@ function stackObstacle(view: View, stack: string, only: readonly string[]): stri
     (service) => service.pilot === undefined && isUnsettled(view, service, verdict === 'good'),
   )
   if (unsettled !== undefined)
-    return `the last update of ${unsettled.spec.name} has not reached all nodes, so they have no common version to keep: ${unsettled.updateStatus?.state.endsWith('paused') ? 'deploy a correction without --only' : 'let it finish'}, or run "agent stack rollback ${stack}"`
+    return `the last update of ${unsettled.spec.name} has not reached all nodes, so they have no common version to keep: ${isHalted(unsettled.updateStatus) ? 'deploy a correction without --only' : 'let it finish'}, or run "agent stack rollback ${stack}"`
   if (history?.pilot === undefined && verdict === 'failed')
     return `revision ${history?.current} has failed, and the other nodes would keep it: run "agent stack rollback ${stack}" first`
   return undefined

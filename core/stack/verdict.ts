@@ -3,7 +3,7 @@
 
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import { attendanceOf, hasNodes, isAwaitingNodes } from '../control/absence.ts'
-import { isUnderWay } from '../control/update-settings.ts'
+import { isHalted, isUnderWay } from '../control/update-settings.ts'
 import { reasonOfFailure } from '../control/version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../control/version/judge.ts'
 import type { SlotState } from '../control/version/slot-state.ts'
@@ -33,7 +33,7 @@ export function judgeService(
   timeoutMs = Infinity,
 ): ServiceVerdict {
   const { spec, updateStatus } = service
-  if (updateStatus?.state.endsWith('paused')) return updateFailure(service)
+  if (isHalted(updateStatus)) return updateFailure(service)
   if (isStopped(spec)) return { type: 'unproven' }
   if (spec.labels[scheduleLabel]) return { type: 'good' }
   const states = slotStatesOf(view, service, nowMs)

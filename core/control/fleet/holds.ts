@@ -17,6 +17,7 @@ import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import { hasCompleted } from '../slots.ts'
 import { isDirty, isTaskChange } from '../task-change.ts'
+import { isHalted } from '../update-settings.ts'
 import {
   fallbackOn,
   isFrozenOn,
@@ -179,7 +180,7 @@ export function followChange(draft: Draft, before: Service | undefined, service:
   const services = fleetServicesOf(draft, service.spec.labels[namespaceLabel] ?? '')
   const others = services.filter(({ id }) => id !== service.id)
   if (before === undefined) return holdBoxes(draft, services, { type: 'forward', before: others })
-  const wasPaused = before.updateStatus?.state.endsWith('paused') === true
+  const wasPaused = isHalted(before.updateStatus)
   if (isRestart(before, service)) return restartKept(draft, service)
   const isRelease =
     isTaskChange(withoutStop(before.spec), withoutStop(service.spec)) ||

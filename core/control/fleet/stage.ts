@@ -5,6 +5,7 @@ import { scheduleLabel } from '../../object/schedule.ts'
 import type { Service } from '../../object/service.ts'
 import type { View } from '../../store/view.ts'
 import { isDirty } from '../task-change.ts'
+import { isHalted } from '../update-settings.ts'
 import { hasCrashed } from '../version/failure.ts'
 import { hasLeftRevision } from '../version/node-states.ts'
 import { fallbackOn, isDueOn, offeredOn } from '../version/node-version.ts'
@@ -34,7 +35,7 @@ export function stageOn(view: View, services: readonly Service[], nodeId: NodeId
   // A released leader keeps no records, and updates the boxes service by service.
   const isStopped = (each: Service): boolean =>
     each.hold === undefined ||
-    each.updateStatus?.state.endsWith('paused') === true ||
+    isHalted(each.updateStatus) ||
     hasLeftRevision(view, each) ||
     fallbackOn(view, each, nodeId) !== undefined
   return begun.some(hasRun) && !begun.some(hasCrashed) && !services.some(isStopped)

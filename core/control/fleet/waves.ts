@@ -13,7 +13,7 @@ import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import type { ControlPass } from '../controller.ts'
 import { hasEverStarted } from '../slots.ts'
-import { forwardConfigOf } from '../update-settings.ts'
+import { forwardConfigOf, isHalted } from '../update-settings.ts'
 import { hasCrashed } from '../version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../version/judge.ts'
 import { isHeldOn } from '../version/node-version.ts'
@@ -39,7 +39,7 @@ export interface Wave {
 export function waveOf({ draft, wake }: ControlPass, service: Service): Wave {
   const { nowMs } = draft
   const { spec, updateStatus, hold } = service
-  const isPaused = updateStatus?.state.endsWith('paused') === true
+  const isPaused = isHalted(updateStatus)
   // An old migration often rejects a newer schema, and must not stop a rollback.
   if ((hold?.isRollback && service.job) || spec.labels[scheduleLabel])
     return { size: Infinity, trialCount: 0, hasProof: true, hasFailed: isPaused }

@@ -22,7 +22,7 @@ import { isAwaitingNodes, isSlotAbsent } from '../absence.ts'
 import { slotsOf, type TaskSlot } from '../slots.ts'
 import { awaitsOnlyNodes } from '../source-deployment.ts'
 import { isDirty } from '../task-change.ts'
-import { isUnderWay } from '../update-settings.ts'
+import { isHalted, isUnderWay } from '../update-settings.ts'
 
 /** A past check. It counts only while the service's `policyKey` is unchanged. */
 export interface PastCheck {
@@ -134,7 +134,7 @@ export function reasonToSkip(
   const tasks = view.tasksOfService(id)
   const serving = tasks.filter(isUp)
   // A new image, and also its rollback, would spread the paused change to the tasks that still work.
-  const isPaused = unattended !== 'image' && updateStatus?.state.endsWith('paused') === true
+  const isPaused = unattended !== 'image' && isHalted(updateStatus)
   if (isPaused && serving.some((task) => isDirty(service, task))) {
     return `an update was paused while older tasks kept running; deploy a correction, or run "${rollbackCommand(spec)}"`
   }

@@ -12,6 +12,7 @@ import { hasLostClaims } from '../rollback-claims.ts'
 import type { TaskSlot } from '../slots.ts'
 import { hasEverStarted } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
+import { isUnfinished } from '../update-settings.ts'
 import { hasCrashed } from './failure.ts'
 import { blamedTaskOf, judgeVersion } from './judge.ts'
 import { fallbackOn } from './node-version.ts'
@@ -25,7 +26,7 @@ export const newMsMax = 60 * minuteMs
 /** Reports whether the service's current spec is a safe target for a later rollback. */
 export function isGoodVersion(view: View, service: Service, nowMs: number): boolean {
   const states = slotStatesOf(view, service, nowMs)
-  const isFinished = (service.updateStatus?.state ?? 'completed').endsWith('completed')
+  const isFinished = !isUnfinished(service.updateStatus)
   // An unfinished update has yet to show that the other slots work, unless a circumstance delays them.
   const isOpen =
     !isFinished &&

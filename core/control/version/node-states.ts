@@ -18,7 +18,7 @@ import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import { waitOn } from '../fleet/boxes.ts'
 import { isRolledBack } from '../source-deployment.ts'
-import { mayFallBack } from '../update-settings.ts'
+import { isHalted, mayFallBack } from '../update-settings.ts'
 import { reasonOfFailure } from './failure.ts'
 import type { FallbackPlan } from './fallback.ts'
 import { planFallback } from './fallback.ts'
@@ -160,7 +160,7 @@ function deviationOf(
   const wait = state.type === 'blocked' ? waitOf(state, nowMs) : undefined
   if (wait !== undefined)
     return { state: 'waiting', reason: `${name}: ${wait.reason}`, task: wait.task }
-  if (offered.updateStatus?.state.endsWith('paused'))
+  if (isHalted(offered.updateStatus))
     return { state: 'waiting', reason: `${name}: its update has paused after failures` }
   return { state: 'updating' }
 }

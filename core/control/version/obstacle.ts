@@ -20,6 +20,7 @@ import { isSamePorts } from '../../spec/same-task.ts'
 import type { View } from '../../store/view.ts'
 import { isPlaced, slotsOf, type TaskSlot } from '../slots.ts'
 import { hostPorts, isDirty } from '../task-change.ts'
+import { isHalted } from '../update-settings.ts'
 import { offeredOn, serviceOn } from './node-version.ts'
 
 /** One slot of another service. */
@@ -139,7 +140,7 @@ export function usageAfterUpdates(
       (each) => isPlaced(each) && !isDirty(service, each),
     )
     const isOwn = service.id === serviceId
-    if (isOwn ? !hasSuccessor : service.updateStatus?.state.endsWith('paused')) return task
+    if (isOwn ? !hasSuccessor : isHalted(service.updateStatus)) return task
     // Two tasks of a slot that run side by side free room even if they have the same size.
     const isDoubled = hasSuccessor && task.spec.resources?.reservations !== undefined
     if (isOwn || isDoubled || isShrinking(task, service)) leaving.push(task)

@@ -12,7 +12,7 @@ import { isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
 import { ranMsOf } from '../../schedule/restart-policy.ts'
 import { isAwaitingHealth, isHealthEnforced } from '../../spec/lifecycle-labels.ts'
 import type { ControlPass } from '../controller.ts'
-import { isRollingBack, mayFallBack, updateConfigOf } from '../update-settings.ts'
+import { isRollingBack, isUnfinished, mayFallBack, updateConfigOf } from '../update-settings.ts'
 
 /** The monitoring periods of a service that sets none. Clients write out Swarm's default. */
 const unsetMs = { unattended: minuteMs, perNode: 30_000 }
@@ -27,7 +27,7 @@ const grouping = { tasksPerMs: 10, msMax: 1_000 }
 export function trialMsOf(service: Service): number {
   const { monitorNs, delayNs } = updateConfigOf(service)
   const isUnset = monitorNs === fullUpdate(undefined).monitorNs
-  const isUpdating = service.updateStatus?.state.endsWith('completed') === false
+  const isUpdating = isUnfinished(service.updateStatus)
   return Math.max(
     (isUnset ? unsetTrialMsOf(service) : undefined) ?? monitorNs / nsPerMs,
     isUpdating ? delayNs / nsPerMs : 0,
