@@ -40,7 +40,7 @@ import { isOlder } from '../base/api-version.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { isRestricted } from './cluster-context.ts'
 import { ingressNetwork } from './cluster-networks.ts'
-import { withCreatedVersion } from './database-images.ts'
+import { withCreatedVersion, withSameMajorVersion } from './database-images.ts'
 import { sendList } from './http/paced.ts'
 import {
   param,
@@ -240,22 +240,26 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   const found = rollback ? undefined : await localImage(call, view, pinned.spec)
   const local =
     (listedIndex === undefined && restoredImage(view, service, { spec, found })) || found
+  const wanted = {
+    spec: pinned.spec,
+    ...defined({ registryAuth, imageId: local?.imageId, imageOrigin: local?.imageOrigin }),
+  }
+  // Only a deployment by Docker's CLI moves an image without the user's having named it.
+  const guarded =
+    listedIndex === undefined || rollback
+      ? { service: wanted, warnings: [] }
+      : await withSameMajorVersion(call, wanted)
   const answer = await submitSpec(call, {
     type: 'service.update',
     id: service.id,
     version,
-    spec: pinned.spec,
+    ...guarded.service,
     rollback,
-    ...defined({
-      registryAuth,
-      imageId: local?.imageId,
-      imageOrigin: local?.imageOrigin,
-      registryAuthFrom,
-      listedIndex,
-    }),
+    ...defined({ registryAuthFrom, listedIndex }),
   })
   const warnings = [
     ...pinned.warnings,
+    ...guarded.warnings,
     ...answer.warnings,
     ...(local?.warnings ?? []),
     ...lossesOf(call, next),

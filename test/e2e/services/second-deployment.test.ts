@@ -234,3 +234,19 @@ t.test('a second failed update of a plain service offers no rollback to the firs
   t.match(second.stderr, 'is paused')
   t.notMatch(second.stderr, 'rollback')
 })
+
+t.test('"docker stack deploy" brings no new major version either', async (t) => {
+  const service = `{image: ${database}, volumes: ["data:/var/lib/postgresql/data"], deploy: {placement: {constraints: [node.role==manager]}}}`
+  write('theirs/pg.yaml', `services: {db: ${service}}\nvolumes: {data: {}}`)
+  const deploy = (): Promise<string> =>
+    run(['docker', '-H', manager.url, 'stack', 'deploy', '-c', 'pg.yaml', 'pg'], 'theirs')
+  await publish('17.3')
+  await deploy()
+  await waitFor({ what: 'the database' }, async () =>
+    /^Running/.test(await tasksOf('pg_db', '{{.CurrentState}}')),
+  )
+  const task = await tasksOf('pg_db', '{{.ID}}')
+  await publish('18.1')
+  t.match(await deploy(), /pg_db keeps PostgreSQL 17/)
+  t.equal(await tasksOf('pg_db', '{{.ID}}'), task)
+})
