@@ -84,7 +84,6 @@ export async function previewNodeDrain(call: ClusterRequestContext): Promise<voi
   sendJson(call, 200, previewDrain(rehearsal, node))
 }
 
-/** Throws `bad-request`, or `conflict` if the action does not apply to the service. */
 /** No command scales a stack's service for good, so the preview leads to the file. */
 function lastingAdvice(spec: ServiceSpec): readonly string[] {
   if (owningStack(spec) === undefined) return []
@@ -95,6 +94,7 @@ function lastingAdvice(spec: ServiceSpec): readonly string[] {
   return [`The next deployment can undo this. To keep the number, ${advice}.`]
 }
 
+/** Throws `bad-request`, or `conflict` if the action does not apply to the service. */
 function specAfter({ spec, previousSpec }: Service, action: string, count: string): ServiceSpec {
   if (action === 'restart')
     return { ...spec, task: { ...spec.task, forceUpdate: spec.task.forceUpdate + 1 } }

@@ -14,7 +14,7 @@ import { absenceText } from '../services/progress.ts'
 import { readLastSnapshots } from '../services/service-snapshots.ts'
 import { taskExplainer } from '../services/task-explainer.ts'
 import { type PollEnding, pollWithinLimit } from '../wait-limit.ts'
-import { stackPath } from './stack-plan.ts'
+import { stackPath } from './stack-list.ts'
 
 interface FleetDeployment {
   readonly stack: string

@@ -18,12 +18,12 @@ import { convertNetwork } from './resolve/external-networks.ts'
 import { forgetPendingImages } from './resolve/manager-images.ts'
 import { withUploads } from './resolve/secret-versions.ts'
 import { type ResolvedStack, resolveStack } from './resolve/stack-resolve.ts'
+import { stackPath } from './stack-list.ts'
 import {
   type AppliedJson,
   fetchPlan,
   redactPlan,
   refusalOf,
-  stackPath,
   writeChanges,
   writePlanWarnings,
 } from './stack-plan.ts'

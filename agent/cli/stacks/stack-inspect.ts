@@ -5,8 +5,7 @@ import { storedRules } from '../../../core/compose/rules.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import type { ApiClient } from '../api.ts'
 import { compareNatural } from '../output/natural-order.ts'
-import { sourcesByStack, stackServices } from './stack-list.ts'
-import { stackPath } from './stack-plan.ts'
+import { sourcesByStack, stackPath, stackServices } from './stack-list.ts'
 
 /** Throws `not-found` if the stack has neither a service nor a source. */
 export async function describeStack(api: ApiClient, name: string): Promise<object> {

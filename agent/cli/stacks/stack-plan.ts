@@ -27,8 +27,6 @@ export interface AppliedJson extends PlanJson {
   readonly Revision?: number
 }
 
-export { stackPath }
-
 interface FetchedPlan {
   readonly plan: PlanJson
   /** True if the manager is too old to compute the plan. */

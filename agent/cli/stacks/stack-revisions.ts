@@ -6,14 +6,8 @@ import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import { type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
-import { checkStackName, servicesByName } from './stack-list.ts'
-import {
-  type AppliedJson,
-  redactPlan,
-  stackPath,
-  writeChanges,
-  writePlanWarnings,
-} from './stack-plan.ts'
+import { checkStackName, servicesByName, stackPath } from './stack-list.ts'
+import { type AppliedJson, redactPlan, writeChanges, writePlanWarnings } from './stack-plan.ts'
 import { changesOf, followDeployment, guardFields, nowField } from './stack-wait.ts'
 import { withOwnFlags } from './up-flags.ts'
 

@@ -18,8 +18,8 @@ import { checkWait, waitOnServices } from '../services/progress.ts'
 import type { ServiceChange } from '../services/service-watch.ts'
 import { pollWithinLimit, shouldWait } from '../wait-limit.ts'
 import { isSettled, waitOnFleet } from './fleet-wait.ts'
-import { servicesByName } from './stack-list.ts'
-import { stackPath, writePlanWarnings } from './stack-plan.ts'
+import { servicesByName, stackPath } from './stack-list.ts'
+import { writePlanWarnings } from './stack-plan.ts'
 
 type StackChange = ServiceChange & { readonly isOnEachNode?: boolean }
 

@@ -20,7 +20,8 @@ import type { NetworkJson } from '../api-json.ts'
 import { type CommandContext, exitError, unlessFailing } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import type { ResolvedStack } from './resolve/stack-resolve.ts'
-import { changesOf, fetchPlan, stackPath } from './stack-plan.ts'
+import { stackPath } from './stack-list.ts'
+import { changesOf, fetchPlan } from './stack-plan.ts'
 
 /** The deployed specs of the services that are left out, by their keys. */
 type Unselected = ReadonlyMap<string, ServiceSpec>

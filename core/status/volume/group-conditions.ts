@@ -139,7 +139,7 @@ function copyConditions(
     message: `${subject} is stored on ${group.copies.length + 1} of the ${wanted} requested nodes, because no other node can take a copy${why}`,
     sinceMs: group.updatedAtMs,
     causeIds: nodeCauses(group.primaryId),
-    help: 'Provide another node that can run the service, or lower the label skep.volume.copies.',
+    help: 'Provide another node that can run the service, or give the service the label skep.volume.copies with a lower number.',
   }
   return [...found, missing]
 }
