@@ -64,7 +64,7 @@ export function isBlamed(view: View, task: Task, nowMs: number): boolean {
   const startMs = status.runningSinceMs ?? endMs
   // The node of a dependency may have died, and the leader notices that only after some seconds.
   const isKnown = ({ nodeId }: Task): boolean =>
-    nodeId === task.nodeId || !isEnded(status.state) || nowMs >= endMs + noticeMsMax
+    nodeId === task.nodeId || !isEnded(status.state) || nowMs >= task.updatedAtMs + noticeMsMax
   return knownDependencies(task.serviceLabels).every(({ service, isOptional }) => {
     const servers = isOptional ? [] : tasksOfServer(view, service, task)
     return (

@@ -190,11 +190,12 @@ export class Oracle {
   }
 
   #noteReplaced(step: Step): void {
-    const { plan, runs } = this.#world
+    const { plan, runs, nowMs } = this.#world
     if (step.do === 'release' && step.isPilot)
       for (const each of this.#asked) this.#tolerated.add(each)
     for (const version of plan.isFleet ? [] : this.#asked.filter(({ flaw }) => flaw === 'late')) {
-      const own = runs.filter((run) => run.version === version)
+      // The last crash may have happened during an election, so that its report has yet to arrive.
+      const own = runs.filter((run) => run.version === version && run.atMs < nowMs - 5_000)
       const slots = Map.groupBy(own, ({ slot, node }) => slot || node)
       if ([...slots.values()].every(({ length }) => length <= 3)) this.#tolerated.add(version)
     }

@@ -861,4 +861,25 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'agents' },
     ],
   },
+  'a new leader waits for the node of a dependency before it blames an old crash': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, hasVolume: true },
+      {
+        key: 'web',
+        kind: 'server',
+        needs: { db: 'healthy' },
+        replicas: 2,
+        healthyAfterS: 40,
+        isFragile: true,
+      },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'full' },
+    steps: [
+      { do: 'off', node: 'n3', forS: 90, thenS: 4 },
+      { do: 'release', keys: ['web'], thenS: 45 },
+      { do: 'off', node: 'n2', forS: 90 },
+    ],
+  },
 }
