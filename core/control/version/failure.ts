@@ -4,7 +4,13 @@ import { knownDependencies } from '../../object/dependency.ts'
 import { isGlobal, type Service } from '../../object/service.ts'
 import { isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
-import { decideRestart, failuresMin, isResting, stableMs } from '../../schedule/restart-policy.ts'
+import {
+  decideRestart,
+  failuresMin,
+  isResting,
+  ranMsOf,
+  stableMs,
+} from '../../schedule/restart-policy.ts'
 import { isUnhealthy } from '../../spec/lifecycle-labels.ts'
 import type { View } from '../../store/view.ts'
 import { hasCompleted, hasEverStarted, isActive, type TaskSlot } from '../slots.ts'
@@ -38,8 +44,11 @@ export function failureOf({ tasks, active }: TaskSlot, nowMs: number): Failure |
   if (isFailed && !decideRestart(task, atMs).isAllowed) return { type: 'stopped', task }
   const isStable = state === 'running' && nowMs - runningSinceMs >= stableMs
   if ((task.restarts?.failures ?? 0) >= failuresMin && !isStable) {
-    // A task that was moved or interrupted passes its count on, although those failures may be old.
-    const ended = isEnded(state) ? task : (tasks[tasks.indexOf(task) - 1] ?? task)
+    // A task that was moved or interrupted passes its count on, and those failures are old if it had become stable.
+    const earlier = tasks.slice(0, tasks.indexOf(task) + Number(isEnded(state)))
+    const isBrief = (each: Task): boolean =>
+      isEnded(each.status.state) && !hasCrashed(each) && ranMsOf(each) < stableMs
+    const ended = earlier.findLast((each) => !isBrief(each)) ?? earlier.at(-1) ?? task
     if (isEnded(ended.status.state) ? hasCrashed(ended) : ended === task)
       return { type: 'looping', task: ended }
   }
