@@ -47,6 +47,7 @@ import {
   type TaskSlot,
   takenSlots,
 } from './slots.ts'
+import { isRolledBack } from './source-deployment.ts'
 import { isDirty } from './task-change.ts'
 import { nextStateOf, updateConfigOf } from './update-settings.ts'
 import { needsHealth, servingOf, trialMsOf, trialStartMs } from './version/trial.ts'
@@ -169,6 +170,8 @@ function awaitsDependencies(
     pass.wake(pass.draft.nowMs)
     return true
   }
+  // The job that has completed is that of the restored version, and not the one for which this task waits.
+  if (isWaitingVersion(task) && isRolledBack(service) && isDirty(service, task)) return true
   const wait = findWait(pass, service, task.hold.isAgain, task.nodeId)
   const { hold, status, ...rest } = task
   if (wait !== undefined) {

@@ -26,7 +26,7 @@ import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { putTask } from './new-tasks.ts'
-import { hasCompleted, putShutdown, slotsOf, type TaskSlot } from './slots.ts'
+import { hasCompleted, hasEverStarted, putShutdown, slotsOf, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isUnfinished } from './update-settings.ts'
 import { lostPartOf, versionSinceMs } from './version/last-good.ts'
@@ -43,8 +43,10 @@ export function restartTasks(pass: ControlPass, service: Service): void {
       if (!isWanted(task) || !isEnded(task.status.state) || hasCompleted(task)) continue
       // jobs.ts ends an earlier run. Its replacement would pass for a task of the current run.
       if (task.jobIteration !== service.job?.iteration) continue
-      // The handover controller stops an orphaned task later, when its replacement is running.
-      if (task.status.state !== 'orphaned') putShutdown(pass, task)
+      // The handover controller stops an orphaned task later, when its replacement is running. An outdated replica
+      // that has never started is replaced only once, because the update may drop each of its replacements.
+      const isFutile = task.slot > 0 && !hasEverStarted(task) && isDirty(service, task)
+      if (task.status.state !== 'orphaned' || isFutile) putShutdown(pass, task)
       // A periodic program can finish before the handover has seen it run.
       if (isResting(task))
         for (const old of slot.active) if (compareInSlot(old, task) < 0) putShutdown(pass, old)

@@ -287,11 +287,9 @@ function dropObsoleteReplacements(pass: ControlPass, service: Service): readonly
       !isDirty(service, task)
     const last = active.findLastIndex(isFitting)
     // A waiting task would start as soon as the migration of the newer version has completed.
-    const isSpare = (task: Task): boolean =>
-      task.slot === 0 || active.length > 1 || isRollingBack(service)
     const waiting =
       last < 0
-        ? active.filter((task) => isSpare(task) && isWaitingVersion(task))
+        ? active.filter((task) => (task.slot === 0 || active.length > 1) && isWaitingVersion(task))
         : active.slice(last + 1)
     return waiting.filter((task) => isDirty(service, task))
   })

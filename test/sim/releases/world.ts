@@ -212,6 +212,8 @@ export class World extends Site implements Evidence {
           () => cluster.hasQuorum && this.#setNode(action.node, { availability: 'active' }),
         )
       case 'blackout':
+        // A faulty box fails a release if all others stay absent, so it must lose its power with them.
+        if ([...this.repairs.keys()].some((node) => this.plan.odd[node] === 'faulty')) return false
         for (const [at, node] of this.nodes.filter((each) => this.#isUndisturbed(each)).entries())
           this.#later(node, action.forS + 2 * at, cluster.switchOff(node))
         return true
