@@ -65,6 +65,21 @@ t.test('a slot fails only while its program does', async (t) => {
       [ran(web, [99, 8], { cause: 'machine' }), waiting(web, failures(3))],
       undefined,
     ],
+    [
+      'three crashes and a move after a brief run',
+      [ran(web, [99, 98]), ran(web, [9, 8], { state: 'shutdown' }), waiting(web, failures(3))],
+      'looping 0',
+    ],
+    [
+      'old crashes, a long run and a move',
+      [ran(web, [999, 998]), ran(web, [99, 8], { state: 'shutdown' }), waiting(web, failures(3))],
+      undefined,
+    ],
+    [
+      'old crashes and a move that has just begun',
+      [ran(web, [999, 998]), running(web, 99), waiting(web, failures(3))],
+      undefined,
+    ],
     ['old crashes and a move', [running(web, 99), waiting(web, failures(3))], undefined],
     ['a failing check', [running(checked, 9, {}, unhealthy)], 'unhealthy 0'],
   ]) {
@@ -159,6 +174,11 @@ t.test('a dependency excuses a crash if it was away during that run', async (t) 
       true,
     ],
     [
+      'a node that was lost later',
+      [db, ran(db, [999, 20], { state: 'orphaned' }), waiting(db)],
+      true,
+    ],
+    [
       'a power cut that was reported later',
       [db, ran(db, [999, 20], { cause: 'machine' }), waiting(db)],
       true,
@@ -168,6 +188,23 @@ t.test('a dependency excuses a crash if it was away during that run', async (t) 
   const view = viewOf([db, steady(), ran(db, [999, 20])])
   t.notOk(isBlamed(view, running(client, 100), nowMs), 'an unhealthy client is judged until now')
 })
+
+t.test(
+  'a crash is blamed only when the node of its dependency would have been missed',
+  async (t) => {
+    const crashed = (secondsAgo) => ran(client, [100, 60], {}, { updatedAtMs: ago(secondsAgo) })
+    const elsewhere = running(db, 999, { nodeId: 'b', slot: 2 })
+    const stoppedHere = ran(db, [999, 200])
+    for (const [what, objects, task, expected] of [
+      ['a fresh report', [db, elsewhere], crashed(14), false],
+      ['an older report', [db, elsewhere], crashed(15), true],
+      ['a dependency on the same node', [db, running(db, 999)], crashed(0), true],
+      ['a former task on the same node', [db, stoppedHere, elsewhere], crashed(0), false],
+      ['a failing check', [db, elsewhere], running(client, 100, { updatedAtMs: nowMs }), true],
+    ])
+      t.equal(isBlamed(viewOf(objects), task, nowMs), expected, what)
+  },
+)
 
 t.test('a global service depends on the task on its own node', async (t) => {
   const local = withSpec(db, { mode: { type: 'global' } })

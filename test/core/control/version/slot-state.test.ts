@@ -649,6 +649,7 @@ const usingCpus = (of, count) =>
   withTaskSpec(of, { resources: { reservations: { nanoCpus: count * 1e9 } } })
 const bystander = service('cache', {}, { specVersion: 2 })
 
+const limited = withTaskSpec(web, { placement: { maxReplicas: 2 } })
 const afterFirst = withSpec(shrunk, { labels: chained.spec.labels })
 
 check('room that an update is about to free is awaited', [
@@ -774,6 +775,16 @@ check('room that an update is about to free is awaited', [
     grown,
     [running(needing(old, 6), 99, { slot: 2 }), refused(grown)],
     'blocked unfit',
+  ],
+  [
+    'a replica that runs twice on a node with a limit',
+    limited,
+    [
+      running(oldOf(limited), 99, { slot: 2 }),
+      running(limited, 1, { slot: 2 }),
+      refused(limited, { createdAtMs: ago(999) }),
+    ],
+    'blocked room',
   ],
   [
     'a replica that is being replaced',
