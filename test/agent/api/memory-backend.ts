@@ -41,6 +41,8 @@ export interface MemoryBackend extends ControlApi {
   failure: CodedError | undefined
 }
 
+const trialMsMax = 10
+
 export function createMemoryBackend(): MemoryBackend {
   const random = numberedRandom(1)
   const listeners = new Set<(applied: readonly Applied[]) => void>()
@@ -51,7 +53,13 @@ export function createMemoryBackend(): MemoryBackend {
   let store = new Store()
   let nodeId: NodeId | undefined
   let index = 0
+  let _timer: NodeJS.Timeout | undefined
 
+  const endTrials = (): void => {
+    _timer = undefined
+    commit(() => ({ id: '', warnings: [] }))
+    work()
+  }
   const commit = (work: (draft: ReturnType<Store['draft']>) => CommandAnswer): CommandAnswer => {
     index += 1
     const draft = store.draft({ index, nowMs: Date.now() })
@@ -59,7 +67,11 @@ export function createMemoryBackend(): MemoryBackend {
     runControllers(draft, {
       services: draft.all('service').map((service) => service.id),
       random,
-      wake: () => {},
+      // Only a very short trial ends by itself, so that other tests see a state that stands still.
+      wake: (_id, atMs) => {
+        const waitMs = atMs - draft.nowMs
+        if (waitMs > 0 && waitMs <= trialMsMax) _timer ??= setTimeout(endTrials, trialMsMax).unref()
+      },
     })
     if (nodeId !== undefined) {
       reconcileCertificates(draft, { wallMs: Date.now(), leaderId: nodeId, managers: [nodeId] })

@@ -40,7 +40,11 @@ export async function runningUi(
   options: { readonly flags?: readonly string[]; readonly env?: Record<string, string> } = {},
 ): Promise<RunningUi> {
   const api = await startCluster()
-  const spec = { ...serviceBody('web', 2), UpdateConfig: { Monitor: 1_000_000 } }
+  const spec = {
+    ...serviceBody('web', 2),
+    UpdateConfig: { Monitor: 1_000_000 },
+    RollbackConfig: { Parallelism: 1, Monitor: 1_000_000 },
+  }
   spec.TaskTemplate.ContainerSpec.Env = ['PASSWORD=hunter2']
   await api.ask('POST', '/services/create', spec)
   // Resource usage is faked, because the in-memory cluster runs no real processes.
