@@ -26,7 +26,9 @@ export function leaveSlowNodes(pass: ControlPass, service: Service): void {
     const { slot, status } = task
     if (slot === 0 || !isActive(task) || status.download === undefined || !isSlow(status.download))
       continue
-    if (isOneOff(task.serviceLabels) || (task.restarts?.failedOn?.length ?? 0) >= slowNodesMax)
+    // The nodes on which the program has crashed have the image, so the replica can always return to those.
+    const { failures = 0, failedOn = [] } = task.restarts ?? {}
+    if (isOneOff(task.serviceLabels) || (failures === 0 && failedOn.length >= slowNodesMax))
       continue
     const dueMs = status.atMs + downloadMsMax
     if (dueMs > draft.nowMs) {
@@ -63,15 +65,18 @@ function isSlow({
 }
 
 /**
- * Returns the desired state with which a replica finds a node on which it has not failed, or undefined if it
+ * Returns the desired state with which a replica finds another node that may get its image, or undefined if it
  * finds none. A task that should start beside its predecessor may have to take that task's place instead.
  */
 export function stateOnOtherNode(
   view: View,
-  { nodeId: _left, ...task }: Task,
+  { nodeId: leftId, ...task }: Task,
   isBeside: boolean,
 ): 'running' | 'ready' | undefined {
-  const others = view.all('node').filter(({ id }) => roundsOn(task, id) === 0)
+  const hasCrashed = (task.restarts?.failures ?? 0) > 0
+  const others = view
+    .all('node')
+    .filter(({ id }) => (hasCrashed ? id !== leftId : roundsOn(task, id) === 0))
   return (isBeside ? (['running', 'ready'] as const) : (['ready'] as const)).find((desiredState) =>
     others.some((node) =>
       isEligible(view, forTask(usageOf(view, node), { ...task, desiredState }), task),

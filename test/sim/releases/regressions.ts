@@ -934,4 +934,18 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['migrate'], flaw: 'crash', isGuarded: true },
     ],
   },
+  'a replica that has crashed on two nodes still leaves a stalled download': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, healthyAfterS: 40 },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' }, replicas: 1, isFragile: true },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'hung' },
+    steps: [
+      { do: 'release', keys: ['web', 'db'], thenS: 10 },
+      { do: 'calm' },
+      { do: 'crash', key: 'db', node: 'n1' },
+    ],
+  },
 }
