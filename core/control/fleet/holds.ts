@@ -69,8 +69,12 @@ export function holdBoxes(draft: Draft, services: readonly Service[], release: R
     const kept = new Map<NodeId, Kept>()
     for (const id of nodeIds.filter((each) => !isFrozenOn(service, each))) {
       const record = keptOn(service, id)
-      // A rollback brings a removed service back immediately, as the removal was immediate.
-      const isImmediate = release.type === 'repair' || (release.type === 'rollback' && !before)
+      // A box that keeps any service has not had the failed release. A rollback brings a removed service back
+      // immediately, as the removal was immediate.
+      const isImmediate =
+        release.type === 'repair'
+          ? !release.before.some((each) => keptOn(each, id))
+          : release.type === 'rollback' && !before
       if (record === undefined && (isImmediate || !hasBegun(draft, service.spec, id))) continue
       const found = isConverted
         ? {}

@@ -948,4 +948,19 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'crash', key: 'db', node: 'n1' },
     ],
   },
+  'the return from a failed release leaves out a box that keeps only its migration': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: { z: 'arm' },
+    steps: [
+      { do: 'release', keys: ['migrate'], flaw: 'hang', demand: 'amd64' },
+      { do: 'release', keys: ['web'], demand: 'memory', isGuarded: true },
+      { do: 'calm' },
+      { do: 'revert', thenS: 10 },
+    ],
+  },
 }
