@@ -356,12 +356,12 @@ function writePlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
         : each,
     )
   const slots = (place?.slots ?? []).filter((one) => one !== slot)
-  const { createdAtMs, ownLabel } = place ?? {}
+  const { createdAtMs, ownLabel, isRemote } = place ?? {}
   const here: VolumePlace = {
     nodeId,
     slots: slot === undefined ? slots : [...slots, slot].slice(-limits.volumeSlotsMax),
     ...(isMade ? { isMade } : {}),
-    ...defined({ createdAtMs, ownLabel }),
+    ...defined({ createdAtMs, ownLabel, isRemote }),
   }
   const id = known?.id ?? asId<VolumeId>(name)
   draft.put<Volume>({ kind: 'volume', id, name, places: [...others, here] })

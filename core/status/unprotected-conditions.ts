@@ -1,12 +1,16 @@
 // Reports data that lacks the copies or backups that a service asks for, although no job has failed.
 
+import { hourMs } from '../base/time.ts'
+import { listNodes } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isUp } from '../object/task.ts'
 import { unadoptedVolumes } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel, copiesLabel, wantsGroup } from '../object/volume/storage-labels.ts'
-import { staysWithData } from '../object/volume/volume.ts'
+import { describeVolume, staysWithData } from '../object/volume/volume.ts'
+import { volumesOn } from '../schedule/volumes.ts'
 import { restartCommand } from '../spec/service-advice.ts'
 import type { View } from '../store/view.ts'
+import { groupOn, placeOn } from '../store/volume-groups.ts'
 import { checkEach, describeService } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 
@@ -21,7 +25,10 @@ export function findUnprotectedConditions(
     { context, describe: describeService },
     (service): FoundCondition[] => {
       const found =
-        ignoredLabel(service) ?? unadoptedData(view, service) ?? absentData(view, service)
+        ignoredLabel(service) ??
+        unadoptedData(view, service) ??
+        absentData(view, service) ??
+        skippedData(view, service, context)
       if (found === undefined) return []
       return [
         {
@@ -80,4 +87,46 @@ function absentData(
     message: `${name} asks for copies or backups, but it mounts no volume or writable directory, and its image has no VOLUME.`,
     help: 'Mount its data in the Compose file, or remove the labels.',
   }
+}
+
+/** A volume's backups get their first status as soon as its node has reported the volume. */
+const scheduledMsMax = hourMs
+
+/** Finds the nodes on which a schedule applies to a volume, and yet no backup is planned, for whatever reason. */
+function skippedData(
+  view: View,
+  { id, spec }: Service,
+  { nowMs }: StatusContext,
+): Explanation | undefined {
+  if (!spec.labels[backupScheduleLabel]) return undefined
+  const skipped = view
+    .tasksOfService(id)
+    .filter(isUp)
+    .flatMap((task) => {
+      const node = view.get('node', task.nodeId ?? '')
+      if (node?.status.state !== 'ready') return []
+      const isLate =
+        nowMs >
+        Math.max(task.status.runningSinceMs ?? nowMs, view.get('service', id)?.updatedAtMs ?? 0) +
+          scheduledMsMax
+      return volumesOn(node, task).flatMap(({ name, isReadOnly }) => {
+        const isRemote =
+          view.get('volume', name)?.isRemote ?? placeOn(view, node.id, name)?.isRemote
+        const isSkipped = !isReadOnly && (isRemote || (isLate && !groupOn(view, node.id, [name])))
+        return isSkipped ? { node, name, isRemote } : []
+      })
+    })
+  const [first] = skipped
+  if (first === undefined) return undefined
+  const nodes = listNodes(skipped.flatMap(({ node, name }) => (name === first.name ? node : [])))
+  const subject = `${spec.name} has a backup schedule, but ${describeVolume(first.name)} on ${nodes} is not backed up`
+  return first.isRemote
+    ? {
+        message: `${subject}, because it is on a file server or in memory.`,
+        help: 'Move the data to a local disk, or back it up on its server and remove the schedule.',
+      }
+    : {
+        message: `${subject}.`,
+        help: 'Run "agent upgrade" if that node or a manager has an older agent, and check the volume with "agent volume ls".',
+      }
 }

@@ -8,13 +8,16 @@ import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import type { Random } from '../../base/random.ts'
 import { isolateVolume, retireGroup } from '../../control/volume/members.ts'
+import { usedPlaces } from '../../control/volume/volume-uses.ts'
 import { mayMakeVolumes, putPlaces, trackVolumes } from '../../control/volume/volumes.ts'
 import { hasLeft, type Node, nodeName } from '../../object/node.ts'
-import { isEnded, isWanted, slotName, stateRank, type Task } from '../../object/task.ts'
+import { isOneOff } from '../../object/one-off.ts'
+import { isEnded, isUp, isWanted, slotName, stateRank, type Task } from '../../object/task.ts'
 import type { DataReport } from '../../object/volume/data-report.ts'
 import {
   claimsOf,
   isDirectoryName,
+  isGlobalSlot,
   isSameDisk,
   type PresentVolume,
   type TaskVolume,
@@ -22,10 +25,11 @@ import {
   type VolumePlace,
 } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
+import { putPlace, slotOf, volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { isVolumeLost } from '../../store/volume-data.ts'
-import { holdersOf, holdsCopy } from '../../store/volume-groups.ts'
+import { holdersOf, holdsCopy, placeOn } from '../../store/volume-groups.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { checkRemoval } from './move.ts'
@@ -45,6 +49,8 @@ export function startVolumeTracking(draft: Draft): CommandAnswer {
  * - A volume that existed and is now missing stays recorded, because its disk may be mounted
  *   again.
  * - A volume that no task has used is recorded only while the node reports it.
+ * - A volume that is not on the node's disk counts as remote on other nodes too only if it is new, and belongs
+ *   to replicas. A report never changes the record of another node's data.
  */
 export function reportVolumes(
   draft: Draft,
@@ -57,6 +63,7 @@ export function reportVolumes(
   if (node === undefined) return answer
   putData(draft, node, command.data ?? [])
   if (present.length > 0 && !trackVolumes(draft)) return answer
+  reclaimGlobalVolumes(draft, node, present)
   let count = reviewPlaces(draft, command)
   for (const volume of present) {
     if (putPresent(draft, nodeId, volume, count < limits.volumesPerNodeMax)) count++
@@ -108,9 +115,8 @@ function reviewPlaces(
     count++
     // Nodes do not report pinned directories (core/control/volume/pinned-directories.ts).
     if (isDirectoryName(volume.name)) continue
-    const isRemote = remote.has(volume.name)
-    if (isRemote && place.isUnclaimed !== true) {
-      draft.put<Volume>({ ...volume, places: [], isRemote })
+    if (remote.has(volume.name) && place.isUnclaimed !== true) {
+      if (place.isRemote === undefined) putRemote(draft, volume, place)
       continue
     }
     const isMade = names.has(volume.name)
@@ -119,9 +125,52 @@ function reviewPlaces(
     if (!isMade && awaited.has(volume.name)) continue
     if (!isMade) forgetSetAside(draft, volume.name, nodeId)
     const others = volume.places.filter((each) => each !== place)
-    putPlaces(draft, volume, isMade ? [...others, { ...place, isMade }] : others)
+    const { isRemote: _before, ...local } = place
+    putPlaces(draft, volume, isMade ? [...others, { ...local, isMade }] : others)
   }
   return count
+}
+
+function putRemote(draft: Draft, volume: Volume, place: VolumePlace): void {
+  const { nodeId, slots } = place
+  const others = volume.places.filter((each) => each !== place)
+  const isOwn =
+    volume.places.some((each) => each.slots.some(isGlobalSlot)) ||
+    draft
+      .tasksOfNode(nodeId)
+      .some((task) => task.slot === 0 && volumeNames(task).includes(volume.name)) ||
+    usedPlaces(draft, volume.name).some((each) => each !== place)
+  if (isOwn) putPlaces(draft, volume, [...others, { nodeId, slots, isRemote: true }])
+  else draft.put<Volume>({ ...volume, places: [], isRemote: true })
+}
+
+/**
+ * Records the local volumes of the node's global tasks again. A released leader has dropped the records of all
+ * nodes when one of them reported a remote volume, which ended their backups.
+ */
+function reclaimGlobalVolumes(draft: Draft, node: Node, present: readonly PresentVolume[]): void {
+  for (const task of draft.tasksOfNode(node.id)) {
+    if (task.slot > 0 || !isUp(task) || isOneOff(task.serviceLabels)) continue
+    const lost = volumesOn(node, task).filter(({ name }) => {
+      const place = placeOn(draft, node.id, name)
+      return (
+        (place === undefined || place.isUnclaimed) && present.some((each) => each.name === name)
+      )
+    })
+    for (const { name, isReadOnly } of lost)
+      putPlace(draft, {
+        name,
+        nodeId: node.id,
+        slot: isReadOnly ? undefined : slotOf(task),
+        isMade: true,
+      })
+    const unclaimed = lost.filter(({ name }) => !volumeNames(task).includes(name))
+    const volumes = [
+      ...(task.volumes ?? []),
+      ...unclaimed.map((each) => ({ ...each, isNew: false })),
+    ]
+    if (unclaimed.length > 0) draft.put<Task>({ ...task, volumes })
+  }
 }
 
 /** Records that the volume is present on the node. Returns true if this location is new. */

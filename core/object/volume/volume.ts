@@ -62,6 +62,8 @@ export interface VolumePlace {
   readonly createdAtMs?: number
   /** The `ownLabel` of a volume that the node had before any task used it. */
   readonly ownLabel?: string
+  /** True if this node keeps the data on a server or in memory, whatever the other nodes do. */
+  readonly isRemote?: true
 }
 
 export interface Volume extends Meta<VolumeId> {
@@ -70,7 +72,8 @@ export interface Volume extends Meta<VolumeId> {
   readonly name: string
   readonly places: readonly VolumePlace[]
   /**
-   * True if a node has reported that the data is not on a local disk, so tasks can run on any node.
+   * True if the first node of a replicated service has reported that the data is not on a local disk, so tasks
+   * can run on any node.
    */
   readonly isRemote?: boolean
   /** The database that a removed service has left. Only a warning depends on it, so it may be dropped. */
