@@ -36,6 +36,7 @@ import { decideRestart } from '../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import { historyOf } from '../store/stack-history.ts'
+import { nodesOfAny } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { nodesIn, tasksIn } from './controller.ts'
 import { putTask } from './new-tasks.ts'
@@ -111,7 +112,7 @@ export function runSchedule(pass: ControlPass, service: Service): void {
   if (plan === undefined) return
   // While the job's previous run is active, this controller is called whenever a task finishes.
   const isDue = dueMsOf(plan) <= draft.nowMs
-  if (!isDue || draft.tasksOfService(service.id).some(isDelayingSchedule)) {
+  if (!isDue || isStillRunning(draft, service)) {
     if (plan !== job) put({ ...rest, ...plan })
     if (!isDue) pass.wake(dueMsOf(plan))
     return
@@ -126,9 +127,21 @@ export function runSchedule(pass: ControlPass, service: Service): void {
   pass.wake(dueMsOf(next))
 }
 
-/** A node on which a global job cannot start must not stop the schedule of all other nodes. */
-function isDelayingSchedule(task: Task): boolean {
-  return isActive(task) && (task.slot > 0 || (isPlaced(task) && mayRun(task) && !isPreparing(task)))
+/** A global job waits only while all its nodes are busy. Otherwise, each busy node skips the run. */
+function isStillRunning(draft: Draft, { id, spec }: Service): boolean {
+  const active = draft.tasksOfService(id).filter(isActive)
+  if (!isGlobal(spec.mode)) return active.length > 0
+  const busyIds = new Set(active.filter(isWorking).map(({ nodeId }) => nodeId))
+  return (
+    busyIds.size > 0 &&
+    nodesOfAny(draft, [spec])
+      .filter(isAvailable)
+      .every(({ id }) => busyIds.has(id))
+  )
+}
+
+function isWorking(task: Task): boolean {
+  return task.slot === 0 && isPlaced(task) && mayRun(task) && !isPreparing(task)
 }
 
 function isPreparing({ slot, status }: Task): boolean {
@@ -165,9 +178,10 @@ export function runJob(pass: ControlPass, service: Service): void {
   const spared = findSpared(pass, service)
   for (const task of all) {
     if (isOfNow(task) || spared.has(task)) continue
-    // A slow download would otherwise start again with each scheduled run.
-    const isCarried =
-      job.nextRunMs !== undefined && isPreparing(task) && isActive(task) && !isDirty(service, task)
+    // A slow download or a long run would otherwise start again with each scheduled run. Only --force ends a run.
+    const isUnforced = task.spec.forceUpdate === spec.task.forceUpdate
+    const isBusy = isPreparing(task) ? !isDirty(service, task) : isWorking(task) && isUnforced
+    const isCarried = job.nextRunMs !== undefined && isActive(task) && isBusy
     if (isCarried) pass.draft.put<Task>({ ...task, jobIteration: job.iteration })
     else endFormer(pass, service, task)
   }

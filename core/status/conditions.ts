@@ -32,6 +32,7 @@ import { findNodeConditions } from './node-conditions.ts'
 import { findNodeEnvNotes } from './node-env-notes.ts'
 import { findReachConditions } from './reach-conditions.ts'
 import { findRemovedTaskNotes } from './removed-tasks.ts'
+import { findScheduleConditions } from './schedule-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findSocketConditions } from './socket-conditions.ts'
 import { findSourceConditions } from './source-conditions.ts'
@@ -82,6 +83,7 @@ const finders: readonly Finder[] = [
     kinds: ['task-fails', 'task-waits', 'update', 'service'],
     find: findServiceConditions,
   },
+  { area: 'schedules', kinds: ['task-waits'], find: findScheduleConditions },
   { area: 'devices', kinds: ['device'], find: findDeviceConditions },
   { area: 'traffic', kinds: ['traffic', 'host'], find: findTrafficConditions },
   { area: "Docker's socket", kinds: ['service'], find: findSocketConditions },

@@ -1,8 +1,6 @@
 // Finds the volumes whose scheduled backups or test restores have failed, are overdue or have ended,
 // the volumes whose backups no longer protect them, and the targets that are unusable.
 
-import { nextTime, parseCron } from '../../base/cron.ts'
-import { hourMs } from '../../base/time.ts'
 import { endedBackupDays } from '../../control/volume/backup-statuses.ts'
 import type { Service } from '../../object/service.ts'
 import { volumeCommand } from '../../object/volume/backup-commands.ts'
@@ -15,13 +13,10 @@ import { checkTarget } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
 import { endedBackupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
+import { graceMsMin, missedRunMs } from '../schedule-conditions.ts'
 import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
 import { type GroupFacts, lossId, nodeCauses } from './group-facts.ts'
 import { findRepositoryConditions } from './repository-conditions.ts'
-
-/** A run is overdue after one period of its schedule, within these limits. */
-const graceMsMin = hourMs
-const graceMsMax = 6 * hourMs
 
 /** An absent node cannot report a backup, so a group of such nodes only counts these problems. */
 const routine = 'Backups or test restores are overdue or unusable'
@@ -242,17 +237,4 @@ function failedJob(
       ...group.names.map((each) => lossId(group.primaryId, each)),
     ],
   }
-}
-
-/** Returns the first scheduled time after `lastMs` if that run is overdue. */
-function missedRunMs(
-  schedule: string,
-  lastMs: number,
-  { nowMs, zoneOffset }: StatusContext,
-): number | undefined {
-  const cron = parseCron(schedule)
-  const dueMs = nextTime(cron, lastMs, zoneOffset)
-  if (dueMs === undefined || nowMs < dueMs + graceMsMin) return undefined
-  const nextMs = nextTime(cron, dueMs, zoneOffset) ?? Infinity
-  return nowMs < Math.min(nextMs, dueMs + graceMsMax) ? undefined : dueMs
 }
