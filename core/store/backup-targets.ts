@@ -25,8 +25,8 @@ export function targetOf(view: Pick<View, 'all'>, name: string): BackupTarget {
 }
 
 /**
- * Returns the node that the target's SKEP_NODE names, if it has one. Throws `not-found` unless
- * exactly one node has that ID or host name.
+ * Returns the node that the target's SKEP_NODE names, if it has one. A host name stays with the node that had it
+ * first, because any worker can report it. Throws `not-found` unless exactly one node has that ID or name.
  */
 export function directoryNodeOf(
   view: Pick<View, 'get' | 'nodesNamed'>,
@@ -34,9 +34,16 @@ export function directoryNodeOf(
 ): NodeId | undefined {
   if (location.type !== 'directory' || location.node === undefined) return undefined
   const named = [view.get('node', location.node) ?? [], view.nodesNamed(location.node)].flat()
-  const [node, ...others] = [...new Set(named)].filter(
+  const all = [...new Set(named)].filter(
     (each) => !hasLeft(each) && [each.id, each.description?.hostname].includes(location.node),
   )
+  // A node that takes the name of another one gets a `backupName` (core/command/node.ts).
+  const [node, ...others] =
+    [
+      all.filter(({ id }) => id === location.node),
+      all.filter(({ backupName }) => backupName === undefined),
+      all.filter(({ spec }) => spec.role === 'manager'),
+    ].find(({ length }) => length === 1) ?? all
   if (node !== undefined && others.length === 0) return node.id
   const problem = node === undefined ? 'no node' : 'more than one node'
   const text = `the backup target has SKEP_NODE=${location.node}, but ${problem} has that name: see "agent node ls"`
