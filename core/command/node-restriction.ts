@@ -73,7 +73,7 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
       ),
     ),
   addresses: own,
-  // This field causes only warnings about the task's own service.
+  // This field can fail the task's own version, as a crash does.
   storage: own,
   portCheck: own,
   // A false report changes only how soon the slot's next task is checked.

@@ -37,20 +37,18 @@ export function judgeService(
   if (isStopped(spec)) return { type: 'unproven' }
   if (spec.labels[scheduleLabel]) return { type: 'good' }
   const states = slotStatesOf(view, service, nowMs)
+  const reasonOf = (task: Task): string =>
+    `${spec.name}${placeOf(view, task)}: ${outsideDataFailure(service, task) ?? reasonOfFailure(task)}`
+  // On a site, no ratio excuses a task that would lose its data. In a fleet, that is one box's report.
   const outside = states.find((state) => state.type === 'failed' && state.failure.type === 'data')
-  if (outside !== undefined)
-    return { type: 'failed', reason: `${spec.name}: ${outsideDataFailure(service, outside.task)}` }
+  if (outside !== undefined && !isOnEachNode(spec.labels))
+    return { type: 'failed', reason: reasonOf(outside.task) }
   const failedIn = (state: SlotState): Task | undefined =>
     blamedTaskOf(state) ?? (nowMs - stuckSinceMs(state) >= timeoutMs ? state.task : undefined)
   const { type } = judgeVersion(view, service, states, { nowMs, failedIn })
   if (type === 'failed') {
     const [task] = states.flatMap((state) => blamedTaskOf(state) ?? [])
-    return {
-      type,
-      reason: task
-        ? `${spec.name}${placeOf(view, task)}: ${reasonOfFailure(task)}`
-        : lateText(service, timeoutMs),
-    }
+    return { type, reason: task ? reasonOf(task) : lateText(service, timeoutMs) }
   }
   const hasProof = states.some(({ hasProved }) => hasProved)
   if (!hasProof && isAwaitingNodes(view, service)) return { type: 'absent' }
