@@ -55,7 +55,7 @@ const ranks = {
   firm: 0,
   /** Everything else that a manager uses. */
   manager: 1,
-  /** Everything that a worker uses, and a network that the same stack is replacing. */
+  /** A network that the same stack is replacing. A worker's subnets rank higher the more addresses they cover. */
   worker: 2,
 } as const
 
@@ -82,11 +82,14 @@ export function allocateNetwork(view: View, spec: NetworkSpec): Pick<Network, 'i
   })
   const firm = obstacles.filter(({ rank }) => rank === ranks.firm)
   for (const { subnet } of given) checkFree(spec, subnet, firm)
+  const allRanks = [...new Set([ranks.firm, ...obstacles.map(({ rank }) => rank)])].sort(
+    (a, b) => b - a,
+  )
   const of = (version: Ip['version']): readonly IpamConfig[] => {
     const named = given.filter(({ subnet }) => subnet.ip.version === version)
     if (named.length > 0) return named.map(({ config, subnet }) => withGateway(subnet, config))
     if (version === 6 && (!spec.ipv6 || isLan)) return []
-    for (const rankMax of [ranks.worker, ranks.manager, ranks.firm]) {
+    for (const rankMax of allRanks) {
       const avoided = obstacles.filter(({ rank }) => rank <= rankMax)
       const widened = avoided.map((each) => ({ ...each, subnet: each.around ?? each.subnet }))
       const subnet = pick(view, version, widened) ?? pick(view, version, avoided)
@@ -129,12 +132,18 @@ function obstaclesOfLan(spec: NetworkSpec): readonly Obstacle[] {
 }
 
 function obstaclesOfNode(node: Node): readonly Obstacle[] {
-  return surroundingsOf(node).map(({ type, subnet, text }) => {
+  const all = surroundingsOf(node)
+  const bitsOf = ({ ip, prefix }: Cidr): number => ipBits(ip.version) - prefix
+  const bySize = Map.groupBy(all, ({ subnet }) => bitsOf(subnet))
+  return all.map(({ type, subnet, text }) => {
+    // Many small routes count like one wide route, so that no worker can displace the LAN of another.
+    const asWorker =
+      ranks.worker + bitsOf(subnet) + Math.floor(Math.log2(bySize.get(bitsOf(subnet))?.length ?? 1))
     const asManager = type === 'route' ? ranks.firm : ranks.manager
     return {
       subnet,
       text: `${text} of node ${nodeName(node)}`,
-      rank: node.spec.role === 'worker' ? ranks.worker : asManager,
+      rank: node.spec.role === 'worker' ? asWorker : asManager,
       around: neighbourhoodOf(subnet),
     }
   })
