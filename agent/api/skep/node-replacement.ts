@@ -1,7 +1,7 @@
 // Serves the routes of `agent node replace`. `{id}` is the old node, and the parameter `node` is the new one.
 //
-//   POST   /skep/nodes/{id}/replacement    lines of JSON, as for a restore; takes `force`, and any number
-//                                          of `accept-loss` and `backup`
+//   POST   /skep/nodes/{id}/replacement    lines of JSON, as for a restore; takes `force`, `target`, and any
+//                                          number of `accept-loss` and `backup`
 //   DELETE /skep/nodes/{id}/replacement    cancels an unfinished replacement
 
 import { defined } from '../../../core/base/defined.ts'

@@ -14,6 +14,7 @@ import {
 import type { PlannedVolume, ReplacementPlan } from '../../../core/control/replace/plan.ts'
 import { pauseOf } from '../../../core/control/volume/group-policy.ts'
 import { backupOrderOf } from '../../../core/machine/volume/order-feed.ts'
+import type { Labels } from '../../../core/object/meta.ts'
 import { replicaPathOf } from '../../../core/object/volume/replica-volumes.ts'
 import type { Backup } from '../../../core/object/volume/retention.ts'
 import {
@@ -24,7 +25,8 @@ import {
 } from '../../../core/object/volume/storage-labels.ts'
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
-import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
+import { allTargets, directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
+import { otherTargetsHint } from '../../../core/store/restore-sources.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { BackupRequest, SendMessage } from '../../volume/backups/messages.ts'
 import { stampOf } from '../../volume/restic/tags.ts'
@@ -52,6 +54,9 @@ export async function findBackups(job: ReplacementJob): Promise<readonly ChosenB
       'invalid-argument',
       `"${malformed}" is not the ID of a backup; see "agent volume backups"`,
     )
+  // A wrong name must not be answered with the advice to give up the data.
+  const targetName = call.query.get('target')
+  if (targetName !== null) targetOf(job.view, targetName)
   const listed: ListedVolume[] = []
   const flags: string[] = []
   for (const volume of volumes.filter(({ name }) => !lostNames.includes(name))) {
@@ -98,7 +103,7 @@ async function listRestorable(
   askedIds: readonly string[],
 ): Promise<readonly Backup[]> {
   const { call, view, old, node, send } = job
-  const { targetName } = backupPolicyOf(volume.task?.serviceLabels ?? {})
+  const { targetName } = backupPolicyOf(labelsOf(job, volume))
   const target = targetOf(view, targetName)
   if (directoryNodeOf(view, target) === old.id)
     throw new CodedError('not-found', `the target "${targetName}" is a directory on the old node`)
@@ -122,7 +127,9 @@ async function listRestorable(
     const isLocal = target.location.type === 'directory' && target.location.node === undefined
     const hint = isLocal
       ? `; attach the old node's backup disk to the new node at ${target.location.path}`
-      : ''
+      : allTargets(view).length > 1
+        ? `; ${otherTargetsHint(view, targetName)}`
+        : ''
     throw new CodedError(
       'not-found',
       `the target "${targetName}" has no backup of the old node's data${hint}`,
@@ -144,11 +151,23 @@ function listRequest(job: ReplacementJob, volume: PlannedVolume): BackupRequest 
   }
 }
 
-function orderOf(
-  { view, old, node }: ReplacementJob,
-  { name, task, identity }: PlannedVolume,
-): BackupOrder {
-  const user = task ?? { serviceName: '', serviceLabels: {}, slot: 0, nodeId: node.id }
+/** The parameter `target` names a former target, for example because its credentials were on the lost node. */
+function labelsOf({ call }: ReplacementJob, { task }: PlannedVolume): Labels {
+  return {
+    ...task?.serviceLabels,
+    ...defined({ [backupTargetLabel]: call.query.get('target') ?? undefined }),
+  }
+}
+
+function orderOf(job: ReplacementJob, volume: PlannedVolume): BackupOrder {
+  const [{ view, old, node }, { name, task, identity }] = [job, volume]
+  const user = {
+    serviceName: '',
+    slot: 0,
+    nodeId: node.id,
+    ...task,
+    serviceLabels: labelsOf(job, volume),
+  }
   const repository = repositoryName(name, old.backupName)
   const { ownerId: _newId, ...order } = backupOrderOf(view, { name, task: user })
   return { ...order, repository, ...defined({ identity }) }

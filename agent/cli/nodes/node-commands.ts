@@ -91,6 +91,11 @@ export const nodeCommands: readonly CliCommand[] = [
         kind: 'bool',
         help: 'Use a new node that seems to be in use, and set its data aside',
       },
+      {
+        name: 'target',
+        kind: 'string',
+        help: 'Restore from the backup target in this secret, such as a former target',
+      },
     ],
     run: async (context) => (await import('./node-replace.ts')).replaceNode(context),
   },

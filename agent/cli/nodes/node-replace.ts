@@ -19,6 +19,7 @@ export async function replaceNode(context: CommandContext): Promise<undefined> {
     force: flags.isOn('force') ? '1' : undefined,
     'accept-loss': flags.all('accept-loss'),
     backup: flags.all('backup'),
+    target: flags.text('target') || undefined,
   }
   for await (const _ of followJob(context, { path, query, output: io.stdout }));
   return undefined

@@ -8,11 +8,13 @@ import type { Cluster } from '../../object/cluster.ts'
 import { backupNameOf, type Node, nodeName } from '../../object/node.ts'
 import { type FormerNode, type FormerVolume, isReplacing } from '../../object/node-replacement.ts'
 import { isOneOff } from '../../object/one-off.ts'
+import { isWanted } from '../../object/task.ts'
 import { isGlobalSlot } from '../../object/volume/volume.ts'
-import { volumesOn } from '../../schedule/volumes.ts'
+import { slotOf, volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { identityOn } from '../../store/volume-data.ts'
+import { hasEverStarted } from '../slots.ts'
 
 /** The records are part of the cluster object. This is room for about 100 nodes with two volumes each. */
 const removedCharactersMax = 64 * 1024
@@ -61,17 +63,24 @@ export function forgetRemoved(draft: Draft, id: NodeId): void {
 }
 
 function globalVolumesOf(view: View, node: Node): readonly FormerVolume[] {
-  // A volume that tasks only read has no slots.
-  const mounted = view
+  const tasks = view
     .tasksOfNode(node.id)
     .filter(({ slot, serviceLabels }) => slot === 0 && !isOneOff(serviceLabels))
-    .flatMap((task) => volumesOn(node, task).map(({ name }) => name))
-  return view
-    .all('volume')
-    .flatMap(({ name, places }) => {
-      const { slots } = places.find(({ nodeId, isMade }) => nodeId === node.id && isMade) ?? {}
-      if (slots === undefined) return []
-      if (!(slots.length === 0 ? mounted.includes(name) : slots.some(isGlobalSlot))) return []
+  const mounts = tasks.flatMap((task) => volumesOn(node, task).map((each) => ({ ...each, task })))
+  const recorded = view.all('volume').flatMap(({ name, places }) => {
+    const { slots } = places.find(({ nodeId, isMade }) => nodeId === node.id && isMade) ?? {}
+    if (slots === undefined) return []
+    // A volume that tasks only read has no slots.
+    const isGlobal =
+      slots.length === 0 ? mounts.some((each) => each.name === name) : slots.some(isGlobalSlot)
+    return isGlobal ? { name, slots } : []
+  })
+  // A task that was running has data even without a record, for example on a file server.
+  const written = mounts.flatMap(({ name, isReadOnly, task }) =>
+    !isReadOnly && isWanted(task) && hasEverStarted(task) ? { name, slots: [slotOf(task)] } : [],
+  )
+  return [...new Map([...written, ...recorded].map((each) => [each.name, each])).values()]
+    .map(({ name, slots }) => {
       const identity =
         identityOn(view, node.id, name) ??
         node.replacement?.restored.find((each) => each.name === name)?.identity

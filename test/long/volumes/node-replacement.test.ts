@@ -143,7 +143,17 @@ t.test('a box with another name continues the backups', async (t) => {
   await lab.host(third).powerOff()
   await awaitState(third, 'down')
   await join(fourth)
-  await must('node replace box n6')
+  // After a theft, the operator has already moved the schedule to a target with another password.
+  const next = `RESTIC_REPOSITORY=${target}/next\nRESTIC_PASSWORD=other\nSKEP_NODE=n1`
+  await cluster.agent(0).cliWith(next, 'secret', 'create', 'next', '-')
+  await must('service update -d --label-add skep.backup.target=next app')
+  t.match(await cli('node replace box n6'), { code: 1, stderr: 'with --target, such as backup' })
+  t.match(await cli('node replace --target bakup box n6'), {
+    code: 1,
+    stderr: '"bakup" does not exist',
+  })
+  await must('node replace --target backup box n6')
+  await must('service update -d --label-rm skep.backup.target app')
   t.equal(await read(fourth), 'migrated apple pear migrated plum migrated plum')
   await waitFor({ what: 'a quiet status', timeoutMs }, async () => (await cli('status')).code === 0)
   t.notMatch(await must('status'), /volume|data/)
