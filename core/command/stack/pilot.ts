@@ -34,7 +34,7 @@ import { requireCapability } from '../../store/level.ts'
 import { putHistory, servicesOfStack } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
 import { describeAuthor } from '../access/audit.ts'
-import { rightsOf, runAs } from '../access/authored.ts'
+import { type Actor, rightsOf, runAs } from '../access/authored.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { holdFleet } from './fleet.ts'
@@ -44,7 +44,7 @@ export function holdServices(
   draft: Draft,
   stack: string,
   { constraints }: StackPilot,
-  steps: readonly PlanStep[],
+  { steps, context }: { readonly steps: readonly PlanStep[]; readonly context: ActorContext },
 ): void {
   if (isAdding(draft, steps)) requireCapability(draft, 'pilot-additions')
   const services = servicesOfStack(draft, stack)
@@ -53,10 +53,27 @@ export function holdServices(
   for (const service of services) {
     const { id, spec, pilot } = service
     if (pilot !== undefined) {
-      if (!equal(pilot.constraints, constraints)) widenPilot(draft, service, constraints)
+      if (!equal(pilot.constraints, constraints)) widenAs(draft, service, context, constraints)
     } else if (changed.has(id) && isGlobal(spec.mode))
       draft.put<Service>(withPilot(service, { constraints, nodeIds }))
   }
+}
+
+type ActorContext = CommandContext & { readonly actor: Actor }
+
+/** More nodes get the service's spec, so the author needs its grants, and the audit trail records that. */
+function widenAs(
+  draft: Draft,
+  service: Service,
+  context: ActorContext,
+  constraints?: readonly string[],
+): void {
+  const { id, version, spec } = service
+  const widen = (watched: Draft): CommandAnswer => {
+    widenPilot(watched, service, constraints)
+    return { id, warnings: [] }
+  }
+  runAs(draft, { type: 'service.update', id, version, spec, rollback: false }, widen, context)
 }
 
 /** Keeps the services that a pilot has just created from the other nodes. */
@@ -96,17 +113,7 @@ export function promotePilot(
   }
   const before = servicesOfStack(draft, stack)
   const held = before.filter((service) => service.pilot !== undefined)
-  for (const service of held) {
-    const { id, version, spec } = service
-    const promote = (watched: Draft): CommandAnswer => {
-      widenPilot(watched, service)
-      return { id, warnings: [] }
-    }
-    runAs(draft, { type: 'service.update', id, version, spec, rollback: false }, promote, {
-      ...context,
-      actor,
-    })
-  }
+  for (const service of held) widenAs(draft, service, { ...context, actor })
   const rollout: Rollout = {
     intent: 'deploy',
     author,

@@ -213,7 +213,7 @@ function applyBatch(scope: RolloutScope, history: StackHistory, done: number): r
   const { steps, cursor } = nextBatch(draft, plan, done)
   const { pilot, ...unpiloted } = history
   const isLeaving = history.current === pilot?.base && isBackward(rollout.intent)
-  if (pilot !== undefined && !isLeaving) holdServices(draft, stack, pilot, steps)
+  if (pilot !== undefined && !isLeaving) holdServices(draft, stack, pilot, { steps, context })
   const warnings = steps.flatMap((step) => executeStep(draft, step, context))
   if (pilot !== undefined && !isLeaving) withholdAdded(draft, stack, pilot, before)
   // The pilot lasts until the last batch of its rollback, because any batch can be refused.

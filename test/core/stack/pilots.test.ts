@@ -203,6 +203,21 @@ t.test('a deploy key runs the pilots of its own stack only', async (t) => {
   )
 })
 
+t.test('a deploy key widens a pilot only within its grants, and that is recorded', async (t) => {
+  const fleet = new Shops()
+  const author = fleet.createKey()
+  const { job, web } = shop(2)
+  const files = { job, web: { ...web, container: { capabilityAdd: ['CAP_SYS_ADMIN'] } } }
+  fleet.settle(shop(1), { author }).settle(files, { only })
+  const widen = () => fleet.settle(files, { author, only: ['node.role==worker'] })
+  t.throws(widen, /needs capability:SYS_ADMIN/)
+  t.equal(fleet.run(30).versions(), '2 1 1')
+  fleet.allow('capability:SYS_ADMIN')
+  t.equal(widen().run(30).versions(), '2 2 2')
+  const records = fleet.cluster.view.all('audit').filter(({ fields }) => fields.includes('pilot'))
+  t.ok(records.some(({ who }) => who === 'key shop'))
+})
+
 t.test('a pilot of the current files keeps a change by hand on the other boxes', async (t) => {
   const fleet = new Shops().settle(shop(1))
   fleet.change('web', { image: 'good:0_7' })
