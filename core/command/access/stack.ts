@@ -7,6 +7,7 @@ import { limits } from '../../base/limits.ts'
 import { sanitizeText } from '../../base/text.ts'
 import { trackVolumes } from '../../control/volume/volumes.ts'
 import { type AccessCommand, stateOfKey } from '../../object/access/access-key.ts'
+import { lanDriver } from '../../object/lan.ts'
 import { isDnsName } from '../../object/meta.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import type { ClusterObject, ObjectOf } from '../../object/object.ts'
@@ -91,7 +92,12 @@ export function allowGrants(
   putStack(draft, { ...stack, grants })
   const risky = added.filter(isHostAccess)
   const warning = `Anyone who can deploy stack ${stack.name} may be able to take control of its nodes through ${formatGrants(risky)}.`
-  return { id: stack.id, warnings: risky.length === 0 ? [] : [warning] }
+  const ofLan = `With network-option:${lanDriver}, anyone who can deploy stack ${stack.name} can pose as any device on the LANs of its nodes.`
+  const warnings = [
+    risky.length > 0 && warning,
+    added.includes(`network-option:${lanDriver}`) && ofLan,
+  ]
+  return { id: stack.id, warnings: warnings.filter((each) => each !== false) }
 }
 
 /** Removes grants. The warnings name the objects that still use them. Throws `not-found`. */

@@ -95,6 +95,8 @@ t.test('creations, updates and rollbacks are all bound by the grants', async (t)
   t.throws(() => update(ci, id, serviceSpec('shop_web', bind)), forbidden)
   const grant = { stack: 'shop', grants: ['bind:/srv'] }
   t.match(admin({ type: 'stack.allow', ...grant }).warnings, [/take control of its nodes/])
+  const lan = { ...grant, grants: ['network-option:macvlan'] }
+  t.match(admin({ type: 'stack.allow', ...lan }).warnings, [/pose as any device/])
   update(ci, id, serviceSpec('shop_web', bind))
   update(ci, id, plain)
   t.match(admin({ type: 'stack.deny', ...grant }).warnings, [
