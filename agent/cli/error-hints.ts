@@ -2,6 +2,7 @@
 // objects by ID and rarely suggest a fix. The CLI replaces the IDs with names and adds a hint below
 // the error. This file is loaded only after a command has failed.
 
+import { shellWord } from '../../core/base/shell-word.ts'
 import { changeAdvice } from '../../core/spec/service-advice.ts'
 import type { ApiClient } from './api.ts'
 import type { ServiceJson } from './api-json.ts'
@@ -68,7 +69,7 @@ const hints: readonly Hint[] = [
   {
     commands: ['node rm'],
     pattern: /node (\S+) is a cluster manager/,
-    text: (node) => `Run "agent node demote ${node}" first.`,
+    text: (node) => `Run "agent node demote ${shellWord(node)}" first.`,
   },
   {
     commands: ['node demote', 'node update'],

@@ -106,7 +106,7 @@ function explainChoice(
   const shown = names.length > 3 ? [...names.slice(0, 3), `${names.length - 3} others`] : names
   const constraint = `node.hostname==${names[0]}`
   const advice = changeAdvice(task, {
-    flags: `--constraint-add ${constraint}`,
+    flags: `--constraint-add ${shellWord(constraint)}`,
     edit: `add ${constraint} to deploy.placement.constraints`,
   })
   const reason = `${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, ${advice}.`
@@ -145,7 +145,7 @@ function explainPlace(
     const by = writtenConstraints(task).filter((one) => !matchesNode(parseConstraints([one]), node))
     if (by.length === 0) {
       const other = nameOfNode(view, asId<NodeId>(homeOf(task.serviceLabels) ?? ''))
-      return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${other}".`
+      return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${shellWord(other)}".`
     }
     const lead = `waits for ${name}, ${which} but is excluded by ${by.join(', ')}.`
     const holder = findHolder(view, task, { place, names })
@@ -167,7 +167,7 @@ function explainPlace(
     return `waits for ${name} (${state}), ${which}.\n${explain(wait, `If ${name} is permanently lost`)}`
   }
   const { availability } = node.spec
-  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${name}", or move the data with "${move}".`
+  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${shellWord(name)}", or move the data with "${move}".`
 }
 
 /** Names a service that prevents both a move of the data to the task's nodes and its removal. */
@@ -264,7 +264,7 @@ function explainCopy(
   const gap = lost.length === 0 ? '' : `, and WITHOUT THE DATA of its ${listVolumes(lost)}`
   const restore = stored.length === 0 ? '' : ` Then restore its ${listVolumes(stored)} there.`
   const holder = nameOfNode(view, copy.nodeId)
-  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${holder}".${restore}`
+  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${shellWord(holder)}".${restore}`
 }
 
 /** Returns a text such as "volumes a, b" or "volume a and its directory /srv/b". */

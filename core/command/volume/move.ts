@@ -215,7 +215,7 @@ export function cancelMove(draft: Draft, { name }: Of<'volume.move-cancel'>): Co
     group.move.cause === 'drain' &&
     draft.get('node', group.primaryId)?.spec.availability === 'drain'
   ) {
-    const text = `${describeVolume(name)} is being moved because ${from} is drained: to keep it there, run "agent node update --availability active ${from}"`
+    const text = `${describeVolume(name)} is being moved because ${from} is drained: to keep it there, run "agent node update --availability active ${shellWord(from)}"`
     throw new CodedError('failed-precondition', text)
   }
   const { failoverSinceMs: _since, ...rest } = group
@@ -301,7 +301,7 @@ export function checkRestored(
   const sources = movable.filter((id) => isVolumeLost(view, id, name))
   if (sources.length === 0 && movable[0] !== undefined) {
     throw refuse(
-      `its tasks use the data on ${nameOfNode(view, movable[0])}; restore it there, or first run "agent volume mv ${shellWord(name)} ${to}"`,
+      `its tasks use the data on ${nameOfNode(view, movable[0])}; restore it there, or first run "agent volume mv ${shellWord(name)} ${shellWord(to)}"`,
     )
   }
   const advice = sources.map((id) => copyAdvice(view, id, name)).find(Boolean)
@@ -326,5 +326,5 @@ function copyAdvice(view: View, primaryId: NodeId, name: string): string | undef
   const [copy] = group === undefined ? [] : usableCopies(view, group, [name])
   if (copy === undefined) return undefined
   const holder = nameOfNode(view, copy.nodeId)
-  return `${holder} has a complete copy; first run "agent volume mv --force ${shellWord(name)} ${holder}", and then try again if you still need to`
+  return `${holder} has a complete copy; first run "agent volume mv --force ${shellWord(name)} ${shellWord(holder)}", and then try again if you still need to`
 }

@@ -19,8 +19,16 @@ import { cluster, downFor, manager, nowMs, service, task, viewOf, worker } from 
 const safeCommand =
   /^agent (--host \S+ )?(info|status|unlock|image ls|reconnect|recover --dry-run|backup cluster-[\d-]+\.backup|service (logs|ps|rollback|update)|node update|volume mv(?! --force))( |$)/
 
+/** A node chooses its own name. */
+const oddName = 'x;id'
+
+function checkQuotes(command = ''): void {
+  ok(!command.replace(/'[^']*'/g, '').includes(oddName), command)
+}
+
 /** Requires safe advice, then a precondition, then the loss in capitals, before any other command. */
 function checkText(text: string): number {
+  for (const [, command] of text.matchAll(/"(agent [^"]*)"/g)) checkQuotes(command)
   const unsafe = [...text.matchAll(/"(agent [^"]*)"/g)].filter(
     ([, command = '']) => !safeCommand.test(command) && !/^agent (init|join)\b/.test(command),
   )
@@ -88,7 +96,12 @@ t.test(
       const once = service('once', { restart: { condition: 'none' } })
       const objects: readonly ClusterObject[] = [
         cluster({ stateLevel: 2, lastBackupMs: nowMs - 40 * dayMs }),
-        ...given.plans.map((each, at) => (at < 2 ? manager : worker)(`n${at + 1}`, each)),
+        ...given.plans.map((each, at) =>
+          (at < 2 ? manager : worker)(
+            `n${at + 1}`,
+            at === 0 ? each : { ...each, says: { ...each.says, hostname: `${oddName}${at}` } },
+          ),
+        ),
         ...[...volumes, db, task(db, { state: 'pending' })],
         ...[once, task(once, { state: given.failure }, { desiredState: 'shutdown' })],
       ]
@@ -99,6 +112,7 @@ t.test(
       for (const { status } of draft.all('task')) warnedCount += checkText(status.error ?? '')
       for (const each of conditionsOf(draft, { nowMs, ...given.circumstances }).conditions) {
         ok(each.command === undefined || safeCommand.test(each.command), each.command)
+        checkQuotes(each.command)
         for (const { message } of [each, ...each.follows]) checkText(message)
         checkText(joinChoices(each.help ?? ''))
       }
