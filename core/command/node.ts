@@ -7,7 +7,7 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
-import { withRunningFleets } from '../control/fleet/restore.ts'
+import { noteEmptyBox, withRunningFleets } from '../control/fleet/restore.ts'
 import { findOutdatedEnv } from '../control/outdated-env.ts'
 import { formerNodeOf, rememberRemoved } from '../control/replace/former-node.ts'
 import { releaseNodeVolumes } from '../control/volume/volumes.ts'
@@ -305,6 +305,7 @@ export function describeNode(
     ...(description.deafPorts ?? []).map((port) => port.reason),
   ]
   const message = faults.join('; ')
+  if (command.fleets !== undefined) noteEmptyBox(draft, node, command.fleets)
   const { troublesSinceMs: _before, ...rest } = withRunningFleets(draft, node, command.fleets ?? [])
   const described: Node = {
     ...rest,

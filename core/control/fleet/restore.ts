@@ -22,7 +22,7 @@ import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import { isFrozenOn } from '../version/node-version.ts'
-import { fleetServicesOf, isOfFleet } from './records.ts'
+import { fleetServicesOf, isOfFleet, withLacking } from './records.ts'
 
 /**
  * Returns the objects of a backup as the restored state has them. All nodes are frozen, because a node may have
@@ -71,6 +71,20 @@ export function withRunningFleets(view: View, node: Node, running: readonly stri
     .filter((stack) => before.includes(stack) || before.includes(allFleets))
     .filter((stack) => !fleetServicesOf(view, stack).some((each) => isFrozenOn(each, node.id)))
   return keptStacks.length > 0 ? { ...rest, keptStacks } : rest
+}
+
+/** Records the fleets that a frozen box does not run at its first session, for example because of a drain since the backup. */
+export function noteEmptyBox(
+  draft: Draft,
+  { id, keptStacks }: Node,
+  running: readonly string[],
+): void {
+  for (const service of keptStacks?.includes(allFleets) ? draft.all('service') : []) {
+    const isEmpty =
+      isFrozenOn(service, id) && !running.includes(service.spec.labels[namespaceLabel] ?? '')
+    if (isEmpty && nodesOfAny(draft, [service.spec]).some((node) => node.id === id))
+      draft.put<Service>(withLacking(service, [id]))
+  }
 }
 
 /** Freezes the boxes that have kept the stack since before its first deployment in the restored state. */

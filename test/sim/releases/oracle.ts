@@ -256,6 +256,8 @@ export class Oracle {
     const hasFlaw = (each: Version | undefined): boolean => each !== undefined && isFlawed(each)
     const isRepair =
       plan.odd[node] === 'faulty' ||
+      // A replacement has no working version until it has started.
+      nowMs < (earlier[0]?.atMs ?? 0) + 10_000 ||
       // A box that was drained after a restore runs nothing.
       (this.#hasRestored && plan.steps.some((step) => step.do === 'drain' && step.node === node)) ||
       plan.parts.some(

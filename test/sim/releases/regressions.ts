@@ -963,4 +963,20 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'revert', thenS: 10 },
     ],
   },
+  'a restored leader learns which boxes run nothing': {
+    isFleet: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'web', kind: 'server', needs: {} },
+    ],
+    nodes: ['b', 'c', 'd', 'e', 'f'],
+    odd: {},
+    steps: [
+      { do: 'restore' },
+      { do: 'drain', node: 'f', forS: 300 },
+      { do: 'calm' },
+      { do: 'restore' },
+      { do: 'release', keys: ['web'], flaw: 'missing' },
+    ],
+  },
 }
