@@ -75,7 +75,7 @@ services:
     configs: [settings]
     ports: ["8080:80"]
     depends_on: {migrate: {condition: service_completed_successfully}}
-    deploy: {labels: {skep.host: pos.internal, skep.host.http: serve, skep.host.sticky: "true"}}
+    deploy: {update_config: {parallelism: 0}, labels: {skep.host: pos.internal, skep.host.http: serve, skep.host.sticky: "true"}}
 volumes: {data: {}}
 secrets: {password: {file: password}}
 configs: {settings: {file: settings}}
@@ -232,8 +232,18 @@ t.test('a box without a working task rejects clients instead of holding them', a
       return seen === what
     })
   await awaitStates('serves,serves')
-  await manager.mustCli('service', 'update', '--detach', '--entrypoint', 'false', 'shop_web')
-  await t.resolves(awaitStates('rejects,serves'), 'the update pauses after the first box')
   await manager.mustCli('stack', 'stop', 'shop', 'web')
-  await t.resolves(awaitStates('rejects,rejects'))
+  await t.resolves(awaitStates('rejects,rejects'), 'a stopped service')
+  await manager.mustCli('stack', 'start', 'shop', 'web')
+  await awaitStates('serves,serves')
+  const withoutFallback = ['--detach', '--update-failure-action', 'continue']
+  await manager.mustCli(
+    'service',
+    'update',
+    ...withoutFallback,
+    '--entrypoint',
+    'false',
+    'shop_web',
+  )
+  await t.resolves(awaitStates('rejects,rejects'), 'a service that keeps crashing')
 })
