@@ -8,11 +8,11 @@ import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import type { Random } from '../../base/random.ts'
 import { isolateVolume, retireGroup } from '../../control/volume/members.ts'
+import { reclaimGlobalVolumes } from '../../control/volume/volume-adoption.ts'
 import { usedPlaces } from '../../control/volume/volume-uses.ts'
 import { mayMakeVolumes, putPlaces, trackVolumes } from '../../control/volume/volumes.ts'
 import { hasLeft, type Node, nodeName } from '../../object/node.ts'
-import { isOneOff } from '../../object/one-off.ts'
-import { isEnded, isUp, isWanted, slotName, stateRank, type Task } from '../../object/task.ts'
+import { isEnded, isWanted, slotName, stateRank, type Task } from '../../object/task.ts'
 import type { DataReport } from '../../object/volume/data-report.ts'
 import {
   claimsOf,
@@ -25,11 +25,10 @@ import {
   type VolumePlace,
 } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
-import { putPlace, slotOf, volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { isVolumeLost } from '../../store/volume-data.ts'
-import { holdersOf, holdsCopy, placeOn } from '../../store/volume-groups.ts'
+import { holdersOf, holdsCopy } from '../../store/volume-groups.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { checkRemoval } from './move.ts'
@@ -142,35 +141,6 @@ function putRemote(draft: Draft, volume: Volume, place: VolumePlace): void {
     usedPlaces(draft, volume.name).some((each) => each !== place)
   if (isOwn) putPlaces(draft, volume, [...others, { nodeId, slots, isRemote: true }])
   else draft.put<Volume>({ ...volume, places: [], isRemote: true })
-}
-
-/**
- * Records the local volumes of the node's global tasks again. A released leader has dropped the records of all
- * nodes when one of them reported a remote volume, which ended their backups.
- */
-function reclaimGlobalVolumes(draft: Draft, node: Node, present: readonly PresentVolume[]): void {
-  for (const task of draft.tasksOfNode(node.id)) {
-    if (task.slot > 0 || !isUp(task) || isOneOff(task.serviceLabels)) continue
-    const lost = volumesOn(node, task).filter(({ name }) => {
-      const place = placeOn(draft, node.id, name)
-      return (
-        (place === undefined || place.isUnclaimed) && present.some((each) => each.name === name)
-      )
-    })
-    for (const { name, isReadOnly } of lost)
-      putPlace(draft, {
-        name,
-        nodeId: node.id,
-        slot: isReadOnly ? undefined : slotOf(task),
-        isMade: true,
-      })
-    const unclaimed = lost.filter(({ name }) => !volumeNames(task).includes(name))
-    const volumes = [
-      ...(task.volumes ?? []),
-      ...unclaimed.map((each) => ({ ...each, isNew: false })),
-    ]
-    if (unclaimed.length > 0) draft.put<Task>({ ...task, volumes })
-  }
 }
 
 /** Records that the volume is present on the node. Returns true if this location is new. */

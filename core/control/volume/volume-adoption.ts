@@ -5,8 +5,15 @@
 
 import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
-import { isEnded, isWanted, slotKey, type Task } from '../../object/task.ts'
-import { hasVolumes, type Volume, type VolumePlace } from '../../object/volume/volume.ts'
+import type { Node } from '../../object/node.ts'
+import { isOneOff } from '../../object/one-off.ts'
+import { isEnded, isUp, isWanted, slotKey, type Task } from '../../object/task.ts'
+import {
+  hasVolumes,
+  type PresentVolume,
+  type Volume,
+  type VolumePlace,
+} from '../../object/volume/volume.ts'
 import { slotOf, volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
 
@@ -26,6 +33,38 @@ export function adoptVolumes(draft: Draft): void {
         draft.put<Task>({ ...task, desiredState: 'shutdown' })
       }
     }
+  }
+}
+
+/**
+ * Records the local volumes of the node's global tasks again. A released leader has dropped the records of all
+ * nodes when one of them reported a remote volume, which ended their backups.
+ */
+export function reclaimGlobalVolumes(
+  draft: Draft,
+  node: Node,
+  present: readonly PresentVolume[],
+): void {
+  for (const task of draft.tasksOfNode(node.id)) {
+    if (task.slot > 0 || !isUp(task) || isOneOff(task.serviceLabels)) continue
+    const lost = volumesOn(node, task).filter(({ name }) => {
+      const place = placeOf(draft, name, node.id)
+      return (
+        (place === undefined || place.isUnclaimed) && present.some((each) => each.name === name)
+      )
+    })
+    for (const { name, isReadOnly } of lost)
+      putPlace(draft, name, {
+        nodeId: node.id,
+        slots: isReadOnly ? [] : [slotOf(task)],
+        isMade: true,
+      })
+    const unclaimed = lost.filter(({ name }) => !task.volumes?.some((each) => each.name === name))
+    const volumes = [
+      ...(task.volumes ?? []),
+      ...unclaimed.map((each) => ({ ...each, isNew: false })),
+    ]
+    if (unclaimed.length > 0) draft.put<Task>({ ...task, volumes })
   }
 }
 
