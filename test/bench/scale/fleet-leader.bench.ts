@@ -5,7 +5,7 @@
 //
 //   node test/bench/scale/fleet-leader.bench.ts [BOXES...]    default: 250 500 1000
 //
-// For a shorter run, SKIP=history or SKIP=update omits that phase. MONITOR=10s sets the length of the trials,
+// For a shorter run, SKIP=history, SKIP=update or SKIP=windows omits that phase. MONITOR=10s sets the length of the trials,
 // which is needed to compare versions whose defaults differ.
 
 import { readFileSync } from 'node:fs'
@@ -24,6 +24,7 @@ const patience = { timeoutMs: 600_000, everyMs: 500 }
 /** The headers of Ethernet, IP and TCP. */
 const packetHeadBytes = 66
 const memoryBudgetMb = 250
+const deployCommand = 'stack deploy --rules compose --resolve-image never -c - shop'
 const monitor = process.env['MONITOR'] ? `monitor: ${process.env['MONITOR']}` : ''
 
 function composeFile(version: number, updateConfig: string): string {
@@ -60,14 +61,32 @@ async function feed(manager: Agent, input: string, command: string): Promise<voi
 }
 
 async function deploy(manager: Agent, version: number, updateConfig = monitor): Promise<void> {
-  const command = 'stack deploy --rules compose --resolve-image never -c - shop'
-  await feed(manager, composeFile(version, updateConfig), command)
+  await feed(manager, composeFile(version, updateConfig), deployCommand)
   await waitFor({ what: `a good revision ${version}`, ...patience }, async () => {
     const { Revisions } = (await manager.json({ path: '/skep/stacks/shop/history' })) as {
       Revisions: { Revision: number; State: string }[]
     }
     return Revisions.some((each) => each.Revision === version && each.State === 'good')
   })
+}
+
+/** Gives every box an update window that opens in two to three hours. */
+async function closeWindows(manager: Agent): Promise<void> {
+  const Labels = { 'skep.window': `TZ=UTC * ${(new Date().getUTCHours() + 3) % 24} * * *` }
+  const nodes = (await manager.json({ path: '/nodes' })) as {
+    ID: string
+    Version: { Index: number }
+    Spec: object
+  }[]
+  for (const { ID, Version, Spec } of nodes) {
+    const path = `/nodes/${ID}/update?version=${Version.Index}`
+    const { status, body } = await manager.request({
+      method: 'POST',
+      path,
+      body: { ...Spec, Labels },
+    })
+    if (status !== 200) throw new Error(`the window of node ${ID} was refused: ${body}`)
+  }
 }
 
 /** The share of a core that the heartbeats take, once the phase `idle` has measured it. */
@@ -168,6 +187,13 @@ async function runFleet(lab: Lab, cap: MemoryCap, count: number): Promise<void> 
       await awaitSessions(count - Math.ceil(count / 20), sinceMs)
       await client.cli('status')
     })
+    if (process.env['SKIP'] === 'windows') return
+    await phase('without windows, idle', () => sleep(30_000))
+    await closeWindows(client)
+    await phase('with windows, idle', () => sleep(30_000))
+    await feed(client, composeFile(++version, monitor), `${deployCommand} --wait`)
+    await sleep(30_000)
+    await phase('with a release that waits for windows, idle', () => sleep(30_000))
   } finally {
     crowd.close()
   }
