@@ -102,9 +102,9 @@ export function placesFor(
   name: string,
 ): readonly VolumePlace[] | undefined {
   const volume = view.get('volume', name)
-  return volume === undefined || volume.isRemote === true
-    ? undefined
-    : choosePlaces(view, task, volume.places)
+  if (volume === undefined || volume.isRemote === true) return undefined
+  const places = choosePlaces(view, task, volume.places)
+  return places?.length && places.every(({ isRemote }) => isRemote) ? undefined : places
 }
 
 /** Works like `placesFor`, but considers only the given locations. */
@@ -264,7 +264,7 @@ function claim(
   if (volumes.length === 0 || !isInUse(draft, 'volume-tracking')) return undefined
   return volumes.flatMap((volume) => {
     const known = draft.get('volume', volume.name)
-    if (known?.isRemote === true) return []
+    if (known?.isRemote === true && task.slot > 0) return []
     const place = known?.places.find(({ nodeId }) => nodeId === node.id)
     const isMade = place?.isMade === true
     // The slots of one-off jobs would displace those of the services from the bounded list.
@@ -364,7 +364,13 @@ function writePlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
     ...defined({ createdAtMs, ownLabel, isRemote }),
   }
   const id = known?.id ?? asId<VolumeId>(name)
-  draft.put<Volume>({ kind: 'volume', id, name, places: [...others, here] })
+  draft.put<Volume>({
+    kind: 'volume',
+    id,
+    name,
+    places: [...others, here],
+    ...defined({ isRemote: known?.isRemote }),
+  })
 }
 
 /**

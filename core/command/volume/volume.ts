@@ -62,7 +62,7 @@ export function reportVolumes(
   if (node === undefined) return answer
   putData(draft, node, command.data ?? [])
   if (present.length > 0 && !trackVolumes(draft)) return answer
-  reclaimGlobalVolumes(draft, node, present)
+  reclaimGlobalVolumes(draft, node, { present, remote: command.remote ?? [] })
   let count = reviewPlaces(draft, command)
   for (const volume of present) {
     if (putPresent(draft, nodeId, volume, count < limits.volumesPerNodeMax)) count++
@@ -130,17 +130,21 @@ function reviewPlaces(
   return count
 }
 
+/** Replicas may run anywhere unless one of them has local data. The places of global services are separate. */
 function putRemote(draft: Draft, volume: Volume, place: VolumePlace): void {
   const { nodeId, slots } = place
+  const users = draft.tasksOfNode(nodeId).filter((task) => volumeNames(task).includes(volume.name))
+  const isGlobal = slots.some(isGlobalSlot) || users.some(({ slot }) => slot === 0)
   const others = volume.places.filter((each) => each !== place)
-  const isOwn =
-    volume.places.some((each) => each.slots.some(isGlobalSlot)) ||
-    draft
-      .tasksOfNode(nodeId)
-      .some((task) => task.slot === 0 && volumeNames(task).includes(volume.name)) ||
-    usedPlaces(draft, volume.name).some((each) => each !== place)
-  if (isOwn) putPlaces(draft, volume, [...others, { nodeId, slots, isRemote: true }])
-  else draft.put<Volume>({ ...volume, places: [], isRemote: true })
+  const hasOtherData = usedPlaces(draft, volume.name).some((each) => each !== place)
+  if (isGlobal || hasOtherData)
+    putPlaces(draft, volume, [...others, { nodeId, slots, isRemote: true }])
+  else
+    draft.put<Volume>({
+      ...volume,
+      places: others.filter((each) => each.slots.some(isGlobalSlot)),
+      isRemote: true,
+    })
 }
 
 /** Records that the volume is present on the node. Returns true if this location is new. */
@@ -151,10 +155,10 @@ function putPresent(
   hasRoom: boolean,
 ): boolean {
   const volume = draft.get('volume', name)
-  if (volume?.isRemote === true || isDirectoryName(name)) return false
   const places = volume?.places ?? []
-  const time = createdAtMs === undefined ? {} : { createdAtMs }
   const place = places.find((each) => each.nodeId === nodeId)
+  if ((volume?.isRemote === true && place === undefined) || isDirectoryName(name)) return false
+  const time = createdAtMs === undefined ? {} : { createdAtMs }
   if (place !== undefined) {
     const isKnown = createdAtMs === undefined || place.createdAtMs === createdAtMs
     if (volume === undefined || isKnown) return false

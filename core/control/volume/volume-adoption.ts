@@ -3,19 +3,22 @@
 // now exists twice. Only the user knows which copy matters. The task therefore keeps running where
 // it is, and core/status/volume/volume-conditions.ts reports the other copy.
 
+import { present } from '../../base/assert.ts'
 import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import type { Node } from '../../object/node.ts'
 import { isOneOff } from '../../object/one-off.ts'
+import { isGlobal } from '../../object/service.ts'
 import { isEnded, isUp, isWanted, slotKey, type Task } from '../../object/task.ts'
 import {
   hasVolumes,
-  type PresentVolume,
+  type NodeVolumes,
   type Volume,
   type VolumePlace,
 } from '../../object/volume/volume.ts'
-import { slotOf, volumesOn } from '../../schedule/volumes.ts'
+import { putPlace as recordPlace, slotOf, volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
+import type { View } from '../../store/view.ts'
 
 /** Records the volumes of every task that has run. No running task is restarted. */
 export function adoptVolumes(draft: Draft): void {
@@ -37,35 +40,48 @@ export function adoptVolumes(draft: Draft): void {
 }
 
 /**
- * Records the local volumes of the node's global tasks again. A released leader has dropped the records of all
- * nodes when one of them reported a remote volume, which ended their backups.
+ * Records the volumes of the node's global tasks again. A released leader has dropped the records of all nodes
+ * when one of them reported a remote volume, which ended their backups.
  */
 export function reclaimGlobalVolumes(
   draft: Draft,
   node: Node,
-  present: readonly PresentVolume[],
+  { present: local, remote }: Required<Pick<NodeVolumes, 'present' | 'remote'>>,
 ): void {
   for (const task of draft.tasksOfNode(node.id)) {
     if (task.slot > 0 || !isUp(task) || isOneOff(task.serviceLabels)) continue
-    const lost = volumesOn(node, task).filter(({ name }) => {
+    const listed = volumesOn(node, task).filter(
+      ({ name }) => remote.includes(name) || local.some((each) => each.name === name),
+    )
+    for (const { name, isReadOnly } of listed) {
       const place = placeOf(draft, name, node.id)
-      return (
-        (place === undefined || place.isUnclaimed) && present.some((each) => each.name === name)
+      const slot = isReadOnly ? undefined : slotOf(task)
+      if (
+        place === undefined ||
+        place.isUnclaimed ||
+        (slot !== undefined && !place.slots.includes(slot))
       )
-    })
-    for (const { name, isReadOnly } of lost)
-      putPlace(draft, name, {
-        nodeId: node.id,
-        slots: isReadOnly ? [] : [slotOf(task)],
-        isMade: true,
+        recordPlace(draft, { name, nodeId: node.id, slot, isMade: !remote.includes(name) })
+      const { isRemote, ...volume } = present(draft.get('volume', name), 'the volume')
+      if (isRemote && !hasReplicas(draft, name)) draft.put<Volume>(volume)
+    }
+    const { volumes = [] } = task
+    const lost = listed.filter(({ name }) => !volumes.some((each) => each.name === name))
+    if (lost.length > 0)
+      draft.put<Task>({
+        ...task,
+        volumes: [...volumes, ...lost.map((each) => ({ ...each, isNew: false }))],
       })
-    const unclaimed = lost.filter(({ name }) => !task.volumes?.some((each) => each.name === name))
-    const volumes = [
-      ...(task.volumes ?? []),
-      ...unclaimed.map((each) => ({ ...each, isNew: false })),
-    ]
-    if (unclaimed.length > 0) draft.put<Task>({ ...task, volumes })
   }
+}
+
+function hasReplicas(view: View, name: string): boolean {
+  return view
+    .all('service')
+    .some(
+      ({ spec }) =>
+        !isGlobal(spec.mode) && spec.task.container.mounts?.some(({ source }) => source === name),
+    )
 }
 
 /** Reports whether the task's container was started. */

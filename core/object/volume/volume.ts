@@ -72,8 +72,8 @@ export interface Volume extends Meta<VolumeId> {
   readonly name: string
   readonly places: readonly VolumePlace[]
   /**
-   * True if the first node of a replicated service has reported that the data is not on a local disk, so tasks
-   * can run on any node.
+   * True if the first node of a replicated service has reported that the data is not on a local disk, so replicas
+   * can run on any node. Global services ignore this.
    */
   readonly isRemote?: boolean
   /** The database that a removed service has left. Only a warning depends on it, so it may be dropped. */

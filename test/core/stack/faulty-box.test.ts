@@ -142,6 +142,58 @@ t.test('the data that one box keeps outside its volume fails only that box', asy
   t.match(fleet.problems().join(), /shop on c has failed/)
 })
 
+const media = { type: 'volume', source: 'media', target: '/media' } as const
+const reader = { ...everywhere('good:0_1'), container: { mounts: [{ ...media, readOnly: true }] } }
+const replica = (version: number) => ({
+  image: `good:0_${version}`,
+  data: ['media'],
+  task: { placement: { constraints: ['node.role==worker'] } },
+})
+
+function withFileServer(boxes: string): Shops {
+  const fleet = new Shops(boxes)
+  for (const box of boxes) fleet.cluster.worker(box).disk.remote.add('media')
+  fleet.cluster.restart('n1', { isReboot: false })
+  return fleet
+}
+
+t.test(
+  'a replica on a file server fails over, although a global service reads its volume',
+  async (t) => {
+    const fleet = withFileServer('ab').settle({ app: replica(1), reader })
+    t.equal(fleet.versions('app'), '1 -')
+    fleet.cluster.switchOff('a')
+    t.equal(fleet.run(60).versions('app'), '- 1')
+  },
+)
+
+t.test("a new node's local volume does not attract a replica from its file server", async (t) => {
+  const fleet = withFileServer('ab')
+    .settle({ app: replica(1) })
+    .settle({ app: replica(1), reader })
+  fleet.join('c').run(30).cluster.changeLeader()
+  t.equal(
+    fleet
+      .run(30)
+      .settle({ app: replica(2), reader })
+      .versions('app'),
+    '2 - -',
+  )
+})
+
+t.test('a schedule on one volume says nothing about a file server beside it', async (t) => {
+  const own = {
+    type: 'volume',
+    source: 'shop_data',
+    target: '/data',
+    volume: { labels: { 'skep.backup.schedule': '@daily' } },
+  }
+  const fleet = withFileServer('a').settle({
+    app: { ...everywhere('good:0_1'), container: { mounts: [own, media] } },
+  })
+  t.notMatch(fleet.problems().join(), 'media')
+})
+
 const volumeName = fc.constantFrom('shop_data', 'other', '/srv')
 const volumeNames = fc.uniqueArray(volumeName, { maxLength: 2 })
 const status = fc.record(
