@@ -15,7 +15,7 @@ import type { ControlPass } from './controller.ts'
 import { hasEverStarted } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isUnderWay, updateConfigOf } from './update-settings.ts'
-import { hasUnprovedTry } from './version/failure.ts'
+import { hasCrashed, hasUnprovedTry, isBlamed, noticeMsMax } from './version/failure.ts'
 import type { Verdict } from './version/judge.ts'
 import { blamedTaskOf, judgeVersion } from './version/judge.ts'
 import { isRefused, wouldTake } from './version/obstacle.ts'
@@ -135,7 +135,12 @@ function roleOf(pass: ControlPass, service: Service, state: SlotState): Role {
     !isServing(state)
   )
     return 'aside'
-  if (slot.active.length > 1) return 'moving'
+  // A crash may yet count, once it is clear that no dependency has caused it.
+  const isUndecided = (each: Task): boolean =>
+    hasCrashed(each) &&
+    !isBlamed(pass.draft, each, pass.draft.nowMs) &&
+    !isDue(pass, each.updatedAtMs + noticeMsMax)
+  if (slot.active.length > 1 || state.tries.some(isUndecided)) return 'moving'
   if (hasProved) return 'done'
   if (slot.active.length === 0) return 'spent'
   if (state.type !== 'watching') return 'moving'

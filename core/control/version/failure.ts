@@ -20,7 +20,7 @@ import { hasPassedCheck, trialStartMs } from './trial.ts'
 /** The clocks of two nodes differ, and their reports take time. */
 const slackMs = 5_000
 /** Within this time, a leader marks a silent node as down. */
-const noticeMsMax = 15_000
+export const noticeMsMax = 15_000
 
 export interface Failure {
   /**

@@ -5,7 +5,14 @@ import { present } from '../../base/assert.ts'
 import { minuteMs } from '../../base/time.ts'
 import { isOnEachNode } from '../../object/node-scope.ts'
 import type { Service } from '../../object/service.ts'
-import { isEnded, isPrevented, isStarted, isUp, type Task } from '../../object/task.ts'
+import {
+  isEnded,
+  isPrevented,
+  isStarted,
+  isUp,
+  isWaitingVersion,
+  type Task,
+} from '../../object/task.ts'
 import { outsideDataFailure } from '../../schedule/outside-data.ts'
 import { failuresMin, isResting, restingUntilMs, stableMs } from '../../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
@@ -200,7 +207,9 @@ function isAbsent(subject: Subject): Phase | undefined {
     }
   }
   const isBehind =
-    isDirty(offered, task) || !(isPlaced(task) || hasCompleted(task) || task.restarts)
+    isDirty(offered, task) ||
+    isWaitingVersion(task) ||
+    !(isPlaced(task) || hasCompleted(task) || task.restarts)
   const { availability } = node.spec
   return availability === 'drain' || (availability === 'pause' && isBehind)
     ? { type: 'absent' }

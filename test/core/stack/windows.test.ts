@@ -79,6 +79,19 @@ t.test('a paused box restarts on request, whether or not a release waits for it'
   }
 })
 
+t.test('the restart of a paused box completes, although the box runs no job', async (t) => {
+  const fleet = new TimedShops().settle(shop(1)).set('b', 'pause')
+  for (const key of ['job', 'web']) {
+    const { id, version, spec: old } = fleet.service(key)
+    const spec = { ...old, task: { ...old.task, forceUpdate: old.task.forceUpdate + 1 } }
+    fleet.cluster.submit({ type: 'service.update', id, version, spec, rollback: false })
+  }
+  t.same(
+    [fleet.run(90).versions(), fleet.service('web').updateStatus.state],
+    ['1 1 1', 'completed'],
+  )
+})
+
 t.test('the job of a release is not counted as completed on a held box', async (t) => {
   const fleet = zones().settle(shop(2)).until(1.5)
   const counts = () => countTasks(fleet.cluster.view, fleet.service('job'))
