@@ -128,7 +128,7 @@ export function updateNode(
   const isPromoted = node.spec.role === 'worker' && command.spec.role === 'manager'
   if (isPromoted) checkLevel(draft, agentOf(node))
   const ofWindow = acceptWindow(draft, command.spec.labels, node)
-  const kept = command.spec.availability === 'drain' ? withRunningFleets(draft, node, []) : node
+  const kept = command.spec.availability === 'drain' ? withRunningFleets(node, []) : node
   const put = (): Node => draft.put<Node>({ ...kept, spec: command.spec })
   if (isDemoted || isPromoted) keepClusterName(draft, put)
   else put()
@@ -306,7 +306,7 @@ export function describeNode(
   ]
   const message = faults.join('; ')
   if (command.fleets !== undefined) noteEmptyBox(draft, node, command.fleets)
-  const { troublesSinceMs: _before, ...rest } = withRunningFleets(draft, node, command.fleets ?? [])
+  const { troublesSinceMs: _before, ...rest } = withRunningFleets(node, command.fleets ?? [])
   const described: Node = {
     ...rest,
     description,

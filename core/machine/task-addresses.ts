@@ -3,6 +3,7 @@
 // predecessor running or restarted it.
 
 import { sharesAddress } from '../allocate/slot-addresses.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import { isWanted, taskName } from '../object/task.ts'
 import type { TaskWait } from '../object/task-wait.ts'
 import { isRunning, type TaskDriver } from './task-driver.ts'
@@ -25,4 +26,20 @@ export function addressWait(
       return { type: 'local', subject: `${taskName(other.task)} to stop` }
   }
   return undefined
+}
+
+/** Returns the wait for a task whose network a restored leader has never known, and whose subnet it may have given away. */
+export function subnetWait(
+  { task }: TaskDriver,
+  drivers: Iterable<TaskDriver>,
+): TaskWait | undefined {
+  const own = new Set(task.spec.networks.map(({ target }) => target))
+  if (own.size === 0 || !isOnEachNode(task.serviceLabels)) return undefined
+  const other = [...drivers].find(
+    (each) =>
+      each.isUnassigned &&
+      (isRunning(each) || each.operation !== undefined) &&
+      each.task.spec.networks.some(({ target }) => !own.has(target)),
+  )
+  return other && { type: 'local', subject: `${taskName(other.task)} to stop` }
 }

@@ -36,7 +36,7 @@ import { OverlayView } from './overlay-view.ts'
 import { type CheckedContainer, checkedContainer } from './port-checks.ts'
 import { PublishedPorts } from './published-ports.ts'
 import { ServedHosts } from './served-hosts.ts'
-import { addressWait } from './task-addresses.ts'
+import { addressWait, subnetWait } from './task-addresses.ts'
 import {
   adopt,
   begin,
@@ -636,7 +636,8 @@ export class WorkerMachine {
       reservedVolume(task, this.#reserved) ??
       (this.#volumes && missingVolume(task, this.#volumes))
     if (lacking !== undefined) return lacking
-    if (operation === 'prepare') return ownerWait(task, this.#drivers.values())
+    if (operation === 'prepare')
+      return ownerWait(task, this.#drivers.values()) ?? subnetWait(driver, this.#drivers.values())
     return lastWriter(driver, this.#drivers.values()) ?? addressWait(driver, this.#drivers.values())
   }
 

@@ -347,10 +347,9 @@ export interface Node extends Meta<NodeId> {
   }
   /** Takes the place of the host name in the names of the node's backup repositories. */
   readonly backupName?: string
-  /**
-   * The fleets that the node runs although a restored cluster state lacks them (core/control/fleet/restore.ts).
-   * From the restore until the node's first session, this is `allFleets`.
-   */
+  /** The fleets of a restored backup, from the restore until the node's first session (core/control/fleet/restore.ts). */
+  readonly restoredStacks?: readonly string[]
+  /** The fleets that the node has reported then, and that the backup lacks. */
   readonly keptStacks?: readonly string[]
   /** Present if the node has replaced another node, or has begun to. */
   readonly replacement?: NodeReplacement
@@ -379,7 +378,7 @@ export function nodeName(node: Pick<Node, 'id' | 'description'>): string {
   return node.description?.hostname ?? node.id
 }
 
-/** No stack has this name. */
+/** Stands for every fleet in the stacks that a node must keep. No stack has this name. */
 export const allFleets = '*'
 
 /** Returns the name that follows the "@" in the repositories of the node's global services. */

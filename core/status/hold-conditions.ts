@@ -7,7 +7,7 @@ import { isLackingOn } from '../control/fleet/records.ts'
 import type { FleetNode } from '../control/version/node-states.ts'
 import { isFrozenOn } from '../control/version/node-version.ts'
 import { isDownloading } from '../control/version/slot-state.ts'
-import { allFleets, isAvailable, nodeName } from '../object/node.ts'
+import { isAvailable, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { windowLabel } from '../object/window.ts'
 import { isStopped } from '../spec/stopped.ts'
@@ -108,19 +108,18 @@ export function findHoldConditions(
 /** Reports the fleets that boxes run although the restored cluster state lacks them. */
 export function findUnknownFleets(view: View): readonly FoundCondition[] {
   const keepers = indexBy(view.all('node'), ({ keptStacks = [] }) => keptStacks)
-  return [...keepers].flatMap(([stack, nodes]): FoundCondition | readonly [] => {
-    if (stack === allFleets) return []
+  return [...keepers].map(([stack, nodes]): FoundCondition => {
     const names = formatNames(nodes.map(nodeName).sort())
     return {
       id: `task-waits:${stack}:unknown`,
       kind: 'task-waits',
       subject: stack,
       title: `${stack} is held on ${names}`,
-      message: `The restored cluster state lacks the stack ${stack}, which keeps running on ${names}, and the managers neither see nor change it there`,
+      message: `The restored cluster state lacks the stack ${stack} for ${names}. It keeps running there without backups, and the managers neither see nor change it`,
       sinceMs: Math.min(...nodes.map(({ updatedAtMs }) => updatedAtMs)),
       isUrgent: false,
       follows: [],
-      help: 'Deploy the latest files of the stack. To stop the stack instead, drain those nodes and activate them again.',
+      help: 'Deploy the latest files of the stack, and give those nodes the labels that it selects. To stop the stack instead, drain those nodes and activate them again.',
     }
   })
 }

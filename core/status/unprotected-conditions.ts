@@ -1,6 +1,9 @@
 // Reports data that lacks the copies or backups that a service asks for, although no job has failed.
 
 import { hourMs } from '../base/time.ts'
+import { nodesOfAny } from '../control/absence.ts'
+import { tasksOn } from '../control/fleet/running.ts'
+import { isFrozenOn } from '../control/version/node-version.ts'
 import { listNodes } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isUp } from '../object/task.ts'
@@ -8,6 +11,7 @@ import { unadoptedVolumes } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel, copiesLabel, wantsGroup } from '../object/volume/storage-labels.ts'
 import { describeVolume, staysWithData } from '../object/volume/volume.ts'
 import { volumesOn } from '../schedule/volumes.ts'
+import { labelsOfVolume } from '../spec/lifted-labels.ts'
 import { restartCommand } from '../spec/service-advice.ts'
 import type { View } from '../store/view.ts'
 import { groupOn, placeOn } from '../store/volume-groups.ts'
@@ -28,7 +32,8 @@ export function findUnprotectedConditions(
         ignoredLabel(service) ??
         unadoptedData(view, service) ??
         absentData(view, service) ??
-        skippedData(view, service, context)
+        skippedData(view, service, context) ??
+        frozenData(view, service)
       if (found === undefined) return []
       return [
         {
@@ -111,9 +116,13 @@ function skippedData(
           scheduledMsMax
       return volumesOn(node, task).flatMap(({ name, isReadOnly }) => {
         const isRemote =
-          view.get('volume', name)?.isRemote ?? placeOn(view, node.id, name)?.isRemote
-        const isSkipped = !isReadOnly && (isRemote || (isLate && !groupOn(view, node.id, [name])))
-        return isSkipped ? { node, name, isRemote } : []
+          placeOn(view, node.id, name)?.isRemote ??
+          (task.slot > 0 && view.get('volume', name)?.isRemote)
+        if (isReadOnly || !(isRemote || (isLate && !groupOn(view, node.id, [name])))) return []
+        const mounts = (task.spec.container.mounts ?? []).filter(({ source }) => source === name)
+        return labelsOfVolume(spec.labels, mounts)[backupScheduleLabel]
+          ? { node, name, isRemote }
+          : []
       })
     })
   const [first] = skipped
@@ -129,4 +138,18 @@ function skippedData(
         message: `${subject}.`,
         help: 'Run "agent upgrade" if that node or a manager has an older agent, and check the volume with "agent volume ls".',
       }
+}
+
+/** After a restore, the leader can order no backup of a box's task that it has never known. */
+function frozenData(view: View, service: Service): Explanation | undefined {
+  const { spec, hold } = service
+  if (!spec.labels[backupScheduleLabel] || !hold?.frozenIds?.length) return undefined
+  const nodes = nodesOfAny(view, [spec]).filter(
+    ({ id }) => isFrozenOn(service, id) && tasksOn(view, service, id).length === 0,
+  )
+  if (nodes.length === 0) return undefined
+  return {
+    message: `${spec.name} is not backed up on ${listNodes(nodes)} until its first release there since the restore of the cluster state.`,
+    help: 'Deploy the stack with --now, or wait for the update windows.',
+  }
 }

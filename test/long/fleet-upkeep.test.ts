@@ -40,7 +40,7 @@ await t.test('the boxes keep a stack that a restored manager does not know', asy
   await importImage(manager, shellImage('localhost/app'))
   await manager.mustCli('restore', '--key-file', key, backup)
   await waitFor({ what: 'the report', timeoutMs }, async () =>
-    /lacks the stack shop, which keeps running on n2, n3 and n4/.test(
+    /lacks the stack shop for n2, n3 and n4/.test(
       (await manager.cli('status')).stdout.replace(/\s+/g, ' '),
     ),
   )

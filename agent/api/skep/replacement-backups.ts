@@ -72,7 +72,9 @@ export async function findBackups(job: ReplacementJob): Promise<readonly ChosenB
     }
   }
   if (flags.length === 0) return chooseBackups(listed, askedIds)
-  const text = `${old.hostname} was not replaced, because some of its data cannot be restored; correct the cause, or continue WITHOUT THAT DATA by adding "${flags.join(' ')}"`
+  const searched = backupPolicyOf(labelsOf(job, volumes[0])).targetName
+  const other = allTargets(job.view).length > 1 ? `, ${otherTargetsHint(job.view, searched)}` : ''
+  const text = `${old.hostname} was not replaced, because some of its data cannot be restored; correct the cause${other}, or continue WITHOUT THAT DATA by adding "${flags.join(' ')}"`
   throw new CodedError('failed-precondition', text)
 }
 
@@ -127,9 +129,7 @@ async function listRestorable(
     const isLocal = target.location.type === 'directory' && target.location.node === undefined
     const hint = isLocal
       ? `; attach the old node's backup disk to the new node at ${target.location.path}`
-      : allTargets(view).length > 1
-        ? `; ${otherTargetsHint(view, targetName)}`
-        : ''
+      : ''
     throw new CodedError(
       'not-found',
       `the target "${targetName}" has no backup of the old node's data${hint}`,
@@ -152,7 +152,7 @@ function listRequest(job: ReplacementJob, volume: PlannedVolume): BackupRequest 
 }
 
 /** The parameter `target` names a former target, for example because its credentials were on the lost node. */
-function labelsOf({ call }: ReplacementJob, { task }: PlannedVolume): Labels {
+function labelsOf({ call }: ReplacementJob, { task }: Partial<PlannedVolume> = {}): Labels {
   return {
     ...task?.serviceLabels,
     ...defined({ [backupTargetLabel]: call.query.get('target') ?? undefined }),

@@ -19,6 +19,7 @@ import type { Revision } from '../../object/stack-revision.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import { isStopped } from '../../spec/stopped.ts'
 import type { Draft } from '../../store/draft.ts'
+import { historyOf } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import { isFrozenOn } from '../version/node-version.ts'
@@ -36,7 +37,8 @@ export function withFrozenFleets(objects: readonly ClusterObject[]): readonly Cl
     ),
   )
   return objects.map((object): ClusterObject => {
-    if (object.kind === 'node') return { ...object, keptStacks: [allFleets] }
+    if (object.kind === 'node')
+      return { ...object, restoredStacks: [...stacks].flatMap((each) => each ?? []) }
     if (object.kind === 'stack' && object.history !== undefined && stacks.has(object.name)) {
       const { pilot: _pilot, good: _good, ...history } = object.history
       return { ...object, history: { ...history, revisions: history.revisions.map(asRestored) } }
@@ -60,47 +62,62 @@ export function keptStacksOn(view: View, nodeId: NodeId): readonly string[] {
     .all('service')
     .filter((each) => isFrozenOn(each, nodeId) && each.job === undefined && !isStopped(each.spec))
     .map(({ spec }) => spec.labels[namespaceLabel] ?? '')
-  return [...new Set([...stacks, ...(node?.keptStacks ?? [])])].sort()
+  const unknown = node?.restoredStacks ? [allFleets] : (node?.keptStacks ?? [])
+  return [...new Set([...stacks, ...unknown])].sort()
 }
 
-/** Returns the node without the kept stacks that it does not run, or in whose services it is frozen. */
-export function withRunningFleets(view: View, node: Node, running: readonly string[]): Node {
-  const { keptStacks: before, ...rest } = node
-  if (before === undefined) return node
-  const keptStacks = running
-    .filter((stack) => before.includes(stack) || before.includes(allFleets))
-    .filter((stack) => !fleetServicesOf(view, stack).some((each) => isFrozenOn(each, node.id)))
+/** Returns the node with those of these fleets that it keeps although the backup lacks them. A drained node keeps none. */
+export function withRunningFleets(node: Node, running: readonly string[]): Node {
+  const { keptStacks: before, restoredStacks, ...rest } = node
+  if (before === undefined && restoredStacks === undefined) return node
+  const keptStacks = (node.spec.availability === 'drain' ? [] : running).filter((stack) =>
+    restoredStacks ? !restoredStacks.includes(stack) : before?.includes(stack),
+  )
   return keptStacks.length > 0 ? { ...rest, keptStacks } : rest
 }
 
 /** Records the fleets that a frozen box does not run at its first session, for example because of a drain since the backup. */
 export function noteEmptyBox(
   draft: Draft,
-  { id, keptStacks }: Node,
+  { id, restoredStacks = [] }: Node,
   running: readonly string[],
 ): void {
-  for (const service of keptStacks?.includes(allFleets) ? draft.all('service') : []) {
-    const isEmpty =
-      isFrozenOn(service, id) && !running.includes(service.spec.labels[namespaceLabel] ?? '')
-    if (isEmpty && nodesOfAny(draft, [service.spec]).some((node) => node.id === id))
+  const services = restoredStacks
+    .filter((stack) => !running.includes(stack))
+    .flatMap((stack) => fleetServicesOf(draft, stack))
+  for (const service of services.filter((each) => isFrozenOn(each, id)))
+    if (nodesOfAny(draft, [service.spec]).some((node) => node.id === id))
       draft.put<Service>(withLacking(service, [id]))
-  }
 }
 
-/** Freezes the boxes that have kept the stack since before its first deployment in the restored state. */
+/**
+ * Freezes the boxes that have kept the stack since before it existed in the restored state. A box that the stack
+ * does not select keeps it too, because the backup may also lack the box's labels.
+ */
 export function freezeKeepers(draft: Draft, stack: string): void {
-  const keepers = draft.all('node').filter(({ keptStacks }) => keptStacks?.includes(stack))
-  for (const service of keepers.length > 0 ? fleetServicesOf(draft, stack) : []) {
+  const isKeeping = ({ keptStacks }: Node): boolean => keptStacks?.includes(stack) === true
+  if (!draft.all('node').some(isKeeping)) return
+  const services = fleetServicesOf(draft, stack)
+  // Without a revision, `stack run` has created only some of the services.
+  const undecided = historyOf(draft, stack) === undefined && ({ isRestored: true } as const)
+  for (const service of services) {
     const { frozenIds = [], ...hold } = service.hold ?? { versions: [] }
-    const ids = nodesOfAny(draft, [service.spec]).flatMap((node) =>
-      keepers.includes(node) ? node.id : [],
+    const ids = nodesOfAny(draft, [service.spec])
+      .filter(isKeeping)
+      .map(({ id }) => id)
+    if (ids.length > 0)
+      draft.put<Service>({
+        ...service,
+        hold: { ...hold, ...undecided, frozenIds: [...frozenIds, ...ids] },
+      })
+  }
+  for (const node of nodesOfAny(
+    draft,
+    services.map(({ spec }) => spec),
+  ).filter(isKeeping))
+    draft.put<Node>(
+      withRunningFleets(node, node.keptStacks?.filter((each) => each !== stack) ?? []),
     )
-    draft.put<Service>({ ...service, hold: { ...hold, frozenIds: [...frozenIds, ...ids] } })
-  }
-  for (const node of keepers) {
-    const others = node.keptStacks?.filter((each) => each !== stack) ?? []
-    draft.put<Node>(withRunningFleets(draft, node, others))
-  }
 }
 
 /** Throws if a one-off job may run on a box that would ignore it. */

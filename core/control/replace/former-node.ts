@@ -10,11 +10,14 @@ import { type FormerNode, type FormerVolume, isReplacing } from '../../object/no
 import { isOneOff } from '../../object/one-off.ts'
 import { isWanted } from '../../object/task.ts'
 import { isGlobalSlot } from '../../object/volume/volume.ts'
+import { trialTask } from '../../schedule/placement-check.ts'
 import { slotOf, volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { identityOn } from '../../store/volume-data.ts'
+import { nodesOfAny } from '../absence.ts'
 import { hasEverStarted } from '../slots.ts'
+import { isFrozenOn } from '../version/node-version.ts'
 
 /** The records are part of the cluster object. This is room for about 100 nodes with two volumes each. */
 const removedCharactersMax = 64 * 1024
@@ -66,7 +69,7 @@ function globalVolumesOf(view: View, node: Node): readonly FormerVolume[] {
   const tasks = view
     .tasksOfNode(node.id)
     .filter(({ slot, serviceLabels }) => slot === 0 && !isOneOff(serviceLabels))
-  const mounts = tasks.flatMap((task) => volumesOn(node, task).map((each) => ({ ...each, task })))
+  const mounts = tasks.flatMap((task) => volumesOn(node, task))
   const recorded = view.all('volume').flatMap(({ name, places }) => {
     const { slots } = places.find(({ nodeId, isMade }) => nodeId === node.id && isMade) ?? {}
     if (slots === undefined) return []
@@ -75,9 +78,19 @@ function globalVolumesOf(view: View, node: Node): readonly FormerVolume[] {
       slots.length === 0 ? mounts.some((each) => each.name === name) : slots.some(isGlobalSlot)
     return isGlobal ? { name, slots } : []
   })
-  // A task that was running has data even without a record, for example on a file server.
-  const written = mounts.flatMap(({ name, isReadOnly, task }) =>
-    !isReadOnly && isWanted(task) && hasEverStarted(task) ? { name, slots: [slotOf(task)] } : [],
+  // A task that was running has data even without a record, for example on a file server. After a restore, a
+  // frozen box may run tasks that the leader has never known.
+  const unknown = view
+    .all('service')
+    .filter((each) => isFrozenOn(each, node.id) && nodesOfAny(view, [each.spec]).includes(node))
+    .map((each) => ({ ...trialTask(each.spec, each), nodeId: node.id }))
+  const written = [
+    ...tasks.filter((task) => isWanted(task) && hasEverStarted(task)),
+    ...unknown,
+  ].flatMap((task) =>
+    volumesOn(node, task).flatMap(({ name, isReadOnly }) =>
+      isReadOnly ? [] : { name, slots: [slotOf(task)] },
+    ),
   )
   return [...new Map([...written, ...recorded].map((each) => [each.name, each])).values()]
     .map(({ name, slots }) => {

@@ -98,6 +98,8 @@ function oldFault(view: View, { id }: FormerNode, node: Node): string | undefine
   }
   if (old.spec.role === 'manager')
     return `the old node is a manager; first run "agent node demote ${id}"`
+  if (old.keptStacks !== undefined)
+    return `the restored cluster state lacks its stack ${old.keptStacks.join(', ')}, and so does not know its volumes; first deploy that stack`
   if (!isReplacing(old)) return undefined
   return `the old node had not finished its own replacement; run "agent node replace ${old.replacement?.oldId} ${node.id}" instead`
 }

@@ -2,10 +2,12 @@
 
 import t from 'tap'
 import { asId, type NodeId } from '../../../core/base/id.ts'
+import { planReplacement } from '../../../core/control/replace/plan.ts'
 import { oneOffLabel } from '../../../core/object/one-off.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { layoutOf } from '../../../core/store/layout.ts'
-import { only, shop } from './support/shops.ts'
+import { everywhere } from './support/fleet.ts'
+import { onEachNode, only, shop, withLabels } from './support/shops.ts'
 import { specOf } from './support/site.ts'
 import { TimedShops } from './support/windows.ts'
 
@@ -124,14 +126,17 @@ t.test('a one-off job is refused while its box would ignore it', async (t) => {
   t.doesNotThrow(run)
 })
 
+const withoutJob = (version: number) => onEachNode(everywhere(`good:0_${version}`))
+
 /** The boxes run release 2, and the manager returns to the time before the first deployment. */
-function restoredWithoutStack(): TimedShops {
+function restoredWithoutStack(files = shop(2), before = (_fleet: TimedShops) => {}): TimedShops {
   const fleet = new TimedShops()
   fleet.cluster.plugins = reportedFeatures('docker')
   for (const box of 'abc') fleet.cluster.restart(box, { isReboot: false })
   fleet.run(5).open('* 1 * * *', 'c')
+  before(fleet)
   const restore = fleet.cluster.backUpState()
-  fleet.settle(shop(2)).takeStarts()
+  fleet.set('c', 'active').settle(files).takeStarts()
   restore()
   return fleet.run(120)
 }
@@ -139,7 +144,7 @@ function restoredWithoutStack(): TimedShops {
 t.test('the boxes keep a stack that the backup lacks until it is deployed again', async (t) => {
   const fleet = restoredWithoutStack()
   t.same([fleet.versions(), fleet.takeStarts()], ['2 2 2', []])
-  t.match(fleet.problems(), [/lacks the stack shop, which keeps running on a, b and c/])
+  t.match(fleet.problems(), [/lacks the stack shop for a, b and c/])
   fleet.reboot('b').run(60).cluster.changeLeader()
   t.equal(fleet.run(60).versions(), '2 2 2')
   t.same([fleet.settle(shop(3)).run(60).versions(), fleet.problems()], ['3 3 2', []])
@@ -149,5 +154,49 @@ t.test('the boxes keep a stack that the backup lacks until it is deployed again'
 t.test('a drain stops a stack that the backup lacks', async (t) => {
   const fleet = restoredWithoutStack().set('c', 'drain').run(30).set('c', 'active').run(30)
   t.equal(fleet.versions(), '2 2 -')
-  t.match(fleet.problems(), [/keeps running on a and b,/])
+  t.match(fleet.problems(), [/lacks the stack shop for a and b\./])
+})
+
+t.test('a box that the backup has drained is not said to keep a stack', async (t) => {
+  const fleet = restoredWithoutStack(shop(2), (fleet) => fleet.set('c', 'drain'))
+  t.match(fleet.problems(), [/lacks the stack shop for a and b\./])
+  t.equal(fleet.set('c', 'active').settle(shop(3)).run(60).versions(), '3 3 3')
+})
+
+t.test('a box keeps a stack that selects it by a label that the backup lacks', async (t) => {
+  const fleet = restoredWithoutStack()
+  const placement = { constraints: ['node.labels.kind==shop'] }
+  t.equal(fleet.settle({ web: { ...withoutJob(3), task: { placement } } }).versions(), '2 2 2')
+  fleet.label('a', { kind: 'shop' })
+  t.equal(fleet.run(60).versions(), '3 2 2')
+  t.match(fleet.problems(), [/lacks the stack shop for b and c/])
+})
+
+t.test('the removal of a restored stack reaches a box that has been offline since', async (t) => {
+  const fleet = new TimedShops()
+  fleet.cluster.plugins = reportedFeatures('docker')
+  const restore = fleet.settle(shop(1)).cluster.backUpState()
+  fleet.cut('c')
+  restore()
+  for (const key of ['web', 'job'])
+    fleet.run(30).cluster.submit({ type: 'service.remove', id: fleet.service(key).id })
+  t.same([fleet.repair('c').run(60).versions(), fleet.problems()], ['- - -', []])
+})
+
+t.test('the data of a stack that the backup lacks is not forgotten', async (t) => {
+  const files = (version: number) => ({
+    web: {
+      ...withLabels(withoutJob(version), { 'skep.backup.schedule': '@daily' }),
+      data: ['shop_data'],
+    },
+  })
+  const fleet = restoredWithoutStack(files(2))
+  fleet.cluster.switchOff('c')
+  const pair = { oldId: asId<NodeId>('c'), newId: asId<NodeId>('d') }
+  const plan = () => planReplacement(fleet.cluster.view, pair)
+  fleet.run(40).join('d').run(2)
+  t.throws(plan, /lacks its stack shop.*first deploy that stack/)
+  fleet.settle(files(3)).run(30)
+  t.match(plan().volumes, [{ name: 'shop_data' }])
+  t.match(fleet.problems().join(), /shop_web is not backed up on c until its first release/)
 })

@@ -165,7 +165,12 @@ t.test('a box with another name continues the backups', async (t) => {
   )
   await must('service update -d --label-rm skep.backup.schedule --label-add skep.backup.keep=1 app')
   await sell(fourth, 'fig')
-  t.equal((await backupsOf(fourth)).length, 1, 'the retention covers the backups of earlier boxes')
+  t.equal(
+    (await backupsOf(fourth)).length,
+    1,
+    'the retention covers the backups of earlier boxes',
+    { list: await must('volume backups --node n6 data') },
+  )
   t.equal((await backupsOf(neighbour)).length, 1)
   t.equal(await read(neighbour), 'migrated other other')
 })
