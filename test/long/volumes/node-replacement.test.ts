@@ -85,6 +85,7 @@ await sell(first, 'apple')
 await sell(first, 'pear')
 await sell(neighbour, 'other')
 const history = await backupsOf(first)
+const [neighbourBackup] = await backupsOf(neighbour)
 await cluster.agent(first).stop()
 await awaitState(first, 'down')
 
@@ -165,13 +166,8 @@ t.test('a box with another name continues the backups', async (t) => {
   )
   await must('service update -d --label-rm skep.backup.schedule --label-add skep.backup.keep=1 app')
   await sell(fourth, 'fig')
-  t.equal(
-    (await backupsOf(fourth)).length,
-    1,
-    'the retention covers the backups of earlier boxes',
-    { list: await must('volume backups --node n6 data') },
-  )
-  t.equal((await backupsOf(neighbour)).length, 1)
+  t.equal((await backupsOf(fourth)).length, 1, 'the retention covers the backups of earlier boxes')
+  t.equal((await backupsOf(neighbour)).at(-1), neighbourBackup)
   t.equal(await read(neighbour), 'migrated other other')
 })
 
