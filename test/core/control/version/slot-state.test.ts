@@ -218,6 +218,12 @@ check('a slot is absent while its node cannot take part', [
     'starting',
   ],
   ['a paused node without the version', everywhere, [paused, running(oldGlobal, 9)], 'absent'],
+  [
+    'a paused node whose next version waits for another service',
+    everywhere,
+    [paused, waiting(everywhere, { ...failures(1), hold: { next: 'running', isAgain: false } })],
+    'absent',
+  ],
   ['a paused node that waits for it', everywhere, [paused, refused(everywhere)], 'absent'],
   [
     'a paused node that has run the job',
