@@ -204,6 +204,7 @@ export const routes: readonly ClusterRoute[] = [
   route('any', 'GET /skep/hosts', lazy(hosts, 'listHosts')),
   route('read', 'GET /skep/hosts/{name}', lazy(hosts, 'inspectHost')),
   route('admin', 'POST /skep/hosts/{name}/retry', lazy(hosts, 'retryHost')),
+  route('admin', 'POST /skep/hosts/{name}/rekey', lazy(hosts, 'rekeyHost')),
   route('read', 'GET /skep/host-ca', lazy(hosts, 'showHostRoot')),
   route('admin', 'POST /skep/host-ca/rotate', lazy(hosts, 'rotateHostRoot')),
   route('any', 'GET /skep/ui', lazy(webUi, 'showWebUi')),

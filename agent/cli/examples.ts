@@ -74,6 +74,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     "host inspect --format '{{.Certificate.NotAfter}}' shop.example",
   ],
   'host ls': ['host ls', 'host ls --filter problem=true'],
+  'host rekey': ['host rekey shop.example'],
   'host retry': ['host retry shop.example'],
   'image import': ['image import rootfs.tar.gz base:1'],
   'image inspect': [`image inspect ${image}`],

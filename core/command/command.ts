@@ -343,6 +343,8 @@ export type CertificateCommand =
    * `resource-exhausted` (more than three retries per hour).
    */
   | { readonly type: 'certificate.retry'; readonly name: string }
+  /** Implements `host rekey`, and throws like `certificate.retry`. An older leader rejects it. */
+  | { readonly type: 'certificate.rekey'; readonly name: string }
   /** Stores the internal CA. Only the first such command has an effect. */
   | { readonly type: 'root.made'; readonly root: HostRoot }
   /** Stores the ACME account key. Only the first such command has an effect. */

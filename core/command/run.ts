@@ -37,6 +37,7 @@ import {
 } from './domains/certificate.ts'
 import { setHostLabels } from './domains/host-labels.ts'
 import { rotateRoot } from './domains/host-root.ts'
+import { rekeyCertificate } from './domains/rekey.ts'
 import { disableWebUi, enableWebUi, recordLogin } from './domains/web-ui.ts'
 import { withExposureWarnings } from './exposures.ts'
 import { addFloatingAddress, removeFloatingAddress } from './floating-address.ts'
@@ -188,6 +189,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'account.keyed': storeAccountKey,
   'account.registered': storeAccountUrl,
   'certificate.retry': retryCertificate,
+  'certificate.rekey': rekeyCertificate,
   'certificate.ordered': storeOrder,
   'certificate.issued': storeIssued,
   'certificate.failed': storeFailure,

@@ -26,15 +26,20 @@ export interface ServedCertificate {
  * objects: the object for the host name and the object for `wildcardOver(name)`.
  */
 export function certificateFor(view: View, name: string): ServedCertificate | undefined {
-  const host = hostsOf(view).get(name)
-  if (host === undefined || host.https.type === 'off') return undefined
-  const own = view.get('certificate', name)
-  const wildcard = own?.source === undefined ? wildcardFor(view, host) : undefined
-  const certificate = wildcard === undefined ? own : view.get('certificate', wildcard.name)
+  const certificate = certificateOwnerOf(view, name)
   const served = certificate === undefined ? undefined : servedOf(certificate)
   if (served === undefined) return undefined
   const isStandIn = served === certificate?.signed && certificate.source !== 'root'
   return { chain: served.chain, key: served.key, isStandIn }
+}
+
+/** Returns the object that has the host name's certificate: its own, or that of a wildcard. */
+export function certificateOwnerOf(view: View, name: string): Certificate | undefined {
+  const host = hostsOf(view).get(name)
+  if (host === undefined || host.https.type === 'off') return undefined
+  const own = view.get('certificate', name)
+  const wildcard = own?.source === undefined ? wildcardFor(view, host) : undefined
+  return wildcard === undefined ? own : view.get('certificate', wildcard.name)
 }
 
 /**

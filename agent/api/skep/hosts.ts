@@ -79,6 +79,13 @@ export async function retryHost(call: ClusterRequestContext): Promise<void> {
   sendWarnings(call, (await backend.submit({ type: 'certificate.retry', name })).warnings)
 }
 
+/** Handles POST /skep/hosts/{name}/rekey, and throws like `retryHost`. */
+export async function rekeyHost(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const { name } = findHost(await backend.read(), param(call))
+  sendWarnings(call, (await backend.submit({ type: 'certificate.rekey', name })).warnings)
+}
+
 /**
  * Finds a Host object by name. A URL path after the name, as in "shop.example/api", is allowed but
  * ignored, because `host ls` shows names in that form.

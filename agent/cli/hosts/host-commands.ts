@@ -60,11 +60,20 @@ export const hostCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'rekey',
+    usage: 'HOSTNAME [HOSTNAME...]',
+    short: 'Replace the private key and the certificate of one or more host names',
+    arguments: atLeast(1),
+    flags: [],
+    run: async (context) => (await import('./hosts.ts')).requestCertificates(context, 'rekey'),
+  },
+  {
+    type: 'command',
     name: 'retry',
     usage: 'HOSTNAME [HOSTNAME...]',
     short: 'Request a certificate from the ACME server now (at most three times an hour)',
     arguments: atLeast(1),
     flags: [],
-    run: async (context) => (await import('./hosts.ts')).retryHosts(context),
+    run: async (context) => (await import('./hosts.ts')).requestCertificates(context, 'retry'),
   },
 ]

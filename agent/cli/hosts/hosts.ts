@@ -1,4 +1,4 @@
-// Implements `host ls`, `host inspect`, `host retry` and `host ca`.
+// Implements `host ls`, `host inspect`, `host retry`, `host rekey` and `host ca`.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
@@ -91,11 +91,17 @@ export async function inspectHosts({ api, args, flags, io }: CommandContext): Pr
   return undefined
 }
 
-/** Implements `host retry`. It does not wait for the certificate; `host ls` shows the result. */
-export async function retryHosts({ api, args, io }: CommandContext): Promise<undefined> {
+/** Implements `host retry` and `host rekey`. They do not wait for the certificate; `host ls` shows the result. */
+export async function requestCertificates(
+  { api, args, io }: CommandContext,
+  action: 'retry' | 'rekey',
+): Promise<undefined> {
   await forEachName(args, async (name) => {
-    const path = `/skep/hosts/${pathPart(name)}/retry`
-    writeWarnings(io, await explainOldAgent(api.post<WarningsJson | undefined>(path)))
+    const answer = api.post<WarningsJson | undefined>(`/skep/hosts/${pathPart(name)}/${action}`)
+    writeWarnings(
+      io,
+      await explainOldAgent(answer, action === 'rekey' ? '"host rekey"' : undefined),
+    )
     writeLine(io.stdout, name)
   })
   return undefined

@@ -92,6 +92,7 @@ export const authorOfCommand: {
   'account.keyed': 'admin',
   'account.registered': 'admin',
   'certificate.retry': 'admin',
+  'certificate.rekey': 'admin',
   'certificate.ordered': 'admin',
   'certificate.issued': 'admin',
   'certificate.failed': 'admin',

@@ -387,7 +387,7 @@ function checkDates({ startMs, endMs }: Validity): void {
   throw new CodedError('invalid-argument', `${startMs} to ${endMs} is not a valid time span`)
 }
 
-function wallMsOf(draft: Draft, { leader }: CommandContext): number {
+export function wallMsOf(draft: Draft, { leader }: CommandContext): number {
   return leader?.wallMs ?? draft.nowMs
 }
 

@@ -5,6 +5,7 @@ import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { limits } from '../../../core/base/limits.ts'
+import { encodeText } from '../../../core/base/text.ts'
 import { dayMs, hourMs, minuteMs } from '../../../core/base/time.ts'
 import { certificateWork } from '../../../core/control/domains/certificate-work.ts'
 import { silenceMs } from '../../../core/control/domains/certificates.ts'
@@ -572,4 +573,32 @@ t.test('a follower with a full disk loses its attempt within seconds', async (t)
   world.submit({ type: 'certificate.retry', name: shop })
   world.run(7_000)
   t.equal(world.served(shop), 'shop.example number 1')
+})
+
+t.test('host rekey replaces the key of a certificate from either authority', async (t) => {
+  const world = settled(three, `${shop},*.panel.lan,a.panel.lan,other.lan`)
+  const names = [shop, '*.panel.lan', 'a.panel.lan', 'other.lan']
+  const changedBy = (name) => {
+    const keys = () => names.map((each) => certificateFor(world.view, each).key)
+    const before = keys()
+    const { warnings } = world.submit({ type: 'certificate.rekey', name })
+    world.run(2_000)
+    return [names.filter((_, at) => keys()[at] !== before[at]).join(), ...warnings].join('\n')
+  }
+  t.match(changedBy(shop), /^shop\.example\n.* until 2027-03-\d+, unless .* revoke it\.$/)
+  t.match(
+    changedBy('a.panel.lan'),
+    /^\*\.panel\.lan,a\.panel\.lan\n.*--rotate --compromised[^\n]*$/,
+  )
+  changedBy(shop)
+  changedBy(shop)
+  t.throws(() => changedBy(shop), { code: 'resource-exhausted' })
+  world.run(5_000)
+  t.equal(world.timesOf('order').length, 4, 'a refused command orders nothing')
+  const data = encodeText(JSON.stringify({ type: 'unusable', reason: 'is empty' }))
+  world.submit({ type: 'secret.create', spec: { name: 'pem', labels: {}, data } })
+  world.serve('own.example', { name: 'own', https: 'secret:pem' })
+  world.serve('plain.example', { name: 'plain', https: 'off' })
+  t.throws(() => changedBy('own.example'), /comes from the secret pem/)
+  t.throws(() => changedBy('plain.example'), /has no private key/)
 })

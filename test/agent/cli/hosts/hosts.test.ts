@@ -218,6 +218,17 @@ t.test(
   },
 )
 
+t.test('host rekey says that the former certificate stays valid', async (t) => {
+  const { cluster, agent } = await start(t)
+  await cluster.create('blog', 'panel.lan:80')
+  await cluster.sign()
+  t.match(await agent('host rekey panel.lan'), {
+    exitCode: 0,
+    out: /^panel\.lan\n$/,
+    err: /^WARNING: The former certificate of panel\.lan stays valid until /,
+  })
+})
+
 t.test('host ca prints the root certificate, and waits while it is being created', async (t) => {
   const { cluster, agent } = await start(t)
   t.match(await agent('host ca'), {

@@ -304,6 +304,7 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   },
   'GET /skep/hosts': filtered({ service: ['app_web'] }),
   'GET /skep/hosts/{name}': on('app.example.lan'),
+  'POST /skep/hosts/{name}/rekey': on('app.example.lan'),
   'POST /skep/hosts/{name}/retry': { ...on('app.example.lan'), refusal: /nothing to retry/ },
   'GET /skep/host-ca': {},
   'POST /skep/host-ca/rotate': { body: { Step: 'replace' } },
