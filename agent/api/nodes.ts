@@ -4,8 +4,10 @@ import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
 import { list, record, text } from '../../core/base/loose-json.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
-import type { Node } from '../../core/object/node.ts'
+import { OrderFeed } from '../../core/machine/volume/order-feed.ts'
+import { hasLeft, type Node } from '../../core/object/node.ts'
 import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
+import { describeHeldCredentials } from '../../core/status/held-credentials.ts'
 import { demotionWarnings, promotionWarnings } from '../../core/status/promotion-warnings.ts'
 import { drainNotices } from '../../core/status/volume/drain-notices.ts'
 import { departureWarnings } from '../../core/status/volume/sole-data.ts'
@@ -131,12 +133,14 @@ export async function removeNode(call: ClusterRequestContext): Promise<void> {
   const view = await backend.read()
   const node = findNode(view, param(call))
   const losses = departureWarnings(view, node)
-  const answer = await backend.submit({
-    type: 'node.remove',
-    id: node.id,
-    force: isOn(call, 'force'),
-  })
-  const warnings = [...losses, ...answer.warnings]
+  const force = isOn(call, 'force')
+  // A node that has left has deleted its credentials.
+  const held =
+    force && !hasLeft(node)
+      ? describeHeldCredentials(view, node, new OrderFeed(view).complete(node.id))
+      : []
+  const answer = await backend.submit({ type: 'node.remove', id: node.id, force })
+  const warnings = [...losses, ...answer.warnings, ...held]
   // Docker's CLI does not show the response.
   for (const warning of warnings) call.api.log('warn', 'node.warning', { node: node.id, warning })
   sendWarnings(call, warnings)

@@ -5,7 +5,7 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
 import { isLeased } from '../object/lease.ts'
-import { isWaitingVersion, type Task } from '../object/task.ts'
+import { isAssigned, isWaitingVersion, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import { withDefaultLogDriver } from './default-log-driver.ts'
@@ -110,10 +110,6 @@ export function assignmentChanges(
 /** Under autolock, a released agent would not restart a task that has an unknown field. */
 function asSent(view: View, { hasPassedTrial: _, ...task }: Task): Task {
   return withDefaultLogDriver(view, withLogin(view, task))
-}
-
-function isAssigned(task: Task): boolean {
-  return task.nodeId !== undefined && task.status.state !== 'new' && task.status.state !== 'pending'
 }
 
 /**

@@ -14,7 +14,7 @@ import type { NodeId, TaskId } from '../base/id.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { type Config, offlineLabel, offlineSecretsLabel, type Secret } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
-import { isEnded, type Task } from '../object/task.ts'
+import { isAssigned, isEnded, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import type { Assignments, FileContent, FileId } from './protocol.ts'
@@ -70,9 +70,8 @@ function needOf(
  * Reports whether the task needs its secrets and configs. A task needs them from the time it is
  * assigned until its container exits.
  */
-function needsFiles({ nodeId, status }: Task): boolean {
-  const isPlaced = nodeId !== undefined && status.state !== 'new' && status.state !== 'pending'
-  return isPlaced && !isEnded(status.state)
+function needsFiles(task: Task): boolean {
+  return isAssigned(task) && !isEnded(task.status.state)
 }
 
 /** Returns the contents of these secrets and configs. Any that no longer exist are skipped. */

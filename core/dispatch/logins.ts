@@ -36,7 +36,10 @@ export function tasksOfLogins(view: View, applied: readonly Applied[]): readonly
  * Returns the registry whose cluster-wide credentials the task uses, or undefined if the task has
  * its own credentials.
  */
-function registryFor({ spec, registryAuth }: Task): string | undefined {
-  if (hasLogin(registryAuth)) return undefined
+function registryFor(task: Task): string | undefined {
+  return hasLogin(task.registryAuth) ? undefined : registryOf(task)
+}
+
+export function registryOf({ spec }: Task): string | undefined {
   return parseImage(spec.container.image)?.domain.toLowerCase()
 }

@@ -406,3 +406,8 @@ export function compareInSlot(a: Task, b: Task): number {
 export function slotKey(task: Pick<Task, 'slot' | 'nodeId'>): string {
   return task.slot === 0 ? `node:${task.nodeId ?? ''}` : `slot:${task.slot}`
 }
+
+/** Reports whether the task is sent to a node. A task of a global service has its node before that. */
+export function isAssigned({ nodeId, status: { state } }: Task): boolean {
+  return nodeId !== undefined && state !== 'new' && state !== 'pending'
+}

@@ -282,7 +282,8 @@ t.test(
 t.test(
   'a removed worker is rejected immediately, and its tasks no longer count as running',
   async (t) => {
-    await manager.mustCli('node', 'rm', '--force', nodeId)
+    const { stderr } = await manager.cli('node', 'rm', '--force', nodeId)
+    t.same(stderr.match(/The secret \w+/g), ['The secret drawn'], 'the list has what it received')
     await t.rejects(stolen.open(), CodedError)
     await waitFor(
       { what: 'end of the tasks of the removed worker', timeoutMs: 30_000 },

@@ -1,0 +1,53 @@
+// Tests the list of credentials that `node rm --force` prints.
+
+import t from 'tap'
+import { encodeText } from '../../../core/base/text.ts'
+import { OrderFeed } from '../../../core/machine/volume/order-feed.ts'
+import { describeHeldCredentials } from '../../../core/status/held-credentials.ts'
+import { CertificateWorld } from '../machine/support/certificate-world.ts'
+import { everywhere } from '../stack/support/fleet.ts'
+import { onEachNode, Shops, withLabels } from '../stack/support/shops.ts'
+
+function heldBy(view, id) {
+  return describeHeldCredentials(view, view.get('node', id), new OrderFeed(view).complete(id))
+}
+
+const authOf = (username) => btoa(JSON.stringify({ username, password: 'honey' }))
+
+t.test('a box has the credentials of its own tasks and backups', async (t) => {
+  const fleet = new Shops()
+  const { cluster } = fleet
+  const data = encodeText('RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=honey\n')
+  cluster.submit({ type: 'secret.create', spec: { name: 'backup', labels: {}, data } })
+  cluster.submit({ type: 'login.set', registry: 'docker.io', user: 'a', auth: authOf('a') })
+  const database = { ...onEachNode(everywhere('good:0_1')), data: ['shop_data'], hasSecret: true }
+  const files = {
+    db: withLabels(database, { 'skep.backup.schedule': '0 3 * * *' }),
+    web: { ...onEachNode(everywhere('good:0_2')), registryAuth: authOf('b') },
+  }
+  fleet.settle(files, { secret: 1 })
+  t.same(heldBy(cluster.view, 'c').toSorted(), [
+    'If c is lost or stolen, change the following credentials, which it has received.',
+    'The backup target backup: deploy a target with other credentials and another password. Keep the secret backup for "agent node replace --target".',
+    'The login for docker.io: change it at the registry, and run "agent login docker.io".',
+    'The login for docker.io: change it at the registry, and run "docker login docker.io" and "agent stack deploy --with-registry-auth shop".',
+    'The secret shop_users: change its value, and run "agent stack deploy shop".',
+  ])
+  t.same(heldBy(cluster.view, 'n1'), [], 'the manager runs none of these tasks')
+})
+
+t.test('a node has the keys of the domains that it serves', async (t) => {
+  const world = new CertificateWorld(['n1', 'n2', 'n3'])
+  const data = encodeText(JSON.stringify({ type: 'unusable', reason: 'is empty' }))
+  world.submit({ type: 'secret.create', spec: { name: 'pem', labels: {}, data } })
+  world.serve('*.panel.lan,a.panel.lan')
+  world.serve('central.example', { name: 'central', https: 'secret:pem', nodes: 'node.id==n1' })
+  world.serve('plain.example', { name: 'plain', https: 'off' })
+  world.run(2_000)
+  const wildcard = `The private key of *.panel.lan: run "agent host rekey '*.panel.lan'".`
+  t.same(heldBy(world.view, 'n2').slice(1), [wildcard])
+  t.same(heldBy(world.view, 'n1').slice(1), [
+    wildcard,
+    'The private key of central.example: have the certificate revoked, and replace the secret pem.',
+  ])
+})
