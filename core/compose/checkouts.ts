@@ -2,8 +2,8 @@
 // are written, because a command such as `exec` has none of the project's variables.
 
 import { record } from '../base/loose-json.ts'
+import { scopedName } from '../object/stack-names.ts'
 import { imageName, parseImage } from '../spec/image.ts'
-import { scopedName } from './stack-json.ts'
 
 /**
  * Returns a clause that names the first difference between the services, or undefined if there is none. `deployed`

@@ -17,6 +17,7 @@ import {
   restartAfterLabel,
 } from '../object/dependency.ts'
 import type { Labels } from '../object/meta.ts'
+import { scopedName } from '../object/stack-names.ts'
 import type { ComposeDependency, ComposeFile, ComposeService } from './compose-file.ts'
 import { errorAt } from './place.ts'
 import {
@@ -32,7 +33,6 @@ import {
 } from './reader.ts'
 import { linkedServices } from './service/names.ts'
 import { volumeSources } from './service/volumes-from.ts'
-import { scopedName } from './stack-json.ts'
 
 const conditions: Readonly<Record<string, DependencyCondition>> = {
   service_started: 'started',

@@ -4,13 +4,13 @@
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
+import { secretName } from '../object/stack-names.ts'
 import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import type { ComposeFile } from './compose-file.ts'
 import { dependenciesIn } from './depends-on.ts'
 import { applyProfiles } from './profiles.ts'
 import { storageLabelsOf } from './service/bind-uses.ts'
 import { ownerOf } from './service/namespaces.ts'
-import { secretName } from './stack-json.ts'
 
 /** Returns the keys of the named services and their dependencies. Throws for an unknown name. */
 export function selectServices(

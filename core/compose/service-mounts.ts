@@ -2,6 +2,7 @@
 
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
+import { volumeName } from '../object/stack-names.ts'
 import { replicaPrefix, slotSuffix } from '../object/volume/replica-volumes.ts'
 import { cleanPath } from '../object/volume/task-storage.ts'
 import { labelRowAt } from '../spec/label-table.ts'
@@ -13,7 +14,6 @@ import {
   prune,
   type SecretContext,
   stackLabels,
-  volumeName,
   withTargetSecret,
 } from './stack-json.ts'
 

@@ -1,11 +1,9 @@
-// Contains the helpers that all objects of a stack share, for names, labels and the omission of
+// Contains the helpers that all objects of a stack share, for labels and the omission of
 // empty fields.
 
-import { limits } from '../base/limits.ts'
-import { hashName } from '../base/name-hash.ts'
 import { parseDuration } from '../base/time.ts'
-import { isDnsName } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { secretName } from '../object/stack-names.ts'
 import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import type { ComposeFile } from './compose-file.ts'
 import { errorAt } from './place.ts'
@@ -38,42 +36,6 @@ export function withTargetSecret(labels: Texts, { stack, file, secrets }: Secret
   // A trial knows a secret only by its key.
   const name = current === key ? secretName(stack, key, file.secrets?.[key]) : current
   return { ...labels, [backupTargetLabel]: name }
-}
-
-type Named = { readonly name?: string } | undefined
-
-/**
- * Returns a volume's name, which is its explicit `name` if it has one. Otherwise it is the stack name
- * and the key, joined by an underscore.
- */
-export function volumeName(stack: string, key: string, object?: Named): string {
-  return object?.name ?? `${stack}_${key}`
-}
-
-/** Returns the name of a service or network in the cluster. See `volumeName` and `validName`. */
-export function scopedName(stack: string, key: string, object?: Named): string {
-  const name = volumeName(stack, key, object)
-  return isDnsName(name) && name.length <= limits.nameCharactersMax ? name : validName(name)
-}
-
-/** Returns the name of a secret or config in the cluster, which may contain dots. */
-export function secretName(stack: string, key: string, object?: Named): string {
-  const name = volumeName(stack, key, object)
-  const isValid =
-    isDnsName(name.replaceAll('.', '-')) && name.length <= limits.secretNameCharactersMax
-  return isValid ? name : validName(name)
-}
-
-/**
- * Replaces a name that Compose allows and the cluster does not. A hash of the original name keeps
- * "a.b" apart from "a-b", and does not depend on the other objects in the file.
- *
- *   shop_search.main  -->  shop_search-main-cf9a92f9
- */
-function validName(name: string): string {
-  const suffix = hashName(name)
-  const start = name.replace(/\W/g, '-').slice(0, limits.nameCharactersMax - suffix.length - 1)
-  return `${start}-${suffix}`.replace(/^[-_]+/, '')
 }
 
 /** Creates the error for a service that refers to an object which the file does not define. */

@@ -16,6 +16,7 @@ import { eachNodeParallelism } from '../object/node-scope.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
 import { emptyTemplate } from '../object/secret.ts'
 import { imageLabel } from '../object/stack.ts'
+import { scopedName, secretName } from '../object/stack-names.ts'
 import { splitPorts } from '../spec/bound-ports.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
@@ -47,8 +48,6 @@ import {
   type Json,
   nanoseconds,
   prune,
-  scopedName,
-  secretName,
   stackLabels,
   undefinedName,
   withTargetSecret,

@@ -2,8 +2,8 @@
 // themselves, so its users expect a restart to pick up an edit.
 
 import type { ComposeService } from '../../../core/compose/compose-file.ts'
-import { scopedName } from '../../../core/compose/stack-json.ts'
 import { unversionedName } from '../../../core/object/secret.ts'
+import { scopedName } from '../../../core/object/stack-names.ts'
 import { formatNames } from '../../../core/status/wording.ts'
 import { type CommandContext, unlessFailing } from '../command.ts'
 import { writeWarning } from '../messages.ts'

@@ -3,7 +3,8 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
-import { namespaceLabel, volumeName } from '../../../core/compose/stack-json.ts'
+import { namespaceLabel } from '../../../core/compose/stack-json.ts'
+import { volumeName } from '../../../core/object/stack-names.ts'
 import { isReplicaMount, replicaPathOf } from '../../../core/object/volume/replica-volumes.ts'
 import { isDirectoryName } from '../../../core/object/volume/volume.ts'
 import type { MountJson, ServiceJson, VolumeJson } from '../api-json.ts'

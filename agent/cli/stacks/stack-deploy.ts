@@ -4,7 +4,7 @@
 import { type CodedError, hasCode } from '../../../core/base/error.ts'
 import { rulesTitles } from '../../../core/compose/rules.ts'
 import { restartNote } from '../../../core/compose/service/lifecycle.ts'
-import { scopedName } from '../../../core/compose/stack-json.ts'
+import { scopedName } from '../../../core/object/stack-names.ts'
 import { describeLabel } from '../../../core/spec/label-table.ts'
 import { protectionLabels } from '../../../core/spec/protections.ts'
 import type { PlanJson } from '../../../core/stack/plan-json.ts'

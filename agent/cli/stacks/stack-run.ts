@@ -4,9 +4,9 @@
 
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
-import { scopedName } from '../../../core/compose/stack-json.ts'
 import { networkOwnerOf } from '../../../core/object/host-access.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
+import { scopedName } from '../../../core/object/stack-names.ts'
 import { newFileId, type RevisionService } from '../../../core/object/stack-revision.ts'
 import { replicaPaths, withImpliedMounts } from '../../../core/object/volume/replica-volumes.ts'
 import { formatNetworkSpec } from '../../../core/spec/network-json.ts'

@@ -1,7 +1,7 @@
 // Lets the volume commands accept "data" for the volume "shop_data" in the directory of a project.
 
 import { record } from '../../../core/base/loose-json.ts'
-import { volumeName } from '../../../core/compose/stack-json.ts'
+import { volumeName } from '../../../core/object/stack-names.ts'
 import type { ServiceJson, VolumeJson } from '../api-json.ts'
 import { type CommandContext, exitError, unlessFailing } from '../command.ts'
 import { confirm, writeWarning } from '../messages.ts'

@@ -16,9 +16,10 @@ import {
   linksLabel,
   nameScopeLabel,
 } from '../../object/name-scope.ts'
+import { scopedName } from '../../object/stack-names.ts'
 import type { ComposeFile, ComposeService } from '../compose-file.ts'
 import { errorAt } from '../place.ts'
-import { type Json, prune, scopedName } from '../stack-json.ts'
+import { type Json, prune } from '../stack-json.ts'
 
 /** Returns the names by which other containers reach the service on each of its networks. */
 export function serviceAliases(key: string, file: ComposeFile): readonly string[] {

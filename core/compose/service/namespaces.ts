@@ -9,9 +9,9 @@
 import { memoized } from '../../base/maps.ts'
 import { namespacesLabel, networkOfLabel } from '../../object/host-access.ts'
 import type { PerNodeNetwork } from '../../object/network.ts'
+import { scopedName } from '../../object/stack-names.ts'
 import type { ComposeFile, ComposeService } from '../compose-file.ts'
 import { errorAt, type Finding, formatPlace } from '../place.ts'
-import { scopedName } from '../stack-json.ts'
 import { isOnlyOnLans } from './lan.ts'
 
 /** For each key, its name in the label, the values that the label holds, and the default values. */

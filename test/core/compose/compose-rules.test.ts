@@ -11,9 +11,9 @@ import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
 import { restartNote, withoutEmptyValues } from '../../../core/compose/service/lifecycle.ts'
 import { stackNetworks } from '../../../core/compose/stack.ts'
-import { scopedName, secretName } from '../../../core/compose/stack-json.ts'
 import { exposedPortsOf } from '../../../core/object/container-labels.ts'
 import { isDnsName } from '../../../core/object/meta.ts'
+import { scopedName, secretName } from '../../../core/object/stack-names.ts'
 import { fc } from '../../support/fast-check.ts'
 
 type Services = Readonly<Record<string, object>>

@@ -11,7 +11,7 @@ import {
   type ServiceBuild,
   serviceBuild,
 } from '../../../../core/compose/service/build.ts'
-import { scopedName } from '../../../../core/compose/stack-json.ts'
+import { scopedName } from '../../../../core/object/stack-names.ts'
 import { splitReference } from '../../../../core/spec/image.ts'
 import { type CommandContext, exitError } from '../../command.ts'
 import {

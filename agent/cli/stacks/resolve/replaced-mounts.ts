@@ -4,8 +4,8 @@
 
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { type BindUse, hasContent } from '../../../../core/compose/service/bind-uses.ts'
-import { scopedName } from '../../../../core/compose/stack-json.ts'
 import type { ServiceSpec } from '../../../../core/object/service.ts'
+import { scopedName } from '../../../../core/object/stack-names.ts'
 import { isWithin } from '../../../../core/object/volume/task-storage.ts'
 import { restartCommand } from '../../../../core/spec/service-advice.ts'
 import { formatFilters } from '../../api.ts'

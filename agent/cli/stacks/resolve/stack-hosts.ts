@@ -3,7 +3,7 @@
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { eachNodeLabels } from '../../../../core/compose/each-node.ts'
 import type { Finding } from '../../../../core/compose/place.ts'
-import { namespaceLabel, scopedName, secretName } from '../../../../core/compose/stack-json.ts'
+import { namespaceLabel } from '../../../../core/compose/stack-json.ts'
 import {
   formatRoute,
   hostRoutesOf,
@@ -11,6 +11,7 @@ import {
 } from '../../../../core/object/domains/host-labels.ts'
 import type { Labels } from '../../../../core/object/meta.ts'
 import { versionLabel } from '../../../../core/object/secret.ts'
+import { scopedName, secretName } from '../../../../core/object/stack-names.ts'
 import { sharedRouteAdvice } from '../../../../core/spec/serving-nodes.ts'
 import type { ServiceJson } from '../../api-json.ts'
 import type { CommandContext } from '../../command.ts'
