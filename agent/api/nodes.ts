@@ -4,10 +4,9 @@ import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
 import { list, record, text } from '../../core/base/loose-json.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
-import { OrderFeed } from '../../core/machine/volume/order-feed.ts'
+import { describeHeldCredentials } from '../../core/machine/held-credentials.ts'
 import { hasLeft, type Node } from '../../core/object/node.ts'
 import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
-import { describeHeldCredentials } from '../../core/status/held-credentials.ts'
 import { demotionWarnings, promotionWarnings } from '../../core/status/promotion-warnings.ts'
 import { drainNotices } from '../../core/status/volume/drain-notices.ts'
 import { departureWarnings } from '../../core/status/volume/sole-data.ts'
@@ -135,10 +134,7 @@ export async function removeNode(call: ClusterRequestContext): Promise<void> {
   const losses = departureWarnings(view, node)
   const force = isOn(call, 'force')
   // A node that has left has deleted its credentials.
-  const held =
-    force && !hasLeft(node)
-      ? describeHeldCredentials(view, node, new OrderFeed(view).complete(node.id))
-      : []
+  const held = force && !hasLeft(node) ? describeHeldCredentials(view, node) : []
   const answer = await backend.submit({ type: 'node.remove', id: node.id, force })
   const warnings = [...losses, ...answer.warnings, ...held]
   // Docker's CLI does not show the response.

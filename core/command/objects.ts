@@ -5,6 +5,7 @@ import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
 import { isAwaitingNodes } from '../control/absence.ts'
 import { listNodes } from '../object/node.ts'
+import { nodeSecretLabel } from '../object/node-secrets.ts'
 import {
   type Config,
   encryptedLabel,
@@ -13,6 +14,7 @@ import {
   versionLabel,
 } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
+import { mayBeRunning } from '../object/task.ts'
 import { backupPolicyOf } from '../object/volume/storage-labels.ts'
 import { alertTargetWarnings } from '../spec/alert-target.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
@@ -150,6 +152,7 @@ function remove(draft: Draft, kind: Kind, id: string): CommandAnswer {
   refuseInUse(object, [
     ...users,
     ...heldUsersOf(draft, kind, id),
+    ...siteUsersOf(draft, id),
     ...(object.kind === 'secret' ? hostSecretUsers(draft, object) : []),
   ])
   if (object.kind === 'secret') refuseDefaultDnsSecret(draft, object)
@@ -169,6 +172,22 @@ function heldUsersOf(draft: Draft, kind: Kind, id: string): readonly string[] {
       ? []
       : `${spec.name} (its old version is held on ${listNodes(nodes)}; deploy with --now to replace it)`
   })
+}
+
+/** A node that is down still runs its task, and needs the secret to start it again. */
+function siteUsersOf(draft: Draft, id: string): readonly string[] {
+  return draft
+    .all('service')
+    .filter(({ spec }) => spec.labels[nodeSecretLabel])
+    .flatMap((service) => {
+      const nodes = draft
+        .tasksOfService(service.id)
+        .filter(
+          (task) => mayBeRunning(task) && task.nodeSecrets?.some(({ secretId }) => secretId === id),
+        )
+        .flatMap(({ nodeId }) => draft.get('node', nodeId ?? '') ?? [])
+      return nodes.length === 0 ? [] : `${service.spec.name} (on ${listNodes(nodes)})`
+    })
 }
 
 function refuseInUse({ kind, spec }: Secret | Config, services: readonly string[]): void {

@@ -4,6 +4,7 @@
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
+import { isNodeSecretName } from '../object/node-secrets.ts'
 import { secretName } from '../object/stack-names.ts'
 import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import type { ComposeFile } from './compose-file.ts'
@@ -68,22 +69,25 @@ export function narrowFile(
   }
 }
 
-/** Returns the secrets of the services' domains and backups. A label has their key or their full name. */
+/** Returns the secrets of the services' domains, backups and sites. A label has their key or their full name. */
 function secretsInLabels(
   file: ComposeFile,
   keys: ReadonlySet<string>,
   stack: string,
 ): readonly string[] {
+  const all = [...keys].flatMap((key) => storageLabelsOf(file, key))
   const names = new Set(
-    [...keys]
-      .flatMap((key) => storageLabelsOf(file, key))
-      .flatMap((labels) => [
-        ...Object.values(hostSecretsOf(labels)),
-        labels[backupTargetLabel]?.replace(/^secret:/, ''),
-      ]),
+    all.flatMap((labels) => [
+      ...Object.values(hostSecretsOf(labels)),
+      labels[backupTargetLabel]?.replace(/^secret:/, ''),
+    ]),
   )
   return Object.entries(file.secrets ?? {}).flatMap(([key, secret]) =>
-    names.has(key) || names.has(secretName(stack, key, secret)) ? key : [],
+    names.has(key) ||
+    names.has(secretName(stack, key, secret)) ||
+    all.some((labels) => isNodeSecretName(labels, key))
+      ? key
+      : [],
   )
 }
 

@@ -13,6 +13,7 @@ import { dayMs, minuteMs } from '../base/time.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isAvailable } from '../object/node.ts'
 import { nodeVariablesOf } from '../object/node-env.ts'
+import { nodeFilesOf } from '../object/node-secrets.ts'
 import { isOneOff } from '../object/one-off.ts'
 import { nextRunDateMs, type Plan, planAt, planNext, withRun } from '../object/schedule.ts'
 import {
@@ -90,6 +91,7 @@ export function startsRun(service: Service, spec: ServiceSpec, isScheduled: bool
 
 function isLabelChange(from: ServiceSpec, to: ServiceSpec): boolean {
   if (!equal(nodeVariablesOf(from.labels), nodeVariablesOf(to.labels))) return false
+  if (!equal(nodeFilesOf(from.labels), nodeFilesOf(to.labels))) return false
   return !equal(from.labels, to.labels) && equal({ ...from, labels: {} }, { ...to, labels: {} })
 }
 

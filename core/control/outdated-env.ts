@@ -1,13 +1,15 @@
-// Describes the tasks whose variables no longer match the labels of their node (skep.node-env), for
+// Describes the tasks whose variables or secrets no longer match the labels of their node, for
 // `node update` and `status`. Skep does not replace them, because editing a label must not cause an outage.
 
 import { quote } from '../base/schema.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { type OutdatedVariable, outdatedVariables } from '../object/node-env.ts'
-import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
-import { labelObstacles } from '../schedule/node-labels.ts'
+import { mayBeRunning, type Task, taskName } from '../object/task.ts'
+import { labelObstacles, siteObstacles } from '../schedule/node-labels.ts'
+import { secretObstacles } from '../schedule/node-secrets.ts'
 import { restartCommand } from '../spec/service-advice.ts'
 import type { View } from '../store/view.ts'
+import { hasOutdatedSecret } from './node-secrets.ts'
 
 export interface OutdatedEnv extends Pick<Task, 'serviceId' | 'serviceName'> {
   readonly message: string
@@ -19,28 +21,36 @@ export interface OutdatedEnv extends Pick<Task, 'serviceId' | 'serviceName'> {
 
 /** Returns one entry for each affected service on the node. A job gets the new values in its next run. */
 export function findOutdatedEnv(view: View, node: Node): readonly OutdatedEnv[] {
-  const variablesOf = (task: Task): readonly OutdatedVariable[] =>
-    outdatedVariables(task, node.spec.labels)
+  const changesOf = (task: Task): readonly string[] => [
+    ...(task.nodeEnv ? outdatedVariables(task, node.spec.labels).map(describe) : []),
+    ...(isSecretStuck(view, task, node) ? ['a secret that its labels no longer select'] : []),
+  ]
   const outdated = view
     .tasksOfNode(node.id)
-    .filter(
-      (task) => task.nodeEnv !== undefined && task.jobIteration === undefined && isWanted(task),
-    )
-    .filter(({ status: { state } }) => !isEnded(state) || state === 'orphaned')
-    .filter((task) => variablesOf(task).length > 0)
+    .filter((task) => task.jobIteration === undefined && mayBeRunning(task))
+    .filter((task) => changesOf(task).length > 0)
   return [...Map.groupBy(outdated, ({ serviceId }) => serviceId).values()].flatMap((tasks) => {
     const [first] = tasks
     if (first === undefined) return []
     const { serviceId, serviceName } = first
-    const message = `Service ${serviceName} on ${nodeName(node)} still has ${variablesOf(first).map(describe).join(', and ')}.`
+    const message = `Service ${serviceName} on ${nodeName(node)} still has ${changesOf(first).join(', and ')}.`
     return {
       serviceId,
       serviceName,
       message,
       restart: restartCommand(first),
-      ...remedyFor(node, first, tasks),
+      ...remedyFor(view, node, first, tasks),
     }
   })
+}
+
+/** node-secrets.ts replaces the task as soon as it can have the other secret. */
+function isSecretStuck(view: View, task: Task, node: Node): boolean {
+  return (
+    task.nodeSecrets !== undefined &&
+    siteObstacles(view, task.serviceLabels, node).length > 0 &&
+    hasOutdatedSecret(view, task, node)
+  )
 }
 
 const shownCharactersMax = 60
@@ -53,6 +63,7 @@ function describe({ name, value, label, current }: OutdatedVariable): string {
 }
 
 function remedyFor(
+  view: View,
   node: Node,
   first: Task,
   tasks: readonly Task[],
@@ -62,6 +73,13 @@ function remedyFor(
     return {
       help: `Its next task cannot start there without ${obstacle.requirement} (${obstacle.reason}). Run:`,
       command: `${obstacle.nodeCommand} ${node.id}`,
+    }
+  }
+  const [missing] = secretObstacles(view, first.serviceLabels, node)
+  if (missing !== undefined) {
+    return {
+      help: `Its next task cannot start there without ${missing.requirement}: ${missing.remedy}. To list the secrets, run:`,
+      command: 'agent secret ls',
     }
   }
   // A stopped container of such a service would not be replaced.

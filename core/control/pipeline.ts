@@ -21,6 +21,7 @@ import { handOver } from './handover.ts'
 import { recordImageUpdate } from './images/image-revisions.ts'
 import { followIngress } from './ingress.ts'
 import { runJob, runSchedule } from './jobs.ts'
+import { followNodeSecrets } from './node-secrets.ts'
 import { haltOnFailedDependency } from './order.ts'
 import { followHome } from './project-home.ts'
 import { reapTasks } from './reap.ts'
@@ -59,7 +60,14 @@ const controllers: readonly Controller[] = [
   fallBackNodes,
   inCohorts(restartTasks, scaleReplicas, coverNodes),
   runSchedule,
-  inCohorts(runJob, haltOnFailedDependency, updateTasks, rebalanceTasks, handOver),
+  inCohorts(
+    runJob,
+    haltOnFailedDependency,
+    updateTasks,
+    rebalanceTasks,
+    followNodeSecrets,
+    handOver,
+  ),
   leaveSlowNodes,
   withdrawRevisions,
   endOtherWriters,

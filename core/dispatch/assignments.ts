@@ -5,6 +5,7 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
 import { isLeased } from '../object/lease.ts'
+import { withNodeSecretsInSpec } from '../object/node-secrets.ts'
 import { isAssigned, isWaitingVersion, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
@@ -109,7 +110,7 @@ export function assignmentChanges(
 
 /** Under autolock, a released agent would not restart a task that has an unknown field. */
 function asSent(view: View, { hasPassedTrial: _, ...task }: Task): Task {
-  return withDefaultLogDriver(view, withLogin(view, task))
+  return withDefaultLogDriver(view, withLogin(view, withNodeSecretsInSpec(task)))
 }
 
 /**

@@ -11,6 +11,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
+import { withNodeSecretsInSpec } from '../object/node-secrets.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { type Config, offlineLabel, offlineSecretsLabel, type Secret } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
@@ -48,7 +49,7 @@ export function neededFiles(tasks: Iterable<Task>): ReadonlySet<FileId> {
   const needed = new Set<FileId>()
   for (const task of tasks) {
     if (!needsFiles(task)) continue
-    for (const { id } of fileReferences(task.spec)) needed.add(id)
+    for (const { id } of fileReferences(withNodeSecretsInSpec(task).spec)) needed.add(id)
   }
   return needed
 }
@@ -62,7 +63,7 @@ function needOf(
 ): { readonly node: NodeId; readonly ids: readonly FileId[] } | undefined {
   if (object?.kind !== 'task' || object.nodeId === undefined || !needsFiles(object))
     return undefined
-  const ids = fileReferences(object.spec).map(({ id }) => id)
+  const ids = fileReferences(withNodeSecretsInSpec(object).spec).map(({ id }) => id)
   return ids.length === 0 ? undefined : { node: object.nodeId, ids }
 }
 

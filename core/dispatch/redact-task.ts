@@ -117,6 +117,7 @@ const rules: Rules<Task> = {
   networks: clear,
   genericResources: clear,
   nodeEnv: hidden('environment'),
+  nodeSecrets: dropped,
   volumes: clear,
   directories: clear,
   keepsImageVolumes: clear,

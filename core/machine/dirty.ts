@@ -8,6 +8,7 @@ import { supports } from '../object/agent-capability.ts'
 import { isOnlyAlertChange } from '../object/cluster.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
+import { nodeSecretLabel } from '../object/node-secrets.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { isRebalanced, returnsDisplaced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
@@ -82,6 +83,13 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       for (const { id, spec } of view.all('service')) if (homeOf(spec.labels)) dirty.add(id)
       return
     }
+    case 'secret':
+      markNodeSecretUsers(view, dirty)
+      return
+    case 'stack':
+      // A deployment with --now ends the wait for update windows.
+      if (object.history?.rollout.isUrgent) markNodeSecretUsers(view, dirty)
+      return
     case 'attachment':
       dirty.add(allPending)
       return
@@ -145,6 +153,11 @@ function changedService(view: View, change: Change): string | undefined {
 function mayBlockTasks(service: Service | undefined): boolean {
   if (service === undefined) return false
   return service.endpoint.virtualIps.length > 0 || writtenData(service.spec.task).length > 0
+}
+
+function markNodeSecretUsers(view: View, dirty: Set<ServiceId>): void {
+  if (!isInUse(view, 'node-secret-label')) return
+  for (const { id, spec } of view.all('service')) if (spec.labels[nodeSecretLabel]) dirty.add(id)
 }
 
 function markAll(view: View, dirty: Set<ServiceId>): void {

@@ -77,6 +77,7 @@ export const agentCapabilities = {
   'name-labels': level(4, 'links and domain names of containers'),
   'namespace-labels': level(4, 'shared namespaces'),
   'node-env-label': level(5, 'variables from node labels'),
+  'node-secret-label': level(6, 'secrets that a node label selects'),
   'pin-label': level(4, 'pinned directories'),
   'ports-label': level(4, 'ports that are bound to an address'),
   'quoted-devices-label': level(5, 'device names with colons or commas'),

@@ -24,7 +24,10 @@ export interface NodeVariable {
 
 /** Returns the variables that a service's labels request, sorted by name. */
 export function nodeVariablesOf(labels: Labels): readonly NodeVariable[] {
-  const text = labels[nodeEnvLabel]
+  return parseVariables(labels[nodeEnvLabel])
+}
+
+export function parseVariables(text: string | undefined): readonly NodeVariable[] {
   if (!text) return []
   return text
     .split(',')
@@ -49,12 +52,15 @@ function formatVariables(variables: readonly NodeVariable[]): string {
   return variables.map(({ name, label }) => `${name}=${label}`).join(',')
 }
 
-/** Returns the reason why a value of `skep.node-env` is invalid. */
-export function nodeEnvFault(text: string): string | undefined {
+/** Returns the reason why a value of `skep.node-env` or `skep.node-secret` is invalid. */
+export function nodeEnvFault(
+  text: string,
+  { noun, example } = { noun: 'variable', example: 'SHOP' },
+): string | undefined {
   const { variablesMax, nameCharactersMax } = nodeEnvLimits
   const items = text.split(',')
   if (items.length > variablesMax)
-    return `${items.length} variables are listed, but the limit is ${variablesMax}; remove some`
+    return `${items.length} ${noun}s are listed, but the limit is ${variablesMax}; remove some`
   const names = new Set<string>()
   for (const item of items) {
     const { name, label } = parseVariable(item)
@@ -63,10 +69,10 @@ export function nodeEnvFault(text: string): string | undefined {
       return `a name in "${item.slice(0, 40)}..." has ${length} characters, but the limit is ${nameCharactersMax}; shorten it`
     // Messages put the label into a command for an administrator, so it must be safe in a shell.
     if (!/^[a-z_][\w.-]*$/i.test(name) || !/^\w[\w./-]*$/.test(label))
-      return `"${item}" is invalid; write VARIABLE=LABEL, such as SHOP=site, with only letters, digits, "_", "-" and "." in the names`
+      return `"${item}" is invalid; write ${noun.toUpperCase()}=LABEL, such as ${example}=site, with only letters, digits, "_", "-" and "." in the names`
     const [, bare] = /^node\.labels\.(.+)/.exec(label) ?? []
     if (bare !== undefined) return `"${item}" has the prefix of a constraint; write ${name}=${bare}`
-    if (names.has(name)) return `the variable ${name} is listed twice; remove one entry`
+    if (names.has(name)) return `the ${noun} ${name} is listed twice; remove one entry`
     names.add(name)
   }
   return undefined

@@ -18,7 +18,7 @@ import type { Labels, Meta } from './meta.ts'
 import type { NetworkAttachment } from './network.ts'
 import type { GenericResource } from './node.ts'
 import type { PortCheck } from './port-check.ts'
-import type { PortConfig, Service, TaskSpec } from './service.ts'
+import type { PortConfig, SecretReference, Service, TaskSpec } from './service.ts'
 import type { TaskStorage } from './volume/task-storage.ts'
 import type { TaskVolume } from './volume/volume.ts'
 
@@ -317,6 +317,8 @@ export interface Task extends Meta<TaskId> {
   readonly genericResources?: readonly GenericResource[]
   /** The `NAME=value` entries that the scheduler copied from the node's labels (node-env.ts). */
   readonly nodeEnv?: readonly string[]
+  /** The secrets that the scheduler chose by the node's labels (node-secrets.ts). A node finds them in `spec`. */
+  readonly nodeSecrets?: readonly SecretReference[]
   /**
    * The task's named volumes that are stored on its node. Absent until all managers support volume
    * tracking.
@@ -410,4 +412,9 @@ export function slotKey(task: Pick<Task, 'slot' | 'nodeId'>): string {
 /** Reports whether the task is sent to a node. A task of a global service has its node before that. */
 export function isAssigned({ nodeId, status: { state } }: Task): boolean {
   return nodeId !== undefined && state !== 'new' && state !== 'pending'
+}
+
+/** Reports whether the task is wanted and has not ended, as far as its node has said. */
+export function mayBeRunning(task: Task): boolean {
+  return isWanted(task) && (!isEnded(task.status.state) || task.status.state === 'orphaned')
 }

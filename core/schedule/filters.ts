@@ -16,6 +16,7 @@ import { claim, formatAmounts } from './generic-resources.ts'
 import { explainHome, isAtHome } from './home.ts'
 import { networkFault, networkSplitFault } from './networks.ts'
 import { labelObstacles } from './node-labels.ts'
+import { secretObstacles } from './node-secrets.ts'
 import { type NodeUsage, tasksOf } from './node-usage.ts'
 import { explainObstacles } from './obstacle.ts'
 import { certainObstaclesOn } from './requirements.ts'
@@ -139,6 +140,15 @@ export const filters: readonly Filter[] = [
     passes: ({ node }, task) => labelObstacles(task.serviceLabels, node).length === 0,
     explain: (count) => `missing label on ${nodes(count)}`,
     advise: explainRequirements,
+  },
+  {
+    name: 'secrets',
+    passes: ({ node }, task, view) => secretObstacles(view, task.serviceLabels, node).length === 0,
+    explain: (count) => `missing secret for ${nodes(count)}`,
+    advise: (out, { serviceLabels }, view) =>
+      explainObstacles(
+        out.map(({ node }) => ({ node, obstacles: secretObstacles(view, serviceLabels, node) })),
+      ),
   },
   {
     name: 'requirements',

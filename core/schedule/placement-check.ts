@@ -5,6 +5,7 @@ import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { socketDefaultAfter, socketOfTask } from '../object/docker-socket.ts'
 import { isAvailable, listNodes, type Node, nodeName } from '../object/node.ts'
 import { nodeEnvLabel } from '../object/node-env.ts'
+import { nodeSecretLabel } from '../object/node-secrets.ts'
 import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { portsOf } from '../spec/bound-ports.ts'
@@ -37,7 +38,9 @@ const unknownId = asId<ServiceId>('unknown-service-id')
 /** Returns a task like the first one that the spec would create. `service` is absent if it is new. */
 export function trialTask(spec: ServiceSpec, service?: Service): Task {
   // The leader has yet to lift the labels of a new spec.
-  const { mode, labels } = spec.task.container.labels?.[nodeEnvLabel]
+  const { mode, labels } = [nodeEnvLabel, nodeSecretLabel].some(
+    (label) => spec.task.container.labels?.[label],
+  )
     ? liftLabels({ ...spec, labels: writtenLabels(spec.labels) }, serviceLabelFault).spec
     : spec
   return {

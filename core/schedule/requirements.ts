@@ -1,6 +1,7 @@
 // Compares everything that a task requires of a node's runtime, labels and file system with that node.
 
 import type { Node } from '../object/node.ts'
+import { nodeSecretLabel } from '../object/node-secrets.ts'
 import type { Task } from '../object/task.ts'
 import { featureObstacles, usesFeatures } from './features.ts'
 import { hardwareObstacles, hardwarePathsOf } from './hardware.ts'
@@ -12,7 +13,7 @@ const none: readonly Obstacle[] = []
 
 /** Reports whether the task has a requirement that some nodes may not meet. */
 export function hasRequirements(task: Task): boolean {
-  return usesFeatures(task) || hasAskedPaths(task)
+  return usesFeatures(task) || hasAskedPaths(task) || Boolean(task.serviceLabels[nodeSecretLabel])
 }
 
 /** Reports whether nodes must be asked about any path before they can be given the task. */

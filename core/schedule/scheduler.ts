@@ -13,6 +13,7 @@ import { withSocketOn } from '../object/docker-socket.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
 import { withNodeEnv } from '../object/node-env.ts'
+import { nodeSecretLabel } from '../object/node-secrets.ts'
 import { withHealthOn } from '../object/prior-health.ts'
 import { isWanted, type Task } from '../object/task.ts'
 import { staysWithData, type Volume } from '../object/volume/volume.ts'
@@ -22,6 +23,7 @@ import { claim } from './generic-resources.ts'
 import { guestsOf } from './guests.ts'
 import { hasPathTemplates, usesHostPaths } from './host-paths.ts'
 import { lanWait } from './lan.ts'
+import { withNodeSecrets } from './node-secrets.ts'
 import { forTask, type NodeUsage, tasksOf, usageOf, withTask } from './node-usage.ts'
 import { explainObstacles } from './obstacle.ts'
 import {
@@ -67,11 +69,13 @@ export function scheduleTasks(
     : nodes
   const worldFor = (task: Task): SchedulingInputs => (staysWithData(task) ? withVolumes : nodes)
   // The reason why a guest waits also depends on its owner's service, which is not among the inputs.
+  // Neither are the secrets.
   // With a node that lacks a TAP device, a task depends on all other users of its networks.
   const mayBeSplit = draft.nodesWithoutTap().length > 0
   const isOpen = (task: Task): boolean =>
     unschedulable.get(task) !== worldFor(task) ||
     isGuest(task) ||
+    Boolean(task.serviceLabels[nodeSecretLabel]) ||
     (mayBeSplit && task.spec.networks.length > 0)
   const [writerWait, subnetWait] = [writerWaits(draft), subnetWaits(draft)]
   let limitPlaces: (() => void) | undefined
@@ -109,8 +113,9 @@ export function scheduleTasks(
     const claimed = claim(chosen.genericFree, reserved) ?? []
     if (staysWithData(task)) limitPlaces ??= watchPlaces(draft)
     const volumes = claimVolumes(draft, task, chosen.node)
+    const own = withNodeSecrets(draft, chosen.node, withNodeEnv(chosen.node, task))
     const placed = draft.put<Task>({
-      ...withHealthOn(chosen.node, withSocketOn(chosen.node, withNodeEnv(chosen.node, task))),
+      ...withHealthOn(chosen.node, withSocketOn(chosen.node, own)),
       nodeId: chosen.node.id,
       networks,
       ...volumes,

@@ -78,6 +78,7 @@ export type GrantRule =
   | 'host'
   | 'namespace'
   | 'network-of'
+  | 'node-secrets'
   | 'passwords'
   | 'port'
   | 'privileged'
@@ -179,6 +180,13 @@ const rows: Readonly<Record<string, LabelRow>> = {
     grant: 'free',
     quoted: 'always',
     capability: 'node-env-label',
+  },
+  'skep.node-secret': {
+    ...onContainer,
+    fault: (text) => nodeEnvFault(text, { noun: 'file', example: 'api_key' }),
+    grant: 'node-secrets',
+    quoted: 'always',
+    capability: 'node-secret-label',
   },
   // core/command/window.ts also checks the time zone, which only the leader knows.
   'skep.window': { places: ['node'], fault: cronFault, grant: 'free', quoted: 'always' },

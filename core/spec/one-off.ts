@@ -8,6 +8,7 @@ import { dependsOnLabel } from '../object/dependency.ts'
 import { pickLabels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { nodeVariablesOf, withNodeVariables } from '../object/node-env.ts'
+import { nodeSecretLabel } from '../object/node-secrets.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import type { ContainerSpec, Mount, ServiceSpec } from '../object/service.ts'
 import { imageLabel } from '../object/stack.ts'
@@ -62,6 +63,7 @@ export function oneOffSpec(spec: ServiceSpec, options: OneOffOptions): ServiceSp
     name: `${spec.name.slice(0, limits.nameCharactersMax - ending.length)}${ending}`,
     labels: {
       ...withNodeVariables(pickLabels(spec.labels, labels), variables),
+      ...pickLabels({ ...container.labels, ...spec.labels }, [nodeSecretLabel]),
       [oneOffLabel]: spec.name,
     },
     mode: { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 },

@@ -11,6 +11,7 @@ import type { Labels } from '../object/meta.ts'
 import { pickLabels } from '../object/meta.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { nodeVariablesOf } from '../object/node-env.ts'
+import { nodeFilesOf } from '../object/node-secrets.ts'
 import type { ContainerSpec, Mount, Placement, PortConfig, TaskSpec } from '../object/service.ts'
 import { effectiveCapabilities } from './capabilities.ts'
 import { isSameHardware } from './hardware.ts'
@@ -72,6 +73,7 @@ const taskSettings = memoized((labels: Labels) => [
   labels[domainNameLabel] ?? '',
   labels[linksLabel] ?? '',
   nodeVariablesOf(labels),
+  nodeFilesOf(labels),
 ])
 
 /** Every field must be listed, so that the author of a new list decides whether its order matters. */

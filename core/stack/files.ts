@@ -5,6 +5,7 @@ import { equal } from '../base/equal.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import { hostAuthLabel } from '../object/domains/host-middleware.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { isNodeSecretName, nodeSecretLabel } from '../object/node-secrets.ts'
 import { versionLabel } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { belongsTo } from '../object/stack.ts'
@@ -109,7 +110,7 @@ export function mountedFiles({ task }: ServiceSpec): readonly Omit<RevisionFile,
 
 /**
  * Returns the versions that the content supersedes, unless one of the specs mounts them. The versions
- * in `kept` also stay if a spec uses their name for a host name.
+ * in `kept` also stay if a spec uses their name for a host name or a site.
  */
 export function obsoleteFiles(
   { stack, files }: StackState,
@@ -126,12 +127,16 @@ export function obsoleteFiles(
       Object.values(hostSecretsOf(labels)).map((name) => `secret ${name}`),
     ),
   )
+  const ofSites = specs.filter(({ labels }) => labels[nodeSecretLabel])
   const used = [
     ...content.files,
     ...specs.flatMap(mountedFiles),
     // An earlier target may have the only usable backups, and its secret the only copy of their password.
     ...targetsOf(files, specs),
     ...kept.filter((file) => ofHosts.has(familyOf(file))),
+    ...kept.filter((file) =>
+      ofSites.some(({ labels }) => isNodeSecretName(labels, file.name, `${stack}_`)),
+    ),
   ]
   const usedIds = new Set(used.map(({ id }) => id))
   return files.filter(

@@ -7,7 +7,11 @@ import { alertLabel } from '../object/alert.ts'
 import { dependsOnLabel, restartAfterLabel } from '../object/dependency.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import { isServiceSetting } from '../object/label-families.ts'
-import { isGlobal, isHostMode, type ServiceSpec } from '../object/service.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import { isNodeSecretName } from '../object/node-secrets.ts'
+import { versionLabel } from '../object/secret.ts'
+import { isGlobal, isHostMode, type Service, type ServiceSpec } from '../object/service.ts'
+import type { RevisionFile } from '../object/stack-revision.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { effectiveLabels } from '../spec/protections.ts'
@@ -15,6 +19,7 @@ import { isSameService } from '../spec/same-service.ts'
 import { isSamePorts, withHostAccessOf } from '../spec/same-task.ts'
 import { isStopped, withConstraints } from '../spec/stopped.ts'
 import { gainedData } from '../spec/writers.ts'
+import { hostSecret } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { familyOf } from './files.ts'
 import type { PlanStep, ServiceStep } from './steps.ts'
@@ -29,6 +34,7 @@ const descriptiveLabels = [
 
 /** Describes a change that a fleet's boxes get before their admission. */
 export function immediateChangeOf(view: View, step: PlanStep): string | undefined {
+  if (step.type === 'file') return sharedFileChangeOf(view, step.file)
   if (step.type !== 'service' || step.before === undefined) return pilotChangeOf(view, step, true)
   // A box keeps everything that shapes its containers, which a released leader cannot do for a pilot.
   const [old, { spec }] = [step.before.spec, step.wanted]
@@ -52,20 +58,34 @@ export function pilotChangeOf(view: View, step: PlanStep, mayAdd: boolean): stri
       return mayAdd && step.action === 'create'
         ? undefined
         : `network ${step.spec.name} is ${step.action}d`
-    case 'file': {
-      // A task names one version of a secret, whereas a domain or an alert uses the newest one.
-      const family = familyOf(step.file)
-      const isShared =
-        step.file.labels[alertLabel] !== undefined ||
-        view
-          .all('service')
-          .flatMap(({ spec }) => Object.values(hostSecretsOf(spec.labels)))
-          .some((name) => family === `secret ${name}`)
-      return isShared ? `${family}, which a domain or an alert uses, changes` : undefined
-    }
+    case 'file':
+      return sharedFileChangeOf(view, step.file) ?? siteValueChangeOf(view, step.file)
     case 'service':
       return step.action === 'keep' ? undefined : serviceChangeOf(step, mayAdd)
   }
+}
+
+/** A task names one version of a secret, whereas a domain or an alert uses the newest one. */
+function sharedFileChangeOf(view: View, file: RevisionFile): string | undefined {
+  const family = familyOf(file)
+  const isShared =
+    file.labels[alertLabel] !== undefined ||
+    view
+      .all('service')
+      .flatMap(({ spec }) => Object.values(hostSecretsOf(spec.labels)))
+      .some((name) => family === `secret ${name}`)
+  return isShared ? `${family}, which a domain or an alert uses, changes` : undefined
+}
+
+/** A site takes its newest secret in its window, whether or not it is in a pilot. */
+function siteValueChangeOf(view: View, { id, labels }: RevisionFile): string | undefined {
+  const name = labels[versionLabel] ?? ''
+  const isReplacing = (hostSecret(view, name)?.id ?? id) !== id
+  const isOfSite = ({ spec }: Service): boolean =>
+    isNodeSecretName(spec.labels, name, `${spec.labels[namespaceLabel]}_`)
+  return isReplacing && view.all('service').some(isOfSite)
+    ? `secret ${name}, which a node label selects, changes`
+    : undefined
 }
 
 function serviceChangeOf(

@@ -222,12 +222,16 @@ export function findTakenRoute(
  * deployed again, the old version with that content is reused.
  */
 export function hostSecret(view: View, name: string): Secret | undefined {
-  return view
-    .all('secret')
-    .filter(({ spec }) => spec.name === name || spec.labels[versionLabel] === name)
-    .sort((a, b) => a.version - b.version)
-    .at(-1)
+  return newestSecrets(view.all('secret')).get(name)
 }
+
+/** Maps each name to the secret that was written last under that name, or as a version of it. */
+export const newestSecrets = memoized((secrets: readonly Secret[]) => {
+  const byName = new Map<string | undefined, Secret>()
+  for (const each of secrets.toSorted((a, b) => a.version - b.version))
+    byName.set(each.spec.name, each).set(each.spec.labels[versionLabel], each)
+  return byName
+})
 
 export type OfflineRule = (secretName: string | undefined) => boolean
 

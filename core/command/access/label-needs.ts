@@ -9,6 +9,7 @@ import { fixedAddressesOf } from '../../object/fixed-address.ts'
 import { hostAccessOf } from '../../object/host-access.ts'
 import type { Labels } from '../../object/meta.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
+import { isNodeSecretName } from '../../object/node-secrets.ts'
 import { type PortConfig, withAddress } from '../../object/service.ts'
 import { backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import { caddyClaims } from '../../proxy-labels/caddy.ts'
@@ -21,7 +22,7 @@ import { parseBoundPorts } from '../../spec/bound-ports.ts'
 import { type GrantRule, type LabelPlace, labelRowAt } from '../../spec/label-table.ts'
 import { liftable } from '../../spec/lifted-labels.ts'
 import { type Grant, plainPath } from './grants.ts'
-import { isOwnName, type ServiceScope } from './scope.ts'
+import { isOwnName, lookupsOf, type ServiceScope } from './scope.ts'
 
 export function serviceLabelNeeds(labels: Labels, scope: ServiceScope): readonly Grant[] {
   // The arguments of a Traefik service change the meaning of the labels of all services.
@@ -106,6 +107,13 @@ const serviceRules: Readonly<
   namespace: (value) =>
     eachItem('namespace')(value).filter((each) => each !== 'namespace:cgroup:private'),
   'network-of': (name, scope) => (isOwnName(scope, 'service', name) ? [] : [`network-of:${name}`]),
+  // A task gets only secrets of its own stack, but a setting of the cluster may read one of those.
+  'node-secrets': (_, scope) =>
+    [...lookupsOf(scope).reservedSecrets()].flatMap((name = '') =>
+      isNodeSecretName(scope.spec.labels, name, `${scope.stack}_`)
+        ? [`secret:${name}` as const]
+        : [],
+    ),
   passwords: (_, scope) => hostSecretNeeds(hostRoutesOf(scope.spec.labels)[0]?.authSecret, scope),
   port: (value) => parseBoundPorts(value).map(portNeeds),
   privileged: (value) => (value === 'false' ? [] : ['security:privileged']),

@@ -101,10 +101,10 @@ function isBroken(draft: Draft, service: Service, node: Node): boolean {
 
 /** These filters depend only on the node, and not on the order in which its tasks start. */
 const ownFilters = filters.filter(({ name }) =>
-  /^(disk|resources|platform|labels|requirements|host-names|host-port)$/.test(name),
+  /^(disk|resources|platform|labels|secrets|requirements|host-names|host-port)$/.test(name),
 )
 
-/** Each report of any box examines all boxes, whose answers change only with their tasks or the specs. */
+/** Each report of any box examines all boxes, whose answers change only with their tasks, the specs or the secrets. */
 const refusals = new WeakMap<
   NodeUsage,
   { readonly inputs: readonly unknown[]; readonly refusal: Refusal | undefined }
@@ -112,7 +112,10 @@ const refusals = new WeakMap<
 
 function cachedRefusalOn(view: View, node: Node, due: readonly Service[]): Refusal | undefined {
   const usage = usageOf(view, node)
-  const inputs = due.flatMap(({ spec, pilot }) => [spec, pilot?.constraints])
+  const inputs = [
+    view.all('secret'),
+    ...due.flatMap(({ spec, pilot }) => [spec, pilot?.constraints]),
+  ]
   const last = refusals.get(usage)
   if (last?.inputs.length === inputs.length && last.inputs.every((each, at) => each === inputs[at]))
     return last.refusal
@@ -136,7 +139,7 @@ function refusalOn(view: View, node: Node, due: readonly Service[]): Refusal | u
       if (service.job === undefined) usage = withTask(usage, task)
     } else if (service.job || hasRunOn(view, service, node.id)) {
       const reason = filter.advise([usage], task, view) || filter.explain(1)
-      const isCurable = filter.name === 'disk' || isUnprepared(node, task.serviceLabels)
+      const isCurable = filter.name === 'disk' || isUnprepared(view, node, task.serviceLabels)
       return { type: isCurable ? 'unprepared' : 'unfit', serviceName: service.spec.name, reason }
     }
   }

@@ -10,10 +10,11 @@ import type { Labels } from '../../object/meta.ts'
 import { isAvailable, type Node } from '../../object/node.ts'
 import { nodeEnvLabel } from '../../object/node-env.ts'
 import { isOnEachNode } from '../../object/node-scope.ts'
+import { nodeSecretLabel } from '../../object/node-secrets.ts'
 import { isGlobal, type Service } from '../../object/service.ts'
 import { isWaitingVersion, slotKey, type Task } from '../../object/task.ts'
 import { parseTaskWait } from '../../object/task-wait.ts'
-import { labelObstacles } from '../../schedule/node-labels.ts'
+import { siteObstacles } from '../../schedule/node-labels.ts'
 import { forTask, type NodeUsage, usageOf, withTasks } from '../../schedule/node-usage.ts'
 import { isEligible } from '../../schedule/ranking.ts'
 import { isSamePorts } from '../../spec/same-task.ts'
@@ -78,18 +79,23 @@ export function isRefused({ status, startAtMs }: Task): boolean {
   return status.state === 'pending' && status.error !== undefined && startAtMs === undefined
 }
 
-/** Reports whether the node lacks a label that a service needs, or its agent is too old for fleets. */
-export function isUnprepared(node: Node, serviceLabels: Labels): boolean {
+/** Reports whether the node lacks a label or its secret for a service, or its agent is too old for fleets. */
+export function isUnprepared(view: View, node: Node, serviceLabels: Labels): boolean {
   if (isOnEachNode(serviceLabels) && !supports(node, 'local-traffic')) return true
-  if (!serviceLabels[nodeEnvLabel]) return false
-  return !supports(node, 'node-env') || labelObstacles(serviceLabels, node).length > 0
+  if (serviceLabels[nodeEnvLabel] && !supports(node, 'node-env')) return true
+  return siteObstacles(view, serviceLabels, node).length > 0
 }
 
 function placementObstacle(view: View, task: Task): Obstacle {
   const own = view.get('node', task.nodeId ?? '')
-  if (own !== undefined && isUnprepared(own, task.serviceLabels)) return { type: 'unprepared' }
+  if (own !== undefined && isUnprepared(view, own, task.serviceLabels))
+    return { type: 'unprepared' }
   const successor = { ...task, desiredState: 'ready' } as const
-  const { [nodeEnvLabel]: _variables, ...serviceLabels } = task.serviceLabels
+  const {
+    [nodeEnvLabel]: _variables,
+    [nodeSecretLabel]: _files,
+    ...serviceLabels
+  } = task.serviceLabels
   const wanted = { ...task, serviceLabels }
   let obstacle: Obstacle = { type: 'unfit' }
   for (const node of own === undefined ? view.all('node') : [own]) {
@@ -97,7 +103,7 @@ function placementObstacle(view: View, task: Task): Obstacle {
     if (!wouldTake(view, withTasks(node, []), wanted)) continue
     const { usage, leaving } = usageAfterUpdates(view, node, task.serviceId)
     if (!wouldTake(view, forTask(usage, successor), wanted)) continue
-    if (isUnprepared(node, task.serviceLabels)) {
+    if (isUnprepared(view, node, task.serviceLabels)) {
       if (obstacle.type === 'unfit') obstacle = { type: 'unprepared' }
       continue
     }

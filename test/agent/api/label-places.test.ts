@@ -88,6 +88,7 @@ const samples: Readonly<Record<string, Sample | string>> = {
   'skep.host.log': onHost('true'),
   'skep.host.compress': onHost('true'),
   'skep.node-env': 'SHOP=site',
+  'skep.node-secret': 'key=site',
   'skep.ingress.scope': onHost('node'),
   'skep.ingress.prefer': onHost('local'),
   'skep.ingress.affinity': onHost('client'),

@@ -2,14 +2,13 @@
 
 import t from 'tap'
 import { encodeText } from '../../../core/base/text.ts'
-import { OrderFeed } from '../../../core/machine/volume/order-feed.ts'
-import { describeHeldCredentials } from '../../../core/status/held-credentials.ts'
-import { CertificateWorld } from '../machine/support/certificate-world.ts'
+import { describeHeldCredentials } from '../../../core/machine/held-credentials.ts'
 import { everywhere } from '../stack/support/fleet.ts'
 import { onEachNode, Shops, withLabels } from '../stack/support/shops.ts'
+import { CertificateWorld } from './support/certificate-world.ts'
 
 function heldBy(view, id) {
-  return describeHeldCredentials(view, view.get('node', id), new OrderFeed(view).complete(id))
+  return describeHeldCredentials(view, view.get('node', id))
 }
 
 const authOf = (username) => btoa(JSON.stringify({ username, password: 'honey' }))

@@ -8,23 +8,22 @@ import type { Site } from '../dispatch/sites.ts'
 import { asToken } from '../object/access/credential.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import type { Secret } from '../object/secret.ts'
+import { withNodeSecretsInSpec } from '../object/node-secrets.ts'
+import { type Secret, versionLabel } from '../object/secret.ts'
 import { isAssigned, type Task } from '../object/task.ts'
-import { noOrders, type StorageOrders } from '../object/volume/storage-order.ts'
+import { noOrders } from '../object/volume/storage-order.ts'
 import { hasLogin } from '../spec/registry-login.ts'
 import { changeAdvice, owningStack } from '../spec/service-advice.ts'
+import { formatNames } from '../status/wording.ts'
 import { familyNameOf, newerVersionOf } from '../store/backup-targets.ts'
 import { certificateOwnerOf } from '../store/certificates.ts'
 import { hostsOf } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
-import { formatNames } from './wording.ts'
+import { OrderFeed } from './volume/order-feed.ts'
 
 /** Returns an introduction and one sentence for each item, or nothing if the node has no credentials. */
-export function describeHeldCredentials(
-  view: View,
-  node: Node,
-  { groups }: StorageOrders = noOrders,
-): readonly string[] {
+export function describeHeldCredentials(view: View, node: Node): readonly string[] {
+  const { groups } = new OrderFeed(view).complete(node.id) ?? noOrders
   const tasks = view.tasksOfNode(node.id).filter(isAssigned)
   // The node of a copy downloads the images, but gets no secrets.
   const copied = groups.flatMap((order) => (order.type === 'copy' ? order.tasks : []))
@@ -49,20 +48,24 @@ export function describeHeldCredentials(
 
 /** A version that its stack has already replaced needs no further change. */
 function describeSecrets(view: View, task: Task): readonly string[] {
-  return (task.spec.container.secrets ?? []).flatMap(({ secretId, file }) => {
-    const secret = view.get('secret', secretId)
-    if (secret === undefined || newerVersionOf(view, secret.spec.name) !== undefined) return []
-    const { name, labels } = secret.spec
-    const stack = labels[namespaceLabel]
-    if (stack !== undefined)
-      return `The secret ${familyNameOf(view, name)}: change its value, and run "agent stack deploy ${shellWord(stack)}".`
-    const added = shellWord(`source=NEW,target=${file?.name ?? name}`)
-    const advice = changeAdvice(task, {
-      flags: `--secret-rm ${name} --secret-add ${added}`,
-      edit: 'name the secret NEW',
-    })
-    return `The secret ${name}: run "agent secret create NEW FILE", then ${advice}.`
-  })
+  return (withNodeSecretsInSpec(task).spec.container.secrets ?? []).flatMap(
+    ({ secretId, file }) => {
+      const secret = view.get('secret', secretId)
+      if (secret === undefined || newerVersionOf(view, secret.spec.name) !== undefined) return []
+      const { name, labels } = secret.spec
+      const stack = labels[namespaceLabel]
+      if (stack !== undefined)
+        return `The secret ${familyNameOf(view, name)}: change its value, and run "agent stack deploy ${shellWord(stack)}".`
+      if (task.nodeSecrets?.some((each) => each.secretId === secretId))
+        return `The secret ${name}: run "agent secret create --label ${versionLabel}=${familyNameOf(view, name)} NEW FILE".`
+      const added = shellWord(`source=NEW,target=${file?.name ?? name}`)
+      const advice = changeAdvice(task, {
+        flags: `--secret-rm ${name} --secret-add ${added}`,
+        edit: 'name the secret NEW',
+      })
+      return `The secret ${name}: run "agent secret create NEW FILE", then ${advice}.`
+    },
+  )
 }
 
 function describeTarget(view: View, { spec: { name } }: Secret): string {

@@ -1,0 +1,166 @@
+// Tests the secrets that skep.node-secret selects by the labels of a box.
+
+import t from 'tap'
+import { decodeText, encodeText } from '../../../core/base/text.ts'
+import { versionLabel } from '../../../core/object/secret.ts'
+import { oneOffSpec } from '../../../core/spec/one-off.ts'
+import { secretSpec } from '../command/access/support.ts'
+import { everywhere } from './support/fleet.ts'
+import { onEachNode, only, shop, withLabels } from './support/shops.ts'
+import { TimedShops } from './support/windows.ts'
+
+const withKey = (entry) => withLabels(entry, { 'skep.node-secret': 'key=site' })
+const app = (version = 1) => ({ web: withKey(onEachNode(everywhere(`good:0_${version}`))) })
+
+class Sites extends TimedShops {
+  /** The site of each box has the name of the box. */
+  constructor(boxes = 'abc') {
+    super(boxes)
+    for (const box of this.boxes) this.label(box, { site: box, ring: box === 'a' ? 'pilot' : '' })
+  }
+
+  /** Uploads the sites' values as a client does. A value after "#" only changes the version's name. */
+  values(values, more = {}) {
+    const files = Object.entries(values).map(([site, value]) => {
+      const family = `shop_key.${site}`
+      const name = `${family}.${value.replace('#', '-')}`
+      const spec = { ...secretSpec(name), data: encodeText(value.split('#')[0]) }
+      const { id } =
+        this.cluster.view.named('secret', name) ??
+        this.cluster.submit({ type: 'secret.create', spec })
+      return { kind: 'secret', id, name, labels: { ...spec.labels, [versionLabel]: family } }
+    })
+    return { files, ...more }
+  }
+
+  /** Returns the files of the running containers of each box. */
+  mounted() {
+    const contents = ({ secretId, file }) =>
+      `${file.name}=${decodeText(this.cluster.view.get('secret', secretId).spec.data)}`
+    return this.boxes
+      .map((box) => this.tasksOn(box).flatMap(({ spec }) => spec.container.secrets.map(contents)))
+      .join(' ')
+  }
+}
+
+const first = { a: 'a1', b: 'b1', c: 'c1' }
+
+function opened(files = app()) {
+  const fleet = new Sites()
+  fleet.settle(files, fleet.values(first)).takeStarts()
+  return fleet
+}
+
+t.test('a changed value restarts only its box, and a rollback returns it', async (t) => {
+  const fleet = opened()
+  t.equal(fleet.mounted(), 'key=a1 key=b1 key=c1')
+  fleet.settle(app(), fleet.values({ ...first, a: 'a1#again', b: 'b2' }))
+  t.same([fleet.mounted(), fleet.takeStarts()], ['key=a1 key=b2 key=c1', ['b web 1']])
+  fleet.rollBack()
+  t.same([fleet.run(30).mounted(), fleet.takeStarts()], ['key=a1 key=b1 key=c1', ['b web 1']])
+  t.same(fleet.problems(), [])
+})
+
+t.test('no box ever receives the value of another site', async (t) => {
+  const fleet = new Sites(Array.from({ length: 100 }, (_, at) => `s${at}`))
+  const values = Object.fromEntries(fleet.boxes.map((box) => [box, `${box}-1`]))
+  const received = new Set()
+  fleet.cluster.onAssignments = (box, { files }) => {
+    for (const { data } of files) received.add(`${box} ${decodeText(data)}`)
+  }
+  fleet.settle(app(), fleet.values(values)).takeStarts()
+  fleet.settle(app(), fleet.values({ ...values, s7: 's7-2' }))
+  t.same(fleet.takeStarts(), ['s7 web 1'])
+  t.same(received, new Set([...fleet.boxes.map((box) => `${box} ${box}-1`), 's7 s7-2']))
+})
+
+t.test('a box waits for its secret without stopping a release', async (t) => {
+  const fleet = new Sites()
+  const { c: _, ...two } = first
+  fleet.settle(app(), fleet.values(two))
+  t.match(fleet.problems(), [
+    /needs the secret key\.c \(c: does not exist\); add it to the secrets/,
+  ])
+  t.equal(fleet.settle(app(2), fleet.values(two)).run(200).versions(), '2 2 -')
+  t.equal(fleet.settle(app(2), fleet.values(first)).run(60).mounted(), 'key=a1 key=b1 key=c1')
+  t.same(fleet.problems(), [])
+})
+
+t.test('a box follows its label, and keeps its task if it cannot', async (t) => {
+  const fleet = opened()
+  t.match(fleet.label('c', { site: 'd' }), [/still has a secret .* without the secret key\.d/])
+  t.match(fleet.label('c', {}), [/without the node label site/])
+  t.same([fleet.run(60).mounted(), fleet.takeStarts()], ['key=a1 key=b1 key=c1', []])
+  t.same(fleet.label('c', { site: 'a' }), [])
+  t.equal(fleet.run(30).mounted(), 'key=a1 key=b1 key=a1')
+})
+
+t.test('a new value waits for the window, unless the deployment has --now', async (t) => {
+  const fleet = opened()
+  fleet.open('* 1 * * *', 'abc')
+  const changed = { ...first, b: 'b2' }
+  t.match(fleet.deploy(app(), fleet.values(changed)), [/shop_key\.b.* --now/])
+  t.equal(fleet.until(0.99).mounted(), 'key=a1 key=b1 key=c1')
+  t.equal(fleet.until(1.02).mounted(), 'key=a1 key=b2 key=c1')
+  fleet.until(3).settle(app(), fleet.values({ ...changed, c: 'c2' }))
+  t.equal(fleet.mounted(), 'key=a1 key=b2 key=c1')
+  fleet.settle(app(), fleet.values({ ...changed, c: 'c2' }, { isUrgent: true }))
+  t.equal(fleet.mounted(), 'key=a1 key=b2 key=c2')
+})
+
+t.test('a paused box keeps its value through many deployments', async (t) => {
+  const fleet = opened().set('b', 'pause')
+  for (let version = 2; version < 16; version++)
+    fleet.settle(app(), fleet.values({ ...first, b: `b${version}` }))
+  t.same([fleet.mounted(), fleet.takeStarts()], ['key=a1 key=b1 key=c1', []])
+  const { id } = fleet.cluster.view.named('secret', 'shop_key.b.b1')
+  t.throws(() => fleet.cluster.submit({ type: 'secret.remove', id }), /shop_web \(on b\)/)
+  t.notOk(fleet.cluster.view.named('secret', 'shop_key.b.b2'), 'unused versions are removed')
+  t.equal(fleet.set('b', 'active').run(30).mounted(), 'key=a1 key=b15 key=c1')
+})
+
+t.test('the migration, which runs at every deployment, restarts no other box', async (t) => {
+  const files = { job: withKey(shop(1).job), web: withKey(shop(1).web) }
+  const fleet = opened(files)
+  fleet.settle(files, fleet.values({ ...first, c: 'c2' }))
+  t.same(fleet.takeStarts(), ['a job 1', 'b job 1', 'c job 1', 'c web 1'])
+})
+
+t.test('a pilot cannot change the value of a site', async (t) => {
+  const fleet = opened()
+  t.throws(
+    () => fleet.deploy(app(2), fleet.values({ ...first, b: 'b2' }, { only })),
+    /secret shop_key\.b, which a node label selects, changes/,
+  )
+  t.equal(fleet.settle(app(2), fleet.values(first, { only })).versions(), '2 1 1')
+})
+
+t.test('the replicas of a site take turns', async (t) => {
+  const fleet = new Sites('a')
+  const web = withKey({ image: 'well:3000_1', rest: { mode: { type: 'replicated', replicas: 3 } } })
+  fleet.settle({ web }, fleet.values({ a: 'a1' }))
+  fleet.deploy({ web }, fleet.values({ a: 'a2' }))
+  const counts = Array.from({ length: 60 }, () => fleet.run(0.5).tasksOn('a').length)
+  t.same([Math.min(...counts) >= 2, fleet.mounted()], [true, 'key=a2,key=a2,key=a2'])
+})
+
+t.test('a deploy key needs no grant, and reaches no secret outside its stack', async (t) => {
+  const fleet = new Sites('ab')
+  const author = fleet.createKey()
+  const spec = { name: 'shop_key.b', labels: {}, data: encodeText('foreign') }
+  fleet.cluster.submit({ type: 'secret.create', spec })
+  const web = withKey(everywhere('good:0_1'))
+  t.equal(fleet.settle({ web }, fleet.values({ a: 'a1' }, { author })).mounted(), 'key=a1 ')
+})
+
+t.test("the site's value replaces an ordinary secret, and takes its mode", async (t) => {
+  const fleet = new Sites('a')
+  const spec = { ...secretSpec('shop_key'), data: encodeText('placeholder') }
+  const { id: secretId } = fleet.cluster.submit({ type: 'secret.create', spec })
+  const file = { name: 'key', uid: '70', gid: '70', mode: 0o400 }
+  const web = { ...app().web, container: { secrets: [{ secretId, secretName: spec.name, file }] } }
+  t.equal(fleet.settle({ web }, fleet.values({ a: 'a1' })).mounted(), 'key=a1')
+  t.same(fleet.tasksOn('a')[0].spec.container.secrets[0].file, file)
+  const options = { suffix: 'x', serviceId: '', slot: 0, hasDependencies: false, container: {} }
+  t.equal(oneOffSpec(fleet.service('web').spec, options).labels['skep.node-secret'], 'key=site')
+})
