@@ -132,7 +132,7 @@ t.teardown(async () => {
   await engine.close()
   rmSync(directory, { recursive: true, force: true })
 })
-const nodeId = await learnLevel(api, 5)
+const nodeId = await learnLevel(api, 6)
 const view = () => api.backend.stale().view
 await api.ask('POST', '/secrets/create', {
   Name: 'users',
