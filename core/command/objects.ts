@@ -5,7 +5,6 @@ import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
 import { isAwaitingNodes } from '../control/absence.ts'
 import { listNodes } from '../object/node.ts'
-import { nodeSecretLabel } from '../object/node-secrets.ts'
 import {
   type Config,
   encryptedLabel,
@@ -21,6 +20,7 @@ import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
 import { targetIn } from '../store/backup-targets.ts'
 import type { Draft } from '../store/draft.ts'
+import { isInUse } from '../store/level.ts'
 import { newTargetWarnings, removedTargetWarnings } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
 import { checkTemplating } from '../template/expand.ts'
@@ -176,18 +176,16 @@ function heldUsersOf(draft: Draft, kind: Kind, id: string): readonly string[] {
 
 /** A node that is down still runs its task, and needs the secret to start it again. */
 function siteUsersOf(draft: Draft, id: string): readonly string[] {
-  return draft
-    .all('service')
-    .filter(({ spec }) => spec.labels[nodeSecretLabel])
-    .flatMap((service) => {
-      const nodes = draft
-        .tasksOfService(service.id)
-        .filter(
-          (task) => mayBeRunning(task) && task.nodeSecrets?.some(({ secretId }) => secretId === id),
-        )
-        .flatMap(({ nodeId }) => draft.get('node', nodeId ?? '') ?? [])
-      return nodes.length === 0 ? [] : `${service.spec.name} (on ${listNodes(nodes)})`
-    })
+  const tasks = (isInUse(draft, 'node-secret-label') ? draft.all('task') : []).filter(
+    (task) =>
+      task.nodeSecrets?.some(({ secretId }) => secretId === id) &&
+      mayBeRunning(task) &&
+      draft.get('service', task.serviceId) !== undefined,
+  )
+  return [...Map.groupBy(tasks, ({ serviceName }) => serviceName)].flatMap(([name, own]) => {
+    const nodes = own.flatMap(({ nodeId }) => draft.get('node', nodeId ?? '') ?? [])
+    return nodes.length === 0 ? [] : `${name} (on ${listNodes(nodes)})`
+  })
 }
 
 function refuseInUse({ kind, spec }: Secret | Config, services: readonly string[]): void {

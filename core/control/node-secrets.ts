@@ -2,59 +2,118 @@
 // changed, so this is no release, and the other nodes keep their tasks. A box still waits for its update window.
 
 import { equal } from '../base/equal.ts'
+import { asId, type TaskId } from '../base/id.ts'
 import { minuteMs } from '../base/time.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
 import { nodeSecretLabel } from '../object/node-secrets.ts'
 import type { Service } from '../object/service.ts'
-import { isUp, type Task } from '../object/task.ts'
+import { type DesiredState, isAssigned, isUp, type Task } from '../object/task.ts'
 import { windowsAt } from '../object/window.ts'
 import { findNodeSecrets } from '../schedule/node-secrets.ts'
 import { forTask, usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
+import { familyNameOf } from '../store/backup-targets.ts'
+import type { Draft } from '../store/draft.ts'
 import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { type ControlPass, tasksIn } from './controller.ts'
 import { isOfFleet } from './fleet/records.ts'
 import { putTask } from './new-tasks.ts'
-import { slotsOf } from './slots.ts'
-import { nextStateOf } from './update-settings.ts'
+import { slotsOf, type TaskSlot } from './slots.ts'
+import { isDirty } from './task-change.ts'
+import { isHalted, nextStateOf, retryAtMs } from './update-settings.ts'
+import { fallbackOn, targetOn } from './version/node-version.ts'
+import { hasPassedTrial } from './version/trial.ts'
 
 /** A job gets the new value in its next run. */
 export function followNodeSecrets(pass: ControlPass, service: Service): void {
   const { draft } = pass
-  const { labels } = service.spec
-  if (!labels[nodeSecretLabel] || service.job !== undefined) return
-  const isUrgent = historyOf(draft, labels[namespaceLabel] ?? '')?.rollout.isUrgent === true
-  const closedUntilMs = windowsAt(draft)
+  if (!service.spec.labels[nodeSecretLabel] || service.job !== undefined) return
   const slots = slotsOf(tasksIn(pass, service))
-  for (const { number, active } of slots) {
-    const [task, other] = active
+  for (const slot of slots) {
+    const task = replaceableTaskOf(service, slot)
     const node = draft.get('node', task?.nodeId ?? '')
-    if (task === undefined || other !== undefined || node === undefined) continue
-    if (!hasOutdatedSecret(draft, task, node)) continue
-    const opensAtMs = isOfFleet(service.spec) && !isUrgent ? closedUntilMs(node) : undefined
-    if (opensAtMs !== undefined) {
-      pass.wake(opensAtMs === 0 ? draft.nowMs + minuteMs : opensAtMs - draft.wall.offsetMs)
+    if (task === undefined || node === undefined || !hasOutdatedSecret(draft, task, node)) continue
+    if (isDueForRelease(draft, task)) continue
+    const isWaitedFor = (other: TaskSlot): boolean =>
+      other !== slot && isTakingValue(draft, service, other, node)
+    if (slot.number > 0 && slots.some(isWaitedFor)) continue
+    const dueMs = Math.max(
+      windowOpensAtMs(draft, service, task, node),
+      retryAtMs(successorsOf(slot, task)),
+    )
+    if (dueMs > draft.nowMs) {
+      pass.wake(dueMs)
       continue
     }
-    // The replicas of one site take turns.
-    const isSiteBusy = ({ active: [first, second] }: (typeof slots)[number]): boolean =>
-      first !== undefined &&
-      first !== task &&
-      (second !== undefined || !isUp(first)) &&
-      [first, second].some((each) => isSameSite(draft, each, node))
-    if (number > 0 && slots.some(isSiteBusy)) continue
-    const { restarts: _restarts, ...again } = { ...task, desiredState: 'ready' } as const
-    if (!isEligible(draft, forTask(usageOf(draft, node), again), again)) continue
-    putTask(pass, service, { slot: task, desiredState: nextStateOf(service), from: task })
-    if (number > 0) return
+    const desiredState = [nextStateOf(service), 'ready' as const].find((state) =>
+      fitsOn(draft, node, task, state),
+    )
+    if (desiredState === undefined) continue
+    putTask(pass, service, { slot: task, desiredState, from: task })
+    if (slot.number > 0) return
   }
 }
 
-function isSameSite(view: View, task: Task | undefined, node: Node): boolean {
-  const own = view.get('node', task?.nodeId ?? '')
-  if (task === undefined || own === undefined) return false
+/** A slot that has used up its restarts may have failed because of the value. */
+function replaceableTaskOf(service: Service, { active, tasks }: TaskSlot): Task | undefined {
+  if (active.length > 0) return active.length === 1 ? active[0] : undefined
+  const last = tasks.at(-1)
+  const hasFailed = last?.status.state === 'failed' && last.desiredState !== 'remove'
+  return hasFailed && !isDirty(service, last) ? last : undefined
+}
+
+export function successorsOf({ tasks }: TaskSlot, task: Task): readonly Task[] {
+  return tasks.slice(tasks.indexOf(task) + 1)
+}
+
+/** The release's task gets the value, which may be meant only for the new version. */
+function isDueForRelease(view: View, task: Task): boolean {
+  const stored = view.get('service', task.serviceId)
+  if (stored === undefined || isHalted(stored.updateStatus)) return false
+  const hasFallenBack = fallbackOn(view, stored, task.nodeId) !== undefined
+  return !hasFallenBack && isDirty(targetOn(view, stored, task.nodeId), task)
+}
+
+/** The replicas of one site take turns, and stop at a value that does not work. */
+function isTakingValue(
+  draft: Draft,
+  service: Service,
+  { active, tasks }: TaskSlot,
+  node: Node,
+): boolean {
+  const placed = tasks.findLast(isAssigned)
+  if (placed === undefined || !isSameSite(draft, placed, node)) return false
+  const isUnproved = (task: Task): boolean =>
+    !hasOutdatedSecret(draft, task, node) && !hasPassedTrial(service, task, draft.nowMs)
+  return active.length > 1 || active.some(isUnproved)
+}
+
+/** Returns 0 if the box need not wait. `--now` applies to the deployment's values, and not to a later label. */
+function windowOpensAtMs(draft: Draft, { spec }: Service, task: Task, node: Node): number {
+  const opensAtMs = isOfFleet(spec) && isUp(task) ? windowsAt(draft)(node) : undefined
+  if (opensAtMs === undefined) return 0
+  const isUrgent = historyOf(draft, spec.labels[namespaceLabel] ?? '')?.rollout.isUrgent === true
+  const isSameLabel = findNodeSecrets(draft, task.serviceLabels, node).every(
+    ({ secret }, at) =>
+      familyNameOf(draft, secret?.spec.name ?? '') ===
+      familyNameOf(draft, task.nodeSecrets?.[at]?.secretName ?? ''),
+  )
+  if (isUrgent && isSameLabel) return 0
+  return opensAtMs === 0 ? draft.nowMs + minuteMs : opensAtMs - draft.wall.offsetMs
+}
+
+/** The handover would drop a successor that the scheduler refuses, and this controller would create it again. */
+function fitsOn(draft: Draft, node: Node, task: Task, desiredState: DesiredState): boolean {
+  const { restarts: _restarts, ...fresh } = task
+  const successor = { ...fresh, id: asId<TaskId>('successor'), desiredState }
+  return isEligible(draft, forTask(usageOf(draft, node), successor), successor)
+}
+
+function isSameSite(view: View, task: Task, node: Node): boolean {
+  const own = view.get('node', task.nodeId ?? '')
+  if (own === undefined) return false
   const keysOn = (each: Node): readonly string[] =>
     findNodeSecrets(view, task.serviceLabels, each).map(({ key }) => key)
   return equal(keysOn(own), keysOn(node))

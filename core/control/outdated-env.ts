@@ -9,7 +9,8 @@ import { labelObstacles, siteObstacles } from '../schedule/node-labels.ts'
 import { secretObstacles } from '../schedule/node-secrets.ts'
 import { restartCommand } from '../spec/service-advice.ts'
 import type { View } from '../store/view.ts'
-import { hasOutdatedSecret } from './node-secrets.ts'
+import { hasOutdatedSecret, successorsOf } from './node-secrets.ts'
+import { slotsOf } from './slots.ts'
 
 export interface OutdatedEnv extends Pick<Task, 'serviceId' | 'serviceName'> {
   readonly message: string
@@ -23,7 +24,7 @@ export interface OutdatedEnv extends Pick<Task, 'serviceId' | 'serviceName'> {
 export function findOutdatedEnv(view: View, node: Node): readonly OutdatedEnv[] {
   const changesOf = (task: Task): readonly string[] => [
     ...(task.nodeEnv ? outdatedVariables(task, node.spec.labels).map(describe) : []),
-    ...(isSecretStuck(view, task, node) ? ['a secret that its labels no longer select'] : []),
+    ...(isSecretStuck(view, task, node) ? ['an outdated secret'] : []),
   ]
   const outdated = view
     .tasksOfNode(node.id)
@@ -44,12 +45,17 @@ export function findOutdatedEnv(view: View, node: Node): readonly OutdatedEnv[] 
   })
 }
 
-/** node-secrets.ts replaces the task as soon as it can have the other secret. */
+/** node-secrets.ts replaces the task as soon as a successor can have the other secret, and works. */
 function isSecretStuck(view: View, task: Task, node: Node): boolean {
-  return (
-    task.nodeSecrets !== undefined &&
-    siteObstacles(view, task.serviceLabels, node).length > 0 &&
-    hasOutdatedSecret(view, task, node)
+  if (!hasOutdatedSecret(view, task, node)) return false
+  return siteObstacles(view, task.serviceLabels, node).length > 0 || hasFailedSuccessor(view, task)
+}
+
+function hasFailedSuccessor(view: View, task: Task): boolean {
+  const slots = task.nodeSecrets ? slotsOf(view.tasksOfService(task.serviceId)) : []
+  const slot = slots.find(({ tasks }) => tasks.includes(task))
+  return (slot ? successorsOf(slot, task) : []).some(
+    ({ status: { state } }) => state === 'failed' || state === 'rejected',
   )
 }
 
@@ -80,6 +86,12 @@ function remedyFor(
     return {
       help: `Its next task cannot start there without ${missing.requirement}: ${missing.remedy}. To list the secrets, run:`,
       command: 'agent secret ls',
+    }
+  }
+  if (isSecretStuck(view, first, node)) {
+    return {
+      help: 'The tasks with the new value fail. To see why, run:',
+      command: `agent service ps ${first.serviceName}`,
     }
   }
   // A stopped container of such a service would not be replaced.

@@ -73,14 +73,22 @@ export function passwordWarnings(
 
 /** Names the secrets whose contents a rollback changes for running services. */
 export function secretWarnings(
-  { files }: StackState,
+  { stack, files }: StackState,
+  content: StackContent,
   steps: readonly ServiceStep[],
 ): readonly string[] {
+  const newest = new Map(files.map((file) => [familyOf(file), file.id]))
+  const specs = content.services.map(({ spec }) => spec)
+  const ofSites = siteFiles(stack, content.files, specs)
+    .filter(
+      (file) => files.some(({ id }) => id === file.id) && newest.get(familyOf(file)) !== file.id,
+    )
+    .map(familyOf)
   const families = new Map(files.map((file) => [file.id, familyOf(file)]))
   const changes = steps
     .flatMap(({ before, wanted }) => (before ? restoredSecrets(before.spec, wanted.spec) : []))
     .map(({ secretId, secretName }) => families.get(secretId) ?? `secret ${secretName}`)
-  return [...new Set(changes)].map(restoredSecretText)
+  return [...new Set([...changes, ...ofSites])].map(restoredSecretText)
 }
 
 /** Refuses the services whose secrets or configs no longer exist. */
@@ -127,16 +135,13 @@ export function obsoleteFiles(
       Object.values(hostSecretsOf(labels)).map((name) => `secret ${name}`),
     ),
   )
-  const ofSites = specs.filter(({ labels }) => labels[nodeSecretLabel])
   const used = [
     ...content.files,
     ...specs.flatMap(mountedFiles),
     // An earlier target may have the only usable backups, and its secret the only copy of their password.
     ...targetsOf(files, specs),
     ...kept.filter((file) => ofHosts.has(familyOf(file))),
-    ...kept.filter((file) =>
-      ofSites.some(({ labels }) => isNodeSecretName(labels, file.name, `${stack}_`)),
-    ),
+    ...siteFiles(stack, kept, specs),
   ]
   const usedIds = new Set(used.map(({ id }) => id))
   return files.filter(
@@ -144,6 +149,19 @@ export function obsoleteFiles(
       file.labels[namespaceLabel] === stack &&
       families.has(familyOf(file)) &&
       !usedIds.has(file.id),
+  )
+}
+
+/** Returns the secrets among which the specs choose by a node's labels. */
+function siteFiles(
+  stack: string,
+  files: readonly RevisionFile[],
+  specs: readonly ServiceSpec[],
+): readonly RevisionFile[] {
+  const users = specs.filter(({ labels }) => labels[nodeSecretLabel])
+  return files.filter(
+    ({ kind, name }) =>
+      kind === 'secret' && users.some(({ labels }) => isNodeSecretName(labels, name, `${stack}_`)),
   )
 }
 
@@ -156,14 +174,17 @@ function targetsOf(
   return files.filter(({ kind, name }) => kind === 'secret' && names.has(name))
 }
 
-/** Returns the versions of the stack's secrets that the services' host names use. */
+/** Returns the versions of the stack's secrets that the services' host names and sites use. */
 export function hostSecrets(
   { stack, files }: StackState,
   services: readonly RunningService[],
 ): readonly RevisionFile[] {
   const newest = new Map(files.map((file) => [familyOf(file), file]))
   const names = services.flatMap(({ spec }) => Object.values(hostSecretsOf(spec.labels)))
-  return [...new Set(names)]
-    .flatMap((name) => newest.get(`secret ${name}`) ?? [])
-    .filter((file) => belongsTo(file, stack))
+  const specs = services.map(({ spec }) => spec)
+  const used = [
+    ...names.flatMap((name) => newest.get(`secret ${name}`) ?? []),
+    ...siteFiles(stack, [...newest.values()], specs),
+  ]
+  return [...new Set(used)].filter((file) => belongsTo(file, stack))
 }

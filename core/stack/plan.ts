@@ -124,7 +124,7 @@ function accessWarnings(
 ): readonly string[] {
   const warnings = [
     ...passwordWarnings(state, content, intent),
-    ...secretWarnings(state, steps),
+    ...secretWarnings(state, content, steps),
     ...steps.flatMap(({ before, wanted }) =>
       before ? restoredWarnings(before.spec, wanted.spec) : [],
     ),

@@ -1,4 +1,4 @@
-// Notes the tasks that still have the old value of a node label in their environment.
+// Notes the tasks that still have the old value of a node label, or of a secret that such a label selects.
 
 import { findOutdatedEnv } from '../control/outdated-env.ts'
 import type { View } from '../store/view.ts'
@@ -24,7 +24,7 @@ export function findNodeEnvNotes(
         kind: 'service',
         subject: serviceName,
         serviceId,
-        title: `${serviceName} has the old value of a node label`,
+        title: `${serviceName} has an old value on a node`,
         message: isSummary
           ? `${message} It also has old values on ${formatCount(entries.length - 1, 'other node')}, and "${restart}" replaces all its tasks.`
           : message,

@@ -5,6 +5,8 @@
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
 import { networkOwnerOf } from '../../../core/object/host-access.ts'
+import { namespaceLabel } from '../../../core/object/name-scope.ts'
+import { isNodeSecretName } from '../../../core/object/node-secrets.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { scopedName } from '../../../core/object/stack-names.ts'
 import { newFileId, type RevisionService } from '../../../core/object/stack-revision.ts'
@@ -162,8 +164,13 @@ async function checkPlan(
   if (Refusals.length > 0) throw refusalOf(resolved.loaded, { ...plan, Refusals })
 }
 
-function isMounted({ task: { container } }: ServiceSpec, { kind, name }: StackFile): boolean {
+function isMounted(
+  { labels, task: { container } }: ServiceSpec,
+  { kind, name }: StackFile,
+): boolean {
+  const prefix = `${labels[namespaceLabel]}_`
   return kind === 'secret'
-    ? (container.secrets ?? []).some(({ secretName }) => secretName === name)
+    ? (container.secrets ?? []).some(({ secretName }) => secretName === name) ||
+        isNodeSecretName({ ...container.labels, ...labels }, name, prefix)
     : (container.configs ?? []).some(({ configName }) => configName === name)
 }

@@ -4,9 +4,10 @@ import t from 'tap'
 import { decodeText, encodeText } from '../../../core/base/text.ts'
 import { versionLabel } from '../../../core/object/secret.ts'
 import { oneOffSpec } from '../../../core/spec/one-off.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import { secretSpec } from '../command/access/support.ts'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, only, shop, withLabels } from './support/shops.ts'
+import { onEachNode, only, shop, withLabels, withUpdate } from './support/shops.ts'
 import { TimedShops } from './support/windows.ts'
 
 const withKey = (entry) => withLabels(entry, { 'skep.node-secret': 'key=site' })
@@ -16,6 +17,12 @@ class Sites extends TimedShops {
   /** The site of each box has the name of the box. */
   constructor(boxes = 'abc') {
     super(boxes)
+    const imageOn = this.cluster.imageOn
+    // A value such as "broken" or "crash" decides how the task behaves.
+    this.cluster.imageOn = (box, task) => {
+      const [, fault] = /\.(broken|crash)$/.exec(task.spec.container.secrets?.[0]?.secretName) ?? []
+      return { broken: 'broken', crash: 'crash:1000' }[fault] ?? imageOn(box, task)
+    }
     for (const box of this.boxes) this.label(box, { site: box, ring: box === 'a' ? 'pilot' : '' })
   }
 
@@ -38,7 +45,9 @@ class Sites extends TimedShops {
     const contents = ({ secretId, file }) =>
       `${file.name}=${decodeText(this.cluster.view.get('secret', secretId).spec.data)}`
     return this.boxes
-      .map((box) => this.tasksOn(box).flatMap(({ spec }) => spec.container.secrets.map(contents)))
+      .map((box) =>
+        this.tasksOn(box).flatMap(({ spec }) => (spec.container.secrets ?? []).map(contents)),
+      )
       .join(' ')
   }
 }
@@ -56,7 +65,7 @@ t.test('a changed value restarts only its box, and a rollback returns it', async
   t.equal(fleet.mounted(), 'key=a1 key=b1 key=c1')
   fleet.settle(app(), fleet.values({ ...first, a: 'a1#again', b: 'b2' }))
   t.same([fleet.mounted(), fleet.takeStarts()], ['key=a1 key=b2 key=c1', ['b web 1']])
-  fleet.rollBack()
+  t.match(fleet.rollBack().join(), /secret shop_key\.b goes back to an earlier value/)
   t.same([fleet.run(30).mounted(), fleet.takeStarts()], ['key=a1 key=b1 key=c1', ['b web 1']])
   t.same(fleet.problems(), [])
 })
@@ -88,7 +97,9 @@ t.test('a box waits for its secret without stopping a release', async (t) => {
 
 t.test('a box follows its label, and keeps its task if it cannot', async (t) => {
   const fleet = opened()
-  t.match(fleet.label('c', { site: 'd' }), [/still has a secret .* without the secret key\.d/])
+  t.match(fleet.label('c', { site: 'd' }), [
+    /still has an outdated secret.* without the secret key\.d/,
+  ])
   t.match(fleet.label('c', {}), [/without the node label site/])
   t.same([fleet.run(60).mounted(), fleet.takeStarts()], ['key=a1 key=b1 key=c1', []])
   t.same(fleet.label('c', { site: 'a' }), [])
@@ -106,6 +117,8 @@ t.test('a new value waits for the window, unless the deployment has --now', asyn
   t.equal(fleet.mounted(), 'key=a1 key=b2 key=c1')
   fleet.settle(app(), fleet.values({ ...changed, c: 'c2' }, { isUrgent: true }))
   t.equal(fleet.mounted(), 'key=a1 key=b2 key=c2')
+  fleet.label('c', { site: 'a', 'skep.window': '* 1 * * *' })
+  t.equal(fleet.run(60).mounted(), 'key=a1 key=b2 key=c2', 'a later label waits again')
 })
 
 t.test('a paused box keeps its value through many deployments', async (t) => {
@@ -163,4 +176,61 @@ t.test("the site's value replaces an ordinary secret, and takes its mode", async
   t.same(fleet.tasksOn('a')[0].spec.container.secrets[0].file, file)
   const options = { suffix: 'x', serviceId: '', slot: 0, hasDependencies: false, container: {} }
   t.equal(oneOffSpec(fleet.service('web').spec, options).labels['skep.node-secret'], 'key=site')
+})
+
+t.test(
+  'a value that fails is retried with pauses, is reported, and can be corrected',
+  async (t) => {
+    const { web } = app()
+    const ports = [{ protocol: 'tcp', targetPort: 80, publishedPort: 80, publishMode: 'host' }]
+    const early = withUpdate(web, { order: 'start-first' })
+    const kinds = {
+      web,
+      early,
+      bound: { ...early, rest: { ...early.rest, endpoint: { mode: 'vip', ports } } },
+      once: { ...web, task: { ...web.task, restart: { condition: 'none' } } },
+    }
+    for (const [kind, entry] of Object.entries(kinds)) {
+      for (const value of ['broken', 'crash']) {
+        const [fleet, ids] = [opened({ web: entry }), new Set()]
+        fleet.cluster.onAssignments = (_, { tasks }) => {
+          for (const { id } of tasks) ids.add(id)
+        }
+        fleet.settle({ web: entry }, fleet.values({ ...first, b: value })).run(270)
+        t.ok(ids.size < 30, `${kind}, ${value}: ${ids.size} tasks`)
+        const conditions = conditionsOf(fleet.cluster.view, { nowMs: fleet.cluster.nowMs })
+        t.match(JSON.stringify(conditions), /shop_web/)
+        fleet.settle({ web: entry }, fleet.values({ ...first, b: 'b2' })).run(90)
+        t.equal(fleet.mounted(), 'key=a1 key=b2 key=c1')
+      }
+    }
+  },
+)
+
+t.test('a value that fails reaches one replica', async (t) => {
+  const fleet = new Sites('a')
+  const web = withKey({ image: 'good:0_1', rest: { mode: { type: 'replicated', replicas: 3 } } })
+  fleet.settle({ web }, fleet.values({ a: 'a1' }))
+  fleet.settle({ web }, fleet.values({ a: 'crash' })).run(300)
+  t.equal(fleet.mounted().match(/a1/g).length, 2)
+})
+
+t.test('a value that comes with a release is only for the new version', async (t) => {
+  const files = (version) => ({ job: shop(version).job, web: withKey(shop(version).web) })
+  const fleet = opened(files(1))
+  fleet.settle(files(2), fleet.values({ ...first, c: 'c2' })).run(120)
+  t.same(
+    fleet.takeStarts().filter((each) => each.startsWith('c')),
+    ['c job 2', 'c web 2'],
+  )
+  t.equal(fleet.mounted(), 'key=a1 key=b1 key=c2')
+})
+
+t.test('a revision has the values of a service that it has spared', async (t) => {
+  const other = (version) => onEachNode(everywhere(`good:0_${version}`))
+  const fleet = opened({ ...app(), other: other(1) })
+  fleet.settle({ other: other(2) }, { isPruning: false, spared: ['shop_web'] }).run(120)
+  fleet.settle({ ...app(), other: other(2) }, fleet.values({ ...first, b: 'b2' })).run(120)
+  fleet.rollBack(2)
+  t.equal(fleet.run(120).mounted(), 'key=a1 key=b1 key=c1')
 })

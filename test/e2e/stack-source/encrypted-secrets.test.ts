@@ -59,40 +59,6 @@ t.test('a container reads the plaintext of a file that a deploy key has sent', a
   t.notMatch(agent.log(), 'hunter2')
 })
 
-t.test('a container reads the value of its site, out of 100, and follows a change', async (t) => {
-  const [path, node] = [join(host.directory, 'sites.yml'), host.name]
-  const write = (site: string, value: string): void =>
-    writeFileSync(
-      join(host.directory, `${site}.age`),
-      execFileSync('age', ['-r', shopRecipient], { input: value }),
-    )
-  const sites = Array.from({ length: 100 }, (_, at) => `s${at}`)
-  for (const site of sites) write(site, `${site}-1`)
-  const web = {
-    image: 'web:1.0',
-    labels: { 'skep.node-secret': 'api_key=site' },
-    stop_grace_period: '1s',
-    deploy: { update_config: { monitor: '100ms' } },
-  }
-  const labels = { 'skep.encrypted': 'age' }
-  const secrets = sites.map((site) => [`api_key.${site}`, { file: `./${site}.age`, labels }])
-  writeFileSync(
-    path,
-    JSON.stringify({ services: { pos: web }, secrets: Object.fromEntries(secrets) }),
-  )
-  const deploySites = () =>
-    withKey('stack', 'deploy', '--detach=false', '--resolve-image=never', '-c', path, 'shop')
-  const read = async () =>
-    (await agent.cli('exec', 'shop_pos.1', 'grep', '-r', '', '/run/secrets/')).stdout.trim()
-  await agent.mustCli('node', 'update', '--label-add', 'site=s7', node)
-  t.match(await deploySites(), { code: 0 })
-  t.equal(await read(), '/run/secrets/api_key:s7-1')
-  write('s7', 's7-2')
-  t.match(await deploySites(), { code: 0 })
-  await waitFor({ what: 'new value', timeoutMs }, async () => (await read()).match(':s7-2')?.[0])
-  await agent.mustCli('service', 'rm', 'shop_pos')
-})
-
 t.test("a deploy key can neither use another stack's key nor rotate the keys", async (t) => {
   encrypt('other', await agent.mustCli('stack', 'recipient', 'blog'))
   t.match(await deploy(), { code: 1, stderr: 'encrypted for other recipients' })
@@ -140,6 +106,40 @@ t.test('the web UI shows the keys, the audit trail, and followed stacks and imag
   t.same(await checkLegibility(tab, 'followed-stacks'), [])
   await tab.go('#/service/shop_web', /Automatic updates Follows its tag/)
   t.same(tab.errors, [])
+})
+
+t.test('a container reads the value of its site, out of 100, and follows a change', async (t) => {
+  const [path, node] = [join(host.directory, 'sites.yml'), host.name]
+  const write = (site: string, value: string): void =>
+    writeFileSync(
+      join(host.directory, `${site}.age`),
+      execFileSync('age', ['-r', shopRecipient], { input: value }),
+    )
+  const sites = Array.from({ length: 100 }, (_, at) => `s${at}`)
+  for (const site of sites) write(site, `${site}-1`)
+  const web = {
+    image: 'web:1.0',
+    labels: { 'skep.node-secret': 'api_key=site' },
+    stop_grace_period: '1s',
+    deploy: { update_config: { monitor: '100ms' } },
+  }
+  const labels = { 'skep.encrypted': 'age' }
+  const secrets = sites.map((site) => [`api_key.${site}`, { file: `./${site}.age`, labels }])
+  writeFileSync(
+    path,
+    JSON.stringify({ services: { pos: web }, secrets: Object.fromEntries(secrets) }),
+  )
+  const deploySites = () =>
+    withKey('stack', 'deploy', '--detach=false', '--resolve-image=never', '-c', path, 'shop')
+  const read = async () =>
+    (await agent.cli('exec', 'shop_pos.1', 'grep', '-r', '', '/run/secrets/')).stdout.trim()
+  await agent.mustCli('node', 'update', '--label-add', 'site=s7', node)
+  t.match(await deploySites(), { code: 0 })
+  t.equal(await read(), '/run/secrets/api_key:s7-1')
+  write('s7', 's7-2')
+  t.match(await deploySites(), { code: 0 })
+  await waitFor({ what: 'new value', timeoutMs }, async () => (await read()).match(':s7-2')?.[0])
+  await agent.mustCli('service', 'rm', 'shop_pos')
 })
 
 t.test('a restored manager has the keys of its backup', async (t) => {
