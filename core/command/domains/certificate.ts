@@ -239,7 +239,7 @@ export function storeRenewalWindow(
   const { issued, name } = certificate
   if (issued?.renewalId !== command.renewalId)
     throw new CodedError('conflict', `the certificate of ${name} has been replaced in the meantime`)
-  if (equal(issued.window, window)) return { id: certificate.id, warnings: [] }
+  if (issued.isRekeyed || equal(issued.window, window)) return { id: certificate.id, warnings: [] }
   const drawnMs = startMs + Math.floor(((endMs - startMs) * below(random, 1_000)) / 1_000)
   // A tenth of the certificate's lifetime is reserved for retries, regardless of the renewal time
   // that the CA suggests.

@@ -36,7 +36,9 @@ export function rekeyCertificate(
     ...(signing && { signing }),
     ...(signing && manager && { manager: { id: manager.id, sinceMs: wallMs } }),
     // An unused certificate would be served again if the name returned to the ACME server.
-    ...(issued && { issued: { ...issued, renewAtMs: Math.min(issued.renewAtMs, wallMs) } }),
+    ...(issued && {
+      issued: { ...issued, isRekeyed: true, renewAtMs: Math.min(issued.renewAtMs, wallMs) },
+    }),
   })
   if (source === 'authority') retryCertificate(draft, { type: 'certificate.retry', name }, context)
   const validUntil = (endMs: number): string =>

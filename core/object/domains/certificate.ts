@@ -97,6 +97,8 @@ export interface IssuedCertificate extends KeyedChain {
   readonly renewalId?: string
   /** The renewal window that the CA last suggested. */
   readonly window?: Validity
+  /** Set by `host rekey`. No renewal window can postpone the replacement of such a certificate. */
+  readonly isRekeyed?: true
   /** Set if the CA rejected a renewal order whose `replaces` field referred to this certificate. */
   readonly isReplaced?: true
   /**

@@ -602,3 +602,16 @@ t.test('host rekey replaces the key of a certificate from either authority', asy
   t.throws(() => changedBy('own.example'), /comes from the secret pem/)
   t.throws(() => changedBy('plain.example'), /has no private key/)
 })
+
+t.test('a renewal window does not cancel a rekey that has failed', async (t) => {
+  const world = settled()
+  const { key, renewalId, endMs } = world.certificate(shop).issued
+  world.authority.isUp = false
+  world.submit({ type: 'certificate.rekey', name: shop })
+  world.run(2_000)
+  const window = { startMs: endMs - 20 * dayMs, endMs: endMs - 19 * dayMs }
+  world.submit({ type: 'certificate.advised', name: shop, renewalId, window })
+  world.authority.isUp = true
+  world.pass(hourMs)
+  t.not(certificateFor(world.view, shop).key, key)
+})
