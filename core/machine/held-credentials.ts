@@ -15,7 +15,7 @@ import { noOrders } from '../object/volume/storage-order.ts'
 import { hasLogin } from '../spec/registry-login.ts'
 import { changeAdvice, owningStack } from '../spec/service-advice.ts'
 import { formatNames } from '../status/wording.ts'
-import { familyNameOf, newerVersionOf } from '../store/backup-targets.ts'
+import { familyNameOf } from '../store/backup-targets.ts'
 import { certificateOwnerOf } from '../store/certificates.ts'
 import { hostsOf } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
@@ -46,12 +46,11 @@ export function describeHeldCredentials(view: View, node: Node): readonly string
   ]
 }
 
-/** A version that its stack has already replaced needs no further change. */
 function describeSecrets(view: View, task: Task): readonly string[] {
   return (withNodeSecretsInSpec(task).spec.container.secrets ?? []).flatMap(
     ({ secretId, file }) => {
       const secret = view.get('secret', secretId)
-      if (secret === undefined || newerVersionOf(view, secret.spec.name) !== undefined) return []
+      if (secret === undefined) return []
       const { name, labels } = secret.spec
       const stack = labels[namespaceLabel]
       if (stack !== undefined)
