@@ -55,7 +55,6 @@ t.test('a move resumes after the leader and both of its ends were killed', async
   const sum = await site.inVolume(n1, 'large', `head -c ${sizeBytes} /dev/urandom >big; cksum big`)
   const receivedBytes = async (): Promise<number> =>
     Number((await site.lab.host(n2).run(['awk', '/eth0/ { print $2 }', '/proc/net/dev'])).stdout)
-  const startBytes = await receivedBytes()
   site.lab.host(n2).throttle({ rate: '40mbit', loss: 0 })
   await move('--detach', 'large', 'n2')
   const to = (await site.nodes()).find(({ hostname }) => hostname === 'n2')?.id
@@ -63,12 +62,17 @@ t.test('a move resumes after the leader and both of its ends were killed', async
     const json = await site.agent(n1).json({ path: `/skep/volumes/large/move?to=${to}` })
     return ((json as MoveJson).Progress?.SentBytes ?? 0) > 0
   })
+  // What has arrived but is not yet written dies with the agent, and a stream can hold a third of this file.
   await site.until('half of the file', async () => {
-    return (await receivedBytes()) - startBytes > 0.6 * sizeBytes
+    const kibibytes = await site.inVolume(n2, 'large', 'du -sk . | cut -f1')
+    return Number(kibibytes) * 1024 > 0.6 * sizeBytes
   })
-  await Promise.all([n1, n2].map((place) => site.agent(place).restart('kill')))
+  await Promise.all([n1, n2].map((place) => site.agent(place).kill()))
+  const startBytes = await receivedBytes()
+  await Promise.all([n1, n2].map((place) => site.agent(place).start()))
   t.equal(await site.awaitCounting(n2, 'large'), 'n1 stopped n2')
   t.equal(await site.inVolume(n2, 'large', 'cksum big'), sum)
-  t.ok((await receivedBytes()) - startBytes < 1.5 * sizeBytes, 'the first part was not sent again')
+  const share = ((await receivedBytes()) - startBytes) / sizeBytes
+  t.ok(share < 0.8, `the first part was not sent again (${share.toFixed(2)} of the file)`)
   await awaitGone(n1, 'large')
 })
