@@ -271,6 +271,8 @@ function processInput({ disableOutputProcessing, countUnreadBytes }: CliTools): 
       return ((await countUnreadBytes?.(0)) ?? input.size) > 0
     },
     pipe: (target) => {
+      // While a terminal closes, a read can fail with EIO instead of reporting the end of the input.
+      if (process.stdin.isTTY) process.stdin.on('error', () => target.end())
       process.stdin.pipe(target)
       return () => {
         process.stdin.unpipe(target)

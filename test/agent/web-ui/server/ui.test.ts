@@ -126,7 +126,8 @@ t.test('agent ui works as a separate process', async (t) => {
   )
 
   await t.test('agent ui exits when its terminal closes', async (t) => {
-    const line = `exec ${agentCommand().join(' ')} -H ${host} ui --port 0`
+    const errors = join(t.testdir(), 'errors')
+    const line = `exec ${agentCommand().join(' ')} -H ${host} ui --port 0 2>'${errors}'`
     const terminal = spawn('script', ['-qc', line, '/dev/null'], {
       env: { PATH: process.env['PATH'] },
     })
@@ -139,7 +140,8 @@ t.test('agent ui works as a separate process', async (t) => {
     const look = await (await openPage(link)).look()
     terminal.kill('SIGKILL')
     await once(terminal, 'exit')
-    t.ok(await look.next('last line', ({ type }) => type === 'end'))
+    const last = await look.next('last line', ({ type }) => type === 'end').catch(String)
+    t.match(last, { type: 'end' }, `the page is told${readFileSync(errors, 'utf8')}`)
   })
 
   await t.test(
