@@ -11,6 +11,7 @@ import { localCommands } from '../../../../agent/local/local-commands.ts'
 import { readAddress } from '../../../../agent/web-ui/server/ui.ts'
 import { run as runProgram } from '../../../../scripts/process.ts'
 import { agentCommand } from '../../../support/agent.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { hasSsh, prepareSsh } from '../../../support/ssh.ts'
 import { askPage, linksIn, openPage, redeemLink, startUi } from '../../../support/ui.ts'
 import { waitFor } from '../../../support/wait.ts'
@@ -126,7 +127,7 @@ t.test('agent ui works as a separate process', async (t) => {
   )
 
   await t.test('agent ui exits when its terminal closes', async (t) => {
-    const errors = join(t.testdir(), 'errors')
+    const errors = join(scratchDirectory(t), 'errors')
     const line = `exec ${agentCommand().join(' ')} -H ${host} ui --port 0 2>'${errors}'`
     const terminal = spawn('script', ['-qc', line, '/dev/null'], {
       env: { PATH: process.env['PATH'] },
