@@ -59,6 +59,7 @@ function convertedView(view: View, convert: Convert): View {
     pendingTasks: () => view.pendingTasks().map(one),
     waitingServices: view.waitingServices,
     nodesNamed: (name) => view.nodesNamed(name).map(one),
+    secretsNamed: (name) => view.secretsNamed(name).map(one),
     groupsOfNode: (id) => view.groupsOfNode(id).map(one),
     nodesWithoutTap: () => view.nodesWithoutTap().map(one),
     spreadGroups: () => view.spreadGroups().map(one),

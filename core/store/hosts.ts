@@ -222,16 +222,11 @@ export function findTakenRoute(
  * deployed again, the old version with that content is reused.
  */
 export function hostSecret(view: View, name: string): Secret | undefined {
-  return newestSecrets(view.all('secret')).get(name)
+  return view
+    .secretsNamed(name)
+    .toSorted((a, b) => a.version - b.version)
+    .at(-1)
 }
-
-/** Maps each name to the secret that was written last under that name, or as a version of it. */
-export const newestSecrets = memoized((secrets: readonly Secret[]) => {
-  const byName = new Map<string | undefined, Secret>()
-  for (const each of secrets.toSorted((a, b) => a.version - b.version))
-    byName.set(each.spec.name, each).set(each.spec.labels[versionLabel], each)
-  return byName
-})
 
 export type OfflineRule = (secretName: string | undefined) => boolean
 

@@ -5,6 +5,7 @@
 import { asId, type ServiceId } from '../base/id.ts'
 import { lacksTap } from '../object/node-scope.ts'
 import type { ClusterObject, ObjectKind, ObjectOf } from '../object/object.ts'
+import { versionLabel } from '../object/secret.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { mayAffectHosts } from '../proxy-labels/foreign-routes.ts'
@@ -35,7 +36,7 @@ export class Layer {
   readonly #marks = new Map<ObjectKind, Map<string, Mark>>()
   /** Maps names to IDs, for each kind that has unique names. */
   readonly #names = new Map<ObjectKind, Map<string, string>>()
-  /** Indexes nodes and volume groups by the results of `keysOf`. */
+  /** Indexes nodes, secrets and volume groups by the results of `keysOf`. */
   readonly #keyed = new Map<ObjectKind, IdSets>()
   readonly #tasks = new Map<TaskIndex, IdSets>()
   /**
@@ -262,6 +263,7 @@ export function viewOf(layers: readonly Layer[]): View {
       ) as Task[],
     waitingServices: (wait) => servicesIn(layers, wait),
     nodesNamed: (name) => keyed('node', name),
+    secretsNamed: (name) => keyed('secret', name),
     nodesWithoutTap: () => keyed('node', noTapKey).filter(lacksTap),
     groupsOfNode: (id) => keyed('volume-group', id),
     spreadGroups: () => keyed('volume-group', spreadKey),
@@ -304,6 +306,10 @@ function keysOf(object: ClusterObject): readonly string[] {
   if (object.kind === 'node') {
     const names = [object.description?.hostname, object.backupName].flatMap((name) => name ?? [])
     return lacksTap(object) ? [...names, noTapKey] : names
+  }
+  if (object.kind === 'secret') {
+    const { name, labels } = object.spec
+    return [...new Set([name, labels[versionLabel] ?? name])]
   }
   if (object.kind !== 'volume-group') return []
   const { primaryId, wanted, move, copies, dropIds = [], setAside } = object

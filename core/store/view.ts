@@ -6,6 +6,7 @@ import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
 import type { Cluster } from '../object/cluster.ts'
 import type { Node } from '../object/node.ts'
 import type { ObjectKind, ObjectOf } from '../object/object.ts'
+import type { Secret } from '../object/secret.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { VolumeGroup } from '../object/volume/volume-group.ts'
@@ -37,6 +38,8 @@ export interface View {
   readonly waitingServices: (wait: 'pending' | 'dependency') => readonly ServiceId[]
   /** Returns the nodes that have this host name or `backupName`. */
   readonly nodesNamed: (name: string) => readonly Node[]
+  /** Returns the secrets that have this name, or are a version of it. */
+  readonly secretsNamed: (name: string) => readonly Secret[]
   /** Returns the nodes whose overlay networks cannot reach other nodes (see `lacksTap`). */
   readonly nodesWithoutTap: () => readonly Node[]
   /** Returns the volume groups whose primary is the node, including retired groups. */

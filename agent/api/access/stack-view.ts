@@ -26,6 +26,7 @@ export function stackView(view: View, stack: string): View {
     waitingServices: (wait) =>
       view.waitingServices(wait).filter((id) => view.tasksOfService(id).some(isShown)),
     nodesNamed: (name) => view.nodesNamed(name).filter(isShown),
+    secretsNamed: (name) => view.secretsNamed(name).filter(isShown),
     groupsOfNode: (id) => view.groupsOfNode(id).filter(isShown),
     nodesWithoutTap: () => view.nodesWithoutTap().filter(isShown),
     spreadGroups: () => view.spreadGroups().filter(isShown),

@@ -3,11 +3,10 @@
 
 import { acmeOf } from '../../object/cluster.ts'
 import type { Annotations } from '../../object/meta.ts'
-import type { Secret } from '../../object/secret.ts'
+import { type Secret, versionLabel } from '../../object/secret.ts'
 import type { ServiceSpec } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
 import { familyNameOf } from '../../store/backup-targets.ts'
-import { newestSecrets } from '../../store/hosts.ts'
 import type { NamedKind, View } from '../../store/view.ts'
 import type { Grant } from './grants.ts'
 
@@ -31,7 +30,12 @@ export interface Lookups {
 export function lookupsOf({ view, stack, lookups }: Scope): Lookups {
   if (lookups !== undefined) return lookups
   return {
-    secrets: () => newestSecrets(view.all('secret')),
+    secrets: once(() => {
+      const byName = new Map<string | undefined, Secret>()
+      for (const each of view.all('secret').toSorted((a, b) => a.version - b.version))
+        byName.set(each.spec.name, each).set(each.spec.labels[versionLabel], each)
+      return byName
+    }),
     reservedSecrets: once(() => {
       const others = view.all('stack').filter(({ name }) => name !== stack)
       const target = view.cluster()?.stateBackup?.targetName

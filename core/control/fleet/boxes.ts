@@ -8,6 +8,7 @@ import type { Task } from '../../object/task.ts'
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
 import { type Clock, windowOf, windowsAt } from '../../object/window.ts'
 import { filters } from '../../schedule/filters.ts'
+import { findNodeSecrets } from '../../schedule/node-secrets.ts'
 import { type NodeUsage, usageOf, without, withTask, withTasks } from '../../schedule/node-usage.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
@@ -112,10 +113,11 @@ const refusals = new WeakMap<
 
 function cachedRefusalOn(view: View, node: Node, due: readonly Service[]): Refusal | undefined {
   const usage = usageOf(view, node)
-  const inputs = [
-    view.all('secret'),
-    ...due.flatMap(({ spec, pilot }) => [spec, pilot?.constraints]),
-  ]
+  const inputs = due.flatMap(({ spec, pilot }) => [
+    spec,
+    pilot?.constraints,
+    ...findNodeSecrets(view, spec.labels, node).map(({ secret }) => secret),
+  ])
   const last = refusals.get(usage)
   if (last?.inputs.length === inputs.length && last.inputs.every((each, at) => each === inputs[at]))
     return last.refusal
