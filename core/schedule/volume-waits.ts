@@ -4,6 +4,8 @@ import { asId, type NodeId } from '../base/id.ts'
 import { shellWord } from '../base/shell-word.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { type Node, nodeName } from '../object/node.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
+import { isOneOff } from '../object/one-off.ts'
 import type { Task } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
 import { failoverLabel } from '../object/volume/storage-labels.ts'
@@ -75,6 +77,8 @@ export function explainVolumes(view: View, node: Node, task: Task): string | und
 /** Works like `explainVolumes`, but puts each of several remedies on its own line. */
 export function explainVolumesInLines(view: View, node: Node, task: Task): string | undefined {
   if (task.slot === 0) return undefined
+  if (isOneOff(task.serviceLabels) && isOnEachNode(task.serviceLabels))
+    return explainOwnVolumes(view, task)
   const ambiguous = findAmbiguous(view, node, task)
   if (ambiguous !== undefined) return explainChoice(view, task, ambiguous)
   const all = placedVolumes(view, node, task)
@@ -95,6 +99,17 @@ export function explainVolumesInLines(view: View, node: Node, task: Task): strin
     return explainPlace(view, task, { place, volumes, home, isAllowed: allowed.length > 0 })
   }
   return undefined
+}
+
+/** Each box has its own data, so the volumes of other boxes are no remedy for a command that runs on one box. */
+function explainOwnVolumes(view: View, task: Task): string | undefined {
+  const constraints = parseConstraints(task.spec.placement?.constraints ?? [])
+  const box = view.all('node').find((node) => matchesNode(constraints, node))
+  const lacking = (box ? placedVolumes(view, box, task) : [])
+    .filter(({ places }) => places.every(({ nodeId }) => nodeId !== box?.id))
+    .map(({ name }) => name)
+  if (box === undefined || lacking.length === 0) return undefined
+  return `${nodeName(box)} does not have its ${listVolumes(lacking)} yet, because the stack has not started there; "agent status" says why`
 }
 
 function explainChoice(
