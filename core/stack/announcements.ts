@@ -103,8 +103,15 @@ function undoneIn(
   const isListed = (field: string): boolean =>
     !/^(EndpointSpec\.Ports|TaskTemplate\.ContainerSpec\.(Image$|Env\[))/.test(field) &&
     field !== 'Labels.skep.host'
+  // A rollback keeps a protection as a label of the service, although the file has it in another place.
+  const isOnlyMoved = (field: string): boolean => {
+    const [, label = ''] = /Labels\.(.+)/.exec(field) ?? []
+    return (
+      isServiceSetting(label) && effectiveLabels(running)[label] === effectiveLabels(wanted)[label]
+    )
+  }
   const fields = serviceDifferences(running, wanted).filter(
-    (line) => manual.has(fieldOf(line)) && isListed(fieldOf(line)),
+    (line) => manual.has(fieldOf(line)) && isListed(fieldOf(line)) && !isOnlyMoved(fieldOf(line)),
   )
   const byHand = changedVariables(deployed, running)
   const names = [...changedVariables(running, wanted)].filter((name) => byHand.has(name))

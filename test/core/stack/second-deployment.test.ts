@@ -97,6 +97,17 @@ t.test('a plan names new images, lost addresses, and undone changes by hand', as
   ])
 })
 
+t.test('a protection that a rollback has kept is not announced as lost', async (t) => {
+  const web = (labels) => ({
+    web: { image: 'good:1', data: ['shop_data'], container: { labels } },
+  })
+  const copied = web({ 'skep.volume.copies': '2' })
+  const site = new Site().settle(web({})).settle(copied)
+  site.rollBack()
+  t.equal(site.run(30).service('web').spec.labels['skep.volume.copies'], '2')
+  t.same(announce(site, copied), [])
+})
+
 function database(line: string, version: number): Entry {
   const target = line.startsWith('postgres') ? '/var/lib/postgresql/data' : '/var/lib/mysql'
   return {
