@@ -184,7 +184,9 @@ function siteUsersOf(draft: Draft, id: string): readonly string[] {
   )
   return [...Map.groupBy(tasks, ({ serviceName }) => serviceName)].flatMap(([name, own]) => {
     const nodes = own.flatMap(({ nodeId }) => draft.get('node', nodeId ?? '') ?? [])
-    return nodes.length === 0 ? [] : `${name} (on ${listNodes(nodes)})`
+    return nodes.length === 0
+      ? []
+      : `${name} (on ${listNodes(nodes)}, until a node label selects another secret or the task ends)`
   })
 }
 

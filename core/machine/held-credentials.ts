@@ -68,7 +68,7 @@ function describeSecrets(view: View, task: Task): readonly string[] {
 }
 
 function describeTarget(view: View, { spec: { name } }: Secret): string {
-  return `The backup target ${familyNameOf(view, name)}: deploy a target with other credentials and another password. Keep the secret ${name} for "agent node replace --target".`
+  return `The backup target ${familyNameOf(view, name)}: create a target with other credentials and another password, and name it in the label skep.backup.target. Keep the secret ${name} for "agent node replace --target".`
 }
 
 function describeLogin(task: Task): readonly string[] {

@@ -158,10 +158,10 @@ function siteFiles(
   files: readonly RevisionFile[],
   specs: readonly ServiceSpec[],
 ): readonly RevisionFile[] {
-  const users = specs.filter(({ labels }) => labels[nodeSecretLabel])
+  const users = specs.map(effectiveLabels).filter((labels) => labels[nodeSecretLabel])
   return files.filter(
     ({ kind, name }) =>
-      kind === 'secret' && users.some(({ labels }) => isNodeSecretName(labels, name, `${stack}_`)),
+      kind === 'secret' && users.some((labels) => isNodeSecretName(labels, name, `${stack}_`)),
   )
 }
 

@@ -27,7 +27,7 @@ t.test('a box has the credentials of its own tasks and backups', async (t) => {
   fleet.settle(files, { secret: 1 })
   t.same(heldBy(cluster.view, 'c').toSorted(), [
     'If c is lost or stolen, change the following credentials, which it has received.',
-    'The backup target backup: deploy a target with other credentials and another password. Keep the secret backup for "agent node replace --target".',
+    'The backup target backup: create a target with other credentials and another password, and name it in the label skep.backup.target. Keep the secret backup for "agent node replace --target".',
     'The login for docker.io: change it at the registry, and run "agent login docker.io".',
     'The login for docker.io: change it at the registry, and run "docker login docker.io" and "agent stack deploy --with-registry-auth shop".',
     'The secret shop_users: change its value, and run "agent stack deploy shop".',

@@ -7,10 +7,14 @@ import { oneOffSpec } from '../../../core/spec/one-off.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { secretSpec } from '../command/access/support.ts'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, only, shop, withLabels, withUpdate } from './support/shops.ts'
+import { onEachNode, only, shop, withUpdate } from './support/shops.ts'
 import { TimedShops } from './support/windows.ts'
 
-const withKey = (entry) => withLabels(entry, { 'skep.node-secret': 'key=site' })
+/** A Compose file's `labels` are those of the container. */
+const withKey = (entry) => ({
+  ...entry,
+  container: { ...entry.container, labels: { 'skep.node-secret': 'key=site' } },
+})
 const app = (version = 1) => ({ web: withKey(onEachNode(everywhere(`good:0_${version}`))) })
 
 class Sites extends TimedShops {
@@ -88,7 +92,7 @@ t.test('a box waits for its secret without stopping a release', async (t) => {
   const { c: _, ...two } = first
   fleet.settle(app(), fleet.values(two))
   t.match(fleet.problems(), [
-    /needs the secret key\.c \(c: does not exist\); add it to the secrets/,
+    /needs the secret key\.c \(c: .* does not exist\); add it to the secrets/,
   ])
   t.equal(fleet.settle(app(2), fleet.values(two)).run(200).versions(), '2 2 -')
   t.equal(fleet.settle(app(2), fleet.values(first)).run(60).mounted(), 'key=a1 key=b1 key=c1')
@@ -127,7 +131,7 @@ t.test('a paused box keeps its value through many deployments', async (t) => {
     fleet.settle(app(), fleet.values({ ...first, b: `b${version}` }))
   t.same([fleet.mounted(), fleet.takeStarts()], ['key=a1 key=b1 key=c1', []])
   const { id } = fleet.cluster.view.named('secret', 'shop_key.b.b1')
-  t.throws(() => fleet.cluster.submit({ type: 'secret.remove', id }), /shop_web \(on b\)/)
+  t.throws(() => fleet.cluster.submit({ type: 'secret.remove', id }), /shop_web \(on b, until/)
   t.notOk(fleet.cluster.view.named('secret', 'shop_key.b.b2'), 'unused versions are removed')
   t.equal(fleet.set('b', 'active').run(30).mounted(), 'key=a1 key=b15 key=c1')
 })
@@ -171,7 +175,10 @@ t.test("the site's value replaces an ordinary secret, and takes its mode", async
   const spec = { ...secretSpec('shop_key'), data: encodeText('placeholder') }
   const { id: secretId } = fleet.cluster.submit({ type: 'secret.create', spec })
   const file = { name: 'key', uid: '70', gid: '70', mode: 0o400 }
-  const web = { ...app().web, container: { secrets: [{ secretId, secretName: spec.name, file }] } }
+  const web = withKey({
+    ...app().web,
+    container: { secrets: [{ secretId, secretName: spec.name, file }] },
+  })
   t.equal(fleet.settle({ web }, fleet.values({ a: 'a1' })).mounted(), 'key=a1')
   t.same(fleet.tasksOn('a')[0].spec.container.secrets[0].file, file)
   const options = { suffix: 'x', serviceId: '', slot: 0, hasDependencies: false, container: {} }
@@ -234,3 +241,20 @@ t.test('a revision has the values of a service that it has spared', async (t) =>
   fleet.rollBack(2)
   t.equal(fleet.run(120).mounted(), 'key=a1 key=b1 key=c1')
 })
+
+t.test(
+  'a command on a box without its volume is not sent to the data of another box',
+  async (t) => {
+    const fleet = new Sites()
+    const { c: _, ...two } = first
+    fleet.settle({ web: { ...app().web, data: ['shop_data'] } }, fleet.values(two))
+    const options = { suffix: 'x', serviceId: '', slot: 0, hasDependencies: false, container: {} }
+    const spec = oneOffSpec(fleet.service('web').spec, { ...options, nodeId: 'c' })
+    const { id } = fleet.cluster.submit({ type: 'service.create', spec })
+    const [{ status }] = fleet.run(5).cluster.view.tasksOfService(id)
+    t.match(
+      status.error,
+      /^c does not have its volume shop_data yet[^;]*; "agent status" says why$/,
+    )
+  },
+)
