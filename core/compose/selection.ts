@@ -4,7 +4,7 @@
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
-import { isNodeSecretName } from '../object/node-secrets.ts'
+import { isNodeSecretName, nodeSecretLabel } from '../object/node-secrets.ts'
 import { secretName } from '../object/stack-names.ts'
 import { backupTargetLabel } from '../object/volume/storage-labels.ts'
 import type { ComposeFile } from './compose-file.ts'
@@ -82,10 +82,11 @@ function secretsInLabels(
       labels[backupTargetLabel]?.replace(/^secret:/, ''),
     ]),
   )
+  const ofSites = all.filter((labels) => labels[nodeSecretLabel])
   return Object.entries(file.secrets ?? {}).flatMap(([key, secret]) =>
     names.has(key) ||
     names.has(secretName(stack, key, secret)) ||
-    all.some((labels) => isNodeSecretName(labels, key))
+    ofSites.some((labels) => isNodeSecretName(labels, key))
       ? key
       : [],
   )

@@ -5,7 +5,7 @@ import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import type { ComposeFile, ComposeObject } from '../../../../core/compose/compose-file.ts'
 import { hostSecretsOf } from '../../../../core/object/domains/host-labels.ts'
-import { isNodeSecretName } from '../../../../core/object/node-secrets.ts'
+import { isNodeSecretName, nodeSecretLabel } from '../../../../core/object/node-secrets.ts'
 import type { CliIo } from '../../cli-io.ts'
 
 type Kind = 'secrets' | 'configs'
@@ -47,7 +47,9 @@ function usedKeys(file: ComposeFile, kind: Kind): ReadonlySet<string | undefined
     const mounted = (service[kind] ?? []).map(({ source }) => source)
     if (kind === 'configs') return [...mounted, service.credential_spec?.config]
     const labels = { ...service.labels, ...service.deploy?.labels }
-    const ofSites = Object.keys(file.secrets ?? {}).filter((key) => isNodeSecretName(labels, key))
+    const ofSites = Object.keys((labels[nodeSecretLabel] && file.secrets) || {}).filter((key) =>
+      isNodeSecretName(labels, key),
+    )
     return [...mounted, ...ofSites, ...Object.values(hostSecretsOf(service.deploy?.labels ?? {}))]
   })
   return new Set(keys)
