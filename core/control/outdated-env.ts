@@ -1,5 +1,5 @@
 // Describes the tasks whose variables or secrets no longer match the labels of their node, for
-// `node update` and `status`. Skep does not replace them, because editing a label must not cause an outage.
+// `node update` and `status`. Skep replaces no task for a variable, because editing a label must not cause an outage.
 
 import { quote } from '../base/schema.ts'
 import { type Node, nodeName } from '../object/node.ts'
@@ -52,7 +52,7 @@ function isSecretStuck(view: View, task: Task, node: Node): boolean {
 }
 
 function hasFailedSuccessor(view: View, task: Task): boolean {
-  const slots = task.nodeSecrets ? slotsOf(view.tasksOfService(task.serviceId)) : []
+  const slots = slotsOf(view.tasksOfService(task.serviceId))
   const slot = slots.find(({ tasks }) => tasks.includes(task))
   return (slot ? successorsOf(slot, task) : []).some(
     ({ status: { state } }) => state === 'failed' || state === 'rejected',

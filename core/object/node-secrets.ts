@@ -20,8 +20,8 @@ export function isNodeSecretName(labels: Labels, name: string, prefix = ''): boo
 
 /** Returns the task with its node's secrets in its spec. Each replaces an ordinary secret with the same file. */
 export function withNodeSecretsInSpec(stored: Task): Task {
+  if (stored.nodeSecrets === undefined) return stored
   const { nodeSecrets, ...task } = stored
-  if (nodeSecrets === undefined) return stored
   const { container } = task.spec
   const others = (container.secrets ?? []).filter(
     ({ file }) => !nodeSecrets.some((own) => own.file?.name === file?.name),

@@ -4,7 +4,15 @@ import type { ServiceId } from '../base/id.ts'
 import type { GenericResource, Node } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import { isHostMode, type PortConfig } from '../object/service.ts'
-import { compareInSlot, isEnded, isWanted, mayRun, slotKey, type Task } from '../object/task.ts'
+import {
+  compareInSlot,
+  isEnded,
+  isWanted,
+  mayBeRunning,
+  mayRun,
+  slotKey,
+  type Task,
+} from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import { subtractResources } from './generic-resources.ts'
 
@@ -132,8 +140,7 @@ type Reservation = 'nanoCpus' | 'memoryBytes'
 
 /** A node that returns starts the orphaned tasks that it knows, unless the leader has stopped them. */
 function isPresent(task: Task): boolean {
-  const { state } = task.status
-  return state !== 'pending' && (state === 'orphaned' || !isEnded(state)) && isWanted(task)
+  return task.status.state !== 'pending' && mayBeRunning(task)
 }
 
 /** Returns the usage of a node that has these tasks. */

@@ -3,6 +3,7 @@
 import { CodedError } from '../../base/error.ts'
 import { sanitizeText } from '../../base/text.ts'
 import { formatDay } from '../../base/time.ts'
+import { withNewWork } from '../../control/domains/certificates.ts'
 import type { Certificate } from '../../object/domains/certificate.ts'
 import { certificateOwnerOf } from '../../store/certificates.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -21,7 +22,7 @@ export function rekeyCertificate(
     const text = `${sanitizeText(command.name, 300)} has no private key, because no service uses it with HTTPS: see "agent host ls"`
     throw new CodedError('failed-precondition', text)
   }
-  const { id, name, source, issued, signed, manager } = certificate
+  const { id, name, source, issued, signed } = certificate
   const https = hostsOf(draft).get(name)?.https
   if (https?.type === 'secret') {
     const text = `the private key of ${name} comes from the secret ${https.name}: have the certificate revoked, and replace that secret`
@@ -32,9 +33,7 @@ export function rekeyCertificate(
   const signing =
     signed && (certificate.signing ?? { startMs: signed.startMs, endMs: signed.endMs })
   draft.put<Certificate>({
-    ...certificate,
-    ...(signing && { signing }),
-    ...(signing && manager && { manager: { id: manager.id, sinceMs: wallMs } }),
+    ...(signing ? { ...withNewWork({ wallMs }, certificate), signing } : certificate),
     // An unused certificate would be served again if the name returned to the ACME server.
     ...(issued && {
       issued: { ...issued, isRekeyed: true, renewAtMs: Math.min(issued.renewAtMs, wallMs) },

@@ -247,7 +247,10 @@ function wholeSeconds(ms: number): number {
  * Restarts the progress timeout of the manager that is assigned to the certificate, because that
  * manager has new work.
  */
-function withNewWork({ wallMs }: Pass, certificate: Certificate): Certificate {
+export function withNewWork(
+  { wallMs }: Pick<Pass, 'wallMs'>,
+  certificate: Certificate,
+): Certificate {
   const { manager } = certificate
   return manager === undefined
     ? certificate
