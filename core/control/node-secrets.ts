@@ -1,5 +1,5 @@
 // This controller replaces a task whose node now selects another secret (skep.node-secret). The service has not
-// changed, so this is no release, and the other nodes keep their tasks. A box still waits for its update window.
+// changed, so this is not a release, and the other nodes keep their tasks. A box still waits for its update window.
 
 import { equal } from '../base/equal.ts'
 import { asId, type TaskId } from '../base/id.ts'

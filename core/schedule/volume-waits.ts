@@ -101,7 +101,7 @@ export function explainVolumesInLines(view: View, node: Node, task: Task): strin
   return undefined
 }
 
-/** Each box has its own data, so the volumes of other boxes are no remedy for a command that runs on one box. */
+/** Each box has its own data, so the volumes of other boxes are not a remedy for a command that runs on one box. */
 function explainOwnVolumes(view: View, task: Task): string | undefined {
   const constraints = parseConstraints(task.spec.placement?.constraints ?? [])
   const box = view.all('node').find((node) => matchesNode(constraints, node))

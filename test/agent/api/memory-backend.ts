@@ -67,7 +67,7 @@ export function createMemoryBackend(): MemoryBackend {
     runControllers(draft, {
       services: draft.all('service').map((service) => service.id),
       random,
-      // Only a very short trial ends by itself, so that other tests see a state that stands still.
+      // Only a very short trial ends automatically, so that other tests see a state that does not change.
       wake: (_id, atMs) => {
         const waitMs = atMs - draft.nowMs
         if (waitMs > 0 && waitMs <= trialMsMax) _timer ??= setTimeout(endTrials, trialMsMax).unref()

@@ -238,7 +238,7 @@ t.test(
           .map(({ id }) => id),
       )
     const expected = { tasks: databases(), backups: 'ab', server: 'n1', avoidsLan: true, runs: 1 }
-    for (const [at, told] of fc.sample(report, { seed, numRuns: 40 }).entries()) {
+    for (const [at, reported] of fc.sample(report, { seed, numRuns: 40 }).entries()) {
       const tasks = cluster.view.tasksOfNode(faulty).toReversed()
       const open = {
         session: 's',
@@ -248,13 +248,13 @@ t.test(
         sentAtMs: cluster.nowMs,
         description: {
           ...description,
-          hostname: told.hostname,
-          network: { ...plainNetwork, routes: routesTo(told.routes) },
+          hostname: reported.hostname,
+          network: { ...plainNetwork, routes: routesTo(reported.routes) },
         },
-        reports: told.statuses.flatMap((status, at) =>
+        reports: reported.statuses.flatMap((status, at) =>
           tasks[at] ? { id: tasks[at].id, status } : [],
         ),
-        volumes: told.volumes,
+        volumes: reported.volumes,
       }
       const before = runsOn(fleet, 'a')
       cluster.hear({
@@ -275,7 +275,8 @@ t.test(
         avoidsLan: avoidsLan(fleet),
         runs: runsOn(fleet, 'a') - before,
       }
-      if (!t.same(found, expected, `report ${at} of seed ${seed}: ${JSON.stringify(told)}`)) return
+      if (!t.same(found, expected, `report ${at} of seed ${seed}: ${JSON.stringify(reported)}`))
+        return
     }
   },
 )

@@ -62,7 +62,7 @@ t.test('a move resumes after the leader and both of its ends were killed', async
     const json = await site.agent(n1).json({ path: `/skep/volumes/large/move?to=${to}` })
     return ((json as MoveJson).Progress?.SentBytes ?? 0) > 0
   })
-  // What has arrived but is not yet written dies with the agent, and a stream can hold a third of this file.
+  // Received bytes that are not yet written are lost with the agent, and a stream can hold a third of this file.
   await site.until('half of the file', async () => {
     const kibibytes = await site.inVolume(n2, 'large', 'du -sk . | cut -f1')
     return Number(kibibytes) * 1024 > 0.6 * sizeBytes

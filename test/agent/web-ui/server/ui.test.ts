@@ -142,7 +142,7 @@ t.test('agent ui works as a separate process', async (t) => {
     terminal.kill('SIGKILL')
     await once(terminal, 'exit')
     const last = await look.next('last line', ({ type }) => type === 'end').catch(String)
-    t.match(last, { type: 'end' }, `the page is told${readFileSync(errors, 'utf8')}`)
+    t.match(last, { type: 'end' }, `the page is notified${readFileSync(errors, 'utf8')}`)
   })
 
   await t.test(
