@@ -102,6 +102,15 @@ async function* readPieces({ fd }: SharedFile, sizeBytes: number): AsyncGenerato
   }
 }
 
+/** Renames a file durably, and creates the parents of its new name. */
+export async function moveBelow(root: string, from: string, to: string): Promise<void> {
+  await checkRoot(root)
+  await lstat(from)
+  await mkdir(dirname(to), { recursive: true, mode: 0o700 })
+  await rename(from, to)
+  for (const path of [to, from]) await syncDirectory(dirname(path))
+}
+
 /** Removes a file durably, if it exists. */
 export async function removeBelow(root: string, path: string): Promise<void> {
   await checkRoot(root)

@@ -14,6 +14,7 @@ import {
   isEmptyDirectory,
   listBelow,
   listDirectories,
+  moveBelow,
   readBelow,
   removeBelow,
   syncDirectory,
@@ -40,6 +41,7 @@ const socketFd = 4
  */
 const operations = {
   listBelow,
+  moveBelow,
   readBelow,
   removeBelow,
   writeBelow,
@@ -60,9 +62,11 @@ const operations = {
   copyMetadata,
   copyLabel,
   rmdir: (path: string): Promise<void> => rmdir(path),
-  statfs: async (path: string): Promise<Pick<StatsFs, 'bavail' | 'blocks' | 'bsize'>> => {
-    const { bavail, blocks, bsize } = await statfs(path)
-    return { bavail, blocks, bsize }
+  statfs: async (
+    path: string,
+  ): Promise<Pick<StatsFs, 'bavail' | 'blocks' | 'bsize' | 'files' | 'ffree'>> => {
+    const { bavail, blocks, bsize, files, ffree } = await statfs(path)
+    return { bavail, blocks, bsize, files, ffree }
   },
   describe: async (
     path: string,

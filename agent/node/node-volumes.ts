@@ -130,9 +130,18 @@ export class NodeStorage {
   /** On a manager, lets any node carry out a request about a volume's backups. */
   async runBackupRequest(id: NodeId, request: BackupRequest, client: BackupClient): Promise<void> {
     const { ownId, services } = this.#parts
-    if (id === ownId) return await (await this.#backups.load()).serve(request, client)
-    const node = { id, streams: services.streams, directories: await this.directories() }
-    await (await backupStream()).askNode(node, request, client)
+    const { askNode, withRepositories } = await backupStream()
+    const node = { id, isManager: services.isManager(id), streams: services.streams }
+    const work = async (): Promise<void> =>
+      id === ownId
+        ? (await this.#backups.load()).serve(request, client)
+        : askNode(node, request, client)
+    await withRepositories(
+      { directories: await this.directories(), userId: id },
+      request,
+      work,
+      client.signal,
+    )
   }
 
   /** Accepts the files in the place of lost data, or deletes data that was set aside. */

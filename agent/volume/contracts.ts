@@ -121,6 +121,12 @@ export interface Store {
   readonly close: () => Promise<void>
 }
 
+/** A store that this node opens itself. */
+export interface DirectStore extends Store {
+  /** Gives a file another name, and replaces any file of that name. Throws `not-found`. */
+  readonly move: (from: string, to: string) => Promise<void>
+}
+
 /** Bytes in memory, or the first `length` bytes of a file on a local disk that the caller keeps open. */
 export type FileContents = Uint8Array | { readonly fd: number; readonly length: number }
 

@@ -339,7 +339,10 @@ function distinctBackupName(draft: Draft, node: Node, hostname: string): string 
   const isAlive = (each: Node): boolean =>
     isInUse(draft, 'node-replacement') ||
     (each.status.state === 'ready' && draft.cluster()?.epoch === undefined)
-  const isTaken = draft.nodesNamed(hostname).some((each) => !hasLeft(each) && isAlive(each))
+  // A box must not reach the repositories of a removed or renamed box by taking its former name.
+  const isRenamed = node.description !== undefined && isInUse(draft, 'node-replacement')
+  const isTaken =
+    isRenamed || draft.nodesNamed(hostname).some((each) => !hasLeft(each) && isAlive(each))
   const isDistinct = isTaken && allManagersSupport(draft, 'node-replacement')
   return isDistinct ? `${hostname}-${node.id.slice(0, 6)}` : undefined
 }

@@ -14,13 +14,14 @@ import {
 } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
 import { mayBeRunning } from '../object/task.ts'
+import { isServedStore } from '../object/volume/backup-target.ts'
 import { backupPolicyOf } from '../object/volume/storage-labels.ts'
 import { alertTargetWarnings } from '../spec/alert-target.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
 import { targetIn } from '../store/backup-targets.ts'
 import type { Draft } from '../store/draft.ts'
-import { isInUse } from '../store/level.ts'
+import { isInUse, requireCapability } from '../store/level.ts'
 import { newTargetWarnings, removedTargetWarnings } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
 import { checkTemplating } from '../template/expand.ts'
@@ -59,6 +60,8 @@ export function createSecret(
   checkAuthSecret(draft, spec)
   checkAlertSecret(draft, spec)
   const secret = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
+  const target = targetIn(secret)
+  if (target !== undefined && isServedStore(target)) requireCapability(draft, 'served-stores')
   return { id: secret.id, warnings: [...secretWarnings(spec), ...newTargetWarnings(draft, secret)] }
 }
 

@@ -1,14 +1,25 @@
 // Removes confidential data from storage orders. A backup without its target waits for a manager.
 
+import { defined } from '../base/defined.ts'
+import type { NodeId } from '../base/id.ts'
+import { withoutCredentials } from '../object/volume/backup-target.ts'
 import type { BackupOrder, StorageOrders } from '../object/volume/storage-order.ts'
 import { redactTask } from './redact-task.ts'
 
 /** Returns the orders for a manager that uses autolock (see redact-task.ts). */
 export function redactOrders(orders: StorageOrders): StorageOrders {
-  const groups = withoutTargets(orders, () => true).groups.map((order) =>
+  const open = withoutTargets(orders, () => true)
+  const groups = open.groups.map((order) =>
     order.type === 'copy' ? { ...order, tasks: order.tasks.map(redactTask) } : order,
   )
-  return { ...orders, groups }
+  return { ...open, groups }
+}
+
+/** Returns the order for a node. With SKEP_NODE, only that node and the managers get a server's credentials. */
+export function orderSentTo(order: BackupOrder, nodeId: NodeId, isManager: boolean): BackupOrder {
+  const { target, ...rest } = order
+  if (target === undefined || isManager || nodeId === order.targetNodeId) return order
+  return { ...rest, ...defined({ target: withoutCredentials(target) }) }
 }
 
 /** Returns the orders without the secrets that must not be stored on a node's disk. */
@@ -18,7 +29,7 @@ export function storableOrders(orders: StorageOrders): StorageOrders {
 
 function withoutTargets(
   orders: StorageOrders,
-  isWithheld: (backup: BackupOrder) => boolean,
+  isWithheld: (holder: Pick<BackupOrder, 'isMemoryOnly'>) => boolean,
 ): StorageOrders {
   const redact = (backup: BackupOrder): BackupOrder => {
     if (!isWithheld(backup)) return backup
@@ -30,5 +41,6 @@ function withoutTargets(
   const groups = orders.groups.map((order) =>
     order.type === 'primary' ? { ...order, backups: order.backups.map(redact) } : order,
   )
-  return { ...orders, groups }
+  const directories = orders.directories.filter((each) => !(each.target && isWithheld(each)))
+  return { ...orders, groups, directories }
 }

@@ -9,13 +9,14 @@ import { asToken } from '../object/access/credential.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { withNodeSecretsInSpec } from '../object/node-secrets.ts'
-import { type Secret, versionLabel } from '../object/secret.ts'
+import { versionLabel } from '../object/secret.ts'
 import { isAssigned, type Task } from '../object/task.ts'
+import { type BackupTarget, servedPathOf } from '../object/volume/backup-target.ts'
 import { noOrders } from '../object/volume/storage-order.ts'
 import { hasLogin } from '../spec/registry-login.ts'
 import { changeAdvice, owningStack } from '../spec/service-advice.ts'
 import { formatNames } from '../status/wording.ts'
-import { familyNameOf } from '../store/backup-targets.ts'
+import { allTargets, familyNameOf } from '../store/backup-targets.ts'
 import { certificateOwnerOf } from '../store/certificates.ts'
 import { hostsOf } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
@@ -23,17 +24,25 @@ import { OrderFeed } from './volume/order-feed.ts'
 
 /** Returns an introduction and one sentence for each item, or nothing if the node has no credentials. */
 export function describeHeldCredentials(view: View, node: Node): readonly string[] {
-  const { groups } = new OrderFeed(view).complete(node.id) ?? noOrders
+  const { groups, directories } = new OrderFeed(view).complete(node.id) ?? noOrders
   const tasks = view.tasksOfNode(node.id).filter(isAssigned)
   // The node of a copy downloads the images, but gets no secrets.
   const copied = groups.flatMap((order) => (order.type === 'copy' ? order.tasks : []))
-  const targets = groups
-    .flatMap((order) => (order.type === 'primary' ? order.backups : []))
-    .flatMap(({ secretId }) => view.get('secret', secretId ?? '') ?? [])
+  const backups = groups.flatMap((order) => (order.type === 'primary' ? order.backups : []))
+  const isServer = (target: BackupTarget): boolean =>
+    directories.some(({ path }) => path === servedPathOf(target))
+  const targets = allTargets(view).filter(
+    ({ name, target }) =>
+      isServer(target) || backups.some(({ policy }) => policy.targetName === name),
+  )
   const sites = new HostFeed(view).complete(node.id)?.sites ?? []
   const items = [
     ...tasks.flatMap((task) => describeSecrets(view, task)),
-    ...targets.map((secret) => describeTarget(view, secret)),
+    ...targets.map(({ name, target }) =>
+      target.location.node === undefined || node.spec.role === 'manager' || isServer(target)
+        ? describeTarget(view, name)
+        : `The password of the backup target ${familyNameOf(view, name)}, which is of no use without access to that target. To change it, run "restic key passwd" on each repository, and put the new password into the secret.`,
+    ),
     ...[...tasks.map((task) => withLogin(view, task)), ...copied].flatMap(describeLogin),
     ...sites.flatMap(({ name, certificate }) => (certificate ? describeKey(view, name) : [])),
     ...sites.flatMap(describeRoutes),
@@ -67,7 +76,7 @@ function describeSecrets(view: View, task: Task): readonly string[] {
   )
 }
 
-function describeTarget(view: View, { spec: { name } }: Secret): string {
+function describeTarget(view: View, name: string): string {
   return `The backup target ${familyNameOf(view, name)}: create a target with other credentials and another password, and name it in the label skep.backup.target. Keep the secret ${name} for "agent node replace --target".`
 }
 

@@ -58,6 +58,8 @@ export const agentCapabilities = {
   pilots: level(5, 'pilots'),
   /** An older leader would neither reissue certificates nor reject those of a replaced root. */
   'root-rotation': level(4, 'the rotation of the root certificate'),
+  /** An older leader would send the server's credentials to all nodes. */
+  'served-stores': level(6, 'SKEP_NODE for S3 and SFTP'),
   'slack-alerts': level(4, 'Slack alerts'),
   /** Managers keep the records. A leader that does not know the commands rejects them. */
   'stack-revisions': level(levelOfKind.stack, 'the revisions of stacks'),

@@ -84,7 +84,8 @@ export function judgeStateBackup(view: View, backup: StateBackup): BackupVerdict
   if (target.type === 'unusable') return { type: 'unusable-target' }
   if (atMs === undefined) return { type: 'never' }
   // Without SKEP_NODE, a directory belongs to the manager that made the backup.
-  const holderId = target.nodeId ?? survey?.evidence?.holderId
+  const holderId =
+    target.location.type === 'directory' ? (target.nodeId ?? survey?.evidence?.holderId) : undefined
   if (isGone(view, holderId) || !isSameTarget(view, target, { ...survey, holderId, atMs }))
     return { type: 'new-target' }
   if (survey?.evidence?.content === 'none' || isMissingRepository(error)) return { type: 'deleted' }
@@ -163,7 +164,7 @@ function judgeAt(view: View, place: Place, stored: StoredBackup): BackupVerdict 
 /** A released agent sends no evidence. Its backup counts unless the secret or the node is newer. */
 function isSameTarget(
   view: View,
-  { secret }: UsableTarget,
+  { secret, location }: UsableTarget,
   backup: {
     readonly evidence?: BackupEvidence
     readonly holderId: NodeId | undefined
@@ -172,7 +173,11 @@ function isSameTarget(
 ): boolean {
   const { evidence, holderId, atMs = Infinity } = backup
   if (evidence !== undefined)
-    return evidence.secretId === secret.id && evidence.holderId === holderId
+    // A worker names the node that serves a target as its holder, even if the target is a server.
+    return (
+      evidence.secretId === secret.id &&
+      (location.type !== 'directory' || evidence.holderId === holderId)
+    )
   return Math.max(secret.createdAtMs, view.get('node', holderId ?? '')?.createdAtMs ?? 0) <= atMs
 }
 

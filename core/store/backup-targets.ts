@@ -2,9 +2,10 @@
 
 import { CodedError, reasonOf } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
+import { supports } from '../object/agent-capability.ts'
 import { hasLeft } from '../object/node.ts'
 import { type Secret, versionLabel } from '../object/secret.ts'
-import { type BackupTarget, parseTarget } from '../object/volume/backup-target.ts'
+import { type BackupTarget, parseTarget, validTarget } from '../object/volume/backup-target.ts'
 import type { StateBackup } from '../object/volume/state-backup.ts'
 import { hostSecret } from './hosts.ts'
 import type { View } from './view.ts'
@@ -26,13 +27,13 @@ export function targetOf(view: Pick<View, 'all'>, name: string): BackupTarget {
 
 /**
  * Returns the node that the target's SKEP_NODE names, if it has one. A host name stays with the node that had it
- * first, because any worker can report it. Throws `not-found` unless exactly one node has that ID or name.
+ * first, because any worker can report it. Throws unless exactly one node has that ID or name, and can serve the target.
  */
 export function directoryNodeOf(
   view: Pick<View, 'get' | 'nodesNamed'>,
   { location }: BackupTarget,
 ): NodeId | undefined {
-  if (location.type !== 'directory' || location.node === undefined) return undefined
+  if (location.node === undefined) return undefined
   const named = [view.get('node', location.node) ?? [], view.nodesNamed(location.node)].flat()
   const all = [...new Set(named)].filter(
     (each) => !hasLeft(each) && [each.id, each.description?.hostname].includes(location.node),
@@ -44,7 +45,11 @@ export function directoryNodeOf(
       all.filter(({ backupName }) => backupName === undefined),
       all.filter(({ spec }) => spec.role === 'manager'),
     ].find(({ length }) => length === 1) ?? all
-  if (node !== undefined && others.length === 0) return node.id
+  if (node !== undefined && others.length === 0) {
+    if (location.type === 'directory' || supports(node, 'served-stores')) return node.id
+    const text = `the backup target has SKEP_NODE=${location.node}, but that node's agent can serve only directories: run "agent upgrade"`
+    throw new CodedError('failed-precondition', text)
+  }
   const problem = node === undefined ? 'no node' : 'more than one node'
   const text = `the backup target has SKEP_NODE=${location.node}, but ${problem} has that name: see "agent node ls"`
   throw new CodedError('not-found', text)
@@ -124,16 +129,6 @@ export function allTargets(
   })
 }
 
-/** A deployment compares each of its new targets with all secrets. */
-const parsed = new WeakMap<Uint8Array, BackupTarget | undefined>()
-
-/** Returns undefined unless the secret is a valid target. */
 export function targetIn({ spec: { data } }: Secret): BackupTarget | undefined {
-  try {
-    if (!parsed.has(data)) parsed.set(data, parseTarget(data))
-  } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-    parsed.set(data, undefined)
-  }
-  return parsed.get(data)
+  return validTarget(data)
 }

@@ -4,7 +4,7 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import type { Secret } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { StackContent } from '../object/stack-revision.ts'
-import { type BackupTarget, locationOf } from '../object/volume/backup-target.ts'
+import { type BackupTarget, locationOf, servedPathOf } from '../object/volume/backup-target.ts'
 import { backupPolicyOf, backupTargetLabel } from '../object/volume/storage-labels.ts'
 import { checkTarget, targetIn } from './backup-targets.ts'
 import { partsOf } from './stack-history.ts'
@@ -63,8 +63,13 @@ function otherPasswords(view: View, secret: Secret, target: BackupTarget): reado
     .all('secret')
     .filter(({ id, spec }) => id !== secret.id && (!stack || spec.labels[namespaceLabel] === stack))
     .flatMap((other) => targetIn(other) ?? [])
-    .filter((other) => locationOf(other, '') === locationOf(target, ''))
+    .filter((other) => placeOf(other) === placeOf(target))
     .map(({ password }) => password)
+}
+
+/** A server is the same place, whichever node connects to it. */
+function placeOf(target: BackupTarget): string {
+  return target.location.type === 'directory' ? locationOf(target, '') : servedPathOf(target)
 }
 
 export function unusableTargetWarnings(

@@ -107,22 +107,27 @@ async function listRestorable(
   const { call, view, old, node, send } = job
   const { targetName } = backupPolicyOf(labelsOf(job, volume))
   const target = targetOf(view, targetName)
-  if (directoryNodeOf(view, target) === old.id)
+  if (directoryNodeOf(view, target) === old.id && target.location.type === 'directory')
     throw new CodedError('not-found', `the target "${targetName}" is a directory on the old node`)
   const all: Backup[] = []
-  await runOnNode(call, node.id, listRequest(job, volume), {
-    signal: call.signal,
-    send: async ({ Backup, Tags = [], ...message }) => {
-      if (Backup === undefined) return await send(message)
-      const timeMs = parseTime(Backup.CreatedAt) ?? 0
-      all.push({
-        id: Backup.ID,
-        timeMs,
-        isStream: Backup.Type === 'command',
-        ...defined({ stamp: stampOf(Tags) }),
-      })
+  await runOnNode(
+    call,
+    node.id,
+    { ...listRequest(job, volume), isReplacing: true },
+    {
+      signal: call.signal,
+      send: async ({ Backup, Tags = [], ...message }) => {
+        if (Backup === undefined) return await send(message)
+        const timeMs = parseTime(Backup.CreatedAt) ?? 0
+        all.push({
+          id: Backup.ID,
+          timeMs,
+          isStream: Backup.Type === 'command',
+          ...defined({ stamp: stampOf(Tags) }),
+        })
+      },
     },
-  })
+  )
   const own = ownBackups(old, { volume, backups: all })
   const latest = own.find(({ id }) => askedIds.some((asked) => id.startsWith(asked))) ?? own.at(-1)
   if (latest === undefined) {

@@ -1,9 +1,12 @@
 // Sends a backup request from a manager to another node, and serves it there.
 // messages.ts describes the messages.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { parseJson } from '../../../core/base/loose-json.ts'
+import { orderSentTo } from '../../../core/dispatch/redact-storage.ts'
+import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { readBytes, readLines, type SizeLimit } from '../../../net/base/streams.ts'
 import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
@@ -26,24 +29,43 @@ import { backupKind } from './stream-kinds.ts'
 
 const requestBytesMax = 16 * 1024 * 1024
 
+/** Lets the node use the request's repositories during `work`. */
+export async function withRepositories(
+  { directories, userId }: { readonly directories: BackupDirectories; readonly userId: NodeId },
+  request: BackupRequest,
+  work: () => Promise<void>,
+  signal: AbortSignal,
+): Promise<void> {
+  const orders = repositoryOrders(request)
+  const [first] = orders
+  if (first === undefined) return await work()
+  const access = {
+    target: targetOf(first),
+    nodeId: first.targetNodeId,
+    userId,
+    repositories: orders.map(({ repository }) => repository),
+    isForgetting: request.type === 'forget',
+    isReplacing: request.isReplacing,
+  }
+  await directories.withAccess(access, work, signal)
+}
+
 /** Resolves when the node has carried out the request, and rejects with the node's error. */
 export async function askNode(
-  node: {
-    readonly id: NodeId
-    readonly streams: NodeStreams
-    readonly directories: BackupDirectories
-  },
-  request: BackupRequest,
+  node: { readonly id: NodeId; readonly isManager: boolean; readonly streams: NodeStreams },
+  { source, ...request }: BackupRequest,
   { send, signal }: BackupClient,
 ): Promise<void> {
-  const ask = async (): Promise<void> => {
-    const stream = await node.streams.open(node.id, { kind: backupKind, header: {}, signal })
-    await untilAborted(exchange(stream, request, send), signal).finally(() => stream.reset())
+  const sent = (order: BackupOrder): BackupOrder => orderSentTo(order, node.id, node.isManager)
+  const visible = {
+    ...request,
+    backups: request.backups.map(sent),
+    ...defined({
+      source: source?.type === 'backups' ? { ...source, order: sent(source.order) } : source,
+    }),
   }
-  const [first] = repositoryOrders(request)
-  if (first === undefined) return await ask()
-  const access = { target: targetOf(first), nodeId: first.targetNodeId, userId: node.id }
-  await node.directories.withAccess(access, ask, signal)
+  const stream = await node.streams.open(node.id, { kind: backupKind, header: {}, signal })
+  await untilAborted(exchange(stream, visible, send), signal).finally(() => stream.reset())
 }
 
 async function exchange(

@@ -5,7 +5,7 @@ import { CodedError, type ErrorCode, hasCode, shortReasonOf } from '../../../cor
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { accessPath } from '../../base/path-process.ts'
 import { shareFile } from '../../base/shared-file.ts'
-import type { ByteRange, Store } from '../contracts.ts'
+import type { ByteRange, DirectStore, Store } from '../contracts.ts'
 import { appendInMemory, readThroughFile, withMemoryFile } from './file-contents.ts'
 import {
   depthMax,
@@ -18,7 +18,7 @@ import {
   withoutTemporaryFiles,
 } from './store-files.ts'
 
-export interface DirectoryStore extends Store {
+export interface DirectoryStore extends DirectStore {
   /** Like `read`, but fills an empty file, and returns the number of bytes. */
   readonly readInto: (fd: number, name: string, range?: ByteRange) => Promise<number>
 }
@@ -94,6 +94,10 @@ export function openDirectoryStore(root: string, repository: string): DirectoryS
     },
     list: async (name) => withoutTemporaryFiles(await list(name, []), remove),
     remove,
+    move: (from, to) =>
+      run('move', from, (path) =>
+        accessPath('moveBelow', [root, path, pathBelow(root, repository, to)], deadlineFor(0)),
+      ),
     close: async () => undefined,
   }
 }

@@ -3,7 +3,7 @@
 import type { Duplex } from 'node:stream'
 import type { BackupTarget } from '../../../core/object/volume/backup-target.ts'
 import { type Clock, systemClock } from '../../base/clock.ts'
-import type { Store } from '../contracts.ts'
+import type { DirectStore, Store } from '../contracts.ts'
 import { openDirectoryStore } from './directory-store.ts'
 import { openRemoteStore } from './remote-store.ts'
 import { S3Store } from './s3-store.ts'
@@ -11,7 +11,7 @@ import { openSftpStore } from './sftp-reconnect.ts'
 import { watchStore } from './slow-target.ts'
 
 export interface StoreOptions {
-  /** The stream to the node that has the target's directory. Several stores may share a stream. */
+  /** The stream to the node that serves the target. Several stores may share a stream. */
   readonly stream?: Duplex | undefined
   readonly clock?: Clock
   /** Is called when a request has waited for several seconds. */
@@ -23,21 +23,26 @@ export function openStore(
   repository: string,
   options: StoreOptions = {},
 ): Store {
-  const { clock = systemClock, onSlow } = options
-  const store = openByType(target, repository, options)
+  const { stream, clock = systemClock, onSlow } = options
+  const store =
+    stream === undefined
+      ? openDirectStore(target, repository, clock)
+      : openRemoteStore(
+          { stream, node: target.location.node ?? 'the other node' },
+          repository,
+          clock,
+        )
   return onSlow === undefined ? store : watchStore(store, clock, onSlow)
 }
 
-function openByType(
+export function openDirectStore(
   { location }: Pick<BackupTarget, 'location'>,
   repository: string,
-  { stream, clock = systemClock }: StoreOptions,
-): Store {
+  clock: Clock,
+): DirectStore {
   switch (location.type) {
     case 'directory':
-      return stream === undefined
-        ? openDirectoryStore(location.path, repository)
-        : openRemoteStore({ stream, node: location.node ?? 'the other node' }, repository, clock)
+      return openDirectoryStore(location.path, repository)
     case 'sftp':
       return openSftpStore(location, repository, clock)
     case 's3':

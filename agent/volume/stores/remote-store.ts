@@ -1,4 +1,4 @@
-// Uses a backup directory on another node (SKEP_NODE). This file has both sides of the protocol,
+// Uses a backup target through another node (SKEP_NODE). This file has both sides of the protocol,
 // whose packets are those of request-channel.ts. A request's body is a MessagePack header, followed
 // by the file's contents in a write. A response's body is the result or an encoded error.
 
@@ -10,13 +10,12 @@ import { decodeError, encodeError } from '../../../net/wire/messages.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { ByteRange, FileContents, Store, StoredFile } from '../contracts.ts'
-import { openDirectoryStore } from './directory-store.ts'
-import { withReceivedFile } from './received-file.ts'
+import { type ReceivedFile, withReceivedFile } from './received-file.ts'
 import { encodePacket, encodeString, RequestChannel, readPacketHeader } from './request-channel.ts'
 import { fileBytesMax, filesMax } from './store-files.ts'
 import { StreamReader } from './stream-reader.ts'
 
-interface Request {
+export interface StoreRequest {
   readonly type: 'read' | 'write' | 'list' | 'remove'
   readonly repository: string
   readonly name: string
@@ -27,9 +26,8 @@ const types = { request: 0, result: 1, error: 2 } as const
 const headerBytesMax = 4096
 const bytesMax = fileBytesMax + headerBytesMax
 const listingLimits = { bytesMax, depthMax: 4, itemsMax: 8 * filesMax }
-const nothing = new Uint8Array(0)
 
-const readRequest = struct<Request>('request', {
+const readRequest = struct<StoreRequest>('request', {
   type: oneOf('read', 'write', 'list', 'remove'),
   repository: text(255),
   name: text(255),
@@ -55,7 +53,7 @@ export function openRemoteStore(
   const channel =
     channels.get(stream) ?? new RequestChannel(stream, { bytesMax, firstId: 0, clock })
   channels.set(stream, channel)
-  const call = async (request: Omit<Request, 'repository'>, contents?: FileContents) => {
+  const call = async (request: Omit<StoreRequest, 'repository'>, contents?: FileContents) => {
     const header = encodeString(encode({ ...request, repository }))
     const { type, body } = await channel.request(types.request, [header], contents)
     if (type === types.result) return body
@@ -72,14 +70,17 @@ export function openRemoteStore(
   }
 }
 
-/**
- * Serves the repositories below `root`, one request at a time, until the stream ends. `authorize`
- * runs before each request, and refuses the request if it throws.
- */
-export async function serveDirectory(
-  { root, spoolDirectory }: { readonly root: string; readonly spoolDirectory: string },
+export interface RequestServer {
+  readonly spoolDirectory: string
+  /** Limits the requests whose contents are held at the same time. */
+  readonly inTurn: (work: () => Promise<void>) => Promise<void>
+  readonly answer: (request: StoreRequest, file: ReceivedFile) => Promise<FileContents>
+}
+
+/** Serves one request at a time, until the stream ends. */
+export async function serveRequests(
   stream: Pick<MuxStream, 'write' | 'end' | 'read'>,
-  authorize: () => void,
+  { spoolDirectory, inTurn, answer }: RequestServer,
 ): Promise<void> {
   const reader = new StreamReader(() => stream.read())
   while (await reader.hasMore()) {
@@ -93,8 +94,9 @@ export async function serveDirectory(
       )
     }
     const header = await reader.read(headerBytes)
-    await withReceivedFile(reader, { length, spoolDirectory }, async (fd) => {
-      const response = await answer(root, header, { fd, length }, authorize).then(
+    const respond = async (file: ReceivedFile): Promise<void> => {
+      const run = async () => await answer(requestOf(header, length), file)
+      const response = await run().then(
         (result) => encodePacket(types.result, id, [], result),
         (cause: unknown) => {
           const error =
@@ -103,26 +105,14 @@ export async function serveDirectory(
         },
       )
       for (const piece of response) await stream.write(piece)
-    })
+    }
+    await inTurn(() => withReceivedFile(reader, { length, spoolDirectory }, respond))
   }
   stream.end()
 }
 
-/** `file` has the contents of a write, and receives those of a read. */
-async function answer(
-  root: string,
-  header: Uint8Array,
-  file: Exclude<FileContents, Uint8Array>,
-  authorize: () => void,
-): Promise<FileContents> {
-  authorize()
-  const { type, repository, name, range } = readRequest(decode(header))
-  if (type !== 'write' && file.length > 0) {
-    throw new CodedError('bad-request', `a request to ${type} must not have contents`)
-  }
-  const store = openDirectoryStore(root, repository)
-  if (type === 'read') return { fd: file.fd, length: await store.readInto(file.fd, name, range) }
-  if (type === 'list') return encode(await store.list(name))
-  await (type === 'write' ? store.write(name, file) : store.remove(name))
-  return nothing
+function requestOf(header: Uint8Array, length: number): StoreRequest {
+  const request = readRequest(decode(header))
+  if (request.type === 'write' || length === 0) return request
+  throw new CodedError('bad-request', `a request to ${request.type} must not have contents`)
 }

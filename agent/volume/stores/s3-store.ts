@@ -18,7 +18,7 @@ import { registryOptions } from '../../outbound/docker-settings.ts'
 import { explainRequestFailure } from '../../outbound/outbound-http.ts'
 import type { ProxySettings } from '../../outbound/proxy-rules.ts'
 import { retryAfterMsOf } from '../../outbound/retry-after.ts'
-import type { ByteRange, FileContents, Store, StoredFile } from '../contracts.ts'
+import type { ByteRange, DirectStore, FileContents, StoredFile } from '../contracts.ts'
 import { piecesOf, readThroughFile } from './file-contents.ts'
 import { encodeUri, signRequest } from './s3-signature.ts'
 import {
@@ -64,7 +64,7 @@ const errorCodes: readonly (readonly [RegExp, ErrorCode])[] = [
   ],
 ]
 
-export class S3Store implements Store {
+export class S3Store implements DirectStore {
   readonly #location: S3Location
   readonly #root: string
   readonly #clock: Clock
@@ -134,6 +134,16 @@ export class S3Store implements Store {
     await this.#send({ method: 'DELETE', key: pathBelow(this.#root, name) }).catch((error) => {
       if (!hasCode(error, 'not-found')) throw error
     })
+  }
+
+  /** The server copies the object. It can report a failure of CopyObject with the status 200. */
+  async move(from: string, to: string): Promise<void> {
+    const source = pathBelow(`/${this.#location.bucket}`, this.#root, from)
+    const headers = { 'x-amz-copy-source': source.split('/').map(encodeUri).join('/') }
+    const request = { method: 'PUT', key: pathBelow(this.#root, to), headers } as const
+    const response = await this.#send(request)
+    if (!response.body.includes('</CopyObjectResult>')) throw this.#errorOf(request, response)
+    await this.remove(from)
   }
 
   async close(): Promise<void> {

@@ -4,16 +4,20 @@
 import { hasCode } from '../../../core/base/error.ts'
 import type { SftpLocation } from '../../../core/object/volume/backup-target.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { Store } from '../contracts.ts'
+import type { DirectStore } from '../contracts.ts'
 import { SftpStore } from './sftp-store.ts'
 import { retryDelaysMs } from './store-files.ts'
 
-export function openSftpStore(location: SftpLocation, repository: string, clock: Clock): Store {
+export function openSftpStore(
+  location: SftpLocation,
+  repository: string,
+  clock: Clock,
+): DirectStore {
   // File handles belong to one connection, so each connection has its own store.
   let current = new SftpStore(location, repository, clock)
   let wasConnected = false
   const closing = new AbortController()
-  const run = async <T>(work: (store: Store) => Promise<T>): Promise<T> => {
+  const run = async <T>(work: (store: DirectStore) => Promise<T>): Promise<T> => {
     for (let attempt = 0; ; attempt++) {
       const store = current
       try {
@@ -34,6 +38,7 @@ export function openSftpStore(location: SftpLocation, repository: string, clock:
     write: (name, contents) => run((store) => store.write(name, contents)),
     list: (directory) => run((store) => store.list(directory)),
     remove: (name) => run((store) => store.remove(name)),
+    move: (from, to) => run((store) => store.move(from, to)),
     close: () => {
       closing.abort()
       return current.close()

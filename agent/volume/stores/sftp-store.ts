@@ -10,7 +10,7 @@ import type { SftpLocation } from '../../../core/object/volume/backup-target.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { connectProgram } from '../../base/child.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { ByteRange, FileContents, Store, StoredFile } from '../contracts.ts'
+import type { ByteRange, DirectStore, FileContents, StoredFile } from '../contracts.ts'
 import { sliceOf } from './file-contents.ts'
 import { BodyReader, encodeString, encodeUint32, RequestChannel } from './request-channel.ts'
 import {
@@ -43,7 +43,7 @@ const blocksMax = 64
 /** Packs are in 256 directories, and listing one takes four round trips. */
 const listingsMax = 16
 
-export class SftpStore implements Store {
+export class SftpStore implements DirectStore {
   wasConnected = false
   readonly #host: string
   readonly #root: string
@@ -100,9 +100,7 @@ export class SftpStore implements Store {
         await this.#makeParents(path)
         await this.#upload(temporary, contents)
       })
-      const names = [encodeString(temporary), encodeString(path)]
-      const isRenamed = await this.#callExtension(path, 'posix-rename@openssh.com', names)
-      if (isRenamed === undefined) await this.#call(path, 'rename', names)
+      await this.#rename(temporary, path)
     } catch (error) {
       const isFull =
         hasCode(error, 'unavailable') && (await this.#isFull(temporary).catch(() => false))
@@ -146,11 +144,28 @@ export class SftpStore implements Store {
     await this.#call(path, 'remove', [encodeString(path)]).catch(ignoreAbsent)
   }
 
+  async move(from: string, to: string): Promise<void> {
+    const [source, path] = [pathBelow(this.#root, from), pathBelow(this.#root, to)]
+    await this.#rename(source, path).catch(async () => {
+      await this.#call(source, 'stat', [encodeString(source)])
+      await this.#makeParents(path)
+      // A server without OpenSSH's extension does not replace a file.
+      await this.remove(to)
+      await this.#rename(source, path)
+    })
+  }
+
   async close(): Promise<void> {
     if (this.#channel === undefined) return
     this.#channel.close()
     // If the job's thread ended before ssh, the process would remain as a zombie.
     await this.#exit.promise
+  }
+
+  async #rename(source: string, path: string): Promise<void> {
+    const names = [encodeString(source), encodeString(path)]
+    const isRenamed = await this.#callExtension(path, 'posix-rename@openssh.com', names)
+    if (isRenamed === undefined) await this.#call(path, 'rename', names)
   }
 
   async #upload(path: string, contents: FileContents): Promise<void> {

@@ -1,10 +1,10 @@
 // Computes the storage orders of each node, and remembers them so that only changes are sent.
 
+import { present } from '../../base/assert.ts'
 import { type Bugs, contain, fatalBugs } from '../../base/bugs.ts'
 import { defined } from '../../base/defined.ts'
 import { equal } from '../../base/equal.ts'
-import { CodedError } from '../../base/error.ts'
-import type { NodeId, VolumeGroupId } from '../../base/id.ts'
+import type { NodeId, SecretId, VolumeGroupId } from '../../base/id.ts'
 import { indexBy } from '../../base/maps.ts'
 import { removedNodesOf } from '../../control/replace/former-node.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
@@ -13,21 +13,28 @@ import { groupsAround, type VolumeUse } from '../../control/volume/volume-uses.t
 import { isOffline } from '../../dispatch/files.ts'
 import { withLogin } from '../../dispatch/logins.ts'
 import { meshNode } from '../../dispatch/mesh-changes.ts'
+import { orderSentTo } from '../../dispatch/redact-storage.ts'
 import { supports } from '../../object/agent-capability.ts'
 import { backupNameOf, hasLeft } from '../../object/node.ts'
 import { isReplacing } from '../../object/node-replacement.ts'
 import type { Task } from '../../object/task.ts'
-import { locationOf, parseTarget } from '../../object/volume/backup-target.ts'
+import {
+  isServedStore,
+  locationOf,
+  servedPathOf,
+  validTarget,
+} from '../../object/volume/backup-target.ts'
 import { backupPolicyOf, repositoryName } from '../../object/volume/storage-labels.ts'
 import {
   type BackupOrder,
   type GroupOrder,
   noOrders,
+  type ServedTarget,
   type StorageOrders,
 } from '../../object/volume/storage-order.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { judgeBackup } from '../../schedule/usable-backup.ts'
-import { directoryNodeOf } from '../../store/backup-targets.ts'
+import { checkTarget } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
 import { identityOn, knownIdentity } from '../../store/volume-data.ts'
@@ -39,8 +46,16 @@ interface GroupShare {
   readonly primaryId: NodeId
   readonly orders: readonly (readonly [NodeId, GroupOrder])[]
   readonly peers: NonNullable<StorageOrders['peers']>
-  /** The backup directories that the primary uses. */
-  readonly directories: readonly { readonly nodeId: NodeId; readonly path: string }[]
+  /** The repositories that the primary reaches through another node. */
+  readonly directories: readonly ServedRepository[]
+}
+
+interface ServedRepository extends Pick<ServedTarget, 'path' | 'target' | 'isMemoryOnly'> {
+  /** The node that serves the repository, and the node that uses it. */
+  readonly nodeId: NodeId
+  readonly userId: NodeId
+  readonly repository: string
+  readonly secretId: SecretId | undefined
 }
 
 export class OrderFeed {
@@ -119,15 +134,30 @@ export class OrderFeed {
 }
 
 function shareOf(view: View, group: VolumeGroup, uses: readonly VolumeUse[]): GroupShare {
+  const { primaryId } = group
+  const isManager = view.get('node', primaryId)?.spec.role === 'manager'
   const orders = ordersOf(view, group, uses)
   return {
-    primaryId: group.primaryId,
-    orders,
+    primaryId,
+    orders: orders.map(([id, order]) => [
+      id,
+      order.type === 'primary'
+        ? { ...order, backups: order.backups.map((each) => orderSentTo(each, id, isManager)) }
+        : order,
+    ]),
     peers: group.copies.flatMap(({ nodeId }) => view.get('node', nodeId) ?? []).map(meshNode),
     directories: orders
       .flatMap(([, order]) => (order.type === 'primary' ? order.backups : []))
-      .flatMap(({ target }) => directoryOf(view, target) ?? []),
+      .flatMap((order) => servedRepositoryOf(order, primaryId)),
   }
+}
+
+function servedRepositoryOf(order: BackupOrder, userId: NodeId): ServedRepository | [] {
+  const { target, targetNodeId: nodeId, repository, secretId, isMemoryOnly } = order
+  const parsed = target && validTarget(target)
+  if (parsed === undefined || nodeId === undefined) return []
+  const server = isServedStore(parsed) ? defined({ target, isMemoryOnly }) : {}
+  return { nodeId, userId, repository, secretId, path: servedPathOf(parsed), ...server }
 }
 
 function receiversOf({ orders, directories }: GroupShare): readonly NodeId[] {
@@ -136,18 +166,28 @@ function receiversOf({ orders, directories }: GroupShare): readonly NodeId[] {
 
 function combineShares(id: NodeId, shares: readonly GroupShare[]): StorageOrders {
   const peers = shares.flatMap((share) => (share.primaryId === id ? share.peers : []))
-  const paths = indexBy(shares, ({ directories }) =>
-    directories.flatMap(({ nodeId, path }) => (nodeId === id ? path : [])),
+  const served = shares.flatMap(({ directories }) =>
+    directories.filter(({ nodeId }) => nodeId === id),
   )
   return {
     ...(peers.length > 0 && { peers: [...new Map(peers.map((peer) => [peer.id, peer])).values()] }),
     groups: shares.flatMap(({ orders }) =>
       orders.flatMap(([nodeId, order]) => (nodeId === id ? order : [])),
     ),
-    directories: [...paths].map(([path, all]) => ({
-      path,
-      nodeIds: [...new Set(all.map(({ primaryId }) => primaryId))],
-    })),
+    directories: [...Map.groupBy(served, ({ secretId }) => secretId).values()].map(servedTargetOf),
+  }
+}
+
+function servedTargetOf(all: readonly ServedRepository[]): ServedTarget {
+  const { path, target, isMemoryOnly } = present(all[0], 'a repository')
+  const users = [...Map.groupBy(all, ({ userId }) => userId)]
+  return {
+    path,
+    nodeIds: users.map(([id]) => id),
+    repositories: Object.fromEntries(
+      users.map(([id, own]) => [id, own.map((each) => each.repository)]),
+    ),
+    ...defined({ target, isMemoryOnly }),
   }
 }
 
@@ -252,6 +292,8 @@ export function backupOrderOf(
   const policy = backupPolicyOf(serviceLabels)
   const secret = view.named('secret', policy.targetName)
   const target = secret?.spec.data
+  const checked = checkTarget(view, policy.targetName)
+  const targetNodeId = checked.type === 'usable' ? checked.nodeId : undefined
   const node = view.get('node', nodeId)
   const backupName = node
     ? backupNameOf(node)
@@ -273,7 +315,7 @@ export function backupOrderOf(
     policy,
     ...defined({ identity: (slot === 0 ? identityOn : knownIdentity)(view, task.nodeId, name) }),
     ...(isShared && defined({ ownerId: task.nodeId })),
-    ...defined({ storedAt, target, targetNodeId: directoryOf(view, target)?.nodeId }),
+    ...defined({ storedAt, target, targetNodeId }),
     ...defined({ secretId: secret?.id }),
     ...(judgeBackup(view, { name, nodeId: task.nodeId }).type === 'new-target' && {
       isTargetNew: true,
@@ -295,27 +337,6 @@ function storedLocationOf(
   const secret = view.named('secret', targetName)
   if (secret === undefined || secret.createdAtMs > atMs) return undefined
   const nodeId = lastMove !== undefined && lastMove.atMs > atMs ? lastMove.fromNodeId : primaryId
-  return ifValid(() => locationOf(parseTarget(secret.spec.data), nodeId, repository))
-}
-
-/** Returns the directory that a target with SKEP_NODE names. */
-function directoryOf(
-  view: View,
-  secret: Uint8Array | undefined,
-): { readonly nodeId: NodeId; readonly path: string } | undefined {
-  return ifValid(() => {
-    const target = secret && parseTarget(secret)
-    const nodeId = target && directoryNodeOf(view, target)
-    return target && nodeId && { nodeId, path: target.location.path }
-  })
-}
-
-/** Ignores an invalid target, which the node reports. */
-function ifValid<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch (error) {
-    if (error instanceof CodedError) return undefined
-    throw error
-  }
+  const target = validTarget(secret.spec.data)
+  return target && locationOf(target, nodeId, repository)
 }

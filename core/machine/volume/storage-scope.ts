@@ -39,5 +39,6 @@ function sharedFactsOf(node: Node): readonly unknown[] {
     node.backupName,
     hasLeft(node),
     supports(node, 'volume-copies'),
+    supports(node, 'served-stores'),
   ]
 }

@@ -8,10 +8,13 @@
 
 import { defined } from '../../base/defined.ts'
 import { CodedError } from '../../base/error.ts'
-import { decodeText } from '../../base/text.ts'
+import { decodeText, encodeText } from '../../base/text.ts'
 
 export interface BackupTarget {
-  readonly location: DirectoryLocation | SftpLocation | S3Location
+  readonly location: (DirectoryLocation | SftpLocation | S3Location) & {
+    /** The host name or ID of the node through which all others reach the target (SKEP_NODE). */
+    readonly node?: string
+  }
   readonly password: string
 }
 
@@ -19,8 +22,6 @@ export interface DirectoryLocation {
   readonly type: 'directory'
   /** An absolute path without a trailing slash. */
   readonly path: string
-  /** The host name or ID of the node (SKEP_NODE). Without it, each node uses its own directory. */
-  readonly node?: string
 }
 
 export interface SftpLocation {
@@ -60,10 +61,55 @@ const knownNames = [
 export function parseTarget(secret: Uint8Array): BackupTarget {
   const variables = parseVariables(secret)
   const location = parseLocation(required(variables, 'RESTIC_REPOSITORY'), variables)
-  if (location.type !== 'directory' && variables.has('SKEP_NODE')) {
-    throw invalid('SKEP_NODE is allowed only if RESTIC_REPOSITORY is a directory')
+  return {
+    location: { ...location, ...defined({ node: variables.get('SKEP_NODE') }) },
+    password: required(variables, 'RESTIC_PASSWORD'),
   }
-  return { location, password: required(variables, 'RESTIC_PASSWORD') }
+}
+
+/** A deployment compares each of its new targets with all secrets. */
+const parsed = new WeakMap<Uint8Array, BackupTarget | undefined>()
+
+/** Returns undefined unless the secret is a valid target. */
+export function validTarget(secret: Uint8Array): BackupTarget | undefined {
+  try {
+    if (!parsed.has(secret)) parsed.set(secret, parseTarget(secret))
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    parsed.set(secret, undefined)
+  }
+  return parsed.get(secret)
+}
+
+/** Reports whether the target is an S3 or SFTP server that only the node of SKEP_NODE connects to. */
+export function isServedStore({ location }: Pick<BackupTarget, 'location'>): boolean {
+  return location.type !== 'directory' && location.node !== undefined
+}
+
+/** Returns the path under which the node of SKEP_NODE offers the target to other nodes. */
+export function servedPathOf({ location }: Pick<BackupTarget, 'location'>): string {
+  if (location.type === 'directory') return location.path
+  const parts =
+    location.type === 's3'
+      ? [`${location.origin.replace(/^.*\//, '')}/${location.bucket}/${location.path}`]
+      : [[location.user ?? [], location.host].flat().join('@'), location.port ?? [], location.path]
+  return cleanPath(`/${location.type}:${parts.flat().join(':')}`)
+}
+
+/**
+ * Returns the secret for a worker, to which the node of SKEP_NODE offers a server as a directory. Returns
+ * undefined for an invalid secret, which may contain credentials too.
+ */
+export function withoutCredentials(secret: Uint8Array): Uint8Array | undefined {
+  const target = validTarget(secret)
+  if (target === undefined) return undefined
+  if (!isServedStore(target)) return secret
+  const lines = [
+    `RESTIC_REPOSITORY="${servedPathOf(target)}"`,
+    `RESTIC_PASSWORD="${target.password}"`,
+    `SKEP_NODE="${target.location.node}"`,
+  ]
+  return encodeText(lines.join('\n'))
 }
 
 /** Returns the target's location for messages. The result contains no credentials. */
@@ -81,18 +127,15 @@ export function locationOf(
   repository = '',
 ): string {
   const { type, path } = location
+  if (type === 'directory' || location.node !== undefined)
+    return `${location.node ?? nodeId}:${servedPathOf({ location })}/${repository}`
   if (type === 's3') return `${location.origin}/${location.bucket}/${path}/${repository}`
-  if (type === 'directory') return `${location.node ?? nodeId}:${path}/${repository}`
   return `${location.user ?? ''}@${location.host}:${location.port ?? ''}:${path}/${repository}`
 }
 
 /** Returns a warning if the secret is a valid target with lines that Skep ignores. */
 export function targetWarning(secret: Uint8Array): string | undefined {
-  try {
-    parseTarget(secret)
-  } catch {
-    return undefined
-  }
+  if (validTarget(secret) === undefined) return undefined
   const ignored = [...parseVariables(secret).keys()].filter((name) => !knownNames.includes(name))
   if (ignored.length === 0) return undefined
   // Any other name may be a part of a password.
@@ -125,7 +168,7 @@ function parseLocation(text: string, variables: Variables): BackupTarget['locati
       'RESTIC_REPOSITORY must be the absolute path of a directory, sftp:USER@HOST:PATH or s3:HOST/BUCKET/PATH',
     )
   }
-  return { type: 'directory', path, ...defined({ node: variables.get('SKEP_NODE') }) }
+  return { type: 'directory', path }
 }
 
 function parseSftp(text: string): SftpLocation {

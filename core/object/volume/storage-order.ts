@@ -9,10 +9,22 @@ import type { BackupPolicy, PausePolicy } from './storage-labels.ts'
 
 export interface StorageOrders {
   readonly groups: readonly GroupOrder[]
-  /** The backup directories on this node (SKEP_NODE), and the nodes that may use each of them. */
-  readonly directories: readonly { readonly path: string; readonly nodeIds: readonly NodeId[] }[]
+  readonly directories: readonly ServedTarget[]
   /** The addresses of the nodes that hold this node's copies, so that rounds need no manager. */
   readonly peers?: readonly { readonly id: NodeId; readonly addresses: readonly string[] }[]
+}
+
+/** A backup target that other nodes reach through this node (SKEP_NODE). */
+export interface ServedTarget {
+  /** The result of `servedPathOf`. */
+  readonly path: string
+  readonly nodeIds: readonly NodeId[]
+  /** The repositories of each of these nodes. A released leader sends none, and limits no node. */
+  readonly repositories?: Readonly<Record<NodeId, readonly string[]>>
+  /** The contents of the target's secret, if the target is a server. */
+  readonly target?: Uint8Array
+  /** True if the node must not store `target` on disk. */
+  readonly isMemoryOnly?: boolean
 }
 
 export const noOrders: StorageOrders = { groups: [], directories: [] }

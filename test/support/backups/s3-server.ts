@@ -111,6 +111,15 @@ function answer(
     objects.delete(key)
     return { status: 204 }
   }
+  if (method === 'PUT' && headers['x-amz-copy-source'] !== undefined) {
+    const source = objects.get(
+      decodeURIComponent(String(headers['x-amz-copy-source'])).replace(/^\/?bucket\//, ''),
+    )
+    if (source === undefined) return s3Error(404, 'NoSuchKey')
+    objects.set(key, source)
+    writtenAt.set(key, new Date().toISOString())
+    return { status: 200, body: '<CopyObjectResult><ETag>"1"</ETag></CopyObjectResult>' }
+  }
   if (method === 'PUT') {
     const isChunked = String(headers['x-amz-content-sha256']).startsWith('STREAMING')
     const data = isChunked ? joinChunks(body) : body

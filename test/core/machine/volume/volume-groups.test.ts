@@ -829,7 +829,7 @@ t.test(
     t.match(cluster.worker('n2').storage?.orders.groups, [{ backups: [backup] }])
     t.same(cluster.worker('n4').storage?.orders, {
       groups: [],
-      directories: [{ path: '/b', nodeIds: ['n2'] }],
+      directories: [{ path: '/b', nodeIds: ['n2'], repositories: { n2: ['data'] } }],
     })
     t.match(JSON.stringify(cluster.worker('n2').memory.storage), /"repository"/)
     t.notMatch(JSON.stringify(cluster.worker('n2').memory.storage), /"target":\{/)

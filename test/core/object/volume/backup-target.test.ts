@@ -3,8 +3,10 @@
 import t from 'tap'
 import {
   describeTarget,
+  locationOf,
   parseTarget,
   targetWarning,
+  withoutCredentials,
 } from '../../../../core/object/volume/backup-target.ts'
 
 const keys = 'AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=hunter2'
@@ -49,7 +51,6 @@ t.test('an invalid target is explained without quoting the secret', async (t) =>
     ['s3:https://id:hunter2@host/bucket', keys, /S3 repository/],
     ['s3:host:99999/bucket', keys, /S3 repository/],
     ['s3:host/bucket', '', /does not set AWS_ACCESS_KEY_ID/],
-    ['s3:host/bucket', `${keys}\nSKEP_NODE=n1`, /SKEP_NODE is allowed only/],
     ['/b', 'hunter2', /line 3 does not have the form/],
   ] as const
   for (const [repository, more, message] of cases) {
@@ -57,6 +58,24 @@ t.test('an invalid target is explained without quoting the secret', async (t) =>
     t.throws(() => parse(repository, more), { message: /^(?!.*hunter2)/s })
   }
   t.throws(() => parseTarget(Buffer.from('RESTIC_REPOSITORY=/b')), /does not set RESTIC_PASSWORD/)
+})
+
+t.test('with SKEP_NODE, a worker sees a server as a directory of that node', async (t) => {
+  const cases = [
+    ['s3:http://host:9000/bucket/site', '/s3:host:9000/bucket/site'],
+    ['s3:host/bucket', '/s3:host/bucket'],
+    ['sftp://me@host:2222//srv/b', '/sftp:me@host:2222:/srv/b'],
+    ['sftp:host:.', '/sftp:host:.'],
+  ]
+  for (const [repository, path] of cases) {
+    const secret = Buffer.from(
+      `RESTIC_REPOSITORY=${repository}\nRESTIC_PASSWORD=' "a" '\nSKEP_NODE=n1\n${keys}`,
+    )
+    const visible = parseTarget(withoutCredentials(secret))
+    t.strictSame(visible, { location: { type: 'directory', path, node: 'n1' }, password: ' "a" ' })
+    t.equal(locationOf(visible, 'a', 'db'), locationOf(parseTarget(secret), 'b', 'db'))
+  }
+  t.equal(withoutCredentials(Buffer.from(`${keys}\nSKEP_NODE=n1`)), undefined)
 })
 
 t.test('ignored variables are reported without quoting a possible password', async (t) => {
