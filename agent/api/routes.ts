@@ -64,6 +64,7 @@ const tasks = () => import('./tasks.ts')
 const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
 const addressPool = () => import('./skep/address-pool.ts')
+const trustedNodes = () => import('./skep/trusted-nodes.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
 const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
@@ -213,6 +214,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /skep/acme', lazy(acme, 'inspectAcme')),
   route('admin', 'POST /skep/acme', lazy(acme, 'updateAcme')),
   route('admin', 'POST /skep/address-pool', lazy(addressPool, 'updateAddressPool')),
+  route('admin', 'GET /skep/trusted-nodes', lazy(trustedNodes, 'showTrustedNodes')),
   route('admin', 'GET /skep/host-labels', lazy(hostLabels, 'showHostLabels')),
   route('admin', 'POST /skep/host-labels', lazy(hostLabels, 'updateHostLabels')),
 

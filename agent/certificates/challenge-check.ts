@@ -7,7 +7,7 @@
 // reach may still be reachable from outside. Nodes are contacted by address, because behind NAT the
 // public host name may not be reachable from inside.
 
-import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
+import { parseConstraints, satisfiesAll } from '../../core/spec/constraint.ts'
 import { isInScope } from '../../core/spec/serving-nodes.ts'
 import { hostsOf, scopesOfRoute } from '../../core/store/hosts.ts'
 import type { View } from '../../core/store/view.ts'
@@ -55,7 +55,7 @@ export function addressesToCheck(view: View, name: string): readonly string[] {
   const addresses = view
     .all('node')
     .filter((node) => node.status.state === 'ready')
-    .filter((node) => rules.some((constraints) => matchesNode(constraints, node)))
+    .filter((node) => rules.some((constraints) => satisfiesAll(constraints, node)))
     .filter((node) => scopes.some((scope) => isInScope(scope, node)))
     .flatMap(({ status }) => status.address ?? [])
   return [...new Set(addresses)].slice(0, nodesMax)

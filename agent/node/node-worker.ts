@@ -441,7 +441,8 @@ export class NodeWorker {
         onReport(reports, volumes)
       },
       ingress: {
-        setTable: (rows, nodes) => {
+        setTable: (rows, nodes, trustedIds = 'all') => {
+          this.#parts.services.tunnels.setTrusted(trustedIds)
           this.#setDialed('mesh', nodes)
           traffic.setPorts(rows.filter(isServable))
           description.watchPorts()

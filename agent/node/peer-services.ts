@@ -177,10 +177,11 @@ export class PeerServices {
   /** Returns the kinds of streams that a manager relays between two other nodes. */
   #relayedStreams(): ReadonlyMap<string, RelayRow> {
     const anyNode = ['manager', 'worker'] as const
+    const check: RelayRow['check'] = async ({ nodeId }) => this.tunnels.checkSender(nodeId)
     return new Map<string, RelayRow>([
       [meshKinds.ping, { from: anyNode }],
-      [meshKinds.datagrams, { from: anyNode }],
-      [meshKinds.connect, { from: anyNode, isLasting: true }],
+      [meshKinds.datagrams, { from: anyNode, check }],
+      [meshKinds.connect, { from: anyNode, isLasting: true, check }],
       [imageKind, { from: anyNode, check: (...request) => this.images.check(...request) }],
       [roundKind, { from: anyNode, check: checkRoundSender }],
       [checkKind, { from: anyNode }],

@@ -1,10 +1,12 @@
 // The agent's part of the routing mesh. The traffic process has no key of the node, so the agent dials
 // other nodes, makes the handshakes, and passes each connection on with its session keys. It also
-// relays the streams of clients for which no tunnel is possible.
+// relays the streams of clients for which no tunnel is possible. A tunnel carries clients in both
+// directions, so a node that is not trusted gets none, and can only receive streams.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { TrustedIds } from '../../core/dispatch/mesh.ts'
 import type { RequestHandler, StreamHandler } from '../../net/cluster/connection.ts'
 import { addressGone, endsOf, type IsStale } from '../../net/cluster/open-connections.ts'
 import type { Peers, PortsConnection } from '../../net/cluster/peers.ts'
@@ -50,10 +52,12 @@ export class Tunnels {
   }
   readonly #options: TunnelsOptions
   readonly #dialing = new Set<NodeId>()
+  #trustedIds: TrustedIds = 'all'
 
   constructor(options: TunnelsOptions) {
     this.#options = options
     const call: RequestHandler['handle'] = async ({ nodeId }) => {
+      this.checkSender(nodeId)
       this.adopt(await options.peers.dialPorts(nodeId))
       return {}
     }
@@ -61,7 +65,10 @@ export class Tunnels {
       if (!options.traffic.takesClients) throw restarting()
       stream.end()
     }
-    const carry: StreamHandler = { from, handle: (_peer, stream) => this.#carry(stream) }
+    const carry: StreamHandler = {
+      from,
+      handle: (peer, stream) => this.#carry(peer.nodeId, stream),
+    }
     this.handlers = {
       requests: { [callKind]: { from, handle: call } },
       streams: {
@@ -70,6 +77,17 @@ export class Tunnels {
         [meshKinds.datagrams]: carry,
       },
     }
+  }
+
+  setTrusted(trustedIds: TrustedIds): void {
+    if (trustedIds === this.#trustedIds) return
+    this.#trustedIds = trustedIds
+    this.recheck()
+  }
+
+  /** Throws `permission-denied` unless the node may forward clients to other nodes. */
+  checkSender(nodeId: NodeId): void {
+    if (!this.#isTrusted(nodeId)) throw new CodedError('permission-denied', untrusted(nodeId))
   }
 
   /** Opens a tunnel to the node, or reports the failure to the traffic process. */
@@ -97,7 +115,9 @@ export class Tunnels {
     // joined node gets no tunnel until the member tables on both nodes list it.
     const role = trust.roleOf(certificate)
     const owner = traffic.front
-    if (owner === undefined || (role !== 'manager' && role !== 'worker')) return stream.destroy()
+    const isAllowed =
+      (role === 'manager' || role === 'worker') && this.#isTrusted(certificate.nodeId)
+    if (owner === undefined || !isAllowed) return stream.destroy()
     // The addresses are read first, because the socket loses its descriptor.
     const ends = endsOf(certificate.nodeId, socket)
     const tunnel = {
@@ -118,6 +138,8 @@ export class Tunnels {
   recheck(): void {
     const { trust } = this.#options
     this.#endWhere(({ certificate }) => {
+      if (!this.#isTrusted(certificate.nodeId))
+        return { reason: untrusted(certificate.nodeId), isSuperseded: false }
       if (trust.roleOf(certificate) !== undefined) return undefined
       // A tunnel gives a manager no more rights than a worker.
       if (trust.isDemoted?.(certificate) === true) return undefined
@@ -142,7 +164,12 @@ export class Tunnels {
     await joinStreams(stream, onward)
   }
 
-  async #carry(stream: MuxStream): Promise<void> {
+  #isTrusted(nodeId: NodeId): boolean {
+    return this.#trustedIds === 'all' || this.#trustedIds.includes(nodeId)
+  }
+
+  async #carry(senderId: NodeId, stream: MuxStream): Promise<void> {
+    this.checkSender(senderId)
     const { front, takesClients } = this.#options.traffic
     if (front === undefined || !takesClients) throw restarting()
     stream.isLasting = stream.kind === meshKinds.connect
@@ -152,6 +179,7 @@ export class Tunnels {
   /** If the node cannot be dialed but has a control connection, it is asked to dial this node. */
   async #dialOrCall(nodeId: NodeId): Promise<void> {
     const { peers } = this.#options
+    this.checkSender(nodeId)
     try {
       this.adopt(await peers.dialPorts(nodeId))
     } catch (error) {
@@ -172,6 +200,10 @@ export class Tunnels {
       }
     }
   }
+}
+
+function untrusted(nodeId: NodeId): string {
+  return `node ${nodeId} is not a trusted node`
 }
 
 function restarting(): CodedError {

@@ -7,7 +7,7 @@ import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { nsPerMs } from '../../core/base/time.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
-import type { MeshNode } from '../../core/dispatch/mesh.ts'
+import type { MeshNode, TrustedIds } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { OperationName, OperationResult } from '../../core/machine/task-driver.ts'
@@ -57,7 +57,11 @@ import { WriterWatch } from './writer-watch.ts'
 
 /** The parts of the ingress proxy that the worker uses. */
 export interface IngressPort {
-  readonly setTable: (rows: readonly ClusterIngressRow[], nodes: readonly MeshNode[]) => void
+  readonly setTable: (
+    rows: readonly ClusterIngressRow[],
+    nodes: readonly MeshNode[],
+    trustedIds?: TrustedIds,
+  ) => void
   readonly setHosts: (table: HostTable) => void
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
   /** Resolves when the tables are in effect. */
@@ -404,7 +408,7 @@ export class WorkerHost implements TaskControl {
         this.#ports.refresh()
         return
       case 'serve':
-        this.#options.ingress.setTable(effect.rows, effect.nodes)
+        this.#options.ingress.setTable(effect.rows, effect.nodes, effect.trustedIds)
         this.#ports.refresh()
         return
       case 'serveHosts':

@@ -7,7 +7,7 @@
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
-import { type IngressScope, scopeOf } from '../object/ingress-scope.ts'
+import type { IngressScope } from '../object/ingress-scope.ts'
 import {
   isHostMode,
   type PortConfig,
@@ -18,7 +18,7 @@ import {
   withAddress,
 } from '../object/service.ts'
 import { portsOf } from '../spec/bound-ports.ts'
-import { areDisjoint, sharedPortAdvice } from '../spec/serving-nodes.ts'
+import { areDisjoint, scopeOf, sharedPortAdvice } from '../spec/serving-nodes.ts'
 import type { View } from '../store/view.ts'
 import { ignoresPorts } from './lan-services.ts'
 

@@ -4,7 +4,7 @@ import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { agentCapabilities } from '../object/agent-capability.ts'
-import { type Cluster, nameLabel } from '../object/cluster.ts'
+import { type Cluster, nameLabel, trustedNodesLabel, trustedNodesOf } from '../object/cluster.ts'
 import type { Node } from '../object/node.ts'
 import { labelWarnings } from '../spec/ignored-labels.ts'
 import { validateCluster } from '../spec/validate.ts'
@@ -15,6 +15,7 @@ import { settingsVersionOf } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import { revokeTokens } from './join-token.ts'
 import { demoted } from './node.ts'
+import { followTrustedNodes } from './trusted-nodes.ts'
 import { checkVersion } from './version.ts'
 
 /**
@@ -36,6 +37,9 @@ export function initCluster(
     key: command.key,
     joinSecrets: command.joinSecrets,
     ...defined({ unlockKey: command.unlockKey, firstAgentLevel: command.firstAgentLevel }),
+    ...(trustedNodesLabel in command.spec.labels && {
+      stateLevel: agentCapabilities['trusted-nodes'].level,
+    }),
     defaultAddressPool: command.defaultAddressPool,
     subnetSize: command.subnetSize,
     dataPathPort: command.dataPathPort,
@@ -45,6 +49,7 @@ export function initCluster(
     id: command.node.id,
     spec: { labels: {}, role: 'manager', availability: command.node.availability },
     keys: command.node.keys,
+    ...defined({ trustedNodes: trustedNodesOf(command.spec) }),
     generation: 1,
     status: { state: 'unknown', address: command.node.address },
     managerAddress: command.node.managerAddress,
@@ -73,6 +78,7 @@ export function updateCluster(
     joinSecrets: { ...cluster.joinSecrets, ...command.rotate },
   })
   if (command.nextKey !== undefined) revokeTokens(draft)
+  followTrustedNodes(draft, cluster.spec)
   const { labels } = command.spec
   const warnings = labelWarnings({ place: 'cluster', owner: 'the cluster', labels })
   return { id: cluster.id, warnings }

@@ -21,6 +21,7 @@ import { isLocalNetwork, oldAgentFault } from '../object/node-scope.ts'
 import { isGlobal, type ServiceSpec, specsInUse } from '../object/service.ts'
 import { isEnded, isWanted } from '../object/task.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
+import { mayAttach } from '../spec/trusted-nodes.ts'
 import { validateNetwork } from '../spec/validate.ts'
 import { cutOffFault, findCollisions, formatCovered } from '../store/collisions.ts'
 import type { Draft } from '../store/draft.ts'
@@ -178,6 +179,10 @@ export function createAttachment(
   }
   const node = draft.get('node', nodeId)
   if (node === undefined) throw new CodedError('not-found', `node ${nodeId} not found`)
+  if (!mayAttach(draft.all('service'), node, network.id)) {
+    const text = `${nodeName(node)} is not a trusted node, so it can use only the networks of its own services: run the container on a trusted node, or as a service`
+    throw new CodedError('permission-denied', text)
+  }
   const had = draft
     .all('attachment')
     .find(

@@ -7,12 +7,14 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { detachUntrusted } from '../control/attachments.ts'
 import { noteEmptyBox, withRunningFleets } from '../control/fleet/restore.ts'
 import { findOutdatedEnv } from '../control/outdated-env.ts'
 import { formerNodeOf, rememberRemoved } from '../control/replace/former-node.ts'
 import { releaseNodeVolumes } from '../control/volume/volumes.ts'
 import { asToken, isJoiningWith } from '../object/access/credential.ts'
 import { isRestarting } from '../object/agent-restart.ts'
+import { trustedNodesOf } from '../object/cluster.ts'
 import {
   type Dropouts,
   dropoutNoteMs,
@@ -95,6 +97,7 @@ export function joinNode(
     keys,
     generation: 1,
     ...defined({ rotation: command.rotation, joinToken: token && takeUse(draft, token) }),
+    ...defined({ trustedNodes: trustedNodesOf(draft.cluster()?.spec) }),
     ...keyEpochOf(draft),
     status: { state: 'unknown', address },
     ...(keys.manager === undefined || managerAddress === undefined
@@ -132,6 +135,7 @@ export function updateNode(
   const put = (): Node => draft.put<Node>({ ...kept, spec: command.spec })
   if (isDemoted || isPromoted) keepClusterName(draft, put)
   else put()
+  detachUntrusted(draft)
   const domain = draft.cluster()?.webUi?.domain
   const outdated = equal(node.spec.labels, command.spec.labels)
     ? []

@@ -4,6 +4,7 @@
 import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
 import { isAwaitingNodes } from '../control/absence.ts'
+import { trackVolumes } from '../control/volume/volumes.ts'
 import { listNodes } from '../object/node.ts'
 import {
   type Config,
@@ -61,7 +62,11 @@ export function createSecret(
   checkAlertSecret(draft, spec)
   const secret = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
   const target = targetIn(secret)
-  if (target !== undefined && isServedStore(target)) requireCapability(draft, 'served-stores')
+  if (target !== undefined && isServedStore(target)) {
+    // Existing volumes are adopted only while the state level is low.
+    trackVolumes(draft)
+    requireCapability(draft, 'served-stores')
+  }
   return { id: secret.id, warnings: [...secretWarnings(spec), ...newTargetWarnings(draft, secret)] }
 }
 

@@ -81,6 +81,7 @@ import { checkHosts, hostWarnings } from './domains/hosts.ts'
 import { localNetworkWarnings } from './network.ts'
 import { scopeWarnings } from './scope-warnings.ts'
 import { followHold, withoutHoldLabel } from './swarm-hold.ts'
+import { distrustWarnings } from './trusted-nodes.ts'
 import { checkVersion } from './version.ts'
 import { recordLeftService } from './volume/left-service.ts'
 import { checkWriters } from './volume/second-writers.ts'
@@ -176,6 +177,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     ...serviceLabelWarnings(spec),
     ...hostWarnings(view, spec),
     ...scopeWarnings(view, spec),
+    ...distrustWarnings(view, spec),
   ]
 }
 

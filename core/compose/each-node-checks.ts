@@ -1,9 +1,8 @@
 // Finds the settings that contradict x-skep-each-node, or that make the nodes share traffic or data.
 
-import { CodedError } from '../base/error.ts'
 import { eachNodeKey, hasNodeScope, scopeLabel } from '../object/node-scope.ts'
 import { isRemoteVolume } from '../object/volume/volume.ts'
-import { parseConstraints, whyUnsatisfiable } from '../spec/constraint.ts'
+import { constraintFault } from '../spec/constraint.ts'
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { runsOnEachNode } from './each-node.ts'
 import { type DocumentPath, type Finding, formatPlace } from './place.ts'
@@ -21,15 +20,6 @@ export function* findEachNodeProblems(file: ComposeFile): Generator<Finding> {
   }
   for (const [key, service] of Object.entries(file.services))
     yield* findServiceProblems(file, service, ['services', key])
-}
-
-function constraintFault(text: string): string | undefined {
-  try {
-    return parseConstraints([text]).map(whyUnsatisfiable)[0]
-  } catch (error) {
-    if (error instanceof CodedError) return error.message
-    throw error
-  }
 }
 
 function* findServiceProblems(

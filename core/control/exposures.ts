@@ -9,16 +9,15 @@ import type { HostLabels } from '../object/cluster.ts'
 import { hostRoutesOf, routeName } from '../object/domains/host-labels.ts'
 import { anyHost, isPrivateName } from '../object/domains/host-name.ts'
 import { type HostRoute, hasPassword, isGuarded } from '../object/domains/host-route.ts'
-import { scopeOf } from '../object/ingress-scope.ts'
 import { isLanNetwork } from '../object/lan.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type { Node } from '../object/node.ts'
 import type { PortConfig, ServiceSpec } from '../object/service.ts'
 import { sharedVolumesLabel } from '../object/volume/volume.ts'
 import { portsOf } from '../spec/bound-ports.ts'
-import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { parseConstraints, satisfiesAll } from '../spec/constraint.ts'
 import { databaseOf, databasePorts, unsavedDatabaseOf, writesDatabase } from '../spec/databases.ts'
-import { isInScope } from '../spec/serving-nodes.ts'
+import { isInScope, scopeOf } from '../spec/serving-nodes.ts'
 import { foreignRouteFinder } from '../store/foreign-hosts.ts'
 import { outsideHostsOf } from '../store/outside-addresses.ts'
 import { findUnreadLabel } from '../store/unread-proxy-labels.ts'
@@ -131,7 +130,7 @@ const privateName: Check = ({ spec, routes, publicNodes }) => {
   )
   if (route === undefined) return undefined
   const isServing = (node: Node): boolean =>
-    isInScope(scopeOf(spec), node) && matchesNode(parseConstraints(route.nodes), node)
+    isInScope(scopeOf(spec), node) && satisfiesAll(parseConstraints(route.nodes), node)
   if (!publicNodes().some(isServing)) return undefined
   return {
     text: `Service ${spec.name} has the private name ${route.name}, but a node with a public address serves that name to any client. To restrict it, add an allow list, such as skep.host.allow=192.168.0.0/16.`,

@@ -10,6 +10,7 @@ import type { Random } from '../base/random.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { scheduleTasks } from '../schedule/scheduler.ts'
 import { type Draft, tryWrite } from '../store/draft.ts'
+import { detachUntrusted } from './attachments.ts'
 import type { Controller, ControlPass } from './controller.ts'
 import { evictTasks, orphanLost } from './enforce.ts'
 import { admitBoxes } from './fleet/admission.ts'
@@ -126,6 +127,7 @@ export function runControllers(
       if (dueMs > draft.nowMs) return pass.wake(dueMs)
       for (const changed of admitBoxes(pass, stack)) wake(changed, draft.nowMs)
     })
+  tryWrite(boundary, 'the networks of untrusted nodes', () => detachUntrusted(draft))
   schedule(boundary, wake)
 }
 

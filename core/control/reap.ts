@@ -4,9 +4,13 @@
 
 import { holdsAddresses, tasksToInheritFrom } from '../allocate/addresses.ts'
 import type { ServiceId } from '../base/id.ts'
+import { trustedNodesOf } from '../object/cluster.ts'
 import { hasLongGrace } from '../object/lease.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isWaitingVersion, isWanted, type Task } from '../object/task.ts'
+import { isTrusted } from '../spec/constraint.ts'
+import { withoutStop } from '../spec/stopped.ts'
+import { mayRunOn } from '../spec/trusted-nodes.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { hasCompleted, slotsOf, type TaskSlot } from './slots.ts'
@@ -25,10 +29,13 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
     if (isToVanish && isGone(pass.draft, task)) pass.draft.remove('task', task.id)
   }
   const limit = pass.draft.cluster()?.spec.orchestration.taskHistoryLimit ?? 0
-  if (limit < 0) return
+  const hasTrust = trustedNodesOf(pass.draft.cluster()?.spec) !== undefined
+  const isExposed = (task: Task): boolean =>
+    hasTrust && isOnUntrustedNode(pass.draft, service, task)
   for (const slot of slotsOf(pass.draft.tasksOfService(serviceId))) {
-    if (slot.tasks.length <= limit) continue
-    const reserving = tasksToInheritFrom(slot.tasks)
+    const isLong = limit >= 0 && slot.tasks.length > limit
+    if (!isLong && !(hasTrust && slot.tasks.some(isExposed))) continue
+    const reserving = tasksToInheritFrom(slot.tasks).filter((task) => !isExposed(task))
     const inUse = [
       ...tasksInUse(slot),
       ...(service ? evidenceOf(pass.draft, service, slot, pass.draft.nowMs) : []),
@@ -37,9 +44,17 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
       inUse.includes(task) || isCounted(pass.draft, service, task) || reserving.includes(task)
     const old = slot.tasks.filter((task) => !isNeeded(task) && isGone(pass.draft, task))
     const kept = Math.max(limit, slot.active.length, isInTrial(service, slot) ? triesKept : 1)
-    const excess = Math.min(old.length, slot.tasks.length - kept)
-    for (const task of old.slice(0, Math.max(0, excess))) pass.draft.remove('task', task.id)
+    const excess = isLong ? slot.tasks.length - kept : 0
+    for (const [at, task] of old.entries())
+      if (at < excess || isExposed(task)) pass.draft.remove('task', task.id)
   }
+}
+
+/** A node keeps the spec, the container and the logs of a finished task, so it must still be meant to have them. */
+function isOnUntrustedNode(view: View, service: Service | undefined, task: Task): boolean {
+  const node = view.get('node', task.nodeId ?? '')
+  if (node === undefined || service === undefined || isTrusted(node)) return false
+  return !mayRunOn(withoutStop(service.spec), node)
 }
 
 /**

@@ -1,11 +1,10 @@
 // Keeps a service's automatic rollback from reclaiming ports and data that have passed to another
 // service in the meantime.
 
-import { scopeOf } from '../object/ingress-scope.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { isHostMode, portsConflict, type Service, type ServiceSpec } from '../object/service.ts'
 import { portsOf } from '../spec/bound-ports.ts'
-import { areDisjoint } from '../spec/serving-nodes.ts'
+import { areDisjoint, scopeOf } from '../spec/serving-nodes.ts'
 import { gainedData, heldData, writtenData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 

@@ -16,6 +16,7 @@ import { filters, homeFilter, ownerFilter, splitFilter } from '../schedule/filte
 import { confinesNetwork } from '../schedule/networks.ts'
 import { forTask, usageOf } from '../schedule/node-usage.ts'
 import { trialTask } from '../schedule/placement-check.ts'
+import { isTrusted } from '../spec/constraint.ts'
 import { isBoundToHome, stackHomeOf } from '../spec/project-home.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
@@ -58,7 +59,7 @@ export function newStackHomeOf(pass: ControlPass, service: Service): NodeId | un
 }
 
 function isHomeLost(pass: ControlPass, service: Service, node: Node | undefined): boolean {
-  if (node === undefined || node.spec.availability === 'drain') return true
+  if (node === undefined || node.spec.availability === 'drain' || !isTrusted(node)) return true
   if (node.status.state !== 'down') return false
   const keptMs = keptUntilMs(pass.draft, service, node)
   if (pass.draft.nowMs < keptMs) pass.wake(keptMs)

@@ -19,7 +19,7 @@ import { supports } from '../object/agent-capability.ts'
 import { wildcardOver } from '../object/domains/host-name.ts'
 import type { IngressScope } from '../object/ingress-scope.ts'
 import type { Node } from '../object/node.ts'
-import { type Constraint, matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { type Constraint, parseConstraints, satisfiesAll } from '../spec/constraint.ts'
 import { isInScope } from '../spec/serving-nodes.ts'
 import { authServiceOf, touchedAuthServices } from '../store/auth-services.ts'
 import { accountThumbprint, certificateFor, isOrdered } from '../store/certificates.ts'
@@ -152,8 +152,8 @@ export class HostFeed {
 function siteOn(node: Node | undefined, placed: PlacedSite | undefined): Site | undefined {
   if (node === undefined || placed === undefined || !supports(node, 'domains')) return undefined
   const { site, nodes, routeNodes, routeScopes } = placed
-  if (!matchesNode(nodes, node)) return undefined
-  const isHere = routeNodes.map((constraints) => matchesNode(constraints, node))
+  if (!satisfiesAll(nodes, node)) return undefined
+  const isHere = routeNodes.map((constraints) => satisfiesAll(constraints, node))
   const isWithin = routeScopes.map((scopes) => scopes.some((scope) => isInScope(scope, node)))
   if (!isWithin.some((isIn, at) => isIn && isHere[at])) return undefined
   const routes = [...isHere, ...isWithin].every(Boolean)

@@ -5,15 +5,16 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, ServiceId, TaskId } from '../base/id.ts'
 import { supports } from '../object/agent-capability.ts'
+import { trustedNodesOf } from '../object/cluster.ts'
 import { ingressOverrides } from '../object/ingress-labels.ts'
-import { scopeOf } from '../object/ingress-scope.ts'
 import { nodeNetworkOf } from '../object/network.ts'
 import type { Node } from '../object/node.ts'
 import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
 import { mayAffectHosts } from '../proxy-labels/foreign-routes.ts'
 import { traefikContainer } from '../proxy-labels/traefik-arguments.ts'
-import { isInScope } from '../spec/serving-nodes.ts'
+import { isTrusted } from '../spec/constraint.ts'
+import { isInScope, scopeOf } from '../spec/serving-nodes.ts'
 import { authPortsOf, touchedAuthServices } from '../store/auth-services.ts'
 import { type Applied, earlierNodes } from '../store/change.ts'
 import { routesOfService } from '../store/hosts.ts'
@@ -26,6 +27,7 @@ import {
   type MeshServiceChange,
   type MeshTask,
   noMeshChange,
+  type TrustedIds,
 } from './mesh.ts'
 import { hostsOf } from './node-hosts.ts'
 
@@ -35,16 +37,33 @@ export function completeMesh(view: View): MeshChange {
     const facts = factsOf(view, service)
     return facts === undefined ? [] : [completeService(view, facts)]
   })
-  return { services, removedServices: [], nodes: nodesOf(view, services) }
+  const trustedIds = trustedIdsOf(view)
+  const mesh = { services, removedServices: [], nodes: nodesOf(view, services) }
+  return trustedIds === 'all' ? mesh : { ...mesh, trustedIds }
+}
+
+function trustedIdsOf(view: View): TrustedIds {
+  if (trustedNodesOf(view.cluster()?.spec) === undefined) return 'all'
+  return view.all('node').flatMap((node) => (isTrusted(node) ? node.id : []))
 }
 
 /** Returns the change without the services that the node does not serve. */
 export function meshOn(view: View, change: MeshChange, nodeId: NodeId): MeshChange {
+  const node = view.get('node', nodeId)
+  const isCentral = node === undefined || isTrusted(node)
   const services = change.services.filter(({ id, policy }) => {
-    const spec = policy.scope === 'node' ? view.get('service', id)?.spec : undefined
-    return spec === undefined || isInScope(scopeOf(spec), view.get('node', nodeId))
+    if (isCentral && policy.scope !== 'node') return true
+    const spec = view.get('service', id)?.spec
+    return spec === undefined ? isCentral : isInScope(scopeOf(spec), node)
   })
-  return services.length === change.services.length ? change : { ...change, services }
+  if (isCentral)
+    return services.length === change.services.length ? change : { ...change, services }
+  const isOwn = (task: MeshTask): boolean => task.nodeId === nodeId
+  return {
+    ...change,
+    services: services.map((each) => ({ ...each, tasks: each.tasks.filter(isOwn) })),
+    nodes: [],
+  }
 }
 
 /**
@@ -64,19 +83,28 @@ export function meshChanges(
       ? crossedScopes(view, earlier.get(id), view.get('node', id))
       : []
     const all =
-      crossed.length === 0 ? common : { ...common, services: [...common.services, ...crossed] }
+      crossed.length === 0
+        ? common
+        : {
+            ...common,
+            services: [...common.services, ...crossed],
+            nodes: [...common.nodes, ...nodesOf(view, crossed)],
+          }
     const own = meshOn(view, all, id)
     if (own !== all) {
-      const kept = new Set(own.services)
-      const left = all.services.filter((each) => !kept.has(each))
-      const removedServices = [...own.removedServices, ...left.map((each) => each.id)]
-      changes.set(id, { ...own, removedServices })
+      const kept = new Set(own.services.map((each) => each.id))
+      const left = all.services.filter((each) => each.isComplete && !kept.has(each.id))
+      const change = {
+        ...own,
+        removedServices: [...own.removedServices, ...left.map((each) => each.id)],
+      }
+      if (!isNoMeshChange(change)) changes.set(id, change)
     } else if (own !== noMeshChange) changes.set(id, own)
   }
   return changes
 }
 
-/** Returns the services whose scope a changed node has entered or left. */
+/** Returns the services whose scope a changed node has entered or left, or all if its trust has changed. */
 function crossedScopes(
   view: View,
   was: Node | undefined,
@@ -84,11 +112,15 @@ function crossedScopes(
 ): readonly MeshServiceChange[] {
   const isSame =
     was?.status.address === is?.status.address &&
+    was?.trustedNodes === is?.trustedNodes &&
     equal([was?.spec, was?.description], [is?.spec, is?.description])
+  const isTrustNew = was !== undefined && is !== undefined && isTrusted(was) !== isTrusted(is)
   return (isSame ? [] : view.all('service')).flatMap((service) => {
     const scope = scopeOf(service.spec)
     const facts =
-      isInScope(scope, was) === isInScope(scope, is) ? undefined : factsOf(view, service)
+      isInScope(scope, was) === isInScope(scope, is) && !isTrustNew
+        ? undefined
+        : factsOf(view, service)
     return facts === undefined ? [] : [completeService(view, facts)]
   })
 }
@@ -138,8 +170,16 @@ function commonChange(view: View, applied: readonly Applied[]): MeshChange {
       (id) => factsOf(view, view.get('service', id)) === undefined,
     ),
     nodes: nodesOf(view, services),
+    ...(applied.some(({ before, after }) => isListed(before) !== isListed(after)) && {
+      trustedIds: trustedIdsOf(view),
+    }),
   }
   return isNoMeshChange(change) ? noMeshChange : change
+}
+
+/** Reports whether the object is a node that `trustedIds` names. */
+function isListed(object: Applied['before']): boolean {
+  return object?.kind === 'node' && object.trustedNodes !== undefined && isTrusted(object)
 }
 
 /** Returns the nodes that run the tasks of these services. */

@@ -1,13 +1,15 @@
 // The routing mesh lists the tasks behind all published ports and host names in the cluster. Every
 // node receives every service that has a published port or host name, with the service's tasks. Any
 // node can therefore accept a connection for any of these services. The exception is a service with
-// node scope, which is sent without tasks, and only to the nodes that serve it.
+// node scope, which is sent without tasks, and only to the nodes that serve it. A node that is not
+// trusted receives only the services that may run there, and only its own tasks.
 //
 //   manager: objects --differences--> MeshChange --session--> worker: applyMesh --> port table
 //
 // A change lists the tasks that have started or stopped serving. Applying a change twice is
 // harmless, so a manager does not track what it has sent.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, ServiceId, TaskId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
@@ -65,12 +67,17 @@ export interface MeshChange {
   readonly services: readonly MeshServiceChange[]
   readonly removedServices: readonly ServiceId[]
   readonly nodes: readonly MeshNode[]
+  /** The nodes that may forward clients to other nodes. It is absent if unchanged, and begins as `all`. */
+  readonly trustedIds?: TrustedIds
 }
+
+export type TrustedIds = readonly NodeId[] | 'all'
 
 /** A node's view of the mesh after applying all changes. */
 export interface MeshState {
   readonly services: ReadonlyMap<ServiceId, MeshService>
   readonly nodes: ReadonlyMap<NodeId, MeshNode>
+  readonly trustedIds?: TrustedIds
 }
 
 export interface MeshService {
@@ -94,7 +101,7 @@ export const emptyMesh: MeshState = { services: new Map(), nodes: new Map() }
 
 /** Reports whether the change is empty. */
 export function isNoMeshChange(change: MeshChange): boolean {
-  return change.services.length + change.removedServices.length === 0
+  return change.services.length + change.removedServices.length === 0 && !change.trustedIds
 }
 
 /** Applies a change to the state. With `isComplete`, the change replaces the state. */
@@ -114,7 +121,8 @@ export function applyMesh(state: MeshState, change: MeshChange, isComplete: bool
   const news = change.nodes.filter((node) => !equal(node, known.get(node.id)))
   const nodes =
     news.length === 0 ? known : new Map([...known, ...news.map((node) => [node.id, node] as const)])
-  return { services, nodes }
+  const { trustedIds = isComplete ? undefined : state.trustedIds } = change
+  return { services, nodes, ...defined({ trustedIds }) }
 }
 
 /** Returns the state as one complete change, which is the format stored on disk. */
@@ -123,6 +131,7 @@ export function meshOf(state: MeshState): MeshChange {
     services: [...state.services.values()].map(wholeService),
     removedServices: [],
     nodes: [...state.nodes.values()],
+    ...defined({ trustedIds: state.trustedIds }),
   }
 }
 

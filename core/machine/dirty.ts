@@ -195,6 +195,7 @@ function concernsTasks(before: Node | undefined, after: Node): boolean {
   return (
     before === undefined ||
     !equal(before.spec, after.spec) ||
+    before.trustedNodes !== after.trustedNodes ||
     before.status.state !== after.status.state ||
     !equal(before.description, after.description)
   )

@@ -11,7 +11,6 @@ import {
   applyMesh,
   emptyMesh,
   type MeshChange,
-  type MeshNode,
   type MeshService,
   type MeshState,
   meshOf,
@@ -50,7 +49,7 @@ export class PublishedPorts {
   readonly #stale = new Set<string>()
   readonly #rows = new SortedRows<string, ClusterIngressRow>()
   /** The rows and nodes at the last call of `next`. */
-  #last = { rows: this.#rows.list, nodes: emptyMesh.nodes }
+  #last = { rows: this.#rows.list, mesh: emptyMesh }
 
   get mesh(): MeshState {
     return this.#mesh
@@ -96,7 +95,7 @@ export class PublishedPorts {
   next(
     drivers: Drivers,
   ):
-    | { readonly rows: readonly ClusterIngressRow[]; readonly nodes: readonly MeshNode[] }
+    | ({ readonly rows: readonly ClusterIngressRow[] } & Pick<MeshChange, 'nodes' | 'trustedIds'>)
     | undefined {
     for (const key of this.#stale) {
       const row = this.#rowOf(key, drivers)
@@ -105,10 +104,11 @@ export class PublishedPorts {
       else this.#openPorts.delete(key)
     }
     this.#stale.clear()
-    const [last, rows, { nodes }] = [this.#last, this.#rows.list, this.#mesh]
-    this.#last = { rows, nodes }
-    const hasSameNodes = nodes === last.nodes || equal([...nodes], [...last.nodes])
-    return rows === last.rows && hasSameNodes ? undefined : { rows, nodes: [...nodes.values()] }
+    const [last, rows, { nodes, trustedIds }] = [this.#last, this.#rows.list, this.#mesh]
+    this.#last = { rows, mesh: this.#mesh }
+    const hasSameNodes = nodes === last.mesh.nodes || equal([...nodes], [...last.mesh.nodes])
+    if (rows === last.rows && hasSameNodes && trustedIds === last.mesh.trustedIds) return undefined
+    return { rows, nodes: [...nodes.values()], ...defined({ trustedIds }) }
   }
 
   /**

@@ -4,7 +4,7 @@
 import type { TaskId } from '../base/id.ts'
 import type { LogRecord } from '../base/log-record.ts'
 import type { HostTable, IngressBackend } from '../dispatch/host-table.ts'
-import type { MeshChange, MeshNode } from '../dispatch/mesh.ts'
+import type { MeshChange, MeshNode, TrustedIds } from '../dispatch/mesh.ts'
 import type { OverlayState } from '../dispatch/overlay.ts'
 import type { Assignments, FileContent } from '../dispatch/protocol.ts'
 import type { SiteState } from '../dispatch/sites.ts'
@@ -177,6 +177,7 @@ export type WorkerEffect =
        * refer to.
        */
       readonly nodes: readonly MeshNode[]
+      readonly trustedIds?: TrustedIds
     }
   /**
    * Serve the host names in this table. The nodes that the table refers to were already passed in a

@@ -725,8 +725,11 @@ export class WorkerMachine {
       if (isEnded(was.status.state) && !isEnded(is.status.state)) return true
       return Boolean(was.status.hasBeenHealthy) !== Boolean(is.status.hasBeenHealthy)
     })
+    // The spec of a removed task may contain passwords, so it must leave the disk too.
+    const isRemoved = this.#before.keys().some((id) => !this.#drivers.has(id))
     // Restored assignments may lack their confidential parts, so they are never written back.
-    if (isChanged && this.#isAssigned) effects.push({ type: 'store', ...this.#stored() })
+    if ((isChanged || isRemoved) && this.#isAssigned)
+      effects.push({ type: 'store', ...this.#stored() })
   }
 
   #release(effects: WorkerEffect[]): void {

@@ -66,6 +66,8 @@ export const agentCapabilities = {
   'state-backups': level(levelOfKind['volume-group'], 'scheduled backups of the cluster state'),
   /** Nodes report the local data of their tasks, and managers store the reports. */
   'storage-reports': level(4, 'the reports of local data'),
+  /** An older leader would send everything to all nodes, and an older node accepts mesh clients from any node. */
+  'trusted-nodes': level(6, 'trusted nodes'),
   /** An older leader would update a box at any time of day. */
   'update-windows': level(6, 'update windows'),
   /** Managers store the progress of an upgrade. Nodes need `self-upgrade`. */

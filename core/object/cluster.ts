@@ -15,6 +15,15 @@ import type { StateBackup } from './volume/state-backup.ts'
 /** The cluster label that sets the name shown in titles and messages. */
 export const nameLabel = 'skep.name'
 
+/** The cluster label with the constraint of `--trusted-nodes`, or `all`. */
+export const trustedNodesLabel = 'skep.trusted-nodes'
+
+/** Returns the constraint for trusted nodes, or undefined if all nodes are trusted. */
+export function trustedNodesOf(spec: Pick<ClusterSpec, 'labels'> | undefined): string | undefined {
+  const text = spec?.labels[trustedNodesLabel]
+  return text === 'all' ? undefined : text || undefined
+}
+
 export interface ClusterSpec extends Annotations {
   readonly orchestration: { readonly taskHistoryLimit: number }
   readonly raft: {

@@ -2,15 +2,13 @@
 
 import type { Labels } from './meta.ts'
 import { hasNodeScope } from './node-scope.ts'
-import type { ServiceSpec } from './service.ts'
 
-/** The placement constraints of a service with node scope, or `cluster` for any other service. */
-export type IngressScope = 'cluster' | readonly string[]
-
-export function scopeOf({ labels, task }: ServiceSpec): IngressScope {
-  return parseScope(labels, task.placement?.constraints)
+/** With the type `cluster`, the placement constraints limit only the nodes that are not trusted. */
+export interface IngressScope {
+  readonly type: 'cluster' | 'node'
+  readonly constraints: readonly string[]
 }
 
 export function parseScope(labels: Labels, constraints: readonly string[] = []): IngressScope {
-  return hasNodeScope(labels) ? constraints : 'cluster'
+  return { type: hasNodeScope(labels) ? 'node' : 'cluster', constraints }
 }

@@ -9,6 +9,7 @@ import { isHostMode, portKey, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { writtenConstraints } from '../spec/project-home.ts'
+import { isDistrusted, selectAdvice } from '../spec/trusted-nodes.ts'
 import { authPortsOf } from '../store/auth-services.ts'
 import { routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
@@ -223,6 +224,9 @@ function explainRequirements(out: readonly NodeUsage[], task: Task): string {
 function explainConstraints(view: View, constraints: readonly string[]): string {
   const parsed = parseConstraints(constraints)
   const matching = view.all('node').filter((node) => matchesNode(parsed, node))
+  const distrusted = view.all('node').filter((node) => isDistrusted(constraints, node))
+  if (distrusted.length > 0 && (matching.length === 0 || constraints.length === 0))
+    return `--trusted-nodes excludes ${listNodes(distrusted)}; to use such a node, ${selectAdvice}`
   const subject = matching.length === 0 ? 'no node' : `only ${listNodes(matching)}`
   return `${subject} ${matching.length > 1 ? 'satisfy' : 'satisfies'} ${constraints.join(', ')}`
 }

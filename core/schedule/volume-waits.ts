@@ -17,9 +17,10 @@ import {
 } from '../object/volume/volume.ts'
 import { copiedNames } from '../object/volume/volume-copy.ts'
 import type { VolumeGroup, VolumeMove } from '../object/volume/volume-group.ts'
-import { areDisjoint, matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { areDisjoint, matchesNode, parseConstraints, satisfiesAll } from '../spec/constraint.ts'
 import { homeOf, writtenConstraints } from '../spec/project-home.ts'
 import { changeAdvice } from '../spec/service-advice.ts'
+import { isDistrustedFor, selectAdvice } from '../spec/trusted-nodes.ts'
 import { heldData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import {
@@ -157,7 +158,11 @@ function explainPlace(
   const name = nodeName(node)
   const move = `agent volume mv ${shellWord(names[0] ?? '')} ${home}`
   if (!isAllowed) {
-    const by = writtenConstraints(task).filter((one) => !matchesNode(parseConstraints([one]), node))
+    const by = writtenConstraints(task).filter(
+      (one) => !satisfiesAll(parseConstraints([one]), node),
+    )
+    if (isDistrustedFor(task, node))
+      return `waits for ${name}, ${which} but is not a trusted node. To stay there, ${selectAdvice}. To move the data, run "${move}".`
     if (by.length === 0) {
       const other = nameOfNode(view, asId<NodeId>(homeOf(task.serviceLabels) ?? ''))
       return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${shellWord(other)}".`

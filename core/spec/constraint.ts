@@ -4,6 +4,8 @@
 //
 //   node.id  node.hostname  node.ip  node.role  node.platform.os  node.platform.arch
 //   node.labels.NAME  engine.labels.NAME
+//
+// A node that `--trusted-nodes` excludes matches only constraints that select it (trusted-nodes.ts).
 
 import { containsIp, parseCidr, parseIp, sameIp } from '../base/address.ts'
 import { CodedError } from '../base/error.ts'
@@ -18,7 +20,7 @@ export interface Constraint {
 }
 
 /** The parts of a node that constraints can refer to. */
-export interface ConstrainedNode extends Pick<Node, 'id' | 'spec'> {
+export interface ConstrainedNode extends Pick<Node, 'id' | 'spec' | 'trustedNodes'> {
   readonly description?: Pick<NodeDescription, 'hostname' | 'platform' | 'engine'>
   readonly status: Pick<Node['status'], 'address'>
 }
@@ -92,6 +94,16 @@ export function whyUnsatisfiable({ key, value }: Constraint): string | undefined
   return `'${key}' is not a node attribute; the attributes are ${known.sort().join(', ')}`
 }
 
+/** Returns the reason why a text is no constraint that a node could satisfy. */
+export function constraintFault(text: string): string | undefined {
+  try {
+    return whyUnsatisfiable(parseConstraint(text))
+  } catch (error) {
+    if (error instanceof CodedError) return error.message
+    throw error
+  }
+}
+
 /** Reports whether each list can be satisfied, but no node can satisfy both. */
 export function areDisjoint(a: readonly string[] = [], b: readonly string[] = []): boolean {
   const isImpossible = (list: readonly string[]): boolean =>
@@ -137,9 +149,44 @@ function isSubnetIn(outer: string, inner: string): boolean {
   return bitsOf(outer) <= bitsOf(inner) && isAddressIn(outer, inner.split('/')[0] ?? '') === true
 }
 
-/** Reports whether the node satisfies all of the constraints. */
+/** Reports whether placement constraints allow the node. */
 export function matchesNode(constraints: readonly Constraint[], node: ConstrainedNode): boolean {
+  if (!satisfiesAll(constraints, node)) return false
+  return isTrusted(node) || selectsUntrusted(constraints, node.trustedNodes ?? '')
+}
+
+/** Reports whether the node passes a filter that places nothing on it, such as the constraints of a pilot. */
+export function satisfiesAll(constraints: readonly Constraint[], node: ConstrainedNode): boolean {
   return constraints.every((constraint) => holds(constraint, node))
+}
+
+/** A manager has the whole cluster state, so it is always trusted. */
+export function isTrusted(node: ConstrainedNode): boolean {
+  const { trustedNodes, spec } = node
+  return (
+    trustedNodes === undefined || spec.role === 'manager' || holds(parseOnce(trustedNodes), node)
+  )
+}
+
+/** Reports whether the constraints name a node label or an ID, or exclude the trusted nodes. */
+export function selectsUntrusted(
+  constraints: readonly Constraint[],
+  trustedNodes: string,
+): boolean {
+  const trusted = parseOnce(trustedNodes)
+  return constraints.some(
+    (each) =>
+      (each.operator === '==' && /^node\.(id$|labels\.)/i.test(each.key)) ||
+      findContradiction([each, trusted]) !== undefined,
+  )
+}
+
+/** All nodes of a cluster have the same setting. */
+let parsed: { readonly text: string; readonly constraint: Constraint } | undefined
+
+function parseOnce(text: string): Constraint {
+  if (parsed?.text !== text) parsed = { text, constraint: parseConstraint(text) }
+  return parsed.constraint
 }
 
 /** Reports whether the node satisfies the constraint. */

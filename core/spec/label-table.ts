@@ -46,6 +46,7 @@ import {
   intervalFault,
   pauseFault,
 } from './storage-rules.ts'
+import { trustedNodesFault } from './trusted-nodes.ts'
 
 /**
  * Every place that takes labels. `container` and `volume` are those of a service's spec, whereas the
@@ -320,6 +321,12 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'skep.link': {
     places: ['cluster'],
     fault: oneOf(...trafficProfiles),
+    grant: 'free',
+    quoted: 'always',
+  },
+  'skep.trusted-nodes': {
+    places: ['cluster'],
+    fault: trustedNodesFault,
     grant: 'free',
     quoted: 'always',
   },

@@ -78,6 +78,12 @@ export function writtenConstraints(task: Task): readonly string[] {
   return withoutHome(task).spec.placement?.constraints ?? []
 }
 
+/** Works like `writtenConstraints` for a service. */
+export function constraintsOf({ labels, task }: Homed): readonly string[] {
+  const home = homeOf(labels)
+  return (home === undefined ? task : replaceHome(task, home, [])).placement?.constraints ?? []
+}
+
 type Homed = Pick<ServiceSpec, 'labels' | 'task'>
 
 /** Returns the spec with the home `to`, if its home is `from`. */

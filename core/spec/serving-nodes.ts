@@ -1,13 +1,23 @@
-// Decides which nodes serve the ports and domains of a service with skep.ingress.scope=node. The
-// decision does not depend on tasks or on a node's connection, so a node keeps its routes while its
+// Decides which nodes serve the ports and domains of a service: those that may run it, and all trusted
+// nodes unless it has skep.ingress.scope=node. The decision does not depend on tasks or on a node's connection, so a node keeps its routes while its
 // task is replaced, and while it is offline.
 
+import { equal } from '../base/equal.ts'
 import { memoized } from '../base/maps.ts'
-import type { IngressScope } from '../object/ingress-scope.ts'
+import { type IngressScope, parseScope } from '../object/ingress-scope.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
 import { hasNodeScope } from '../object/node-scope.ts'
-import { type Constraint, isNodeKey, matchesNode, parseConstraints } from './constraint.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import {
+  type Constraint,
+  isNodeKey,
+  isTrusted,
+  matchesNode,
+  parseConstraints,
+  selectsUntrusted,
+} from './constraint.ts'
+import { constraintsOf } from './project-home.ts'
 import { noNode } from './stopped.ts'
 
 /** A stopped service keeps its routes, so that its requests do not fall to a wildcard on another node. */
@@ -15,17 +25,42 @@ const parseOnce = memoized((scope: readonly string[]) =>
   parseConstraints(scope.filter((each) => each !== noNode)),
 )
 
-export function isInScope(scope: IngressScope, node: Node | undefined): boolean {
-  if (scope === 'cluster') return true
-  return (
-    node !== undefined && node.spec.availability !== 'drain' && matchesNode(parseOnce(scope), node)
+export function scopeOf(spec: ServiceSpec): IngressScope {
+  const { labels, task } = spec
+  return parseScope(
+    labels,
+    hasNodeScope(labels) ? task.placement?.constraints : constraintsOf(spec),
   )
+}
+
+export function isInScope({ type, constraints }: IngressScope, node: Node | undefined): boolean {
+  if (type === 'cluster' && (node === undefined || isTrusted(node))) return true
+  return (
+    node !== undefined &&
+    node.spec.availability !== 'drain' &&
+    matchesNode(parseOnce(constraints), node)
+  )
+}
+
+/** Reports whether a node that is not trusted could be in the scope, whatever nodes the cluster has now. */
+export function mayBeUntrusted(
+  { constraints }: IngressScope,
+  trustedNodes: string | undefined,
+): boolean {
+  if (trustedNodes === undefined) return false
+  const all = parseOnce(constraints)
+  const isCentral = parseConstraints([trustedNodes, 'node.role==manager']).some((one) =>
+    all.some((each) => equal(each, one)),
+  )
+  return !isCentral && selectsUntrusted(all, trustedNodes)
 }
 
 /** Reports whether no node can ever be in both scopes, so that two services can publish the same port. */
 export function areDisjoint(one: IngressScope, other: IngressScope): boolean {
-  if (one === 'cluster' || other === 'cluster') return false
-  return parseOnce(one).some((a) => parseOnce(other).some((b) => contradict(a, b)))
+  if (one.type === 'cluster' || other.type === 'cluster') return false
+  return parseOnce(one.constraints).some((a) =>
+    parseOnce(other.constraints).some((b) => contradict(a, b)),
+  )
 }
 
 function contradict(a: Constraint, b: Constraint): boolean {
@@ -36,7 +71,7 @@ function contradict(a: Constraint, b: Constraint): boolean {
 
 /** Returns the text to append to an error about a port that both services want. */
 export function sharedPortAdvice(one: IngressScope, other: IngressScope): string {
-  if (one === 'cluster' && other === 'cluster') return ''
+  if (one.type === 'cluster' && other.type === 'cluster') return ''
   return '; two services can publish the same port only if both have skep.ingress.scope=node and their constraints exclude each other, as node.labels.kind==shop and node.labels.kind==depot do'
 }
 

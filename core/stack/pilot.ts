@@ -1,6 +1,5 @@
 // Checks the plan of a pilot, which is a deployment to some nodes only.
 
-import { CodedError } from '../base/error.ts'
 import { quote } from '../base/schema.ts'
 import { attendanceOf, nodesOfAny } from '../control/absence.ts'
 import type { TaskSlot } from '../control/slots.ts'
@@ -16,7 +15,7 @@ import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isGlobal } from '../object/service.ts'
 import { revisionOf } from '../object/stack-revision.ts'
-import { matchesNode, parseConstraints, whyUnsatisfiable } from '../spec/constraint.ts'
+import { constraintFault, parseConstraints, satisfiesAll } from '../spec/constraint.ts'
 import { withoutStop } from '../spec/stopped.ts'
 import { managersFault } from '../store/level.ts'
 import { historyOf, servicesOfStack } from '../store/stack-history.ts'
@@ -87,7 +86,7 @@ function hasPilotNode(
   const constraints = parseConstraints(only)
   const members = view.get('service', before?.id ?? '')?.pilot?.nodeIds ?? []
   return nodesOfAny(view, [wanted.spec]).some(
-    (node) => members.includes(node.id) || matchesNode(constraints, node),
+    (node) => members.includes(node.id) || satisfiesAll(constraints, node),
   )
 }
 
@@ -113,11 +112,11 @@ export function openPilotText(view: View, stack: string): string | undefined {
 function pilotNodesOf(view: View, stack: string, only: readonly string[]): readonly Node[] {
   const constraints = parseConstraints(only)
   const specs = servicesOfStack(view, stack).map(({ spec }) => withoutStop(spec))
-  return nodesOfAny(view, specs).filter((node) => matchesNode(constraints, node))
+  return nodesOfAny(view, specs).filter((node) => satisfiesAll(constraints, node))
 }
 
 function stackObstacle(view: View, stack: string, only: readonly string[]): string | undefined {
-  const [fault] = only.flatMap((text) => constraintFault(text) ?? [])
+  const [fault] = only.flatMap((text) => onlyFault(text) ?? [])
   if (fault !== undefined) return fault
   if (view.get('stack', stack)?.source !== undefined)
     return `stack ${stack} follows a repository, whose next commit would end a pilot: try releases with a second branch and cluster`
@@ -148,16 +147,12 @@ function stackObstacle(view: View, stack: string, only: readonly string[]): stri
   return undefined
 }
 
-function constraintFault(text: string): string | undefined {
-  const invalid = (reason: string): string =>
+function onlyFault(text: string): string | undefined {
+  const reason = constraintFault(text)
+  return (
+    reason &&
     `invalid --only ${quote(text)}: ${reason}; write a constraint such as node.labels.ring==pilot or node.hostname==NAME`
-  try {
-    const [reason] = parseConstraints([text]).map(whyUnsatisfiable)
-    return reason && invalid(reason)
-  } catch (error) {
-    if (error instanceof CodedError) return invalid(error.message)
-    throw error
-  }
+  )
 }
 
 /** `isGood` is true if the stack's current revision has proved itself. */

@@ -3,7 +3,6 @@
 // that still publish such a port on all addresses.
 
 import { supports } from '../object/agent-capability.ts'
-import { scopeOf } from '../object/ingress-scope.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import {
   isHostMode,
@@ -13,7 +12,7 @@ import {
   withAddress,
 } from '../object/service.ts'
 import { isEnded, isUp } from '../object/task.ts'
-import { isInScope } from '../spec/serving-nodes.ts'
+import { isInScope, scopeOf } from '../spec/serving-nodes.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
 

@@ -8,6 +8,7 @@ import { nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
+import { fleetTrustNotes } from './fleet-trust-notes.ts'
 import { floatingNotes } from './floating-status.ts'
 import { kernelNotes } from './kernel-notes.ts'
 import { lanNotes } from './lan-notes.ts'
@@ -24,6 +25,7 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
   const notes = [
     ...hiddenManagerNotes(view, context),
     ...metricsNotes(view),
+    ...(alone === undefined ? fleetTrustNotes(view) : []),
     ...firewallNotes(view),
     ...kernelNotes(view),
     ...lanNotes(view),

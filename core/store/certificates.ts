@@ -3,8 +3,10 @@
 // serve whatever the store contains.
 
 import { equal } from '../base/equal.ts'
+import { trustedNodesOf } from '../object/cluster.ts'
 import type { Certificate, KeyedChain } from '../object/domains/certificate.ts'
 import { wildcardOver } from '../object/domains/host-name.ts'
+import { mayBeUntrusted } from '../spec/serving-nodes.ts'
 import { type Host, hostsOf, nodesOfHost, scopesOfHost } from './hosts.ts'
 import type { View } from './view.ts'
 
@@ -59,8 +61,8 @@ export function servedOf({
 
 /**
  * Returns the wildcard host name that covers the given host name. Returns undefined if using the
- * wildcard certificate would send its private key to nodes that the label `skep.host.nodes`
- * or a node scope excludes.
+ * wildcard certificate would send its private key to nodes that the label `skep.host.nodes`,
+ * a node scope or `--trusted-nodes` excludes.
  */
 export function wildcardFor(view: View, host: Host): Host | undefined {
   const wildcard = hostsOf(view).get(wildcardOver(host.name))
@@ -68,9 +70,15 @@ export function wildcardFor(view: View, host: Host): Host | undefined {
   const allowed = nodesOfHost(wildcard)
   const isShared = allowed.length === 0 || equal(allowed, nodesOfHost(host))
   const scopes = scopesOfHost(view, wildcard)
-  const isWithin =
-    scopes.includes('cluster') ||
-    scopesOfHost(view, host).every((own) => scopes.some((scope) => equal(scope, own)))
+  const trustedNodes = trustedNodesOf(view.cluster()?.spec)
+  const isWithin = scopesOfHost(view, host).every((own) =>
+    scopes.some(
+      (scope) =>
+        (scope.type === 'cluster' && !mayBeUntrusted(own, trustedNodes)) ||
+        (equal(scope.constraints, own.constraints) &&
+          (scope.type === 'cluster' || own.type === 'node')),
+    ),
+  )
   return isShared && isWithin ? wildcard : undefined
 }
 

@@ -9,9 +9,10 @@ import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
 import type { HostRoute, HttpsMode } from '../object/domains/host-route.ts'
 import { isReservedByWebUi, labelsOfWebUi, type WebUi, webUiId } from '../object/domains/web-ui.ts'
 import { webUiName } from '../object/domains/web-ui-name.ts'
-import { type IngressScope, scopeOf } from '../object/ingress-scope.ts'
+import { type IngressScope, parseScope } from '../object/ingress-scope.ts'
 import { offlineLabel, offlineSecretsLabel, type Secret, versionLabel } from '../object/secret.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
+import { scopeOf } from '../spec/serving-nodes.ts'
 import { foreignReadings } from './foreign-hosts.ts'
 import type { View } from './view.ts'
 
@@ -189,7 +190,7 @@ export function scopesOfRoute(
 ): readonly IngressScope[] {
   return [service.id, ...(route.peerIds ?? [])].map((id) => {
     const spec = view.get('service', id)?.spec
-    return spec === undefined ? 'cluster' : scopeOf(spec)
+    return spec === undefined ? parseScope({}) : scopeOf(spec)
   })
 }
 

@@ -5,10 +5,9 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
-import { scopeOf } from '../../../core/object/ingress-scope.ts'
 import type { BackendReport, NodePorts, PortReport } from '../../../core/object/port-report.ts'
 import type { PortConfig, Service } from '../../../core/object/service.ts'
-import { isInScope } from '../../../core/spec/serving-nodes.ts'
+import { isInScope, scopeOf } from '../../../core/spec/serving-nodes.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ControlApi } from '../backend.ts'
 

@@ -3,7 +3,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { nsPerMs, parseDuration } from '../../../core/base/time.ts'
-import { nameLabel } from '../../../core/object/cluster.ts'
+import { nameLabel, trustedNodesLabel } from '../../../core/object/cluster.ts'
 import { offlineSecretsLabel } from '../../../core/object/secret.ts'
 import {
   heartbeatMsOf,
@@ -72,6 +72,7 @@ export async function clusterSpec(
       ? { [offlineSecretsLabel]: String(flags.isOn('offline-secrets')) }
       : {}),
     ...(link === undefined ? {} : { [trafficProfileLabel]: link }),
+    ...set('trusted-nodes', trustedNodesLabel, (text) => text || 'all'),
   }
   return {
     ...spec,

@@ -184,7 +184,7 @@ export const swarmCommands: readonly CliCommand[] = [
       },
       {
         ...confirmFlag,
-        help: 'With --host-labels, do not prompt for confirmation (also --yes or -y)',
+        help: 'With --host-labels or --trusted-nodes, do not prompt for confirmation (also --yes or -y)',
       },
       ...swarmFlags,
     ],

@@ -47,6 +47,11 @@ export const swarmFlags: readonly Flag[] = [
     help: 'Type of network between the nodes ("lan", "metered"); metered sends fewer heartbeats and detects failures later',
   },
   {
+    name: 'trusted-nodes',
+    kind: 'string',
+    help: 'Constraint of the nodes that may run and reach any service, or "all"; other nodes get only the services that select them',
+  },
+  {
     name: 'acme',
     kind: 'string',
     help: 'Directory URL of the ACME server that issues HTTPS certificates, or "off" (a new cluster uses Let\'s Encrypt)',

@@ -15,6 +15,7 @@ import { clusterSpec, getCluster, updateCluster } from './cluster-spec.ts'
 import { prepareHostLabels } from './host-labels.ts'
 import { writeJoinLines } from './join-tokens.ts'
 import { recoverSwarm } from './recover.ts'
+import { confirmTrustedNodes } from './trusted-nodes.ts'
 import { writeUnlockKey } from './unlock-key.ts'
 
 /** The content of --token-file. With this flag, all arguments are addresses. */
@@ -192,6 +193,7 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   const spec = await clusterSpec(cluster.Spec ?? {}, { flags, io, caCert })
   const acme = await acmeRequest(context, { isNewCluster: false })
   const pool = addressPoolRequest(flags)
+  if (flags.isSet('trusted-nodes')) await confirmTrustedNodes(context)
   const setHostLabels = flags.isSet('host-labels') ? await prepareHostLabels(context) : undefined
   // The pool, the ACME settings and --host-labels are sent before the cluster spec, because they
   // are the most likely to be rejected. Each of these requests changes the version of the cluster

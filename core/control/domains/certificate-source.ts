@@ -58,7 +58,8 @@ export function asksForAcme({ type }: Host['https']): boolean {
 /** Returns advice if only the nodes of a node scope can answer the host name's http-01 challenges. */
 export function unreachableChallengeAdvice(view: View, name: string): string | undefined {
   const host = hostsOf(view).get(name)
-  if (host === undefined || scopesOfHost(view, host).includes('cluster')) return undefined
+  if (host === undefined || scopesOfHost(view, host).some(({ type }) => type === 'cluster'))
+    return undefined
   if (sourceOf(view, host).type !== 'authority' || dnsSecretNameOf(view, host) !== undefined)
     return undefined
   return `The certificate authority validates ${name} on port 80, where only the nodes of its service answer. If they are behind NAT, set skep.host.https to dns:SECRET for a DNS challenge, to secret:NAME for your own certificate, or to local for the internal CA.`

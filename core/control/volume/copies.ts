@@ -6,6 +6,7 @@ import { hasLeft, isAvailable, type Node } from '../../object/node.ts'
 import { compareInSlot } from '../../object/task.ts'
 import { copiedNames } from '../../object/volume/volume-copy.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
+import { isDistrustedFor } from '../../spec/trusted-nodes.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { isPrimaryLost } from '../../store/volume-data.ts'
@@ -31,6 +32,12 @@ export function placeCopies(
   if (!isReady(draft, { nodeId: group.primaryId }) || isPrimaryLost(draft, group)) {
     return keepCopies(group, ({ isGone }) => isGone !== true)
   }
+  // A node that is not trusted must get no further changes, even if no other node can take its copy.
+  const mayStay = ({ nodeId }: VolumeCopy): boolean => {
+    const node = draft.get('node', nodeId)
+    return node === undefined || !policy.uses.some(({ task }) => isDistrustedFor(task, node))
+  }
+  if (!group.copies.every(mayStay)) return placeCopies(pass, keepCopies(group, mayStay), policy)
   const used = { group, uses: policy.uses }
   const count = policy.copies - 1
   const suitable = group.copies.filter((copy) => isSuitable(pass, used, copy))

@@ -14,6 +14,7 @@ import { usageOf, withTask } from '../../schedule/node-usage.ts'
 import { volumesOn } from '../../schedule/volumes.ts'
 import { homeOf, withoutHome } from '../../spec/project-home.ts'
 import { restartCommand } from '../../spec/service-advice.ts'
+import { isDistrustedFor } from '../../spec/trusted-nodes.ts'
 import type { View } from '../../store/view.ts'
 import { holdersOf, holdsCopy, isNodeLost, nameOfNode } from '../../store/volume-groups.ts'
 import { homeObstacle } from '../project-home.ts'
@@ -67,7 +68,7 @@ export function copyObstacle(
       .find(({ passes }) => !passes(usageOf(view, node), withoutPins(task), view))
     if (failed === undefined) continue
     const why =
-      failed.name === 'constraints'
+      failed.name === 'constraints' && !isDistrustedFor(task, node)
         ? `its constraints (${task.spec.placement?.constraints?.join(', ')}) exclude that node; change them first`
         : failed.advise([usageOf(view, node)], withoutPins(task), view)
     return `service ${task.serviceName} cannot run on ${name}: ${why}`

@@ -2,14 +2,13 @@
 // requests is missing or unreachable. Nodes report the failures of outside servers themselves.
 
 import { supports } from '../../object/agent-capability.ts'
-import { scopeOf } from '../../object/ingress-scope.ts'
 import { nodeNetworkOf } from '../../object/network.ts'
 import { type Node, nodeName } from '../../object/node.ts'
 import { hasNodeScope } from '../../object/node-scope.ts'
 import type { Service } from '../../object/service.ts'
 import { isUp, isWanted } from '../../object/task.ts'
-import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
-import { isInScope } from '../../spec/serving-nodes.ts'
+import { isTrusted, parseConstraints, satisfiesAll } from '../../spec/constraint.ts'
+import { isInScope, scopeOf } from '../../spec/serving-nodes.ts'
 import { isStopped } from '../../spec/stopped.ts'
 import { type AuthService, authServiceOf } from '../../store/auth-services.ts'
 import { routesOfService } from '../../store/hosts.ts'
@@ -29,7 +28,7 @@ export function findAuthConditions(view: View, service: Service): readonly Found
       troubleOf(
         view,
         auth,
-        (node) => isInScope(scopeOf(service.spec), node) && matchesNode(constraints, node),
+        (node) => isInScope(scopeOf(service.spec), node) && satisfiesAll(constraints, node),
       )
     if (auth === undefined || trouble === undefined) continue
     const tasks = auth.service === undefined ? [] : view.tasksOfService(auth.service.id)
@@ -60,21 +59,26 @@ function troubleOf(
   if (network !== 'bridge')
     return `${spec.name} uses the ${network} network: use another network, or put the node's IP address in the forward authentication URL`
   const tasks = view.tasksOfService(service.id).filter(isUp)
-  if (hasNodeScope(spec.labels)) {
-    // The service's own conditions report a task that is failing on one of its nodes.
-    const placed = new Set(
-      view
-        .tasksOfService(service.id)
-        .filter(isWanted)
-        .map(({ nodeId }) => nodeId),
-    )
-    const names = view
-      .all('node')
-      .filter((node) => node.status.state === 'ready' && !placed.has(node.id) && servesRoute(node))
-      .map(nodeName)
-    if (names.length === 0) return undefined
-    return `${spec.name} has skep.ingress.scope=node, and no task on ${formatNames(names.sort())}: run it on every node that serves the domain`
+  const isLocal = hasNodeScope(spec.labels)
+  // The service's own conditions report a task that is failing on one of its nodes.
+  const placed = new Set(
+    view
+      .tasksOfService(service.id)
+      .filter(isWanted)
+      .map(({ nodeId }) => nodeId),
+  )
+  const names = view
+    .all('node')
+    .filter((node) => (isLocal || !isTrusted(node)) && node.status.state === 'ready')
+    .filter((node) => !placed.has(node.id) && servesRoute(node))
+    .map(nodeName)
+  if (names.length > 0) {
+    const lead = isLocal
+      ? 'has skep.ingress.scope=node, and'
+      : 'is out of reach for untrusted nodes, and has'
+    return `${spec.name} ${lead} no task on ${formatNames(names.sort())}: run it on every node that serves the domain`
   }
+  if (isLocal) return undefined
   if (tasks.length === 0)
     return `${spec.name} has no running task: see "agent service ps ${spec.name}"`
   const nodes = tasks.flatMap(({ nodeId = '' }) => view.get('node', nodeId) ?? [])

@@ -6,7 +6,7 @@ import { routeName } from '../../object/domains/host-labels.ts'
 import { featuresOf } from '../../object/domains/host-middleware.ts'
 import { hasNewGuard } from '../../object/domains/host-route.ts'
 import { type Node, nodeName } from '../../object/node.ts'
-import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
+import { parseConstraints, satisfiesAll } from '../../spec/constraint.ts'
 import { isInScope } from '../../spec/serving-nodes.ts'
 import { blockReason } from '../../store/host-passwords.ts'
 import {
@@ -71,7 +71,7 @@ function ofOutdatedNode(view: View, node: Node, isAsked: ServiceFilter): readonl
         isAsked(service) &&
         featuresOf(route).length > 0 &&
         scopesOfRoute(view, { route, service }).some((scope) => isInScope(scope, node)) &&
-        matchesNode(parseConstraints([...nodesOfHost(host), ...route.nodes]), node),
+        satisfiesAll(parseConstraints([...nodesOfHost(host), ...route.nodes]), node),
     ),
   )
   if (routes.length === 0) return []

@@ -9,7 +9,7 @@ import type { Service } from '../../object/service.ts'
 import { isEnded, isWanted, slotName, type Task } from '../../object/task.ts'
 import { pinLabel } from '../../object/volume/volume.ts'
 import { outsideDataOf } from '../../schedule/outside-data.ts'
-import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
+import { matchesNode, parseConstraints, satisfiesAll } from '../../spec/constraint.ts'
 import {
   adviseUnkept,
   describeUnkept,
@@ -140,7 +140,7 @@ function adviseMoved(
   const isSingle = mode.type === 'replicated' && mode.replicas === 1
   if (!isSingle || left.hasReturned || oldest === undefined) return formatChoices(stay)
   const excluding = (task.spec.placement?.constraints ?? []).filter(
-    (each) => !matchesNode(parseConstraints([each]), oldest),
+    (each) => !satisfiesAll(parseConstraints([each]), oldest),
   )
   const flags = [
     ...excluding.map((each) => `--constraint-rm ${shellWord(each)}`),

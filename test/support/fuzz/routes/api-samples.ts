@@ -323,6 +323,7 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
       DNSSecret: '',
     },
   },
+  'GET /skep/trusted-nodes': { query: { constraint: 'node.role==manager' } },
   'GET /skep/host-labels': { query: { proxy: 'traefik' } },
   'POST /skep/host-labels': { body: { Proxy: 'traefik' } },
 

@@ -1,0 +1,104 @@
+// Applies the setting `--trusted-nodes` (core/spec/trusted-nodes.ts), and says what it changes.
+
+import { defined } from '../base/defined.ts'
+import { detachUntrusted, untrustedAttachments } from '../control/attachments.ts'
+import { groupPolicyOf } from '../control/volume/group-policy.ts'
+import { volumeUses } from '../control/volume/volume-uses.ts'
+import { trackVolumes } from '../control/volume/volumes.ts'
+import { supports } from '../object/agent-capability.ts'
+import { type ClusterSpec, trustedNodesLabel, trustedNodesOf } from '../object/cluster.ts'
+import { listNodes, type Node } from '../object/node.ts'
+import { isGlobal, type ServiceSpec } from '../object/service.ts'
+import { mayBeRunning } from '../object/task.ts'
+import { claimsOf } from '../object/volume/volume.ts'
+import { isTrusted } from '../spec/constraint.ts'
+import { constraintsOf } from '../spec/project-home.ts'
+import { isDistrusted, isDistrustedFor, mayRunOn, selectAdvice } from '../spec/trusted-nodes.ts'
+import { formatNames } from '../status/wording.ts'
+import type { Draft } from '../store/draft.ts'
+import { requireCapability } from '../store/level.ts'
+import type { View } from '../store/view.ts'
+
+/** Call this after the cluster's spec has changed from `before`. */
+export function followTrustedNodes(draft: Draft, before: ClusterSpec): void {
+  const spec = draft.cluster()?.spec
+  if (spec?.labels[trustedNodesLabel] === before.labels[trustedNodesLabel]) return
+  // Existing volumes are adopted only while the state level is low.
+  trackVolumes(draft)
+  requireCapability(draft, 'trusted-nodes')
+  for (const node of draft.all('node')) draft.put<Node>(withSetting(node, trustedNodesOf(spec)))
+  detachUntrusted(draft)
+}
+
+export interface TrustPreview {
+  readonly untrustedNodes: readonly Node[]
+  /** What would stop or be deleted. */
+  readonly losses: readonly {
+    readonly type: 'task' | 'container' | 'copy'
+    readonly name: string
+    readonly node: Node
+  }[]
+  readonly warnings: readonly string[]
+}
+
+export function previewTrustedNodes(view: View, trustedNodes: string | undefined): TrustPreview {
+  const nodes = view.all('node').map((node) => withSetting(node, trustedNodes))
+  const untrustedNodes = nodes.filter((node) => !isTrusted(node))
+  const stopped = untrustedNodes.flatMap((node) =>
+    view
+      .tasksOfNode(node.id)
+      .filter((task) => mayBeRunning(task) && isDistrustedFor(task, node))
+      .map((task) => ({ task, node })),
+  )
+  const uses = volumeUses(view)
+  const losses = untrustedNodes.flatMap((node): TrustPreview['losses'] => [
+    ...stopped
+      .filter((each) => each.node === node)
+      .map(({ task }) => ({
+        type: 'task' as const,
+        name: task.serviceName + (task.slot ? `.${task.slot}` : ''),
+        node,
+      })),
+    ...untrustedAttachments(view, () => node)
+      .filter(({ nodeId }) => nodeId === node.id)
+      .map(({ name }) => ({ type: 'container' as const, name, node })),
+    ...view
+      .spreadGroups()
+      .filter(({ copies }) => copies.some(({ nodeId }) => nodeId === node.id))
+      .filter((group) =>
+        groupPolicyOf(view, group, uses).uses.some(({ task }) => isDistrustedFor(task, node)),
+      )
+      .map(({ names }) => ({ type: 'copy' as const, name: names.join(','), node })),
+  ])
+  const withData = stopped.filter(({ task }) => task.slot > 0 && claimsOf(task).length > 0)
+  const old = nodes.filter((node) => isTrusted(node) && !supports(node, 'trusted-nodes'))
+  const warnings = [
+    withData.length > 0 &&
+      `The data of ${formatNames([...new Set(withData.map(({ task }) => task.serviceName))])} is on a node that will not be trusted, so those tasks cannot start elsewhere. Move the data first with "agent volume mv".`,
+    trustedNodes?.includes('!=') &&
+      !/^\s*node\.role/i.test(trustedNodes) &&
+      `With ${trustedNodes}, a node that joins without labels is trusted. Prefer a constraint with ==.`,
+    trustedNodes !== undefined &&
+      old.length > 0 &&
+      `The agent of ${listNodes(old)} is too old to refuse the direct connections of other nodes to its tasks. Run "agent upgrade".`,
+  ]
+  return { untrustedNodes, losses, warnings: warnings.flatMap((each) => each || []) }
+}
+
+/** Warns if a service probably misses nodes because they are not trusted. */
+export function distrustWarnings(view: View, spec: ServiceSpec): readonly string[] {
+  const nodes = trustedNodesOf(view.cluster()?.spec) === undefined ? [] : view.all('node')
+  const skipped = nodes.filter((node) => isDistrusted(constraintsOf(spec), node))
+  if (skipped.length === 0 || (!isGlobal(spec.mode) && nodes.some((node) => mayRunOn(spec, node))))
+    return []
+  return [
+    `Service ${spec.name} does not run on ${listNodes(skipped)}, which --trusted-nodes excludes. To use such a node, ${selectAdvice}.`,
+  ]
+}
+
+function withSetting(
+  { trustedNodes: _before, ...node }: Node,
+  trustedNodes: string | undefined,
+): Node {
+  return { ...node, ...defined({ trustedNodes }) }
+}
