@@ -100,7 +100,7 @@ export class SftpStore implements DirectStore {
         await this.#makeParents(path)
         await this.#upload(temporary, contents)
       })
-      await this.#rename(temporary, path)
+      await this.#replace(temporary, path)
     } catch (error) {
       const isFull =
         hasCode(error, 'unavailable') && (await this.#isFull(temporary).catch(() => false))
@@ -146,12 +146,12 @@ export class SftpStore implements DirectStore {
 
   async move(from: string, to: string): Promise<void> {
     const [source, path] = [pathBelow(this.#root, from), pathBelow(this.#root, to)]
-    await this.#rename(source, path).catch(async () => {
+    await this.#replace(source, path).catch(async () => {
       await this.#call(source, 'stat', [encodeString(source)])
       await this.#makeParents(path)
       // A server without OpenSSH's extension does not replace a file.
       await this.remove(to)
-      await this.#rename(source, path)
+      await this.#replace(source, path)
     })
   }
 
@@ -162,7 +162,7 @@ export class SftpStore implements DirectStore {
     await this.#exit.promise
   }
 
-  async #rename(source: string, path: string): Promise<void> {
+  async #replace(source: string, path: string): Promise<void> {
     const names = [encodeString(source), encodeString(path)]
     const isRenamed = await this.#callExtension(path, 'posix-rename@openssh.com', names)
     if (isRenamed === undefined) await this.#call(path, 'rename', names)

@@ -280,6 +280,43 @@ t.test(
 )
 
 t.test(
+  'no node accepts the clients of an untrusted worker, directly or through a manager',
+  async (t) => {
+    const [here, there] = await Promise.all(
+      [manager, worker].map(async (agent) => {
+        const { NodeID } = (await agent.json({ path: '/info' })).Swarm
+        const task = (await tasksOf('web')).find(
+          (each) => each.NodeID === NodeID && each.Status.State === 'running',
+        )
+        const header = { taskId: task.ID, port: 8080, client: { address: '203.0.113.7', port: 7 } }
+        return { place: { nodeId: NodeID, address: `${agent.host.address}:2377` }, header }
+      }),
+    )
+    const relayed = { nodeId: there.place.nodeId, kind: 'mesh.connect', header: there.header }
+    const tryAll = () =>
+      Promise.all(
+        [
+          stolen.stream(here.place, 'mesh.connect', here.header),
+          stolen.stream(there.place, 'mesh.connect', there.header),
+          stolen.stream(here.place, 'stream.relay', relayed),
+        ].map((opening) =>
+          opening.then(
+            () => 'connected',
+            ({ code }) => code,
+          ),
+        ),
+      )
+    t.same(await tryAll(), Array(3).fill('connected'))
+    await manager.mustCli('swarm', 'update', '--trusted-nodes', `node.id!=${nodeId}`)
+    await waitFor({ what: 'the refusals', timeoutMs: 30_000 }, async () =>
+      (await tryAll()).every((code) => code === 'permission-denied'),
+    )
+    t.match(await lab.host(2).fetch(`http://${hosts[1].address}:8080/`), 'ddd-web')
+    await manager.mustCli('swarm', 'update', '--trusted-nodes', 'all')
+  },
+)
+
+t.test(
   'a removed worker is rejected immediately, and its tasks no longer count as running',
   async (t) => {
     const { stderr } = await manager.cli('node', 'rm', '--force', nodeId)
