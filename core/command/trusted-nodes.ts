@@ -14,7 +14,6 @@ import { claimsOf } from '../object/volume/volume.ts'
 import { isTrusted } from '../spec/constraint.ts'
 import { constraintsOf } from '../spec/project-home.ts'
 import { isDistrusted, isDistrustedFor, mayRunOn, selectAdvice } from '../spec/trusted-nodes.ts'
-import { formatNames } from '../status/wording.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -74,7 +73,7 @@ export function previewTrustedNodes(view: View, trustedNodes: string | undefined
   const old = nodes.filter((node) => isTrusted(node) && !supports(node, 'trusted-nodes'))
   const warnings = [
     withData.length > 0 &&
-      `The data of ${formatNames([...new Set(withData.map(({ task }) => task.serviceName))])} is on a node that will not be trusted, so those tasks cannot start elsewhere. Move the data first with "agent volume mv".`,
+      `The data of ${[...new Set(withData.map(({ task }) => task.serviceName))].join(', ')} is on a node that will not be trusted, so those tasks cannot start elsewhere. Move the data first with "agent volume mv".`,
     trustedNodes?.includes('!=') &&
       !/^\s*node\.role/i.test(trustedNodes) &&
       `With ${trustedNodes}, a node that joins without labels is trusted. Prefer a constraint with ==.`,

@@ -25,7 +25,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'core/template': ['core/base', 'core/object'],
   'core/spec': ['core/base', 'core/object', 'core/template'],
   'core/proxy-labels': ['core/base', 'core/object'],
-  'core/store': ['core/base', 'core/object', 'core/proxy-labels'],
+  'core/store': ['core/base', 'core/object', 'core/proxy-labels', 'core/spec'],
   'core/compose': ['core/base', 'core/object', 'core/spec', 'core/template'],
   'core/allocate': ['core/base', 'core/object', 'core/spec', 'core/store'],
   'core/schedule': [
