@@ -283,8 +283,10 @@ function putJobTasks(
   )
   const last = new Map(slotsOf(tasks).map(({ key, tasks }) => [key, tasks.at(-1)]))
   for (const slot of slots.slice(0, affordableCount(pass, service, slots.length))) {
-    // Otherwise, each run would first wait on the nodes that the previous run had to leave.
-    const failedOn = last.get(slotKey(slot))?.restarts?.failedOn
+    // Otherwise, each run would first wait on the nodes that the previous run had to leave. The failures
+    // of another version, such as a missing image, say nothing about those nodes.
+    const before = last.get(slotKey(slot))
+    const failedOn = before && !isDirty(service, before) ? before.restarts?.failedOn : undefined
     putTask(pass, service, {
       slot,
       desiredState: taken.has(slotKey(slot)) ? 'ready' : 'running',

@@ -14,7 +14,7 @@ import { hasNodes } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { hasEverStarted } from './slots.ts'
 import { isDirty } from './task-change.ts'
-import { isUnderWay, updateConfigOf } from './update-settings.ts'
+import { isRollingBack, isUnderWay, updateConfigOf } from './update-settings.ts'
 import { hasCrashed, hasUnprovedTry, isBlamed, noticeMsMax } from './version/failure.ts'
 import type { Verdict } from './version/judge.ts'
 import { blamedTaskOf, judgeVersion } from './version/judge.ts'
@@ -185,10 +185,13 @@ export function roomOf(service: Service, progress: Progress): number {
   return parallelism === 0 ? Infinity : parallelism - countOf(progress, 'moving')
 }
 
-/** A version starts where it has failed before, so that a repetition does not spread the damage. The slots that serve come last. */
+/**
+ * A version starts where it has failed before, so that a repetition does not spread the damage. The slots that serve
+ * come last, and always do so in a rollback.
+ */
 export function inTurn(service: Service, waiting: readonly SlotState[]): readonly SlotState[] {
   const rankOf = (state: SlotState): number => {
-    if (hasUnprovedTry(service, state.slot.tasks)) return 0
+    if (!isRollingBack(service) && hasUnprovedTry(service, state.slot.tasks)) return 0
     return state.slot.active.some((task) => trialStartMs(task) < Infinity) ? 2 : 1
   }
   return waiting.toSorted((a, b) => rankOf(a) - rankOf(b))

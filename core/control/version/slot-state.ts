@@ -327,7 +327,13 @@ function followWaits(
     if (other.type !== 'blocked') continue
     excusedAtMs = Math.min(excusedAtMs, other.excusedAtMs)
     const further = 'awaited' in other.obstacle ? other.obstacle.awaited : []
-    for (const next of further) awaited.set(keyOf(next.slot), next)
+    // On a box, a service that has the room of its dependency goes first, so the two do not block each other.
+    const isSwapped =
+      first.includes(each) &&
+      other.obstacle.type !== state.obstacle.type &&
+      isOnEachNode(each.service.spec.labels)
+    for (const next of further)
+      if (!isSwapped || keyOf(next.slot) !== keyOf(state.slot)) awaited.set(keyOf(next.slot), next)
   }
   if (awaited.has(keyOf(state.slot))) excusedAtMs = -Infinity
   const isUnfit = state.obstacle.type === 'room' && excusedAtMs === -Infinity

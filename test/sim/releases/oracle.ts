@@ -407,15 +407,19 @@ export class Oracle {
         !forgotten.some((each) => each.node === node && each.version === version),
     )
     for (const [{ image }, own] of plan.isFleet ? Map.groupBy(hit, (each) => each.version) : []) {
-      // A box that runs another flawed version has nothing to lose.
-      const hadServed = ({ node, version }: Run): boolean =>
-        runs.findLast(
+      // A box has nothing to lose if it runs another flawed version, or if the service keeps crashing there.
+      const hadServed = ({ node, version }: Run): boolean => {
+        const beganMs = own.find((first) => first.node === node)?.atMs ?? 0
+        const earlier = runs.filter(
           (each) =>
             each.node === node &&
             each.version.part === version.part &&
             each.version !== version &&
-            each.atMs < (own.find((first) => first.node === node)?.atMs ?? 0),
-        )?.version.flaw === undefined
+            each.atMs < beganMs,
+        )
+        const isCrashing = version.part.isFragile && (earlier.at(-4)?.atMs ?? 0) > beganMs - 120_000
+        return earlier.at(-1)?.version.flaw === undefined && !isCrashing
+      }
       const { size } = new Set(own.filter(hadServed).map(({ node }) => node))
       this.#expect(size <= 2, `contained: ${image} has started on ${size} boxes`)
     }
@@ -504,7 +508,15 @@ export class Oracle {
         failure === '',
         `reported: a ${intent} that has worked is called failed: ${failure}`,
       )
-      this.#expect(problems.length === 0, `reported: false alarm: ${problems[0]}`)
+      // A box that waits for its window still has the job that has failed there.
+      const behind = world.nodes.filter((node) => {
+        const job = world.runs.findLast((each) => each.node === node && !isServer(each.version))
+        return world.plan.windows !== undefined && job !== undefined && isFlawed(job.version)
+      })
+      const [alarm] = problems.filter(
+        (text) => !behind.some((node) => text.includes(`on ${node} has failed`)),
+      )
+      this.#expect(alarm === undefined, `reported: false alarm: ${alarm}`)
     }
     for (const { name, state, revision, message } of boxes) {
       const absent = (revisions.get(revision)?.versions ?? [])
