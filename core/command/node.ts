@@ -10,7 +10,7 @@ import { limits } from '../base/limits.ts'
 import { detachUntrusted } from '../control/attachments.ts'
 import { noteEmptyBox, withRunningFleets } from '../control/fleet/restore.ts'
 import { findOutdatedEnv } from '../control/outdated-env.ts'
-import { formerNodeOf, rememberRemoved } from '../control/replace/former-node.ts'
+import { formerNodeOf, rememberRemoved, removedNodesOf } from '../control/replace/former-node.ts'
 import { releaseNodeVolumes } from '../control/volume/volumes.ts'
 import { asToken, isJoiningWith } from '../object/access/credential.ts'
 import { isRestarting } from '../object/agent-restart.ts'
@@ -37,6 +37,7 @@ import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { returnUse, takeUse, usableToken } from './join-token.ts'
 import { acceptedDescription } from './node-restriction.ts'
+import { lostTrustWarnings } from './trusted-nodes.ts'
 import { checkVersion } from './version.ts'
 import { acceptWindow } from './window.ts'
 
@@ -135,6 +136,7 @@ export function updateNode(
   const put = (): Node => draft.put<Node>({ ...kept, spec: command.spec })
   if (isDemoted || isPromoted) keepClusterName(draft, put)
   else put()
+  const ofTrust = lostTrustWarnings(draft, node)
   detachUntrusted(draft)
   const domain = draft.cluster()?.webUi?.domain
   const outdated = equal(node.spec.labels, command.spec.labels)
@@ -145,6 +147,7 @@ export function updateNode(
     warnings: [
       ...objectLabelWarnings('node', { name: nodeName(node), labels: command.spec.labels }),
       ...ofWindow,
+      ...ofTrust,
       ...outdated.map((each) => `${each.message} ${each.help} ${each.command}`),
       ...(command.spec.role === node.spec.role ? [] : managerWarnings(draft)),
       ...(isDemoted && domain !== undefined
@@ -338,15 +341,18 @@ export function describeNode(
  */
 function distinctBackupName(draft: Draft, node: Node, hostname: string): string | undefined {
   if (node.backupName !== undefined || node.description?.hostname === hostname) return undefined
+  const isFleet = isInUse(draft, 'node-replacement')
+  // A box can neither hide its backups nor reach those of another box by changing its name.
+  if (isFleet && node.description !== undefined && draft.tasksOfNode(node.id).length > 0)
+    return node.description.hostname
   // Outside a fleet, a machine may reuse the name of a lost node in order to find that node's backups.
   // A restored cluster does not know yet which nodes are lost.
   const isAlive = (each: Node): boolean =>
-    isInUse(draft, 'node-replacement') ||
-    (each.status.state === 'ready' && draft.cluster()?.epoch === undefined)
-  // A box must not reach the repositories of a removed or renamed box by taking its former name.
-  const isRenamed = node.description !== undefined && isInUse(draft, 'node-replacement')
-  const isTaken =
-    isRenamed || draft.nodesNamed(hostname).some((each) => !hasLeft(each) && isAlive(each))
+    !hasLeft(each) && each.status.state === 'ready' && draft.cluster()?.epoch === undefined
+  const isTaken = isFleet
+    ? draft.nodesNamed(hostname).length > 0 ||
+      removedNodesOf(draft).some(({ backupName }) => backupName === hostname)
+    : draft.nodesNamed(hostname).some(isAlive)
   const isDistinct = isTaken && allManagersSupport(draft, 'node-replacement')
   return isDistinct ? `${hostname}-${node.id.slice(0, 6)}` : undefined
 }

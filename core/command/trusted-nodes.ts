@@ -7,13 +7,20 @@ import { volumeUses } from '../control/volume/volume-uses.ts'
 import { trackVolumes } from '../control/volume/volumes.ts'
 import { supports } from '../object/agent-capability.ts'
 import { type ClusterSpec, trustedNodesLabel, trustedNodesOf } from '../object/cluster.ts'
-import { listNodes, type Node } from '../object/node.ts'
+import { listNodes, type Node, nodeName } from '../object/node.ts'
 import { isGlobal, type ServiceSpec } from '../object/service.ts'
 import { mayBeRunning } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
 import { isTrusted } from '../spec/constraint.ts'
 import { constraintsOf } from '../spec/project-home.ts'
-import { isDistrusted, isDistrustedFor, mayRunOn, selectAdvice } from '../spec/trusted-nodes.ts'
+import {
+  isDistrusted,
+  isDistrustedFor,
+  mayRunOn,
+  mustLeave,
+  selectAdvice,
+} from '../spec/trusted-nodes.ts'
+import { allTargets } from '../store/backup-targets.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -46,7 +53,9 @@ export function previewTrustedNodes(view: View, trustedNodes: string | undefined
   const stopped = untrustedNodes.flatMap((node) =>
     view
       .tasksOfNode(node.id)
-      .filter((task) => mayBeRunning(task) && isDistrustedFor(task, node))
+      .filter(
+        (task) => mayBeRunning(task) && mustLeave(view.get('service', task.serviceId), task, node),
+      )
       .map((task) => ({ task, node })),
   )
   const uses = volumeUses(view)
@@ -71,7 +80,21 @@ export function previewTrustedNodes(view: View, trustedNodes: string | undefined
   ])
   const withData = stopped.filter(({ task }) => task.slot > 0 && claimsOf(task).length > 0)
   const old = nodes.filter((node) => isTrusted(node) && !supports(node, 'trusted-nodes'))
+  const orphaned = (view.cluster()?.floatingAddresses ?? []).filter((address) =>
+    untrustedNodes.some((node) => isDistrusted(address.constraints, node)),
+  )
+  const cutOff = allTargets(view).filter(({ target: { location } }) =>
+    untrustedNodes.some((node) => nodeName(node) === location.node),
+  )
   const warnings = [
+    ...orphaned.map(
+      ({ address }) =>
+        `The floating address ${address} will not be offered to untrusted nodes, unless its constraints select them.`,
+    ),
+    ...cutOff.map(
+      ({ name }) =>
+        `The backup target ${name} will be unusable, because SKEP_NODE has the host name of an untrusted node. Name a trusted node there, or use the node's ID.`,
+    ),
     withData.length > 0 &&
       `The data of ${[...new Set(withData.map(({ task }) => task.serviceName))].join(', ')} is on a node that will not be trusted, so those tasks cannot start elsewhere. Move the data first with "agent volume mv".`,
     trustedNodes?.includes('!=') &&
@@ -82,6 +105,17 @@ export function previewTrustedNodes(view: View, trustedNodes: string | undefined
       `The agent of ${listNodes(old)} is too old to refuse the direct connections of other nodes to its tasks. Run "agent upgrade".`,
   ]
   return { untrustedNodes, losses, warnings: warnings.flatMap((each) => each || []) }
+}
+
+/** Call this after a node's labels or role have changed from `before`. */
+export function lostTrustWarnings(view: View, before: Node): readonly string[] {
+  if (!isTrusted(before) || isTrusted(view.get('node', before.id) ?? before)) return []
+  const { losses } = previewTrustedNodes(view, before.trustedNodes)
+  const names = losses.flatMap(({ type, name, node }) =>
+    node.id === before.id ? `${type} ${name}` : [],
+  )
+  const lost = names.length === 0 ? '' : `, so it loses ${names.join(', ')}`
+  return [`${nodeName(before)} no longer satisfies --trusted-nodes ${before.trustedNodes}${lost}.`]
 }
 
 /** Warns if a service probably misses nodes because they are not trusted. */

@@ -20,7 +20,7 @@ import { hasLostNetwork } from '../schedule/networks.ts'
 import { restingUntilMs } from '../schedule/restart-policy.ts'
 import { isStranded } from '../schedule/shared-network.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
-import { isDistrustedFor } from '../spec/trusted-nodes.ts'
+import { mustLeave } from '../spec/trusted-nodes.ts'
 import { groupOn } from '../store/volume-groups.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { keptUntilMs } from './dropouts.ts'
@@ -161,7 +161,7 @@ export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): 
   const node = task.nodeId === undefined ? undefined : pass.draft.get('node', task.nodeId)
   if (node === undefined) return true
   // The constraint of a home selects no node, because Skep has chosen it.
-  if (task.slot > 0 && isDistrustedFor(task, node)) return false
+  if (task.status.state !== 'pending' && mustLeave(service, task, node)) return false
   if (node.spec.availability === 'drain') {
     // A move stops the task itself, when the destination has nearly all of the data.
     const names = claimsOf(task).map(({ name }) => name)

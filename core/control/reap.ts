@@ -10,7 +10,7 @@ import type { Service } from '../object/service.ts'
 import { isEnded, isWaitingVersion, isWanted, type Task } from '../object/task.ts'
 import { isTrusted } from '../spec/constraint.ts'
 import { withoutStop } from '../spec/stopped.ts'
-import { mayRunOn } from '../spec/trusted-nodes.ts'
+import { mayRunOn, mustLeave } from '../spec/trusted-nodes.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { hasCompleted, slotsOf, type TaskSlot } from './slots.ts'
@@ -42,6 +42,7 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
     ]
     const isNeeded = (task: Task): boolean =>
       inUse.includes(task) || isCounted(pass.draft, service, task) || reserving.includes(task)
+    for (const task of slot.tasks.filter(isExposed)) withdrawCompleted(pass, service, task)
     const old = slot.tasks.filter((task) => !isNeeded(task) && isGone(pass.draft, task))
     const kept = Math.max(limit, slot.active.length, isInTrial(service, slot) ? triesKept : 1)
     const excess = isLong ? slot.tasks.length - kept : 0
@@ -55,6 +56,16 @@ function isOnUntrustedNode(view: View, service: Service | undefined, task: Task)
   const node = view.get('node', task.nodeId ?? '')
   if (node === undefined || service === undefined || isTrusted(node)) return false
   return !mayRunOn(withoutStop(service.spec), node)
+}
+
+/** A replicated job would repeat the work of a deleted task, so its task only leaves the node. */
+function withdrawCompleted({ draft }: ControlPass, service: Service | undefined, task: Task): void {
+  const { nodeId = '', ...rest } = task
+  const node = draft.get('node', nodeId)
+  if (node === undefined || !isCounted(draft, service, task) || !mustLeave(service, task, node))
+    return
+  if (task.slot === 0) draft.remove('task', task.id)
+  else draft.put<Task>(rest)
 }
 
 /**

@@ -7,6 +7,8 @@ import { hasNodeScope } from './node-scope.ts'
 export interface IngressScope {
   readonly type: 'cluster' | 'node'
   readonly constraints: readonly string[]
+  /** The constraints that the user wrote, if Skep has added one for the home of a project. */
+  readonly written?: readonly string[]
 }
 
 export function parseScope(labels: Labels, constraints: readonly string[] = []): IngressScope {

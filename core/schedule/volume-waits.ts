@@ -20,7 +20,7 @@ import type { VolumeGroup, VolumeMove } from '../object/volume/volume-group.ts'
 import { areDisjoint, matchesNode, parseConstraints, satisfiesAll } from '../spec/constraint.ts'
 import { homeOf, writtenConstraints } from '../spec/project-home.ts'
 import { changeAdvice } from '../spec/service-advice.ts'
-import { isDistrustedFor, selectAdvice } from '../spec/trusted-nodes.ts'
+import { constraintFor, isDistrustedFor, selectAdvice } from '../spec/trusted-nodes.ts'
 import { heldData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import {
@@ -120,7 +120,8 @@ function explainChoice(
 ): string {
   const names = nodeIds.map((nodeId) => nameOfNode(view, nodeId))
   const shown = names.length > 3 ? [...names.slice(0, 3), `${names.length - 3} others`] : names
-  const constraint = `node.hostname==${names[0]}`
+  const first = view.get('node', nodeIds[0] ?? '')
+  const constraint = first ? constraintFor(first) : `node.id==${nodeIds[0]}`
   const advice = changeAdvice(task, {
     flags: `--constraint-add ${shellWord(constraint)}`,
     edit: `add ${constraint} to deploy.placement.constraints`,

@@ -17,7 +17,7 @@ import {
   parseConstraints,
   selectsUntrusted,
 } from './constraint.ts'
-import { constraintsOf } from './project-home.ts'
+import { constraintsOf, isBoundToHome } from './project-home.ts'
 import { noNode } from './stopped.ts'
 
 /** A stopped service keeps its routes, so that its requests do not fall to a wildcard on another node. */
@@ -26,29 +26,26 @@ const parseOnce = memoized((scope: readonly string[]) =>
 )
 
 export function scopeOf(spec: ServiceSpec): IngressScope {
-  const { labels, task } = spec
-  return parseScope(
-    labels,
-    hasNodeScope(labels) ? task.placement?.constraints : constraintsOf(spec),
-  )
+  const scope = parseScope(spec.labels, spec.task.placement?.constraints)
+  return isBoundToHome(spec) ? { ...scope, written: constraintsOf(spec) } : scope
 }
 
-export function isInScope({ type, constraints }: IngressScope, node: Node | undefined): boolean {
+export function isInScope(scope: IngressScope, node: Node | undefined): boolean {
+  const { type, constraints, written } = scope
   if (type === 'cluster' && (node === undefined || isTrusted(node))) return true
+  if (node === undefined || node.spec.availability === 'drain') return false
   return (
-    node !== undefined &&
-    node.spec.availability !== 'drain' &&
-    matchesNode(parseOnce(constraints), node)
+    matchesNode(parseOnce(constraints), node) && (!written || matchesNode(parseOnce(written), node))
   )
 }
 
 /** Reports whether a node that is not trusted could be in the scope, whatever nodes the cluster has now. */
 export function mayBeUntrusted(
-  { constraints }: IngressScope,
+  { constraints, written = constraints }: IngressScope,
   trustedNodes: string | undefined,
 ): boolean {
   if (trustedNodes === undefined) return false
-  const all = parseOnce(constraints)
+  const all = parseOnce(written)
   const isCentral = parseConstraints([trustedNodes, 'node.role==manager']).some((one) =>
     all.some((each) => equal(each, one)),
   )

@@ -7,7 +7,7 @@
 //   networks                         its tasks, and `mayAttach` for standalone containers
 
 import type { NetworkId } from '../base/id.ts'
-import type { Node } from '../object/node.ts'
+import { type Node, nodeName } from '../object/node.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import {
@@ -18,6 +18,7 @@ import {
   satisfiesAll,
 } from './constraint.ts'
 import { constraintsOf, writtenConstraints } from './project-home.ts'
+import { withoutStop } from './stopped.ts'
 
 export const selectAdvice =
   'select it with a constraint such as node.labels.NAME==VALUE or node.id==ID'
@@ -48,11 +49,25 @@ export function isDistrustedFor(task: Task, node: Node): boolean {
   return !isTrusted(node) && isDistrusted(writtenConstraints(task), node)
 }
 
+/** Reports whether the lack of trust ends a placed task. A global task follows the constraints of its newest spec. */
+export function mustLeave(service: Service | undefined, task: Task, node: Node): boolean {
+  if (isTrusted(node) || service === undefined) return false
+  return isDistrusted(
+    constraintsOf(task.slot === 0 ? service.spec : { labels: task.serviceLabels, task: task.spec }),
+    node,
+  )
+}
+
+/** Returns the constraint with which advice selects one node. */
+export function constraintFor(node: Node): string {
+  return isTrusted(node) ? `node.hostname==${nodeName(node)}` : `node.id==${node.id}`
+}
+
 /** Reports whether the node may connect a standalone container to the network. */
 export function mayAttach(services: readonly Service[], node: Node, networkId: NetworkId): boolean {
   return (
     isTrusted(node) ||
-    services.some(({ spec }) => usesNetwork(spec, networkId) && mayRunOn(spec, node))
+    services.some(({ spec }) => usesNetwork(spec, networkId) && mayRunOn(withoutStop(spec), node))
   )
 }
 

@@ -3,10 +3,11 @@
 import { CodedError, reasonOf } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { supports } from '../object/agent-capability.ts'
-import { hasLeft } from '../object/node.ts'
+import { hasLeft, type Node } from '../object/node.ts'
 import { type Secret, versionLabel } from '../object/secret.ts'
 import { type BackupTarget, parseTarget, validTarget } from '../object/volume/backup-target.ts'
 import type { StateBackup } from '../object/volume/state-backup.ts'
+import { isTrusted } from '../spec/constraint.ts'
 import { hostSecret } from './hosts.ts'
 import type { View } from './view.ts'
 
@@ -27,7 +28,7 @@ export function targetOf(view: Pick<View, 'all'>, name: string): BackupTarget {
 
 /**
  * Returns the node that the target's SKEP_NODE names, if it has one. A host name stays with the node that had it
- * first, because any worker can report it. Throws unless exactly one node has that ID or name, and can serve the target.
+ * first, and never names an untrusted node, because any worker can report it. Throws unless exactly one node has that ID or name, and can serve the target.
  */
 export function directoryNodeOf(
   view: Pick<View, 'get' | 'nodesNamed'>,
@@ -35,8 +36,14 @@ export function directoryNodeOf(
 ): NodeId | undefined {
   if (location.node === undefined) return undefined
   const named = [view.get('node', location.node) ?? [], view.nodesNamed(location.node)].flat()
+  // The credentials of a server must not go to a worker that has merely taken the name.
+  const isOwnName = ({ spec, backupName = location.node }: Node): boolean =>
+    location.type === 'directory' || spec.role === 'manager' || backupName === location.node
   const all = [...new Set(named)].filter(
-    (each) => !hasLeft(each) && [each.id, each.description?.hostname].includes(location.node),
+    (each) =>
+      !hasLeft(each) &&
+      (each.id === location.node ||
+        (each.description?.hostname === location.node && isTrusted(each) && isOwnName(each))),
   )
   // A node that takes the name of another one gets a `backupName` (core/command/node.ts).
   const [node, ...others] =
@@ -50,8 +57,14 @@ export function directoryNodeOf(
     const text = `the backup target has SKEP_NODE=${location.node}, but that node's agent can serve only directories: run "agent upgrade"`
     throw new CodedError('failed-precondition', text)
   }
+  const isClaimed = named.some(
+    (each) => !hasLeft(each) && each.description?.hostname === location.node,
+  )
   const problem = node === undefined ? 'no node' : 'more than one node'
-  const text = `the backup target has SKEP_NODE=${location.node}, but ${problem} has that name: see "agent node ls"`
+  const text =
+    node === undefined && isClaimed
+      ? `the backup target has SKEP_NODE=${location.node}, but the node of that name is not trusted or had another name: write a node's ID instead`
+      : `the backup target has SKEP_NODE=${location.node}, but ${problem} has that name: see "agent node ls"`
   throw new CodedError('not-found', text)
 }
 

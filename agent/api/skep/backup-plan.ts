@@ -75,6 +75,8 @@ export function planJob(call: ClusterRequestContext, view: View, type: JobType):
   const together = uses.find((use) => use.task === user)?.names ?? []
   const names = new Set([name, ...(type === 'backup' || type === 'verify' ? together : [])])
   const source = findSource(view, query, { nodeId, fallback: labels[backupTargetLabel] })
+  const owners = task.slot === 0 ? [nodeId] : holdersOf(view, name)
+  const isLost = owners.length > 0 && owners.every((id) => isNodeLost(view, id))
   const request: BackupRequest = {
     type,
     backups: [...names].map((each) => backupOrderOf(view, { name: each, task })),
@@ -85,6 +87,7 @@ export function planJob(call: ClusterRequestContext, view: View, type: JobType):
     tasks: user === undefined ? [] : [user],
     ...defined({ backupId, paths, source }),
     ...readAcceptance(call),
+    ...(isLost && { isOfLostNode: true }),
   }
   for (const { policy } of repositoryOrders(request).slice(0, 1))
     requireTarget(view, policy.targetName)

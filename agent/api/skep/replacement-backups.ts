@@ -113,7 +113,7 @@ async function listRestorable(
   await runOnNode(
     call,
     node.id,
-    { ...listRequest(job, volume), isReplacing: true },
+    { ...listRequest(job, volume), isOfLostNode: true },
     {
       signal: call.signal,
       send: async ({ Backup, Tags = [], ...message }) => {

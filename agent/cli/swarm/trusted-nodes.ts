@@ -19,7 +19,7 @@ interface PreviewJson {
 const effects: Readonly<Record<string, string>> = {
   task: 'The task stops on this node.',
   container: 'The container loses a network.',
-  copy: 'The copy of the volume is deleted.',
+  copy: "The copy is deleted, once the volume's own node is up.",
 }
 
 /** Throws if the constraint is invalid, or the user declines. */
@@ -33,8 +33,8 @@ export async function confirmTrustedNodes({ api, flags, io }: CommandContext): P
   if (rows.length === 0) writeLine(io.stdout, 'No task will stop.')
   else io.stdout.write(alignColumns(`NAME\tNODE\tEFFECT\n${rows.sort().join('')}`, listShape))
   writeWarnings(io, { Warnings })
-  if (rows.length === 0 || !io.stdin.isTty || flags.isOn('force')) return
+  if (rows.length + Warnings.length === 0 || !io.stdin.isTty || flags.isOn('force')) return
   const warning =
-    'WARNING! The listed work stops on those nodes, unless its constraints select them by a node label or ID.'
+    'WARNING! Those nodes keep only the services that select them by a node label or ID.'
   if (!(await confirm(io, warning))) throw exitError('Nothing was changed.', 1)
 }

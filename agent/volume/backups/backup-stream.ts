@@ -44,8 +44,8 @@ export async function withRepositories(
     nodeId: first.targetNodeId,
     userId,
     repositories: orders.map(({ repository }) => repository),
-    isForgetting: request.type === 'forget',
-    isReplacing: request.isReplacing,
+    forgottenId: request.type === 'forget' ? request.backupId : undefined,
+    isOfLostNode: request.isOfLostNode,
   }
   await directories.withAccess(access, work, signal)
 }

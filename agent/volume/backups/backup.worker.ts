@@ -21,6 +21,7 @@ import { Lock } from '../restic/lock.ts'
 import { findRepository, type RepositoryAccess } from '../restic/repository.ts'
 import { dump, listEntries, restore } from '../restic/restore.ts'
 import { type Listing, listBackups, type Snapshot } from '../restic/snapshots.ts'
+import { expireDeleted } from '../stores/deleted-files.ts'
 import { openStore } from '../stores/open-store.ts'
 import { describeSubject, type Subject } from './catalog.ts'
 import { withJoinedWrites } from './joined-writes.ts'
@@ -116,6 +117,9 @@ serveJob(async (input: JobInput, job): Promise<JobResult> => {
       const source = { ...subject, isShrinkAccepted, access: { ...common, store, cache, warn } }
       sources.push(source)
       await checkPresent(source, input, place)
+      // The volume may have come to the serving node from a worker, whose deletions are still kept.
+      if (step.type === 'expire' && target.location.node !== undefined && !isRemote)
+        await expireDeleted(store, '', clock.nowMs())
     }
     if (step.type === 'files') {
       const snapshots = await backUp({

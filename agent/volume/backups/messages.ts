@@ -65,8 +65,8 @@ export interface BackupRequest extends Acceptance {
   readonly paths?: readonly string[]
   /** Where a restore takes the files from. The default is the volume's own backups. */
   readonly source?: RestoreSource
-  /** True if the request lists the backups of a node that is being replaced. */
-  readonly isReplacing?: boolean
+  /** True if the request reads the backups of a lost node. */
+  readonly isOfLostNode?: boolean
 }
 
 /** Reports whether the request changes the files of its volume. */
@@ -156,7 +156,7 @@ export const readBackupRequest = struct<BackupRequest>('request', {
   tasks: list(trusted(readFields), 1),
   paths: optional(readSelectedPaths),
   source: optional(trusted(readFields)),
-  isReplacing: optional(flag),
+  isOfLostNode: optional(flag),
 })
 
 export const readBackupMessage = struct<BackupMessage>('message', {

@@ -1,7 +1,7 @@
 // Delays the deletions of a worker, so that a lost machine cannot destroy its own backups at once.
 //
 //   REPOSITORY/data/3f/3f2a… --removal--> REPOSITORY/deleted/2026-03-01.data.3f.3f2a… --a week--> gone
-//                            <--"node replace"--
+//                            <--loss of the node--
 //
 // Restic and Skep ignore `deleted/`, so the repository looks as it would after an ordinary deletion. A file is
 // named by its hash, so putting it back never replaces other contents. A snapshot is deleted no later than the
@@ -9,7 +9,8 @@
 
 import { hasCode } from '../../../core/base/error.ts'
 import { dayMs, formatTime } from '../../../core/base/time.ts'
-import type { DirectStore } from '../contracts.ts'
+import type { DirectStore, Store } from '../contracts.ts'
+import { pathBelow } from './store-files.ts'
 
 /** A box is usually missed within a few days. The store holds the retention's garbage for this long. */
 const keptMs = 7 * dayMs
@@ -26,7 +27,7 @@ export async function setAside(
 }
 
 export async function expireDeleted(
-  store: DirectStore,
+  store: Store,
   repository: string,
   nowMs: number,
 ): Promise<void> {
@@ -42,10 +43,10 @@ export async function putBackDeleted(store: DirectStore, repository: string): Pr
 
 /** Lists the snapshots first, and the packs last. */
 async function listDeleted(
-  store: DirectStore,
+  store: Store,
   repository: string,
 ): Promise<{ readonly path: string; readonly day: string; readonly parts: readonly string[] }[]> {
-  const files = (await store.list(`${repository}/deleted`)).map(({ name: path }) => {
+  const files = (await store.list(pathBelow('', repository, 'deleted'))).map(({ name: path }) => {
     const [day = '', ...parts] = path.slice(path.lastIndexOf('/') + 1).split('.')
     return { path, day, parts }
   })

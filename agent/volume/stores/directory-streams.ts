@@ -49,8 +49,8 @@ export interface BackupDirectoriesOptions {
 /** What a manager allows for the length of one job. A released manager names no repositories. */
 export interface Grant extends Omit<Access, 'location'> {
   readonly userId: NodeId
-  /** True if the job replaces a lost node, whose recent deletions are undone first. */
-  readonly isReplacing?: boolean | undefined
+  /** True if the job reads the backups of a lost node, whose recent deletions are undone first. */
+  readonly isOfLostNode?: boolean | undefined
 }
 
 /** With a `userId`, the stream carries no requests. Only a manager may send the optional fields. */
@@ -69,8 +69,8 @@ const readHeader = struct<Header>('header', {
   userId: optional(id<NodeId>),
   server: optional(trusted<Access['location']>(readFields)),
   repositories: optional(list(text(255), 1024)),
-  isForgetting: optional(flag),
-  isReplacing: optional(flag),
+  forgottenId: optional(text(64)),
+  isOfLostNode: optional(flag),
 })
 
 export class BackupDirectories {
@@ -115,7 +115,7 @@ export class BackupDirectories {
   ): Promise<T> {
     const { ownId, isManager } = this.#options
     const hasAccess = nodeId === grant.userId || isManager(grant.userId)
-    if (nodeId === undefined || (hasAccess && !grant.isReplacing)) return await work()
+    if (nodeId === undefined || (hasAccess && !grant.isOfLostNode)) return await work()
     const header = { ...this.#headerOf(target), ...grant }
     if (nodeId === ownId) return await this.#granting(header, work)
     const stream = await this.#open({ target, nodeId }, header, signal)
@@ -170,7 +170,7 @@ export class BackupDirectories {
   }
 
   async #granting<T>(grant: Header, work: () => Promise<T>): Promise<T> {
-    if (grant.isReplacing) {
+    if (grant.isOfLostNode) {
       const store = openDirectStore({ location: locationIn(grant) }, '', this.#clock)
       const all = (grant.repositories ?? []).map((each) => putBackDeleted(store, each))
       await Promise.all(all).finally(() => store.close())

@@ -20,8 +20,8 @@ import { pathBelow } from './store-files.ts'
 export interface Access extends Pick<BackupTarget, 'location'> {
   /** The repositories of a worker. Without them, the node may do anything at the target. */
   readonly repositories?: readonly string[] | undefined
-  /** True while a user deletes backups, whose snapshots must not return. */
-  readonly isForgetting?: boolean | undefined
+  /** The start of the ID of a backup that a user is deleting, whose snapshot must not return. */
+  readonly forgottenId?: string | undefined
 }
 
 /** The bytes that one worker has written since a time. */
@@ -70,12 +70,14 @@ export class ServedStore {
     }
     if (isLimited) await this.#check(request, file)
     const isFinal =
-      !isLimited || !dataFile.test(name) || (access.isForgetting && name.startsWith('snapshots/'))
+      !isLimited ||
+      !dataFile.test(name) ||
+      (access.forgottenId && name.startsWith(`snapshots/${access.forgottenId}`))
     if (type === 'write') await store.write(path, file)
     else if (isFinal) await store.remove(path)
     else await setAside(store, repository, name, this.#clock.nowMs())
     // Every job that applies the retention begins with this removal (../restic/lock.ts).
-    if (isLimited && name === 'locks/probe') this.#pruned.add(repository)
+    if (name === 'locks/probe') this.#pruned.add(repository)
     return new Uint8Array(0)
   }
 

@@ -34,6 +34,7 @@ import {
 } from '../../object/volume/storage-order.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { judgeBackup } from '../../schedule/usable-backup.ts'
+import { mustLeave } from '../../spec/trusted-nodes.ts'
 import { checkTarget } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
@@ -204,6 +205,11 @@ function ordersOf(
     isCopyLost(view, group, copy) ? copy.nodeId : [],
   )
   const related = defined({ relatedIds: group.relatedIds })
+  // An untrusted node keeps data that may exist nowhere else, but learns nothing more about its service.
+  const mayKnow = (nodeId: NodeId, task: Task): boolean => {
+    const node = view.get('node', nodeId)
+    return node === undefined || !mustLeave(view.get('service', task.serviceId), task, node)
+  }
   const isPromoting = move?.phase === 'promoting'
   const tasks = [
     ...new Map(uses.map((use) => [`${use.task.serviceId} ${use.names}`, use.task])).values(),
@@ -232,7 +238,9 @@ function ordersOf(
           epoch,
           names,
           primaryId,
-          tasks: tasks.map((task) => withLogin(view, { ...task, nodeId })),
+          tasks: tasks
+            .filter((task) => mayKnow(nodeId, task))
+            .map((task) => withLogin(view, { ...task, nodeId })),
           isPromoting: isPromoting && move.toNodeId === nodeId,
           ...(cutAtMs !== undefined && { isCounted: true }),
           ...defined({ countedNames: cuts?.map(({ name }) => name) }),
@@ -262,9 +270,11 @@ function ordersOf(
         move: { toNodeId: move.toNodeId, isFlushing: isPromoting || move.phase === 'flushing' },
       }),
     // During a replacement, only some of the volumes may have been restored.
-    backups: (isReplacing(view.get('node', primaryId)) ? [] : backups).map(({ name, use }) =>
-      backupOrderOf(view, { name, task: { ...use.task, nodeId: primaryId } }),
-    ),
+    backups: (isReplacing(view.get('node', primaryId)) ? [] : backups)
+      .filter(({ use }) => mayKnow(primaryId, use.task))
+      .map(({ name, use }) =>
+        backupOrderOf(view, { name, task: { ...use.task, nodeId: primaryId } }),
+      ),
   }
   return [[primaryId, primary], ...orders]
 }

@@ -8,6 +8,7 @@ import { supports } from '../../object/agent-capability.ts'
 import { hasLeft, type Node } from '../../object/node.ts'
 import type { ClusterObject } from '../../object/object.ts'
 import { placesByNode, staysWithData } from '../../object/volume/volume.ts'
+import { isTrusted } from '../../spec/constraint.ts'
 
 /** Returns the nodes for `groupsAround`, or `all` if the change can affect any group. */
 export function storageScopeOf(
@@ -37,6 +38,7 @@ function sharedFactsOf(node: Node): readonly unknown[] {
   return [
     node.description?.hostname,
     node.backupName,
+    isTrusted(node),
     hasLeft(node),
     supports(node, 'volume-copies'),
     supports(node, 'served-stores'),

@@ -19,6 +19,7 @@ import {
   unkeptVolumesOf,
 } from '../../spec/image-volumes.ts'
 import { changeAdvice, restartCommand } from '../../spec/service-advice.ts'
+import { constraintFor } from '../../spec/trusted-nodes.ts'
 import type { View } from '../../store/view.ts'
 import { checkEach, describeService } from '../check.ts'
 import { formatChoices } from '../choices.ts'
@@ -144,9 +145,9 @@ function adviseMoved(
   )
   const flags = [
     ...excluding.map((each) => `--constraint-rm ${shellWord(each)}`),
-    `--constraint-add ${shellWord(`node.hostname==${nodeName(oldest)}`)}`,
+    `--constraint-add ${shellWord(constraintFor(oldest))}`,
   ]
-  const edit = `set deploy.placement.constraints to [node.hostname==${nodeName(oldest)}]`
+  const edit = `set deploy.placement.constraints to [${constraintFor(oldest)}]`
   return formatChoices([
     `To return to the data on ${nodeName(oldest)} once that node is available, ${changeAdvice(spec, { flags: flags.join(' '), edit })}; newer data stays on ${here}.`,
     ...stay,

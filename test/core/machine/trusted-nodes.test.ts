@@ -6,8 +6,10 @@ import { asId } from '../../../core/base/id.ts'
 import { encodeText } from '../../../core/base/text.ts'
 import { previewTrustedNodes } from '../../../core/command/trusted-nodes.ts'
 import { completeMesh, meshOn } from '../../../core/dispatch/mesh-changes.ts'
+import { OrderFeed } from '../../../core/machine/volume/order-feed.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { withoutStop, withStop } from '../../../core/spec/stopped.ts'
 import { fleetTrustNotes } from '../../../core/status/fleet-trust-notes.ts'
 import { levelInUse } from '../../../core/store/level.ts'
 import { fc } from '../../support/fast-check.ts'
@@ -334,3 +336,108 @@ t.test(
     t.throws(() => trust(cluster, managers), /not all managers support trusted nodes/)
   },
 )
+
+t.test('a home or a completed job keeps nothing of a central service on a box', async (t) => {
+  const home = {
+    'skep.ingress.scope': 'node',
+    'io.skep.host-paths': JSON.stringify({ node: 'a', paths: {} }),
+  }
+  const job = {
+    container: { image: 'done:100', env: ['PASSWORD=service0'] },
+    restart: { condition: 'none' },
+  }
+  const cases = [
+    ...[false, true].map((isGlobal) => (cluster) => {
+      const base = exposed(cluster, 0, ['node.id==a'], isGlobal)
+      return { ...base, labels: { ...base.labels, ...home } }
+    }),
+    () => spec('', job, { mode: { type: 'global-job' } }),
+    () =>
+      spec('', job, { mode: { type: 'replicated-job', maxConcurrent: 4, totalCompletions: 4 } }),
+  ]
+  for (const wanted of cases) {
+    const cluster = open()
+    const id = create(cluster, wanted(cluster))
+    settle(cluster)
+    t.match(storedOn(cluster, 'a'), 'service0')
+    const isComplete = ({ status }) => status.state === 'complete'
+    const before = cluster.view
+      .tasksOfService(id)
+      .filter(isComplete)
+      .map((task) => task.id)
+    trust(cluster, managers)
+    settle(cluster)
+    t.notMatch(storedOn(cluster, 'a'), 'service0')
+    t.ok(
+      cluster.view
+        .tasksOfService(id)
+        .filter(isComplete)
+        .every((task) => before.includes(task.id)),
+      'no job runs again',
+    )
+    const { entryCount } = cluster
+    settle(cluster)
+    t.equal(cluster.entryCount, entryCount, 'the controllers come to rest')
+  }
+})
+
+t.test('stopping a service does not detach the containers on its network', async (t) => {
+  const cluster = open()
+  trust(cluster, managers)
+  const id = create(cluster, exposed(cluster, 1, [shops], true))
+  attach(cluster, 'a', 'service1')
+  for (const change of [withStop, withoutStop]) {
+    update(cluster, id, change(cluster.view.get('service', id).spec))
+    settle(cluster)
+  }
+  t.equal(cluster.view.count('attachment'), 1)
+})
+
+t.test('a node that keeps central data gets neither a backup target nor newer specs', async (t) => {
+  const site = new StorageNodes(['n1', 'n2', 'n3'])
+  const { cluster } = site
+  const data = encodeText('RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=honey\n')
+  cluster.submit({ type: 'secret.create', spec: { name: 'backup', labels: {}, data } })
+  const container = {
+    image: 'good',
+    env: ['PASSWORD=central'],
+    mounts: [{ type: 'volume', source: 'data', target: '/data' }],
+  }
+  const labels = { 'skep.volume.copies': '2', 'skep.backup.schedule': '0 3 * * *' }
+  const on = (constraint) =>
+    spec('', { container, placement: { constraints: [constraint] } }, { labels })
+  const id = create(cluster, on('node.hostname==n2'))
+  site.advance(8_000)
+  update(cluster, id, on('node.hostname!=n1'))
+  site.advance(20_000)
+  const feed = () => new OrderFeed(cluster.view)
+  const sent = () => [
+    feed().complete('n2').groups[0].backups.length,
+    feed().complete('n3').groups[0].tasks.length,
+  ]
+  t.same(sent(), [1, 1])
+  cluster.cut('n2')
+  site.advance(40_000)
+  trust(cluster, managers)
+  site.advance(20_000)
+  t.same(sent(), [0, 0])
+})
+
+t.test('a change that ends the trust in a node says what the node loses', async (t) => {
+  const cluster = open()
+  trust(cluster, cloud)
+  create(cluster, exposed(cluster, 0, [], true))
+  for (const { id, description, status } of cluster.view.all('node')) {
+    const network = { ...description.network, routes: [{ destination: '192.168.1.0/24' }] }
+    const changed = { ...description, floating: [], network }
+    cluster.submit({ type: 'node.describe', id, address: status.address, description: changed })
+  }
+  cluster.submit({ type: 'address.add', address: '192.168.1.50', constraints: [] })
+  settle(cluster)
+  t.match(previewTrustedNodes(cluster.view, managers).warnings, [/floating address 192.168.1.50/])
+  const { id, version, spec } = cluster.view.get('node', 'c')
+  t.match(
+    cluster.submit({ type: 'node.update', id, version, spec: { ...spec, labels: {} } }).warnings,
+    ['c no longer satisfies --trusted-nodes node.labels.kind==cloud, so it loses task service0.'],
+  )
+})

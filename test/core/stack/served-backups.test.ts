@@ -74,7 +74,7 @@ t.test('a removed box loses its repository, and no box gets it by taking its nam
   cluster.submit({ type: 'node.remove', id: asId('a'), force: true })
   describe(fleet, 'c', { hostname: 'a' })
   const [{ repositories }] = new OrderFeed(cluster.view).complete(asId('n1')).directories
-  t.same(repositories, { b: ['shop_data@b'], c: ['shop_data@a-c'] })
+  t.same(repositories, { b: ['shop_data@b'], c: ['shop_data@c'] })
 })
 
 t.test('a released manager or serving node cannot have such a target', async (t) => {
@@ -87,4 +87,20 @@ t.test('a released manager or serving node cannot have such a target', async (t)
   const fleet = open(`${lines}SKEP_NODE=b`)
   describe(fleet, 'b', { stateLevel: 5 })
   t.match(checkTarget(fleet.cluster.view, 'backup'), { reason: /can serve only directories/ })
+})
+
+t.test('a box that takes the name of the serving node never gets the key', async (t) => {
+  const fleet = open(`${lines}SKEP_NODE=b`)
+  describe(fleet, 'c', { hostname: 'b' })
+  fleet.cluster.submit({ type: 'node.remove', id: asId('b'), force: true })
+  t.notOk(hasKey(new OrderFeed(fleet.cluster.view).complete(asId('c'))))
+  t.match(checkTarget(fleet.cluster.view, 'backup'), { reason: /write a node's ID instead/ })
+})
+
+t.test('a new box with the name of a removed box does not get its repository', async (t) => {
+  const fleet = open(`${lines}SKEP_NODE=n1`)
+  fleet.cluster.submit({ type: 'node.remove', id: asId('a'), force: true })
+  fleet.cluster.rejoin('a')
+  const [{ id }] = fleet.run(60).cluster.view.nodesNamed('a')
+  t.same(ordersOf(fleet, 'n1').directories[0].repositories[id], [`shop_data@a-${id}`])
 })

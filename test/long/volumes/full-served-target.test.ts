@@ -1,4 +1,4 @@
-// Lets one worker back up more than fits into the directory that the manager serves.
+// Lets one worker back up more than fits into the directory that the manager serves, and loses the other.
 
 import t from 'tap'
 import { Cluster } from '../../e2e/support/cluster.ts'
@@ -48,3 +48,13 @@ t.test(
     t.match(await must('volume restore --verify --node n2 data'), 'is intact')
   },
 )
+
+t.test('the backups that a worker has deleted return when it is lost', async (t) => {
+  const count = async () => (await must('volume backups -q --node n3 data')).split('\n').length
+  await must('service update -d --label-add skep.backup.keep=1 app')
+  await must('volume backup --node n3 data')
+  t.equal(await count(), 1)
+  await lab.host(2).powerOff()
+  await cluster.awaitNodes((lines) => lines.some(({ status }) => status === 'Down'))
+  t.equal(await count(), 2)
+})

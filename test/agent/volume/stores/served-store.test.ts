@@ -140,7 +140,7 @@ for (const [kind, open] of Object.entries(places)) {
       for (const { name } of await store.list('')) await store.remove(name).catch(() => undefined)
     })
     t.same(await job(box, listSnapshots), [])
-    const found = await grant(spare, { isReplacing: true }, () => job(spare, listSnapshots))
+    const found = await grant(spare, { isOfLostNode: true }, () => job(spare, listSnapshots))
     const after = await names()
     t.same(
       before.filter((name) => !after.includes(name)),
@@ -206,7 +206,7 @@ t.test('no requests of a box change or destroy a file of its backups', async (t)
       for (const [each, bytes] of requests)
         await (bytes ? store.write(each, bytes) : store.remove(each)).catch(() => undefined)
     })
-    await grant(spare, { isReplacing: true }, async () => undefined)
+    await grant(spare, { isOfLostNode: true }, async () => undefined)
     return (
       contentsOf(files).every((bytes, at) => bytes.equals(before[at])) &&
       (await names('keys')).length === 1
@@ -215,13 +215,19 @@ t.test('no requests of a box change or destroy a file of its backups', async (t)
   await t.resolves(fc.assert(property, { seed, numRuns: 40 }))
 })
 
-t.test('a backup that a user has deleted does not return', async (t) => {
+t.test('only the backup that a user has deleted does not return', async (t) => {
   const { box, spare, job, save, grant } = await start(t, scratchDirectory(t))
-  const [{ id }] = await job(box, (access) => save(access, 'monday'))
-  await grant(box, { isForgetting: true }, () =>
-    job(box, ({ store }) => store.remove(`snapshots/${id}`)),
+  const ids: string[] = []
+  for (const day of ['monday', 'tuesday'])
+    ids.push((await job(box, (access) => save(access, day)))[0].id)
+  await grant(box, { forgottenId: ids[0].slice(0, 8) }, () =>
+    job(box, ({ store }) => Promise.all(ids.map((id) => store.remove(`snapshots/${id}`)))),
   )
-  t.same(await grant(spare, { isReplacing: true }, () => job(spare, listSnapshots)), [])
+  const found = await grant(spare, { isOfLostNode: true }, () => job(spare, listSnapshots))
+  t.same(
+    found.map(({ id }) => id),
+    ids.slice(1),
+  )
 })
 
 t.test('a worker cannot name a server or widen its own access', async (t) => {
