@@ -260,6 +260,8 @@ export class Oracle {
       nowMs < (earlier[0]?.atMs ?? 0) + 10_000 ||
       // A box that was drained after a restore runs nothing.
       (this.#hasRestored && plan.steps.some((step) => step.do === 'drain' && step.node === node)) ||
+      // A box has stopped its own tasks after a restore, and their successors wait for a job that hangs.
+      (this.#hasRestored && last.flaw === 'hang') ||
       plan.parts.some(
         (part) => lastOf(part) === undefined || (part.kind === 'server' && hasFlaw(lastOf(part))),
       ) ||
@@ -417,7 +419,7 @@ export class Oracle {
             each.version !== version &&
             each.atMs < beganMs,
         )
-        const isCrashing = version.part.isFragile && (earlier.at(-4)?.atMs ?? 0) > beganMs - 120_000
+        const isCrashing = version.part.isFragile && (earlier.at(-3)?.atMs ?? 0) > beganMs - 200_000
         return earlier.at(-1)?.version.flaw === undefined && !isCrashing
       }
       const { size } = new Set(own.filter(hadServed).map(({ node }) => node))

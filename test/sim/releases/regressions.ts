@@ -1104,4 +1104,25 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web'], flaw: 'sick' },
     ],
   },
+  'a box that runs nothing after a restore ignores its window': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: { z: 'absent' },
+    windows: { b: 0, c: 0, d: 1, e: 1, z: 0 },
+    steps: [
+      { do: 'release', keys: ['web'] },
+      { do: 'calm' },
+      { do: 'restore' },
+      { do: 'replace', node: 'd' },
+      { do: 'pause', node: 'b', forS: 300 },
+      { do: 'calm' },
+      { do: 'release', keys: ['migrate'], flaw: 'hang' },
+      { do: 'calm' },
+      { do: 'release', keys: ['web'], thenS: 10 },
+    ],
+  },
 }
