@@ -2,6 +2,7 @@
 
 import { defined } from '../base/defined.ts'
 import { detachUntrusted, untrustedAttachments } from '../control/attachments.ts'
+import { isOfFleet } from '../control/fleet/records.ts'
 import { groupPolicyOf } from '../control/volume/group-policy.ts'
 import { volumeUses } from '../control/volume/volume-uses.ts'
 import { trackVolumes } from '../control/volume/volumes.ts'
@@ -11,7 +12,7 @@ import { listNodes, type Node, nodeName } from '../object/node.ts'
 import { isGlobal, type ServiceSpec } from '../object/service.ts'
 import { mayBeRunning } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
-import { isTrusted } from '../spec/constraint.ts'
+import { isTrusted, parseConstraints, satisfiesAll } from '../spec/constraint.ts'
 import { constraintsOf } from '../spec/project-home.ts'
 import {
   isDistrusted,
@@ -86,7 +87,20 @@ export function previewTrustedNodes(view: View, trustedNodes: string | undefined
   const cutOff = allTargets(view).filter(({ target: { location } }) =>
     untrustedNodes.some((node) => nodeName(node) === location.node),
   )
+  const isUnmatched =
+    trustedNodes !== undefined &&
+    !nodes.some((node) => satisfiesAll(parseConstraints([trustedNodes]), node))
+  const fleets = view.all('service').filter(({ spec }) => isOfFleet(spec))
+  const boxes = nodes.filter(
+    (node) =>
+      node.spec.role === 'worker' &&
+      isTrusted(node) &&
+      fleets.some(({ spec }) => mayRunOn(spec, node)),
+  )
   const warnings = [
+    isUnmatched && `No node satisfies ${trustedNodes}, so only the managers will be trusted.`,
+    boxes.length > 0 &&
+      `Boxes of a fleet will be trusted (${listNodes(boxes)}), so they get the ports, keys and networks of all services.`,
     ...orphaned.map(
       ({ address }) =>
         `The floating address ${address} will not be offered to untrusted nodes, unless its constraints select them.`,

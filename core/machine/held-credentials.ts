@@ -41,7 +41,7 @@ export function describeHeldCredentials(view: View, node: Node): readonly string
     ...targets.map(({ name, target }) =>
       target.location.node === undefined || node.spec.role === 'manager' || isServer(target)
         ? describeTarget(view, name)
-        : `The password of the backup target ${familyNameOf(view, name)}, which is of no use without access to that target. To change it, run "restic key passwd" on each repository, and put the new password into the secret.`,
+        : `The password of the backup target ${familyNameOf(view, name)}, which is of no use without access to that target, and can stay. If the node has ever used or served that location without another node in SKEP_NODE, change the credentials of the server.`,
     ),
     ...[...tasks.map((task) => withLogin(view, task)), ...copied].flatMap(describeLogin),
     ...sites.flatMap(({ name, certificate }) => (certificate ? describeKey(view, name) : [])),

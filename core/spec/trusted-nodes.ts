@@ -25,7 +25,7 @@ export const selectAdvice =
 
 /** A node reports its own name, address, platform and engine labels, so it could fake those. */
 export function trustedNodesFault(text: string): string | undefined {
-  if (text === 'all' || text === '') return undefined
+  if (text === 'all') return undefined
   const isAllowed =
     constraintFault(text) === undefined && /^\s*node\.(role\s*[=!]|id\s*[=!]|labels\.)/i.test(text)
   return isAllowed

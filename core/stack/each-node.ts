@@ -5,6 +5,8 @@ import { type Node, nodeName } from '../object/node.ts'
 import { eachNodeKey, isOnEachNode } from '../object/node-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { RevisionService, StackContent } from '../object/stack-revision.ts'
+import { constraintsOf } from '../spec/project-home.ts'
+import { isDistrusted, selectAdvice } from '../spec/trusted-nodes.ts'
 import { eachNodeChangeText } from '../spec/validate-service.ts'
 import type { View } from '../store/view.ts'
 import type { StackState } from './state.ts'
@@ -30,7 +32,7 @@ export function unmatchedWarnings(view: View, specs: readonly ServiceSpec[]): re
     ({ task }) => (task.placement?.constraints ?? []).join(' and '),
   )
   return [...byConstraints].flatMap(([constraints, [spec]]) =>
-    spec === undefined || hasNodes(view, { spec })
+    spec === undefined || hasNodes(view, { spec }) || lacksTrust(view, spec)
       ? []
       : `No node matches ${constraints} yet. ${eachNodeKey} starts the services on a node as soon as it matches; "agent node update --label-add KEY=VALUE NODE" sets a label.`,
   )
@@ -46,7 +48,7 @@ export function checkLostNodes(
   for (const spec of wanted) {
     const running = services.get(spec.name)?.stored
     const lost = running && !hasNodes(view, { spec }) ? nodesOfAny(view, [running]) : []
-    if (lost.length > 0) return refuseLoss(spec, `service ${spec.name}`, lost)
+    if (lost.length > 0) return refuseLoss(view, spec, `service ${spec.name}`, lost)
   }
   const kept = new Set(nodesOfAny(view, wanted))
   const running = [...services.values()]
@@ -55,21 +57,29 @@ export function checkLostNodes(
   const lost = nodesOfAny(view, running).filter((node) => !kept.has(node))
   const [first] = wanted
   if (lost.length === 0 || first === undefined) return { warnings: [], refusals: [] }
-  if (kept.size === 0) return refuseLoss(first, `stack ${stack}`, lost)
+  if (kept.size === 0) return refuseLoss(view, first, `stack ${stack}`, lost)
   const warning = `Stack ${stack} stops on ${describe(lost)}, because its constraints no longer match there. The volumes stay.`
   return { warnings: [warning], refusals: [] }
 }
 
 function refuseLoss(
-  { task }: ServiceSpec,
+  view: View,
+  spec: ServiceSpec,
   subject: string,
   lost: readonly Node[],
 ): Pick<StackPlan, 'warnings' | 'refusals'> {
-  const message = `no node matches ${task.placement?.constraints?.join(' and ')}, so ${subject} would stop on ${describe(lost)}: correct ${eachNodeKey} or the service's constraints, or label the nodes first`
+  const remedy = lacksTrust(view, spec)
+    ? `--trusted-nodes excludes the matching nodes, so for each of them, ${selectAdvice}`
+    : `correct ${eachNodeKey} or the service's constraints, or label the nodes first`
+  const message = `no node matches ${spec.task.placement?.constraints?.join(' and ')}, so ${subject} would stop on ${describe(lost)}: ${remedy}`
   return { warnings: [], refusals: [{ service: '', place: [], message }] }
 }
 
 function describe(nodes: readonly Node[]): string {
   const [first = ''] = nodes.map(nodeName).sort()
   return nodes.length === 1 ? first : `${nodes.length} nodes, such as ${first}`
+}
+
+function lacksTrust(view: View, spec: ServiceSpec): boolean {
+  return view.all('node').some((node) => isDistrusted(constraintsOf(spec), node))
 }

@@ -72,7 +72,7 @@ export async function clusterSpec(
       ? { [offlineSecretsLabel]: String(flags.isOn('offline-secrets')) }
       : {}),
     ...(link === undefined ? {} : { [trafficProfileLabel]: link }),
-    ...set('trusted-nodes', trustedNodesLabel, (text) => text || 'all'),
+    ...set('trusted-nodes', trustedNodesLabel, readTrustedNodes),
   }
   return {
     ...spec,
@@ -98,6 +98,15 @@ export async function clusterSpec(
         : (spec.EncryptionConfig?.AutoLockManagers ?? false),
     },
   }
+}
+
+/** The cluster would take an empty label for no setting, and an unset shell variable must not end the protection. */
+function readTrustedNodes(text: string): string {
+  if (text !== '') return text
+  throw exitError(
+    '--trusted-nodes is empty: write a constraint such as node.role==manager, or "all"',
+    1,
+  )
 }
 
 function readLink(text: string): TrafficProfile {

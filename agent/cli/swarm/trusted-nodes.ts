@@ -17,7 +17,7 @@ interface PreviewJson {
 }
 
 const effects: Readonly<Record<string, string>> = {
-  task: 'The task stops on this node.',
+  task: 'The task stops when the node is connected.',
   container: 'The container loses a network.',
   copy: "The copy is deleted, once the volume's own node is up.",
 }
@@ -35,6 +35,6 @@ export async function confirmTrustedNodes({ api, flags, io }: CommandContext): P
   writeWarnings(io, { Warnings })
   if (rows.length + Warnings.length === 0 || !io.stdin.isTty || flags.isOn('force')) return
   const warning =
-    'WARNING! Those nodes keep only the services that select them by a node label or ID.'
+    'WARNING! An untrusted node keeps only the services that select it by a node label or ID.'
   if (!(await confirm(io, warning))) throw exitError('Nothing was changed.', 1)
 }

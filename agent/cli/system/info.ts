@@ -3,6 +3,7 @@
 import { hasCode } from '../../../core/base/error.ts'
 import { sanitizeFields } from '../../../core/base/text.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
+import { trustedNodesLabel } from '../../../core/object/cluster.ts'
 import { version as programVersion } from '../../base/version.ts'
 import type { AgentJson, InfoJson, SwarmInfoJson } from '../api-json.ts'
 import type { CliOutput } from '../cli-io.ts'
@@ -244,6 +245,9 @@ function formatCluster(swarm: SwarmInfoJson): readonly string[] {
     ...(authorities.length === 0 ? [] : ['   External CAs:']),
     ...authorities.map((one) => `     ${one.Protocol ?? ''}: ${one.URL ?? ''}`),
     `  Autolock Managers: ${spec.EncryptionConfig?.AutoLockManagers ?? false}`,
+    ...(spec.Labels?.[trustedNodesLabel]
+      ? [`  Trusted Nodes: ${spec.Labels[trustedNodesLabel]}`]
+      : []),
     `  Root Rotation In Progress: ${cluster.RootRotationInProgress ?? false}`,
   ]
 }

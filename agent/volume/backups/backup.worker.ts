@@ -21,8 +21,8 @@ import { Lock } from '../restic/lock.ts'
 import { findRepository, type RepositoryAccess } from '../restic/repository.ts'
 import { dump, listEntries, restore } from '../restic/restore.ts'
 import { type Listing, listBackups, type Snapshot } from '../restic/snapshots.ts'
-import { expireDeleted } from '../stores/deleted-files.ts'
-import { openStore } from '../stores/open-store.ts'
+import { putBackDeleted } from '../stores/deleted-files.ts'
+import { openDirectStore, openStore } from '../stores/open-store.ts'
 import { describeSubject, type Subject } from './catalog.ts'
 import { withJoinedWrites } from './joined-writes.ts'
 import { hasKeys, hasRepository, locateRepository, type Place } from './locate-repository.ts'
@@ -103,7 +103,8 @@ serveJob(async (input: JobInput, job): Promise<JobResult> => {
   const sources: Source[] = []
   try {
     for (const subject of input.subjects) {
-      const store = openStore(target, await locateRepository(place, subject.repository), place)
+      const directory = await locateRepository(place, subject.repository)
+      const store = openStore(target, directory, place)
       const warn = (message: string): void => void warnings.push({ name: subject.name, message })
       const cache =
         root === undefined
@@ -117,9 +118,11 @@ serveJob(async (input: JobInput, job): Promise<JobResult> => {
       const source = { ...subject, isShrinkAccepted, access: { ...common, store, cache, warn } }
       sources.push(source)
       await checkPresent(source, input, place)
-      // The volume may have come to the serving node from a worker, whose deletions are still kept.
-      if (step.type === 'expire' && target.location.node !== undefined && !isRemote)
-        await expireDeleted(store, '', clock.nowMs())
+      const isPruning = !isRemote && cacheJobs[step.type] === 'prune'
+      if (isPruning && (await store.list('deleted')).length > 0) {
+        const root = openDirectStore(target, '', clock)
+        await putBackDeleted(root, directory).finally(() => root.close())
+      }
     }
     if (step.type === 'files') {
       const snapshots = await backUp({

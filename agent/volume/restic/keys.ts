@@ -111,6 +111,9 @@ export function decryptParts(
 /** Generates a master key and its key file. */
 export function createKey(password: string, created: string): { key: Key; file: Buffer } {
   const [key, salt] = [randomBytes(64), randomBytes(64)]
+  // Restic clears these bits of "r" when it changes the password, which would move the cuts of all files (chunks.ts).
+  for (const at of [51, 55, 59, 63]) key.writeUInt8(key.readUInt8(at) & 0x0f, at)
+  for (const at of [52, 56, 60]) key.writeUInt8(key.readUInt8(at) & 0xfc, at)
   const part = (from: number, to: number): string => key.toString('base64', from, to)
   const master = JSON.stringify({ mac: { k: part(32, 48), r: part(48, 64) }, encrypt: part(0, 32) })
   const userKey = deriveKey(password, salt, scryptCost)

@@ -6,11 +6,11 @@
 // Restic and Skep ignore `deleted/`, so the repository looks as it would after an ordinary deletion. A file is
 // named by its hash, so putting it back never replaces other contents. A snapshot is deleted no later than the
 // index files and packs that it needs. Files therefore expire in that order, and return in the opposite order.
+// A node whose deletions are final puts the files back before it prunes, because they may need the data that it deletes.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { dayMs, formatTime } from '../../../core/base/time.ts'
-import type { DirectStore, Store } from '../contracts.ts'
-import { pathBelow } from './store-files.ts'
+import type { DirectStore } from '../contracts.ts'
 
 /** A box is usually missed within a few days. The store holds the retention's garbage for this long. */
 const keptMs = 7 * dayMs
@@ -27,7 +27,7 @@ export async function setAside(
 }
 
 export async function expireDeleted(
-  store: Store,
+  store: DirectStore,
   repository: string,
   nowMs: number,
 ): Promise<void> {
@@ -43,10 +43,10 @@ export async function putBackDeleted(store: DirectStore, repository: string): Pr
 
 /** Lists the snapshots first, and the packs last. */
 async function listDeleted(
-  store: Store,
+  store: DirectStore,
   repository: string,
 ): Promise<{ readonly path: string; readonly day: string; readonly parts: readonly string[] }[]> {
-  const files = (await store.list(pathBelow('', repository, 'deleted'))).map(({ name: path }) => {
+  const files = (await store.list(`${repository}/deleted`)).map(({ name: path }) => {
     const [day = '', ...parts] = path.slice(path.lastIndexOf('/') + 1).split('.')
     return { path, day, parts }
   })

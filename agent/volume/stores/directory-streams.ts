@@ -7,7 +7,6 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import {
   type BackupTarget,
-  describeTarget,
   isServedStore,
   parseTarget,
   servedPathOf,
@@ -200,7 +199,7 @@ export class BackupDirectories {
       return stream
     } catch (cause) {
       if (!(cause instanceof CodedError) || signal.aborted) throw cause
-      const text = `cannot open the backup directory ${describeTarget(target)}: ${cause.message}; check that both nodes are online and run this version of the agent`
+      const text = `cannot reach the backup target through the node ${target.location.node}: ${cause.message}; check that both nodes are online and run this version of the agent`
       throw new CodedError('unavailable', text, { cause })
     }
   }

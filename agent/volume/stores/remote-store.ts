@@ -3,7 +3,7 @@
 // by the file's contents in a write. A response's body is the result or an encoded error.
 
 import type { Duplex } from 'node:stream'
-import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { count, list, oneOf, optional, struct, text } from '../../../net/wire/check.ts'
 import { decode, encode } from '../../../net/wire/codec.ts'
 import { decodeError, encodeError } from '../../../net/wire/messages.ts'
@@ -55,7 +55,16 @@ export function openRemoteStore(
   channels.set(stream, channel)
   const call = async (request: Omit<StoreRequest, 'repository'>, contents?: FileContents) => {
     const header = encodeString(encode({ ...request, repository }))
-    const { type, body } = await channel.request(types.request, [header], contents)
+    const { type, body } = await channel
+      .request(types.request, [header], contents)
+      .catch((cause: unknown) => {
+        if (!hasCode(cause, 'unavailable', 'timeout')) throw cause
+        throw new CodedError(
+          cause.code,
+          `the node ${node} serves the backup target, and ${cause.message}`,
+          { cause },
+        )
+      })
     if (type === types.result) return body
     const { code, message, detail } = decodeError(body)
     throw new CodedError(code, `on ${node}, ${message}`, { detail })

@@ -10,7 +10,7 @@ import type { Clock } from '../../base/clock.ts'
 import { accessPath } from '../../base/path-process.ts'
 import type { DirectStore, FileContents } from '../contracts.ts'
 import { spaceOf } from '../files/free-space.ts'
-import { expireDeleted, setAside } from './deleted-files.ts'
+import { expireDeleted, putBackDeleted, setAside } from './deleted-files.ts'
 import { openDirectoryStore } from './directory-store.ts'
 import { openDirectStore } from './open-store.ts'
 import type { ReceivedFile } from './received-file.ts'
@@ -77,7 +77,8 @@ export class ServedStore {
     else if (isFinal) await store.remove(path)
     else await setAside(store, repository, name, this.#clock.nowMs())
     // Every job that applies the retention begins with this removal (../restic/lock.ts).
-    if (name === 'locks/probe') this.#pruned.add(repository)
+    if (name === 'locks/probe' && isLimited) this.#pruned.add(repository)
+    else if (name === 'locks/probe') await putBackDeleted(store, repository)
     return new Uint8Array(0)
   }
 

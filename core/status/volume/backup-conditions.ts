@@ -137,7 +137,7 @@ function unusableTarget(
     follows: [],
     help:
       target.cause === 'node'
-        ? 'No backup at this target can be restored either. Keep its directory if you still have it, and deploy a target whose SKEP_NODE is in the cluster.'
+        ? 'No backup at this target can be restored either. Keep its files, and correct SKEP_NODE or the node that it names.'
         : 'Create a secret with the lines RESTIC_REPOSITORY=... and RESTIC_PASSWORD=..., and name it in the service label skep.backup.target. For a secret of the Compose file, write secret:NAME.',
   }
 }

@@ -329,6 +329,7 @@ t.test(
     t.match(previewTrustedNodes(cluster.view, 'node.labels.kind!=shop').warnings, [
       /joins without labels is trusted/,
     ])
+    t.match(previewTrustedNodes(cluster.view, 'node.role==manger').warnings, [/No node satisfies/])
     t.ok(levelInUse(cluster.view) < 6)
     cluster.stateLevel = 5
     cluster.restart('n1', { isReboot: false })

@@ -5,6 +5,7 @@ import { asId } from '../../../core/base/id.ts'
 import { encodeText } from '../../../core/base/text.ts'
 import { describeHeldCredentials } from '../../../core/machine/held-credentials.ts'
 import { OrderFeed } from '../../../core/machine/volume/order-feed.ts'
+import { fleetTrustNotes } from '../../../core/status/fleet-trust-notes.ts'
 import { checkTarget } from '../../../core/store/backup-targets.ts'
 import { levelInUse } from '../../../core/store/level.ts'
 import { encode } from '../../../net/wire/codec.ts'
@@ -43,6 +44,9 @@ function describe({ cluster }: Shops, name: string, change: object): void {
 
 t.test('only the serving node receives the key of a bucket', async (t) => {
   t.same(holders(open(lines)), ['a', 'b', 'c'])
+  t.match(fleetTrustNotes(open(lines).cluster.view), [
+    /^Every box can read and delete all backups at the target backup/,
+  ])
   for (const server of ['n1', 'b']) {
     const fleet = open(`${lines}SKEP_NODE=${server}`)
     t.same(holders(fleet), [server])
@@ -52,6 +56,10 @@ t.test('only the serving node receives the key of a bucket', async (t) => {
     ])
     t.ok(hasKey(fleet.cluster.worker(server).memory.storage))
     t.same(fleet.problems(), [])
+    t.same(
+      fleetTrustNotes(fleet.cluster.view).map((note) => note.slice(0, 9)),
+      server === 'b' ? ['The box b'] : [],
+    )
   }
 })
 

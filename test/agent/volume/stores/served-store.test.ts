@@ -261,3 +261,26 @@ t.test('an object stays if S3 reports a failed copy with the status 200', async 
   })
   t.same(await names(), [name])
 })
+
+t.test('a manager that prunes leaves no deleted snapshot without its data', async (t) => {
+  const { manager, box, job, save, restic, names } = await start(t, scratchDirectory(t))
+  const [{ id }] = await job(box, (access) => save(access, 'monday'))
+  await job(box, (access) => save(access, 'tuesday'))
+  await job(box, ({ store }) => store.remove(`snapshots/${id}`))
+  await job(manager, (access) => expire({ access, keep: { ...keepNothing, last: 1 } }))
+  t.same([await names('deleted'), (await names('snapshots')).length], [[], 1])
+  t.match(await restic('check'), 'no errors were found')
+})
+
+t.test('a change of the password by restic does not upload a file again', async (t) => {
+  const root = scratchDirectory(t)
+  const { box, job, save, restic, names } = await start(t, root)
+  const text = randomBytes(3_000_001).toString('hex')
+  await job(box, (access) => save(access, text))
+  writeFileSync(`${root}/password`, 'next')
+  await restic('key', 'passwd', '--new-password-file', `${root}/password`)
+  const before = await names('data')
+  await job(box, (access) => save({ ...access, password: 'next' }, text))
+  const added = (await names('data')).filter((name) => !before.includes(name))
+  t.ok(added.every((name) => readFileSync(`${root}/data@box/${name}`).length < 10_000))
+})
