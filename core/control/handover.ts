@@ -86,6 +86,7 @@ export function handOver(pass: ControlPass, service: Service): void {
     const isFree = !leaving.has(slot.key)
     const latest = slot.active.findLast(({ status }) => status.state === 'running')
     if (latest !== undefined) endReplaced(pass, { service, slot, latest, summary })
+    if (latest !== undefined) dropLostStandIns(pass, slot, latest)
     if (isFree && newest.desiredState === 'ready')
       startWhenAllowed(pass, { service, slot, task: newest, summary })
     const before = slot.active.at(-2)
@@ -291,6 +292,14 @@ function dropOutdated(pass: ControlPass, { active }: TaskSlot, newest: Task): bo
   for (const task of outdated) putShutdown(pass, task)
   if (outdated.length > 0) pass.wake(pass.draft.nowMs)
   return outdated.length > 0
+}
+
+/** A replacement that was lost before its start would repeat the work of a task that has returned and run. */
+function dropLostStandIns(pass: ControlPass, { number, tasks }: TaskSlot, latest: Task): void {
+  for (const task of number === 0 ? [] : tasks.slice(tasks.indexOf(latest) + 1)) {
+    const isLost = task.status.state === 'orphaned' && isWanted(task) && !hasEverStarted(task)
+    if (isLost && task.specVersion === latest.specVersion) putShutdown(pass, task)
+  }
 }
 
 /**

@@ -1125,4 +1125,24 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web'], thenS: 10 },
     ],
   },
+  'a lost replacement does not repeat a nightly run': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, hasVolume: true },
+      { key: 'web', kind: 'server', needs: {}, replicas: 1 },
+      { key: 'nightly', kind: 'nightly', needs: { web: 'healthy' } },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'hung', z: 'absent' },
+    steps: [
+      { do: 'release', keys: ['nightly'] },
+      { do: 'leader' },
+      { do: 'release', keys: ['web'], flaw: 'late' },
+      { do: 'calm' },
+      { do: 'off', node: 'n1', forS: 20 },
+      { do: 'release', keys: ['db'], thenS: 10 },
+      { do: 'off', node: 'n3', forS: 300 },
+      { do: 'off', node: 'z', forS: 3 },
+    ],
+  },
 }
