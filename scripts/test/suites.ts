@@ -68,9 +68,11 @@ export const soakTests: readonly string[] = [
   'test/e2e/examples.test.ts', // tutorial, volumes/backups and services/docker-compose
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
   'test/e2e/hosts/no-loss.test.ts', // services/updates and restart/kept-sockets
+  'test/e2e/monitoring/page-address.test.ts', // monitoring/page and hosts/certificates
   'test/e2e/monitoring/service-metrics.test.ts', // monitoring/container-metrics and monitoring/scrape
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
   'test/e2e/services/platforms.test.ts', // core/machine/platforms and containers/runtime
+  'test/e2e/services/project-life.test.ts', // services/second-deployment and volumes/compose-data
   'test/e2e/services/stacks.test.ts', // services/stack-revisions and services/docker-compose
   'test/e2e/services/volumes.test.ts', // volumes/identity and volumes/removals
   'test/e2e/storage/managers-on-bad-disks.test.ts', // storage/read-only-disk and storage/wal
@@ -215,6 +217,7 @@ export const slowUnitTests: readonly string[] = [
   'test/agent/volume/restic/file-cache.test.ts',
   'test/agent/volume/restic/forget.test.ts',
   'test/agent/volume/restic/large-trees.test.ts',
+  'test/agent/volume/stores/served-store.test.ts',
   'test/agent/volume/sync/faults.test.ts',
   'test/core/machine/address-failover.test.ts',
   'test/core/machine/volume/copy-property.test.ts',
