@@ -14,7 +14,7 @@ import {
   versionLabel,
 } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
-import { mayBeRunning } from '../object/task.ts'
+import { mayBeRunning, type Task } from '../object/task.ts'
 import { isServedStore } from '../object/volume/backup-target.ts'
 import { backupPolicyOf } from '../object/volume/storage-labels.ts'
 import { alertTargetWarnings } from '../spec/alert-target.ts'
@@ -182,13 +182,16 @@ function heldUsersOf(draft: Draft, kind: Kind, id: string): readonly string[] {
   })
 }
 
-/** A node that is down still runs its task, and needs the secret to start it again. */
+/** A node that is down still runs its task, and needs the secret to start it again. So does the next run of a global job. */
 function siteUsersOf(draft: Draft, id: string): readonly string[] {
+  const isNeeded = (task: Task): boolean => {
+    const service = draft.get('service', task.serviceId)
+    const isLastRun =
+      task.slot === 0 && service?.job !== undefined && task.jobIteration === service.job.iteration
+    return service !== undefined && (mayBeRunning(task) || isLastRun)
+  }
   const tasks = (isInUse(draft, 'node-secret-label') ? draft.all('task') : []).filter(
-    (task) =>
-      task.nodeSecrets?.some(({ secretId }) => secretId === id) &&
-      mayBeRunning(task) &&
-      draft.get('service', task.serviceId) !== undefined,
+    (task) => task.nodeSecrets?.some(({ secretId }) => secretId === id) && isNeeded(task),
   )
   return [...Map.groupBy(tasks, ({ serviceName }) => serviceName)].flatMap(([name, own]) => {
     const nodes = own.flatMap(({ nodeId }) => draft.get('node', nodeId ?? '') ?? [])

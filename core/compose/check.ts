@@ -4,9 +4,12 @@
 // referenced object is missing.
 
 import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
 import { memoized } from '../base/maps.ts'
+import { isNodeSecretName, nodeSecretLabel } from '../object/node-secrets.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import { secretName } from '../object/stack-names.ts'
 import { hostPathsLabel, pinLabel } from '../object/volume/volume.ts'
 import { imageFault, parseImage } from '../spec/image.ts'
 import { liftLabels } from '../spec/lifted-labels.ts'
@@ -23,6 +26,7 @@ import type { ComposeFile } from './compose-file.ts'
 import { findEachNodeProblems } from './each-node-checks.ts'
 import { findUnsupportedOptions } from './ignored.ts'
 import { type DocumentPath, type Finding, formatPlace, placeOf } from './place.ts'
+import { storageLabelsOf } from './service/bind-uses.ts'
 import { stackFiles, stackNetworks, stackService } from './stack.ts'
 import type { Json } from './stack-json.ts'
 
@@ -53,9 +57,22 @@ export function* findStackProblems(stack: Stack): Findings {
   for (const { key, body } of secrets) {
     yield* checkObject(['secrets', key], () => checkContent(parseSecretSpec(body), validateSecret))
   }
+  yield* checkSiteSecrets(stack)
   const configs = stackFiles(stack.stack, file.configs, (name) => data(`configs.${name}`))
   for (const { key, body } of configs) {
     yield* checkObject(['configs', key], () => checkContent(parseConfigSpec(body), validateConfig))
+  }
+}
+
+/** A box finds the secret of its site by the name STACK_KEY, so that secret can have no other name. */
+function* checkSiteSecrets({ stack, file }: Stack): Findings {
+  const users = Object.keys(file.services).flatMap((key) => storageLabelsOf(file, key))
+  const ofSites = users.filter((labels) => labels[nodeSecretLabel])
+  for (const [key, secret] of Object.entries(file.secrets ?? {})) {
+    if (!ofSites.some((labels) => isNodeSecretName(labels, key))) continue
+    if (!secret.external && secretName(stack, key, secret) === `${stack}_${key}`) continue
+    const message = `${nodeSecretLabel} finds this secret only under the name ${stack}_${key}, which may have ${limits.secretNameCharactersMax} letters, digits, dots, hyphens and underscores: remove "name" and "external", or choose another key`
+    yield { place: ['secrets', key], message }
   }
 }
 

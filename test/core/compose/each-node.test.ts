@@ -81,3 +81,16 @@ t.test("the key selects Compose's rules, although the file has deploy.labels", a
   const data = { [key]: [], services: { pos: { deploy: { labels: { a: 'b' } } } } }
   t.equal(chooseRules([{ path: 'stack.yml', data }], { isDiscovered: false }).rules, 'compose')
 })
+
+t.test("a site's secret is refused if no box could find it", async (t) => {
+  const pos = { image: 'pos', labels: { 'skep.node-secret': 'key=site' } }
+  const problemsOf = (secrets: object) =>
+    read({ pos }, { secrets }).problems.filter((text) => text.includes('finds this secret only'))
+  t.same(problemsOf({ 'key.berlin': { file: 'a' }, other: { external: true } }), [])
+  const wrong = {
+    'key.a': { file: 'a', name: 'own' },
+    'key.b': { external: true },
+    [`key.${'c'.repeat(60)}`]: { file: 'a' },
+  }
+  t.equal(problemsOf(wrong).length, 3)
+})

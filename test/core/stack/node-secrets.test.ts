@@ -258,3 +258,10 @@ t.test(
     )
   },
 )
+
+t.test("a site's secret cannot be removed while the next run of a job needs it", async (t) => {
+  const fleet = new Sites('a')
+  fleet.settle({ job: withKey(shop(1).job) }, fleet.values({ a: 'a1' }))
+  const { id } = fleet.cluster.view.named('secret', 'shop_key.a.a1')
+  t.throws(() => fleet.cluster.submit({ type: 'secret.remove', id }), { code: 'in-use' })
+})
