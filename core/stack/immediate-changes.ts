@@ -2,17 +2,21 @@
 // global service's or job's tasks.
 
 import { defined } from '../base/defined.ts'
+import { nodesOfAny } from '../control/absence.ts'
+import { fleetServicesOf } from '../control/fleet/records.ts'
 import { hostPorts } from '../control/task-change.ts'
 import { alertLabel } from '../object/alert.ts'
 import { dependsOnLabel, restartAfterLabel } from '../object/dependency.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import { isServiceSetting } from '../object/label-families.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { listNodes } from '../object/node.ts'
 import { isNodeSecretName } from '../object/node-secrets.ts'
 import { versionLabel } from '../object/secret.ts'
 import { isGlobal, isHostMode, type Service, type ServiceSpec } from '../object/service.ts'
 import type { RevisionFile } from '../object/stack-revision.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
+import { windowOf } from '../object/window.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { effectiveLabels } from '../spec/protections.ts'
 import { isSameService } from '../spec/same-service.ts'
@@ -22,6 +26,7 @@ import { gainedData } from '../spec/writers.ts'
 import { hostSecret } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { familyOf } from './files.ts'
+import { isChangingStep } from './plan.ts'
 import type { PlanStep, ServiceStep } from './steps.ts'
 
 /** These labels only describe the task's image and mounts, or guide the planner. */
@@ -32,8 +37,33 @@ const descriptiveLabels = [
   restartAfterLabel,
 ]
 
+/** Names the changes that reach held boxes too. */
+export function immediateChangeWarnings(view: View, steps: readonly PlanStep[]): readonly string[] {
+  const changes = steps.flatMap((step) => immediateChangeOf(view, step) ?? [])
+  return changes.length === 0
+    ? []
+    : [`These changes do not wait for update windows or paused nodes: ${changes.join('; ')}.`]
+}
+
+/** A preview does not know when the deployment will run, so it counts every window as closed. */
+export function plannedDelayWarnings(
+  view: View,
+  stack: string,
+  steps: readonly PlanStep[],
+): readonly string[] {
+  const specs = fleetServicesOf(view, stack).map(({ spec }) => spec)
+  const delayed = nodesOfAny(view, specs).filter(
+    (node) => node.spec.availability === 'pause' || windowOf(node),
+  )
+  if (delayed.length === 0 || !steps.some(isChangingStep)) return []
+  return [
+    `Update windows or pauses delay new tasks on ${listNodes(delayed)}, and the old secrets stay in use until then.`,
+    ...immediateChangeWarnings(view, steps),
+  ]
+}
+
 /** Describes a change that a fleet's boxes get before their admission. */
-export function immediateChangeOf(view: View, step: PlanStep): string | undefined {
+function immediateChangeOf(view: View, step: PlanStep): string | undefined {
   if (step.type === 'file') return sharedFileChangeOf(view, step.file)
   if (step.type !== 'service' || step.before === undefined) return pilotChangeOf(view, step, true)
   // A box keeps everything that shapes its containers, which a released leader cannot do for a pilot.

@@ -13,7 +13,7 @@ import { isBackward, revisionOf, type StackHistory } from '../../object/stack-re
 import { mayBeRunning } from '../../object/task.ts'
 import { windowOf, windowsAt } from '../../object/window.ts'
 import { familyOf } from '../../stack/files.ts'
-import { immediateChangeOf } from '../../stack/immediate-changes.ts'
+import { immediateChangeWarnings } from '../../stack/immediate-changes.ts'
 import type { PlanStep } from '../../stack/steps.ts'
 import { familyNameOf } from '../../store/backup-targets.ts'
 import type { Draft } from '../../store/draft.ts'
@@ -114,7 +114,6 @@ function delayWarnings(
       node.spec.availability === 'pause' || (!isUrgent && closedUntilMs(node) !== undefined),
   )
   if (delayed.length === 0) return []
-  const changes = steps.flatMap((step) => immediateChangeOf(draft, step) ?? [])
   const old = delayed.flatMap((node) =>
     services.flatMap((service) => {
       const { secrets = [] } = keptOn(service, node.id)?.version?.spec.container ?? {}
@@ -145,9 +144,7 @@ function delayWarnings(
   ]
   const remedy = `To replace it immediately, ${remedies.join(', and ')}.`
   return [
-    ...(changes.length === 0
-      ? []
-      : [`These changes do not wait for update windows or paused nodes: ${changes.join('; ')}.`]),
+    ...immediateChangeWarnings(draft, steps),
     ...(old.length === 0
       ? []
       : [`The old value of the secret ${secrets} stays in use on ${nodes}. ${remedy}`]),

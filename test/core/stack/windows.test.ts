@@ -4,6 +4,7 @@ import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { agentCapabilities } from '../../../core/object/agent-capability.ts'
 import { withStop } from '../../../core/spec/stopped.ts'
+import { plannedDelayWarnings } from '../../../core/stack/immediate-changes.ts'
 import { countTasks } from '../../../core/status/task-counts.ts'
 import { everywhere } from './support/fleet.ts'
 import { onEachNode, only, shop, withLabels } from './support/shops.ts'
@@ -320,4 +321,12 @@ t.test('a box does not fall back to a version whose grant has been removed', asy
       !isDenied,
     )
   }
+})
+
+t.test('a preview names the delayed boxes, and the changes that reach them anyway', async (t) => {
+  const { web: _removed, ...rest } = shop(2)
+  const warningsOf = (fleet: TimedShops, files: Services) =>
+    plannedDelayWarnings(fleet.cluster.view, 'shop', fleet.propose(files).plan.steps)
+  t.match(warningsOf(zones(), rest), [/delay new tasks on a, b, c,/, /service shop_web is removed/])
+  t.same(warningsOf(new TimedShops().settle(shop(1)), rest), [])
 })

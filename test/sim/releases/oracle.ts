@@ -193,6 +193,11 @@ export class Oracle {
     const { plan, runs, nowMs } = this.#world
     if (step.do === 'release' && step.isPilot)
       for (const each of this.#asked) this.#tolerated.add(each)
+    // After a restore, a user who rolls back by hand may get a revision that no box has tried.
+    for (const version of step.do === 'rollback' && !this.#hasTarget
+      ? (this.#redeployed ?? [])
+      : [])
+      if (!runs.some((run) => run.version === version)) this.#tolerated.add(version)
     for (const version of plan.isFleet ? [] : this.#asked.filter(({ flaw }) => flaw === 'late')) {
       // The last crash may have happened during an election, so that its report has yet to arrive.
       const own = runs.filter((run) => run.version === version && run.atMs < nowMs - 5_000)

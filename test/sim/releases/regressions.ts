@@ -1145,4 +1145,16 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'off', node: 'z', forS: 3 },
     ],
   },
+  'a rollback after a restore may choose a revision that no box has tried': {
+    isFleet: true,
+    parts: [{ key: 'web', kind: 'server', needs: {} }],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'restore' },
+      { do: 'release', keys: ['web'], flaw: 'late' },
+      { do: 'release', keys: ['web'] },
+      { do: 'rollback' },
+    ],
+  },
 }
