@@ -7,7 +7,7 @@ import { isHalted, isUnderWay } from '../control/update-settings.ts'
 import { reasonOfFailure } from '../control/version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../control/version/judge.ts'
 import type { SlotState } from '../control/version/slot-state.ts'
-import { slotStatesOf } from '../control/version/slot-state.ts'
+import { isProof, slotStatesOf } from '../control/version/slot-state.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
@@ -50,7 +50,7 @@ export function judgeService(
     const [task] = states.flatMap((state) => blamedTaskOf(state) ?? [])
     return { type, reason: task ? reasonOf(task) : lateText(service, timeoutMs) }
   }
-  const hasProof = states.some(({ hasProved }) => hasProved)
+  const hasProof = states.some(isProof)
   if (!hasProof && isAwaitingNodes(view, service)) return { type: 'absent' }
   const { presentCount } = attendanceOf(view, service)
   // A slot may still lack its first task. A replicated job must finish all its work, wherever that was begun.

@@ -14,7 +14,7 @@ import { attendanceOf } from '../absence.ts'
 import { lateBootMsMax } from '../dropouts.ts'
 import { updateConfigOf } from '../update-settings.ts'
 import { holdsNodes } from './node-version.ts'
-import { isDownloading, isExcusedSlot, type SlotState } from './slot-state.ts'
+import { isDownloading, isExcusedSlot, isProof, type SlotState } from './slot-state.ts'
 
 /** The share of a fleet's nodes that may fail, unless the service sets `max_failure_ratio`. */
 const failureRatioDefault = 0.1
@@ -53,7 +53,7 @@ export function judgeVersion(
   const failed = judged.flatMap(({ task }) => task ?? [])
   const others = judged.flatMap(({ state, task }) => (task === undefined ? state : []))
   const counted = others.filter((state) => !isExcusedSlot(state, nowMs))
-  const hasProof = others.some(({ hasProved }) => hasProved)
+  const hasProof = others.some(isProof)
   const held = holdsNodes(service) ? attendanceOf(view, service) : undefined
   const { comingCount = 0, absentCount = 0 } = held ?? {}
   // A node that is still downloading will try the version, so the first failure must not decide alone.

@@ -17,7 +17,7 @@ import { hasCrashed } from './failure.ts'
 import { blamedTaskOf, judgeVersion } from './judge.ts'
 import { fallbackOn } from './node-version.ts'
 import type { SlotState } from './slot-state.ts'
-import { slotStatesOf } from './slot-state.ts'
+import { isProof, slotStatesOf } from './slot-state.ts'
 import { hasPassedTrial } from './trial.ts'
 
 /** After this time in a slot, a version is no longer new there, and its crashes have other causes. */
@@ -32,7 +32,7 @@ export function isGoodVersion(view: View, service: Service, nowMs: number): bool
     !isFinished &&
     (states.some(({ type }) => ['outdated', 'starting', 'watching'].includes(type)) ||
       judgeVersion(view, service, states, { nowMs }).type === 'failed')
-  const isProved = !isOpen && states.some(({ hasProved }) => hasProved)
+  const isProved = !isOpen && states.some(isProof)
   return isProved && findWithdrawal(view, service, states, nowMs) === undefined
 }
 

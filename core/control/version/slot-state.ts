@@ -193,7 +193,8 @@ function isAbsent(subject: Subject): Phase | undefined {
   if (slot.number > 0) {
     // A replica that has lost its node is absent only if it has found no other.
     const isPlaceless = task.nodeId !== undefined || isRefused(task) || isDirty(offered, task)
-    return isPlaceless && isSlotAbsent(view, slot) ? { type: 'absent' } : undefined
+    if (!isPlaceless || !isSlotAbsent(view, slot)) return undefined
+    return { type: 'absent', failure: isDirty(offered, task) ? undefined : failureOf(slot, nowMs) }
   }
   const node = view.get('node', task.nodeId ?? '')
   const constraints = parseConstraints(offered.spec.task.placement?.constraints ?? [])
@@ -348,6 +349,11 @@ export function isExcusedSlot(state: SlotState, nowMs: number): boolean {
   if (state.type === 'absent') return true
   if (state.type === 'failed') return state.wasFailing && !state.isBlamed
   return state.type === 'blocked' && state.slot.number === 0 && state.excusedAtMs <= nowMs
+}
+
+/** Reports whether the slot speaks for the version. The loss of its node does not end a series of crashes. */
+export function isProof(state: SlotState): boolean {
+  return state.hasProved && !(state.type === 'absent' && state.failure?.type === 'looping')
 }
 
 /** Reports whether the slot's node is receiving the image. */

@@ -1157,4 +1157,37 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'rollback' },
     ],
   },
+  'a crashing version is no rollback target while its node is down': {
+    isFleet: false,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: {}, replicas: 2 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'late', thenS: 45 },
+      { do: 'pause', node: 'n2', forS: 90 },
+      { do: 'pause', node: 'n1', forS: 300, thenS: 45 },
+      { do: 'blackout', forS: 90 },
+      { do: 'scale', key: 'web', replicas: 1, thenS: 10 },
+      { do: 'release', keys: ['migrate'], flaw: 'crash', isGuarded: true },
+    ],
+  },
+  'a blackout does not make a withdrawn revision good again': {
+    isFleet: false,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: {}, replicas: 2 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'late' },
+      { do: 'pause', node: 'n1', forS: 300, thenS: 45 },
+      { do: 'pause', node: 'n3', forS: 90, thenS: 45 },
+      { do: 'blackout', forS: 90, thenS: 45 },
+      { do: 'release', keys: ['migrate'], flaw: 'crash', isGuarded: true },
+    ],
+  },
 }

@@ -5,6 +5,7 @@ import { slotsOf } from '../../../../core/control/slots.ts'
 import {
   isDownloading,
   isExcusedSlot,
+  isProof,
   slotStateOf,
   slotStatesOf,
 } from '../../../../core/control/version/slot-state.ts'
@@ -842,3 +843,48 @@ t.test('only a download that receives data counts as one', async (t) => {
   const isArriving = (download) => isDownloading(stateOf(web, [preparing(web, 1, { download })]))
   t.same([undefined, { isStalled: true }, {}].map(isArriving), [false, false, true])
 })
+
+t.test('a slot that was crashing when its node left is no proof', async (t) => {
+  const proved = (count: number) => failures(count, { hasProved: true })
+  const lost = (of, count: number, more = {}) => [
+    down,
+    ran(of, [9, 8], {}, passed),
+    orphaned(of, 5, proved(count)),
+    refused(of, { ...proved(count), ...more }),
+  ]
+  for (const [what, objects, expected] of [
+    ['three crashes', lost(web, 3), false],
+    ['one crash', lost(web, 1), true],
+    ['a present node', loop(web, proved(3)), true],
+    ['no trial', [waiting(web)], false],
+  ])
+    t.equal(isProof(stateOf(web, objects)), expected, what)
+  t.equal(describe(stateOf(web, lost(old, 3))), 'absent', 'the crashes of another version')
+})
+
+t.test(
+  'on a box, a dependency and the service that has its room do not block each other',
+  async (t) => {
+    for (const [base, expected] of [
+      [fleet, ['blocked room', 'blocked dependency']],
+      [everywhere, ['blocked unfit excused', 'blocked dependency excused']],
+    ]) {
+      const database = needing(withSpec(db, { labels: base.spec.labels }), 6)
+      const client = needing(
+        withSpec(base, { labels: { ...base.spec.labels, 'skep.depends-on': 'db:healthy' } }),
+        2,
+      )
+      const objects = [
+        database,
+        client,
+        running(needing(oldOf(client), 6), 99),
+        held(client),
+        refused(database),
+      ]
+      t.same(
+        [database, client].map((each) => describe(stateOf(each, objects))),
+        expected,
+      )
+    }
+  },
+)
