@@ -79,7 +79,21 @@ export function previewTrustedNodes(view: View, trustedNodes: string | undefined
       )
       .map(({ names }) => ({ type: 'copy' as const, name: names.join(','), node })),
   ])
-  const withData = stopped.filter(({ task }) => task.slot > 0 && claimsOf(task).length > 0)
+  const withData = stopped.flatMap(({ task }) =>
+    task.slot > 0 && claimsOf(task).length > 0 ? task.serviceName : [],
+  )
+  const warnings = settingWarnings(view, nodes, trustedNodes, [...new Set(withData)])
+  return { untrustedNodes, losses, warnings }
+}
+
+/** `nodes` already have the setting. `withData` names the services whose data is on an untrusted node. */
+function settingWarnings(
+  view: View,
+  nodes: readonly Node[],
+  trustedNodes: string | undefined,
+  withData: readonly string[],
+): readonly string[] {
+  const untrustedNodes = nodes.filter((node) => !isTrusted(node))
   const old = nodes.filter((node) => isTrusted(node) && !supports(node, 'trusted-nodes'))
   const orphaned = (view.cluster()?.floatingAddresses ?? []).filter((address) =>
     untrustedNodes.some((node) => isDistrusted(address.constraints, node)),
@@ -110,7 +124,7 @@ export function previewTrustedNodes(view: View, trustedNodes: string | undefined
         `The backup target ${name} will be unusable, because SKEP_NODE has the host name of an untrusted node. Name a trusted node there, or use the node's ID.`,
     ),
     withData.length > 0 &&
-      `The data of ${[...new Set(withData.map(({ task }) => task.serviceName))].join(', ')} is on a node that will not be trusted, so those tasks cannot start elsewhere. Move the data first with "agent volume mv".`,
+      `The data of ${withData.join(', ')} is on a node that will not be trusted, so those tasks cannot start elsewhere. Move the data first with "agent volume mv".`,
     trustedNodes?.includes('!=') &&
       !/^\s*node\.role/i.test(trustedNodes) &&
       `With ${trustedNodes}, a node that joins without labels is trusted. Prefer a constraint with ==.`,
@@ -118,7 +132,7 @@ export function previewTrustedNodes(view: View, trustedNodes: string | undefined
       old.length > 0 &&
       `The agent of ${listNodes(old)} is too old to refuse the direct connections of other nodes to its tasks. Run "agent upgrade".`,
   ]
-  return { untrustedNodes, losses, warnings: warnings.flatMap((each) => each || []) }
+  return warnings.flatMap((each) => each || [])
 }
 
 /** Call this after a node's labels or role have changed from `before`. */
