@@ -182,3 +182,7 @@ t.test('a held box counts only if it is about to try the version', async (t) => 
     t.equal(judgeHeld(letters, held), type, `${letters} ${held}`)
   t.equal(judgeHeld('FF', 't'.repeat(30), migration), 'failed', 'a migration has waves too')
 })
+
+t.test('a service that holds no box is judged by its slots alone', async (t) => {
+  t.equal(judge(fleet, '', [box('away', downFor(9))]).type, 'open')
+})

@@ -859,7 +859,8 @@ t.test('a slot that was crashing when its node left is no proof', async (t) => {
     ['no trial', [waiting(web)], false],
   ])
     t.equal(isProof(stateOf(web, objects)), expected, what)
-  t.equal(describe(stateOf(web, lost(old, 3))), 'absent', 'the crashes of another version')
+  const { type, failure } = stateOf(web, lost(old, 3))
+  t.same([type, failure], ['absent', undefined], 'the crashes of another version')
 })
 
 t.test(
@@ -888,3 +889,39 @@ t.test(
     }
   },
 )
+
+t.test('on a box, other waits of the service that has the room still count', async (t) => {
+  const onBox = (of, needs?: string) =>
+    withSpec(of, { labels: { ...fleet.spec.labels, ...(needs && { 'skep.depends-on': needs }) } })
+  const database = needing(onBox(db), 6)
+  const stateWith = (needs: string, others) => {
+    const client = needing(onBox(fleet, needs), 2)
+    const tasks = [running(needing(oldOf(client), 6), 99), held(client), refused(database)]
+    return describe(stateOf(database, [client, ...tasks, ...others]))
+  }
+  const [broken, between] = [onBox(first), onBox(first, 'db:healthy')]
+  t.equal(
+    stateWith('db:healthy,first:healthy', [broken, ...loop(broken)]),
+    'blocked unfit excused',
+    'a second dependency that crashes',
+  )
+  t.equal(
+    stateWith('first:healthy', [between, held(between)]),
+    'blocked unfit excused',
+    'a dependency through another service',
+  )
+})
+
+t.test('on a box, two services that need the room of each other are both unfit', async (t) => {
+  const database = withSpec(db, { labels: fleet.spec.labels })
+  const onPort = (of, publishedPort: number) =>
+    withSpec(of, { endpoint: { ports: [{ ...port, publishedPort }] } })
+  const services = [onPort(fleet, 80), onPort(database, 81)]
+  const before = [onPort(oldOf(fleet), 81), onPort(oldOf(database), 80)]
+  const objects = [
+    ...services,
+    ...before.map((each) => running(each, 99, each.spec.endpoint)),
+    ...services.map((each) => refused(each, each.spec.endpoint)),
+  ]
+  for (const each of services) t.equal(describe(stateOf(each, objects)), 'blocked unfit excused')
+})
