@@ -2,6 +2,7 @@
 // small mock ACME server, run on the lab's switch, and curl verifies the results. Host n5 is
 // outside the cluster and runs an unrelated web server.
 
+import { X509Certificate } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
@@ -125,6 +126,20 @@ t.test('a recreated service reuses its certificate', async (t) => {
   await create('shop', 'shop.example', '--detach')
   t.equal((await settled('shop.example')).Chain, Chain)
   t.equal(pebble.countOrders(), 1)
+})
+
+t.test('every node serves a new key after rekey', async (t) => {
+  const keyOf = (chain = ''): string =>
+    new X509Certificate(chain).publicKey.export({ type: 'spki', format: 'pem' }).toString()
+  const before = keyOf((await settled('shop.example')).Chain)
+  await cluster.must(0, 'host', 'rekey', 'shop.example')
+  const { Chain } = await settled('shop.example', (each) => keyOf(each.Chain) !== before)
+  t.equal(pebble.countOrders(), 2)
+  for (const node of agents)
+    await waitFor({ what: `the new key on ${node.host.name}`, timeoutMs }, async () => {
+      const page = await visit('shop.example', { node, root: pebble.rootPath })
+      return keyOf(page.slice(page.indexOf('-----BEGIN'))) === keyOf(Chain)
+    })
 })
 
 const misled = ['new.example', 'wrong.example', 'old.example']
