@@ -81,7 +81,7 @@ import { checkHosts, hostWarnings } from './domains/hosts.ts'
 import { localNetworkWarnings } from './network.ts'
 import { scopeWarnings } from './scope-warnings.ts'
 import { followHold, withoutHoldLabel } from './swarm-hold.ts'
-import { distrustWarnings } from './trusted-nodes.ts'
+import { checkTrustOfRun, distrustWarnings } from './trusted-nodes.ts'
 import { checkVersion } from './version.ts'
 import { recordLeftService } from './volume/left-service.ts'
 import { checkWriters } from './volume/second-writers.ts'
@@ -102,6 +102,7 @@ export function createService(
   checkReferences(draft, spec)
   checkName(draft, spec.name)
   checkOneOff(draft, spec)
+  checkTrustOfRun(draft, spec)
   checkHosts(draft, spec, undefined)
   checkFixedAddresses(draft, spec, undefined)
   const id = makeId<ServiceId>(context.random)

@@ -1,6 +1,8 @@
 // Applies the setting `--trusted-nodes` (core/spec/trusted-nodes.ts), and says what it changes.
 
 import { defined } from '../base/defined.ts'
+import { equal } from '../base/equal.ts'
+import { CodedError } from '../base/error.ts'
 import { detachUntrusted, untrustedAttachments } from '../control/attachments.ts'
 import { isOfFleet } from '../control/fleet/records.ts'
 import { groupPolicyOf } from '../control/volume/group-policy.ts'
@@ -9,11 +11,13 @@ import { trackVolumes } from '../control/volume/volumes.ts'
 import { supports } from '../object/agent-capability.ts'
 import { type ClusterSpec, trustedNodesLabel, trustedNodesOf } from '../object/cluster.ts'
 import { listNodes, type Node, nodeName } from '../object/node.ts'
+import { oneOffLabel } from '../object/one-off.ts'
 import { isGlobal, type ServiceSpec } from '../object/service.ts'
 import { mayBeRunning } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
 import { isTrusted, parseConstraints, satisfiesAll } from '../spec/constraint.ts'
-import { constraintsOf } from '../spec/project-home.ts'
+import { constraintsOf, homeConstraint } from '../spec/project-home.ts'
+import { withoutStop } from '../spec/stopped.ts'
 import {
   isDistrusted,
   isDistrustedFor,
@@ -155,6 +159,16 @@ export function distrustWarnings(view: View, spec: ServiceSpec): readonly string
   return [
     `Service ${spec.name} does not run on ${listNodes(skipped)}, which --trusted-nodes excludes. To use such a node, ${selectAdvice}.`,
   ]
+}
+
+/** Throws `permission-denied` if a one-off job would follow a former task of its service to an untrusted node. */
+export function checkTrustOfRun(view: View, job: ServiceSpec): void {
+  const spec = view.named('service', job.labels[oneOffLabel] ?? '')?.spec
+  if (spec === undefined) return
+  const node = view.all('node').find(({ id }) => equal(constraintsOf(job), [homeConstraint(id)]))
+  if (node === undefined || isTrusted(node) || mayRunOn(withoutStop(spec), node)) return
+  const text = `the last task of ${spec.name} was on ${nodeName(node)}, which is not a trusted node: wait until the service runs elsewhere, or move its data with "agent volume mv"`
+  throw new CodedError('permission-denied', text)
 }
 
 function withSetting(

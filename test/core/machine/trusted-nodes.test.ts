@@ -9,6 +9,7 @@ import { completeMesh, meshOn } from '../../../core/dispatch/mesh-changes.ts'
 import { OrderFeed } from '../../../core/machine/volume/order-feed.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { oneOffSpec } from '../../../core/spec/one-off.ts'
 import { withoutStop, withStop } from '../../../core/spec/stopped.ts'
 import { fleetTrustNotes } from '../../../core/status/fleet-trust-notes.ts'
 import { levelInUse } from '../../../core/store/level.ts'
@@ -440,5 +441,22 @@ t.test('a change that ends the trust in a node says what the node loses', async 
   t.match(
     cluster.submit({ type: 'node.update', id, version, spec: { ...spec, labels: {} } }).warnings,
     ['c no longer satisfies --trusted-nodes node.labels.kind==cloud, so it loses task service0.'],
+  )
+})
+
+t.test('a one-off job runs only on a node that may have its service', async (t) => {
+  const cluster = open()
+  const [central, local] = [exposed(cluster, 0, []), exposed(cluster, 1, [shops], true)]
+  for (const each of [central, local]) create(cluster, each)
+  trust(cluster, cloud)
+  const options = { serviceId: '', slot: 1, hasDependencies: false, container: {} }
+  const run = (of: ServiceSpec, nodeId: string) =>
+    create(cluster, oneOffSpec(of, { ...options, suffix: nodeId, nodeId }))
+  t.throws(() => run(central, 'a'), /service0 was on a, which is not a trusted node/)
+  const jobs = [run(central, 'c'), run(local, 'a')]
+  settle(cluster)
+  t.same(
+    jobs.map((id) => cluster.view.tasksOfService(id)[0].nodeId),
+    ['c', 'a'],
   )
 })
