@@ -213,12 +213,13 @@ t.test('the documented response to a leak ends everything that the key has start
   })
 
   const page = readFileSync(new URL('../../../docs/security.md', import.meta.url), 'utf8')
+  const section = page.split(/^### /m).find((each) => each.startsWith('A leaked access key')) ?? ''
   const words: Readonly<Record<string, string>> = {
     ci: 'stolen',
     shop: 'wiki',
     'compose.yaml': file,
   }
-  const [removeKey = [], removeStack = [], deployAgain = []] = parseSteps(page)
+  const [removeKey = [], removeStack = [], deployAgain = []] = parseSteps(section)
     .filter((step) => step.type === 'command')
     .map(({ text }) =>
       text
