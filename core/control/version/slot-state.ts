@@ -249,8 +249,7 @@ function hasFailed(subject: Subject): Phase | undefined {
   const tried =
     (subject.facts.isCovered && !hasProved && !isUp(task)) || isOld ? failedTries.at(-1) : undefined
   // A program that starts slowly can run for long enough to reset its count of failures, and never serve.
-  const repeated =
-    !isOld && !hasProved && failedTries.length >= failuresMin ? failedTries.at(-1) : undefined
+  const repeated = !hasProved && failedTries.length >= failuresMin ? failedTries.at(-1) : undefined
   const failure: Failure | undefined =
     (isOld ? undefined : failureOf(slot, nowMs)) ??
     (tried && { type: 'rejected', task: tried }) ??
