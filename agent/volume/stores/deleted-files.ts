@@ -1,4 +1,4 @@
-// Delays the deletions of a worker, so that a lost machine cannot destroy its own backups at once.
+// Delays the deletions of a worker, so that a lost machine cannot immediately destroy its own backups.
 //
 //   REPOSITORY/data/3f/3f2a… --removal--> REPOSITORY/deleted/2026-03-01.data.3f.3f2a… --a week--> gone
 //                            <--loss of the node--
@@ -8,9 +8,9 @@
 // index files and packs that it needs. Files therefore expire in that order, and return in the opposite order.
 // A node whose deletions are final puts the files back before it prunes, because they may need the data that it deletes.
 
-import { hasCode } from '../../../core/base/error.ts'
 import { dayMs, formatTime } from '../../../core/base/time.ts'
 import type { DirectStore } from '../contracts.ts'
+import { ignoreAbsent } from './store-files.ts'
 
 /** A box is usually missed within a few days. The store holds the retention's garbage for this long. */
 const keptMs = 7 * dayMs
@@ -55,8 +55,4 @@ async function listDeleted(
 
 function dayOf(ms: number): string {
   return formatTime(ms).slice(0, 'YYYY-MM-DD'.length)
-}
-
-function ignoreAbsent(error: unknown): void {
-  if (!hasCode(error, 'not-found')) throw error
 }

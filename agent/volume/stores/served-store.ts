@@ -1,5 +1,5 @@
 // Carries out the requests of one stream on the node that serves a backup target (SKEP_NODE). A worker may
-// be lost or faulty, so it cannot replace a file, delete one at once, or fill the disk.
+// be lost or faulty, so it cannot replace a file, delete one immediately, or fill the disk.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { dayMs } from '../../../core/base/time.ts'

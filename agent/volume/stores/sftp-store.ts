@@ -17,6 +17,7 @@ import {
   depthMax,
   fileBytesMax,
   filesMax,
+  ignoreAbsent,
   type ListedFile,
   pathBelow,
   temporaryNameOf,
@@ -325,8 +326,4 @@ function encodeMode(mode: number): Buffer {
 
 function encodeUint64(value: number): Buffer {
   return Buffer.concat([encodeUint32(Math.floor(value / 2 ** 32)), encodeUint32(value % 2 ** 32)])
-}
-
-function ignoreAbsent(error: unknown): undefined {
-  if (!hasCode(error, 'not-found')) throw error
 }

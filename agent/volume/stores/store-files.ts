@@ -1,6 +1,6 @@
 // The limits and file names that all stores share.
 
-import { CodedError } from '../../../core/base/error.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { makeRandomBytes } from '../../../net/secure/crypto.ts'
 import type { Store, StoredFile } from '../contracts.ts'
 
@@ -63,4 +63,8 @@ export function tooLargeFile(path: string): CodedError {
 
 export function tooManyFiles(path: string): CodedError {
   return new CodedError('too-large', `${path} has more than the limit of ${filesMax} files`)
+}
+
+export function ignoreAbsent(error: unknown): undefined {
+  if (!hasCode(error, 'not-found')) throw error
 }
