@@ -128,7 +128,7 @@ function isWaiting(
   const newest = active.at(-1) ?? tasks.at(-1)
   if (newest === undefined || !isDirty(service, newest)) return false
   if (number > 0) return true
-  // A box that is held on an older version is already starting it. A second task would be dropped at once, without end.
+  // A box that is held on an older version is already starting it. A second task would be dropped and recreated without end.
   if (newest.specVersion > service.specVersion && active.some((task) => !isDirty(service, task)))
     return false
   const node = draft.get('node', newest.nodeId ?? '')

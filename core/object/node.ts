@@ -362,7 +362,7 @@ export interface Node extends Meta<NodeId> {
    * come from `troubleKeyOf`. Absent if there are no problems.
    */
   readonly troublesSinceMs?: Readonly<Record<string, number>>
-  /** A copy of the cluster's constraint for trusted nodes, so that a node alone tells what it may run. */
+  /** A copy of the cluster's constraint for trusted nodes, so that the node's record determines what it may run. */
   readonly trustedNodes?: string
   /**
    * The public key of the cluster key pair that signed the node's certificate. The node reports

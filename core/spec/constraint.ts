@@ -94,7 +94,7 @@ export function whyUnsatisfiable({ key, value }: Constraint): string | undefined
   return `'${key}' is not a node attribute; the attributes are ${known.sort().join(', ')}`
 }
 
-/** Returns the reason why a text is no constraint that a node could satisfy. */
+/** Returns the reason why a text is not a constraint that a node could satisfy. */
 export function constraintFault(text: string): string | undefined {
   try {
     return whyUnsatisfiable(parseConstraint(text))

@@ -1157,7 +1157,7 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'rollback' },
     ],
   },
-  'a crashing version is no rollback target while its node is down': {
+  'a crashing version is not a rollback target while its node is down': {
     isFleet: false,
     parts: [
       { key: 'migrate', kind: 'migration', needs: {} },

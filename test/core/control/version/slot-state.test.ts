@@ -844,7 +844,7 @@ t.test('only a download that receives data counts as one', async (t) => {
   t.same([undefined, { isStalled: true }, {}].map(isArriving), [false, false, true])
 })
 
-t.test('a slot that was crashing when its node left is no proof', async (t) => {
+t.test('a slot that was crashing when its node left does not prove its version', async (t) => {
   const proved = (count: number) => failures(count, { hasProved: true })
   const lost = (of, count: number, more = {}) => [
     down,
