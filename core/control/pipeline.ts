@@ -33,7 +33,7 @@ import {
   placeInheritingVolumes,
 } from './replica-volumes.ts'
 import { scaleReplicas } from './replicated.ts'
-import { restartTasks } from './restart.ts'
+import { endCrashSeries, restartTasks } from './restart.ts'
 import { leaveSlowNodes } from './slow-downloads.ts'
 import { endLingering } from './stop-order.ts'
 import { updateTasks } from './update.ts'
@@ -56,6 +56,7 @@ const controllers: readonly Controller[] = [
   followVolumes,
   followFailoverLabel,
   recordTrials,
+  endCrashSeries,
   evictTasks,
   admitPilotNodes,
   fallBackNodes,

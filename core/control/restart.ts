@@ -9,6 +9,7 @@ import {
   displacedHistory,
   isEnded,
   isExcused,
+  isUp,
   isWaitingVersion,
   isWanted,
   type Task,
@@ -18,9 +19,9 @@ import { withFailedNode } from '../schedule/failed-nodes.ts'
 import {
   decideRestart,
   isResting,
-  ranMsOf,
   restingUntilMs,
   stableMs,
+  wasStable,
 } from '../schedule/restart-policy.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
@@ -31,7 +32,7 @@ import { isDirty } from './task-change.ts'
 import { isUnfinished } from './update-settings.ts'
 import { lostPartOf, versionSinceMs } from './version/last-good.ts'
 import { withheldVersion } from './version/node-version.ts'
-import { hasPassedTrial } from './version/trial.ts'
+import { hasPassedTrial, isWitnessed } from './version/trial.ts'
 
 /** Marks exited tasks as shut down, and creates replacements according to the restart policy. */
 export function restartTasks(pass: ControlPass, service: Service): void {
@@ -69,6 +70,16 @@ export function restartTasks(pass: ControlPass, service: Service): void {
         isKept: !isUnstarted && !isLost && (others.length > 0 || keepsSpec(pass, service, task)),
       })
     }
+  }
+}
+
+/** This controller resets the count of crashes once the leader has seen a task run for long enough. */
+export function endCrashSeries(pass: ControlPass, service: Service): void {
+  for (const task of pass.draft.tasksOfService(service.id)) {
+    if (!task.restarts?.failures || !isUp(task)) continue
+    const sinceMs = task.status.runningSinceMs ?? task.status.atMs
+    if (isWitnessed(pass, task, { atMs: sinceMs + stableMs, periodMs: stableMs }))
+      pass.draft.put<Task>({ ...task, restarts: { ...task.restarts, failures: 0 } })
   }
 }
 
@@ -113,7 +124,7 @@ function replaceTask(
   const decision = decideRestart(task, pass.draft.nowMs)
   if (!decision.isAllowed) return false
   const { delayMs } = decision
-  const history = withFailedNode(decision.restarts, task, { isStable: ranMsOf(task) >= stableMs })
+  const history = withFailedNode(decision.restarts, task, { isStable: wasStable(task) })
   const displacedFrom = task.status.state === 'orphaned' && task.slot > 0 ? task.nodeId : undefined
   const isSameVersion = isKept || !isDirty(service, task)
   // Another version does not inherit the crashes of this one.

@@ -99,6 +99,11 @@ export function isInterrupted(status: TaskStatus): boolean {
   return isExcused(status) && !isPrevented(status)
 }
 
+/** Reports whether the task may have ended long before its status says, as it does in a power cut. */
+export function hasUnknownEnd(status: TaskStatus): boolean {
+  return status.state === 'orphaned' || isExcused(status)
+}
+
 export interface TaskStatus {
   readonly state: TaskState
   readonly atMs: number

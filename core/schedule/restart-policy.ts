@@ -4,7 +4,13 @@
 import { minuteMs, nsPerMs, nsPerSecond } from '../base/time.ts'
 import { fullRestart } from '../object/defaults.ts'
 import { isOneOff } from '../object/one-off.ts'
-import { isExcused, isPrevented, type RestartHistory, type Task } from '../object/task.ts'
+import {
+  hasUnknownEnd,
+  isExcused,
+  isPrevented,
+  type RestartHistory,
+  type Task,
+} from '../object/task.ts'
 import { suspendedError } from '../object/volume/reservation.ts'
 import { isFailureRetried } from '../spec/lifecycle-labels.ts'
 import { hasLostOwner } from './shared-network.ts'
@@ -50,7 +56,7 @@ export interface RestartDecision {
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
   const before: RestartHistory = task.restarts ?? { count: 0, failures: 0 }
-  const failures = ranMsOf(task) >= stableMs ? 0 : before.failures
+  const failures = wasStable(task) ? 0 : before.failures
   const failingSinceMs = (failures > 0 ? before.failingSinceMs : undefined) ?? task.status.atMs
   // A task is in the state `shutdown` here if it was stopped because its node's lease expired.
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
@@ -133,6 +139,14 @@ export function isLongDelayed({ restarts, startAtMs, desiredState }: Task): bool
 
 export function ranMsOf({ status: { atMs, runningSinceMs = atMs } }: Task): number {
   return atMs - runningSinceMs
+}
+
+/**
+ * Reports whether the task has ended a series of crashes. The time of a power cut is unknown, so such a task
+ * counts only if the leader has seen it last, and has reset its count (core/control/restart.ts).
+ */
+export function wasStable(task: Task): boolean {
+  return ranMsOf(task) >= stableMs && !(hasUnknownEnd(task.status) && task.restarts?.failures)
 }
 
 /** Returns the delay after a failure for which the service is not to blame. It never grows. */

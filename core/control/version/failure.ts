@@ -2,14 +2,14 @@
 
 import { knownDependencies } from '../../object/dependency.ts'
 import { isGlobal, type Service } from '../../object/service.ts'
-import { isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
+import { hasUnknownEnd, isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
 import {
   decideRestart,
   failuresMin,
   isResting,
-  ranMsOf,
   stableMs,
+  wasStable,
 } from '../../schedule/restart-policy.ts'
 import { isUnhealthy } from '../../spec/lifecycle-labels.ts'
 import type { View } from '../../store/view.ts'
@@ -47,7 +47,7 @@ export function failureOf({ tasks, active }: TaskSlot, nowMs: number): Failure |
     // A task that was moved or interrupted passes its count on, and those failures are old if it had become stable.
     const earlier = tasks.slice(0, tasks.indexOf(task) + Number(isEnded(state)))
     const isBrief = (each: Task): boolean =>
-      isEnded(each.status.state) && !hasCrashed(each) && ranMsOf(each) < stableMs
+      isEnded(each.status.state) && !hasCrashed(each) && !wasStable(each)
     const ended = earlier.findLast((each) => !isBrief(each)) ?? earlier.at(-1) ?? task
     if (isEnded(ended.status.state) ? hasCrashed(ended) : ended === task)
       return { type: 'looping', task: ended }
@@ -111,7 +111,7 @@ function wasAway(
   const isSteady = (task: Task): boolean => {
     const { state, atMs, runningSinceMs = Infinity } = task.status
     // A node reports a power cut only when it returns, so the task may have ended at any time before.
-    if (isExcused(task.status) || state === 'orphaned') return false
+    if (hasUnknownEnd(task.status)) return false
     // A task that crashed before the end of its trial may have served for only a moment.
     if (isChecked && task.hasPassedTrial === false && hasCrashed(task)) return false
     const upMs = state === 'running' && isChecked ? trialStartMs(task) : runningSinceMs

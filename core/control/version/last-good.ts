@@ -5,7 +5,7 @@ import { minuteMs } from '../../base/time.ts'
 import type { Service } from '../../object/service.ts'
 import type { Task } from '../../object/task.ts'
 import { isEnded, isExcused } from '../../object/task.ts'
-import { ranMsOf, stableMs } from '../../schedule/restart-policy.ts'
+import { ranMsOf, wasStable } from '../../schedule/restart-policy.ts'
 import { isSameTask } from '../../spec/same-task.ts'
 import type { View } from '../../store/view.ts'
 import { hasLostClaims } from '../rollback-claims.ts'
@@ -81,7 +81,7 @@ export function lastGoodTask(
     if (!isDirty(offered, task)) return false
     // A short monitoring period can let a version pass that keeps crashing.
     const isCrashing = hasCrashed(task) || (task.restarts?.failures ?? 0) > 0
-    if (isCrashing && isEnded(task.status.state) && ranMsOf(task) < stableMs) return false
+    if (isCrashing && isEnded(task.status.state) && !wasStable(task)) return false
     // A health check that has never passed may be wrong.
     const hasLasted = !isExcused(task.status) && ranMsOf(task) >= newMsMax
     return hasPassedTrial(offered, task, nowMs) || hasLasted

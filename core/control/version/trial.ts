@@ -8,7 +8,7 @@ import { minuteMs, nsPerMs } from '../../base/time.ts'
 import { fullUpdate } from '../../object/defaults.ts'
 import { isOnEachNode } from '../../object/node-scope.ts'
 import type { Service } from '../../object/service.ts'
-import { isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
+import { hasUnknownEnd, isEnded, isWanted, type Task } from '../../object/task.ts'
 import { ranMsOf } from '../../schedule/restart-policy.ts'
 import { isAwaitingHealth, isHealthEnforced } from '../../spec/lifecycle-labels.ts'
 import type { ControlPass } from '../controller.ts'
@@ -62,7 +62,7 @@ export function hasPassedTrial(service: Service, task: Task, nowMs: number): boo
   if (ranMsOf(task) < trialMsOf(service)) return false
   if (isUnrecorded) return status.hasBeenHealthy !== false
   // A node that was offline knows for how long a program has run, unless it lost its power.
-  return status.state !== 'orphaned' && !isExcused(status) && !hasReportedHealth(task)
+  return !hasUnknownEnd(status) && !hasReportedHealth(task)
 }
 
 /** This controller marks the tasks that have passed their trial. */
@@ -70,18 +70,30 @@ export function recordTrials(pass: ControlPass, service: Service): void {
   if (service.job !== undefined) return
   const { draft } = pass
   const tasks = draft.tasksOfService(service.id)
-  const trialMs = trialMsOf(service)
-  // The cluster may have been down before this leader began.
-  const recheckedMs = pass.leadingSinceMs + Math.min(trialMs, recheckMs)
+  const periodMs = trialMsOf(service)
   const groupMs = Math.min(grouping.msMax, Math.ceil(tasks.length / grouping.tasksPerMs))
   for (const task of tasks) {
     if (task.hasPassedTrial === true || !isWanted(task)) continue
-    const endMs = Math.max(trialStartMs(task) + trialMs, recheckedMs)
-    if (endMs > draft.nowMs) pass.wake(Math.ceil(endMs / groupMs) * groupMs)
-    else if (pass.isHeard(task)) draft.put<Task>({ ...task, hasPassedTrial: true })
-    else if (draft.get('node', task.nodeId ?? '')?.status.state !== 'down')
-      pass.wake(draft.nowMs + silenceCheckMs)
+    if (isWitnessed(pass, task, { atMs: trialStartMs(task) + periodMs, periodMs, groupMs }))
+      draft.put<Task>({ ...task, hasPassedTrial: true })
   }
+}
+
+/** Reports whether the leader knows that the task was still running at the end of a period. If not, it looks again later. */
+export function isWitnessed(
+  pass: ControlPass,
+  task: Task,
+  end: { readonly atMs: number; readonly periodMs: number; readonly groupMs?: number },
+): boolean {
+  const { draft } = pass
+  const { groupMs = 1 } = end
+  // The cluster may have been down before this leader began.
+  const endMs = Math.max(end.atMs, pass.leadingSinceMs + Math.min(end.periodMs, recheckMs))
+  if (endMs > draft.nowMs) pass.wake(Math.ceil(endMs / groupMs) * groupMs)
+  else if (pass.isHeard(task)) return true
+  else if (draft.get('node', task.nodeId ?? '')?.status.state !== 'down')
+    pass.wake(draft.nowMs + silenceCheckMs)
+  return false
 }
 
 /** Returns the slot's serving task: the newest one that has passed its trial, or else the oldest running one. */

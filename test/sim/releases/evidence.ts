@@ -23,6 +23,8 @@ export interface Run {
   readonly container: {
     readonly state: 'created' | 'running' | 'ended'
     readonly health?: 'starting' | 'healthy' | 'unhealthy'
+    /** Present if a power cut has ended the program. */
+    readonly cause?: string
   }
 }
 

@@ -200,7 +200,9 @@ export class Oracle {
       if (!runs.some((run) => run.version === version)) this.#tolerated.add(version)
     for (const version of plan.isFleet ? [] : this.#asked.filter(({ flaw }) => flaw === 'late')) {
       // The last crash may have happened during an election, so that its report has yet to arrive.
-      const own = runs.filter((run) => run.version === version && run.atMs < nowMs - 5_000)
+      const own = runs.filter(
+        (run) => run.version === version && run.atMs < nowMs - 5_000 && !run.container.cause,
+      )
       const slots = Map.groupBy(own, ({ slot, node }) => slot || node)
       if ([...slots.values()].every(({ length }) => length <= 3)) this.#tolerated.add(version)
     }

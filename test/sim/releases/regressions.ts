@@ -1221,4 +1221,18 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'calm' },
     ],
   },
+  'a power cut does not end a series of crashes': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1 },
+      { key: 'web', kind: 'server', needs: {}, replicas: 1 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'late', thenS: 68 },
+      { do: 'blackout', forS: 90, thenS: 106 },
+      { do: 'release', keys: ['db'], flaw: 'crash', isGuarded: true },
+    ],
+  },
 }
