@@ -34,11 +34,11 @@ export function putSpec(
     !isTaskChange(service.spec, spec) &&
     isUnfinished(updateStatus) &&
     !(isHalted(updateStatus) && equal(service.spec, spec))
-  const isChangedWhileStopped =
-    isStopped(service.spec) && isTaskChange(withoutStop(service.spec), withoutStop(spec))
+  const isRelease = isTaskChange(withoutStop(service.spec), withoutStop(spec))
   return draft.put<Service>({
     ...rest,
-    ...(isChangedWhileStopped && { changedWhileStopped: draft.index }),
+    ...(isRelease && { releasedAtMs: draft.nowMs }),
+    ...(isRelease && isStopped(service.spec) && { changedWhileStopped: draft.index }),
     spec,
     specVersion: draft.index,
     ...(service.job === undefined ? {} : { job: changedJob(service, spec, draft) }),

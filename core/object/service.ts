@@ -422,6 +422,8 @@ export interface Service extends Meta<ServiceId> {
   readonly hold?: ServiceHold
   /** The fallbacks by the IDs of their nodes. A released leader ignores them, and may try `spec` again. */
   readonly fallbacks?: Readonly<Record<string, NodeFallback>>
+  /** The time of the last change that replaces the tasks, apart from a stop or start. A released leader does not record it. */
+  readonly releasedAtMs?: number
   /** The last spec version that has changed the tasks while the service was stopped. No older task is resumed. */
   readonly changedWhileStopped?: number
   /** The Raft index at which the service last lost a grant. No replaced version from before then starts again. */

@@ -109,7 +109,10 @@ function serviceWithTimes(service: Service, convert: Convert): Service {
     ...(rollback && { rollback: converted(rollback, ['atMs'], convert) }),
     ...(failedCheck && { failedCheck: converted(failedCheck, ['sinceMs'], convert) }),
   }
-  return { ...service, ...defined({ updateStatus, job, imageUpdates }) }
+  return {
+    ...converted(service, ['releasedAtMs'], convert),
+    ...defined({ updateStatus, job, imageUpdates }),
+  }
 }
 
 function jobWithTimes(job: JobStatus, convert: Convert): JobStatus {

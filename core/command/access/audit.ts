@@ -196,7 +196,7 @@ function imageOf({ before, after }: Edit): AuditRecord['image'] {
 
 /** The fields that the managers change with every update. */
 const bookkeeping =
-  /^(version|updatedAtMs|specVersion|updateStatus|unattended|imageIds|imageOrigin|earlierImageIds|imageUpdates|job|told|previous.*|healthySpec|fallbacks|revokedIndex)$/
+  /^(version|updatedAtMs|specVersion|updateStatus|unattended|imageIds|imageOrigin|earlierImageIds|imageUpdates|job|told|previous.*|healthySpec|fallbacks|revokedIndex|releasedAtMs)$/
 
 /** Returns the names of the changed fields. The keys of labels and options are never included. */
 function changedFields(before: unknown, after: unknown): readonly string[] {

@@ -20,6 +20,7 @@ import { isDirty, isTaskChange } from '../task-change.ts'
 import { isHalted } from '../update-settings.ts'
 import {
   fallbackOn,
+  isDueOn,
   isFrozenOn,
   isOutsidePilot,
   isWithheldOn,
@@ -81,7 +82,14 @@ export function holdBoxes(draft: Draft, services: readonly Service[], release: R
         : (record ?? findKept(draft, { service, before, stage: stageOf(id) }, id))
       const target = targetOn(draft, service, id)
       const isUndone = record !== undefined && release.type !== 'forward'
-      if (found === undefined || isArrived(draft, target, id, found.version, isUndone)) continue
+      if (found === undefined) continue
+      // Without a record, a box that has yet to join a pilot would get the version of the other boxes.
+      const isJoining = isDueOn(
+        draft,
+        { spec: service.spec, ...defined({ pilot: service.pilot }) },
+        id,
+      )
+      if (!isJoining && isArrived(draft, target, id, found.version, isUndone)) continue
       kept.set(id, found.version && onNetworks(service, found.version, release))
     }
     const held = { ...service, hold: holdAfter(service, release, nodeIds) }

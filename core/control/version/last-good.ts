@@ -67,7 +67,9 @@ export function versionSinceMs(service: Service, { tasks }: TaskSlot, task: Task
   const { restarts, createdAtMs } = earlier[otherAt + 1] ?? task
   // A slot that was added or started later has had no update of its own.
   const serviceMs =
-    otherAt < 0 ? (service.updateStatus?.startedAtMs ?? service.createdAtMs) : Infinity
+    otherAt < 0
+      ? (service.updateStatus?.startedAtMs ?? service.releasedAtMs ?? service.createdAtMs)
+      : Infinity
   return Math.min(restarts?.versionSinceMs ?? createdAtMs, serviceMs)
 }
 

@@ -1235,4 +1235,35 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['db'], flaw: 'crash', isGuarded: true },
     ],
   },
+  'a version is new on an added replica even after a repeated deployment': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1 },
+      { key: 'web', kind: 'server', needs: {}, replicas: 1 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'past', key: 'db', count: 3 },
+      { do: 'release', keys: ['web'], flaw: 'late' },
+      { do: 'cut', node: 'n1', forS: 90, thenS: 1 },
+      { do: 'calm' },
+      { do: 'scale', key: 'web', replicas: 2, thenS: 1 },
+      { do: 'repeat' },
+    ],
+  },
+  'a box that already runs the version of a pilot keeps it until its window': {
+    isFleet: true,
+    parts: [{ key: 'db', kind: 'server', needs: {} }],
+    nodes: ['b', 'c', 'd', 'e', 'f'],
+    odd: { a: 'hung' },
+    windows: { b: 1, c: 1, e: 1, f: 0, a: 1 },
+    steps: [
+      { do: 'release', keys: ['db'] },
+      { do: 'calm' },
+      { do: 'rollback' },
+      { do: 'leader', thenS: 45 },
+      { do: 'release', keys: ['web'], isPilot: true },
+    ],
+  },
 }
