@@ -12,7 +12,7 @@ import { nodeEnvLabel } from '../../object/node-env.ts'
 import { isOnEachNode } from '../../object/node-scope.ts'
 import { nodeSecretLabel } from '../../object/node-secrets.ts'
 import { isGlobal, type Service } from '../../object/service.ts'
-import { isWaitingVersion, slotKey, type Task } from '../../object/task.ts'
+import { isWaitingVersion, mayRun, slotKey, type Task } from '../../object/task.ts'
 import { parseTaskWait } from '../../object/task-wait.ts'
 import { siteObstacles } from '../../schedule/node-labels.ts'
 import { forTask, type NodeUsage, usageOf, withTasks } from '../../schedule/node-usage.ts'
@@ -142,15 +142,16 @@ export function usageAfterUpdates(
     const stored = view.get('service', task.serviceId)
     const service = stored && serviceOn(view, stored, node.id)
     if (service === undefined || !isDirty(service, task)) return task
-    const hasSuccessor = slotOf(view, task)?.active.some(
+    const successor = slotOf(view, task)?.active.findLast(
       (each) => isPlaced(each) && !isDirty(service, each),
     )
     const isOwn = service.id === serviceId
-    if (isOwn ? !hasSuccessor : isHalted(service.updateStatus)) return task
+    if (isOwn ? !successor : isHalted(service.updateStatus)) return task
     // Two tasks of a slot that run side by side free room even if they have the same size.
-    const isDoubled = hasSuccessor && task.spec.resources?.reservations !== undefined
+    const isDoubled =
+      successor && mayRun(successor) && task.spec.resources?.reservations !== undefined
     if (isOwn || isDoubled || isShrinking(task, service)) leaving.push(task)
-    return hasSuccessor ? [] : { ...task, spec: service.spec.task, ports: service.endpoint.ports }
+    return successor ? [] : { ...task, spec: service.spec.task, ports: service.endpoint.ports }
   })
   return { usage: withTasks(node, kept), leaving }
 }

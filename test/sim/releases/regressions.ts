@@ -1266,4 +1266,20 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web'], isPilot: true },
     ],
   },
+  'a waiting stop-first successor frees no room that its dependency could wait for': {
+    isFleet: false,
+    isTight: true,
+    isMetered: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'api', kind: 'server', needs: {} },
+      { key: 'web', kind: 'server', needs: { api: 'healthy' }, memoryGiB: 2 },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['db', 'api'], isShifting: true },
+      { do: 'release', keys: ['api', 'web'] },
+    ],
+  },
 }
