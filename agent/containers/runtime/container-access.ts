@@ -6,6 +6,7 @@ import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import { takeDescriptorOf } from '../../../net/linux/spawn.ts'
+import { openTerminal, type Terminal } from '../../../net/linux/terminal.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
 import { exists } from '../../base/async-files.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -31,7 +32,6 @@ import {
 } from './processes.ts'
 import { type ContainerFileView, readRunning, viewFiles, viewRunning } from './stopped-files.ts'
 import { findStoppedMounts } from './stopped-mounts.ts'
-import { type ContainerTerminal, openTerminal } from './terminal.ts'
 
 export interface AccessOptions {
   readonly cgroups: Cgroups
@@ -93,7 +93,7 @@ export class ContainerAccess {
    * Opens the container's terminal. Throws `failed-precondition` if the container has no terminal or
    * is not running.
    */
-  terminal({ config, state, status }: HeldContainer): ContainerTerminal {
+  terminal({ config, state, status }: HeldContainer): Terminal {
     const fd = config.isTty && state.status === 'running' ? takeTerminal(status) : undefined
     if (fd === undefined) {
       const text = `container ${config.name} has no terminal or is not running`

@@ -19,6 +19,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
 import { Groups } from '../../../core/base/maps.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
+import type { Terminal } from '../../../net/linux/terminal.ts'
 import type { Clock } from '../../base/clock.ts'
 import { mkdirSync } from '../../base/startup-files.ts'
 import { isAbsent } from '../../storage/disk.ts'
@@ -63,7 +64,6 @@ import type { ProcessInfo } from './processes.ts'
 import type { AppArmor } from './security/apparmor.ts'
 import type { Selinux } from './security/selinux.ts'
 import type { ContainerFileView } from './stopped-files.ts'
-import type { ContainerTerminal } from './terminal.ts'
 import type { Volume, VolumeStore } from './volumes.ts'
 
 /** The properties of an image that the runtime needs. */
@@ -669,7 +669,7 @@ export class Containers {
    * Opens the master side of a running container's terminal, for input and resizing. The terminal's
    * output is read from the container's log. Throws `failed-precondition` if there is no terminal.
    */
-  terminal(id: string): ContainerTerminal {
+  terminal(id: string): Terminal {
     return this.#access.terminal(this.#require(id))
   }
 

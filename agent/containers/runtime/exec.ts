@@ -18,6 +18,7 @@ import { PR_SET_DUMPABLE, SIGCHLD } from '../../../net/linux/constants.ts'
 import { openSync } from '../../../net/linux/kernel-files.ts'
 import { openSocket } from '../../../net/linux/sockets/tcp-socket.ts'
 import { openPipe, openSocketPair, takeDescriptorOf, waitForEnd } from '../../../net/linux/spawn.ts'
+import { openTerminal, type Terminal } from '../../../net/linux/terminal.ts'
 import type { ReadFile } from '../../base/confined-path.ts'
 import { imageMountStep, openHost, writeHost } from './launcher/host-program.ts'
 import { holdRoot } from './launcher/inside-program.ts'
@@ -41,7 +42,6 @@ import {
 import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall-program.ts'
 import { explainMissing } from './missing-interpreter.ts'
 import { killFamily, killProcess } from './process-family.ts'
-import { type ContainerTerminal, openTerminal } from './terminal.ts'
 
 export interface ExecRequest {
   readonly args: readonly string[]
@@ -68,7 +68,7 @@ export interface Execution {
   readonly pid: () => number
   readonly ended: Promise<ExecExit>
   /** Resizes the program's terminal. */
-  readonly resize: ContainerTerminal['resize']
+  readonly resize: Terminal['resize']
   /** Sends a signal to the program. Does nothing if the program has exited. */
   readonly kill: (signal: number) => void
   /** Kills the program and the processes that it has started, as soon as the program has a process ID. */
