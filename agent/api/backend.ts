@@ -2,6 +2,7 @@
 // this interface, they do not depend on Raft or on the executors that run containers.
 
 import type { Duplex } from 'node:stream'
+import type { HostPort } from '../../core/base/address.ts'
 import type { Bugs } from '../../core/base/bugs.ts'
 import type { ClusterId, NodeId, TaskId, VolumeGroupId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
@@ -185,6 +186,11 @@ export interface ControlApi {
    * `unavailable`.
    */
   readonly openApi: (nodeId: NodeId, signal: AbortSignal) => Promise<Duplex>
+  /** Connects to an address through a node, or without one to a command on its host. Throws `unavailable`. */
+  readonly openHost: (
+    nodeId: NodeId,
+    request: { readonly address?: HostPort; readonly signal: AbortSignal },
+  ) => Promise<Duplex>
   /** Generates a new secret for a join token. */
   readonly makeJoinSecret: () => string
   /** Generates the secret of a named token or an access key. `format` returns the complete text. */

@@ -1,5 +1,7 @@
 // Defines the dependencies that all handlers of cluster routes receive along with the request.
 
+import type { IncomingMessage } from 'node:http'
+import type { Duplex } from 'node:stream'
 import { CodedError } from '../../core/base/error.ts'
 import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -41,6 +43,13 @@ export interface Gate {
   /** Throws if the client may not send the request. A request without a route goes to the engine. */
   readonly findRoute: Router<{ readonly api: ApiContext }>
   readonly mayUseEngine: () => boolean
+}
+
+/** A request that upgrades its connection. `id` is the parameter in its path. */
+export interface UpgradeRequest {
+  readonly id: string
+  readonly request: IncomingMessage
+  readonly client: { readonly socket: Duplex; readonly head: Buffer }
 }
 
 export interface ClusterRequestContext extends RequestContext {

@@ -3,7 +3,7 @@
 // may be in a Docker swarm, and would then respond for that swarm instead of the Skep cluster.
 
 import type { AccessRole } from '../../core/object/access/author.ts'
-import type { ApiContext } from './cluster-context.ts'
+import type { ApiContext, UpgradeRequest } from './cluster-context.ts'
 import { createRouter, lazy, type Route, type Router } from './http/router.ts'
 import { configs, secrets } from './secrets-configs.ts'
 import { createLogin, listLogins, removeLogin } from './skep/logins.ts'
@@ -36,6 +36,8 @@ export type RouteRole = AccessRole | 'any'
 
 export interface ClusterRoute extends Route<Shared> {
   readonly role: RouteRole
+  /** Serves an administrator's request that upgrades the connection. */
+  readonly upgrade?: (api: ApiContext, asked: UpgradeRequest) => Promise<void>
 }
 
 // These modules are loaded at the first request for one of their routes, so that an unused feature
@@ -53,6 +55,7 @@ const volumePrune = () => import('./skep/volume-prune.ts')
 const clusterVolumes = () => import('./skep/cluster-volumes.ts')
 const dataPlaces = () => import('./skep/data-places.ts')
 const dial = () => import('./skep/dial.ts')
+const hostAccess = () => import('./skep/host-access.ts')
 const nodeReplacement = () => import('./skep/node-replacement.ts')
 const nodeLogs = () => import('./skep/node-log.ts')
 const placement = () => import('./skep/placement.ts')
@@ -133,10 +136,13 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/nodes/{id}/replacement', lazy(nodeReplacement, 'replaceNode')),
   route('admin', 'DELETE /skep/nodes/{id}/replacement', lazy(nodeReplacement, 'cancelReplacement')),
   route('admin', 'GET /skep/nodes/{id}/logs', lazy(nodeLogs, 'nodeLog')),
-  // server.ts handles a request for this route that upgrades the connection.
+  {
+    ...route('admin', 'POST /skep/nodes/{id}/host', lazy(hostAccess, 'checkHost')),
+    upgrade: async (...request) => (await hostAccess()).enterHost(...request),
+  },
   {
     ...route('admin', 'POST /skep/containers/{id}/dial', lazy(dial, 'checkDial')),
-    canUpgrade: true,
+    upgrade: async (...request) => (await dial()).dialContainer(...request),
   },
   route('any', 'GET /skep/services/{id}/access-log', lazy(accessLog, 'accessLog')),
   route('any', 'GET /skep/overview', lazy(overview, 'showOverview')),
@@ -292,6 +298,16 @@ const clusterWords = new Set(['swarm', 'nodes', 'services', 'tasks', 'secrets', 
 
 /** Finds the route for a request. `path` excludes the version prefix and the query. */
 export const findClusterRoute: Router<Shared> = createRouter(routes)
+
+/** Finds the agent's own route that can upgrade the connection of this request. */
+export function findUpgrade(
+  method: string,
+  path: string,
+): { readonly upgrade: NonNullable<ClusterRoute['upgrade']>; readonly id: string } | undefined {
+  const found = findClusterRoute(method, path)
+  const upgrade = routes.find((each) => each === found?.route)?.upgrade
+  return upgrade && { upgrade, id: found?.params[0] ?? '' }
+}
 
 /** Reports whether a request must be forwarded to the container engine. */
 export function isForEngine(method: string, path: string): boolean {

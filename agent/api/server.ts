@@ -24,7 +24,7 @@ import { EngineProxy } from './proxy/engine.ts'
 import { forwardWhenThawed } from './proxy/exec-turns.ts'
 import { passThrough, passUpgrade, refuseUpgrade } from './proxy/pass-through.ts'
 import { createRemoteContainers } from './proxy/remote-containers.ts'
-import { findClusterRoute, isForEngine } from './routes.ts'
+import { findClusterRoute, findUpgrade, isForEngine } from './routes.ts'
 import { addLogin, authFor, imageAskedFor } from './skep/logins.ts'
 
 export interface ApiServer {
@@ -125,7 +125,7 @@ function createListener(api: ApiContext, gate: Gate): HttpListener {
       keepAliveTimeout: idleTimeoutMs,
       shouldUpgradeCallback: ({ method = 'GET', url = '/' }) => {
         const path = pathOf(splitVersion(url).rest)
-        const canUpgrade = findClusterRoute(method, path)?.route.canUpgrade === true
+        const canUpgrade = findUpgrade(method, path) !== undefined
         return gate.mayUseEngine() && (canUpgrade || isForEngine(method, path))
       },
     },
@@ -245,12 +245,8 @@ async function upgradeConnection(
   try {
     const { version, rest } = splitVersion(request.url ?? '/')
     await negotiateVersion(api, version)
-    // The agent's only own route that can upgrade is the dial route.
-    const [id] = findClusterRoute(request.method ?? 'GET', pathOf(rest))?.params ?? []
-    if (id !== undefined) {
-      const { dialContainer } = await import('./skep/dial.ts')
-      return await dialContainer(api, { id, request, client })
-    }
+    const own = findUpgrade(request.method ?? 'GET', pathOf(rest))
+    if (own !== undefined) return await own.upgrade(api, { id: own.id, request, client })
     await forwardWhenThawed(api, request, (owner) => passUpgrade(owner, request, client))
   } catch (error) {
     const failure = { status: statusOf(error), message: errorText(error), error }

@@ -1,7 +1,12 @@
 // Runs child processes in two ways. A process such as ssh can act as a connection through its stdin
 // and stdout. Alternatively, a process can be given some input and run to completion.
 
-import { type ChildProcess, type ChildProcessByStdio, spawn } from 'node:child_process'
+import {
+  type ChildProcess,
+  type ChildProcessByStdio,
+  type StdioOptions,
+  spawn,
+} from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { Duplex, PassThrough, Readable, type Writable } from 'node:stream'
@@ -273,6 +278,16 @@ export function startIndependent(
     'unavailable',
     'the machine has run out of processes, memory or file descriptors',
   )
+}
+
+/** Starts a program in its own session, with these three descriptors and only this environment. */
+export function startInSession(
+  [program, ...args]: readonly [string, ...string[]],
+  { stdio, env }: { readonly stdio: StdioOptions; readonly env: NodeJS.ProcessEnv },
+): ChildProcess {
+  const child = spawn(program, args, { env, cwd: '/', stdio, detached: true })
+  child.unref()
+  return child
 }
 
 /** Returns the command that starts this agent. After an upgrade, the installed file may differ. */

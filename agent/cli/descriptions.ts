@@ -46,7 +46,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Checks whether this machine can run the agent and its containers. It changes nothing, and also works when the agent is not running. To check the whole cluster, use "agent status".',
   exec: 'Runs a command in the container of a task, on whichever node the task runs. A worker reaches only its own tasks. Name the task by its ID, or by its service and slot, such as web.1. In the directory of a Compose project, the name of a service in the project is enough.',
   'port-forward':
-    'Listens on 127.0.0.1 and forwards each connection to PORT in the container of a task, until you press Ctrl-C. The service needs no published port, and its program may listen on localhost only. LOCAL defaults to PORT, and 0 selects a free port. Run this command on a manager, through ssh://, or with an access key of the role admin.',
+    'Listens on 127.0.0.1 and forwards each connection to PORT in the container of a task, until you press Ctrl-C. The service needs no published port, and its program may listen on localhost only. With HOST, the first argument is a node, which connects to that name or address, such as a printer on its LAN. LOCAL defaults to PORT, and 0 selects a free port. Run this command on a manager, through ssh://, or with an access key of the role admin.',
   host: domainAdvice,
   'host ls':
     'Lists the domains that services declare with the label skep.host, and the state of their certificates. Problems and suggested fixes are printed as warnings.',
@@ -65,6 +65,8 @@ export const descriptions: Readonly<Record<string, string>> = {
   'network rm': 'A network can be removed only if no service, task or container uses it.',
   'node demote':
     'Turns managers into workers. The last manager of a cluster cannot be demoted. Demote a manager before you remove it.',
+  'node exec':
+    'Runs a command as root on the machine of a node, outside any container, and exits with its status. Without a command, it starts a shell. The node needs no open port and no free disk space, and the cluster needs no quorum. The command gets a terminal if your input and output are one. Run this command on a manager, through ssh://, or with an access key of the role admin.',
   'node promote':
     'Turns workers into managers. The cluster accepts changes only while more than half of its managers are reachable (quorum), so three managers tolerate one failure and five tolerate two.',
   'node rm':

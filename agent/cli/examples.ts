@@ -61,7 +61,11 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   ],
   doctor: ['doctor', 'doctor --save report.tar.gz'],
   exec: ['exec web.1 ps', 'exec --interactive --tty web.1 sh'],
-  'port-forward': ['port-forward shop_db 15432:5432', 'port-forward web.2 8080'],
+  'port-forward': [
+    'port-forward shop_db 15432:5432',
+    'port-forward web.2 8080',
+    'port-forward shop7 8080:192.168.1.50:80',
+  ],
   events: [
     'events',
     'events --tasks --since 1h',
@@ -127,6 +131,11 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'network prune': ['network prune', 'network prune --force'],
   'network rm': ['network rm front back'],
   'node demote': ['node demote n3'],
+  'node exec': [
+    'node exec shop7',
+    'node exec shop7 agent doctor',
+    "node exec shop7 sh -c 'du -xh / | sort -h | tail'",
+  ],
   'node inspect': ['node inspect --pretty self', "node inspect --format '{{.Status.Addr}}' n2"],
   'node logs': ['node logs --since 1h edge7', 'node logs --follow'],
   'node ls': ['node ls', 'node ls --filter role=manager'],

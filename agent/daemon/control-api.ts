@@ -399,6 +399,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().openApi(nodeId, signal)
   }
 
+  async openHost(...request: Parameters<ControlApi['openHost']>): Promise<Duplex> {
+    return this.#local.member().openHost(...request)
+  }
+
   async usage(): ReturnType<ControlApi['usage']> {
     return this.#local.member().usage.cluster()
   }

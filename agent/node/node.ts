@@ -464,6 +464,12 @@ export class ClusterNode {
     return this.#services.openApi(nodeId, signal)
   }
 
+  /** Opens a connection to a node's host. Throws like `openApi`. */
+  openHost(...request: Parameters<PeerServices['openHost']>): Promise<Duplex> {
+    this.#openedManager()
+    return this.#services.openHost(...request)
+  }
+
   /**
    * Returns functions that restore kernel settings after other programs have removed them. Each
    * function returns the names of the settings that it restored.

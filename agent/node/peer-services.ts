@@ -7,6 +7,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { supports } from '../../core/object/agent-capability.ts'
 import { isWanted } from '../../core/object/task.ts'
 import type { View } from '../../core/store/view.ts'
+import type { StreamHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { isAccessSelection, type LogSelection } from '../../net/wire/log-messages.ts'
 import type { Clock } from '../base/clock.ts'
@@ -20,6 +21,7 @@ import { createHoldings, type Holdings } from '../manager/node-holdings.ts'
 import { createStorageReports, type StorageReports } from '../manager/storage-reports.ts'
 import { createVolumeRemovals, type VolumeRemovals } from '../manager/volume-removals.ts'
 import { type Attachments, createAttachments } from '../network/attachments.ts'
+import type { HostRequest } from '../peers/host-access.ts'
 import type { TaskLog } from '../peers/log-merge.ts'
 import {
   createNodeImages,
@@ -30,7 +32,12 @@ import {
 import { createNodeLogs, type LogRequest, type NodeLogs } from '../peers/node-logs.ts'
 import { createNodeStreams, type NodeStreams, type RelayRow } from '../peers/node-streams.ts'
 import { createPortReports, type PortReports, portReportKind } from '../peers/port-reports.ts'
-import { openRemoteApi, remoteApiHandlers, remoteApiKind } from '../peers/remote-api.ts'
+import {
+  hostAccessKind,
+  openRemoteApi,
+  remoteApiHandlers,
+  remoteApiKind,
+} from '../peers/remote-api.ts'
 import { meshKinds } from '../traffic/messages.ts'
 import type { Traffic } from '../traffic/traffic.ts'
 import { Tunnels } from '../traffic/tunnels.ts'
@@ -132,12 +139,15 @@ export class PeerServices {
   /** Returns the handlers that every node provides. */
   nodeHandlers(): readonly Handlers[] {
     const { socketPath } = this.#options
+    const handle: StreamHandler['handle'] = async ({ nodeId }, stream) =>
+      (await import('../peers/host-access.ts')).serveHost(this.#options, nodeId, stream)
     return [
       this.#logs.nodeHandlers,
       this.streams.nodeHandlers,
       this.tunnels.handlers,
       { streams: this.ports.streams },
       remoteApiHandlers(socketPath),
+      { streams: { [hostAccessKind]: { from: ['manager'], handle } } },
       this.images.handlers,
     ]
   }
@@ -170,6 +180,14 @@ export class PeerServices {
     return openRemoteApi(this.streams, nodeId, signal)
   }
 
+  async openHost(
+    nodeId: NodeId,
+    request: HostRequest & { readonly signal: AbortSignal },
+  ): Promise<Duplex> {
+    const { openHost } = await import('../peers/host-access.ts')
+    return openHost({ ...this.#options, streams: this.streams }, nodeId, request)
+  }
+
   isManager(nodeId: NodeId): boolean {
     return this.#options.trust.managers().some(({ id }) => id === nodeId)
   }
@@ -190,6 +208,7 @@ export class PeerServices {
       [portReportKind, { from: ['manager'] }],
       [usageKind, { from: ['manager'] }],
       [remoteApiKind, { from: ['manager'] }],
+      [hostAccessKind, { from: ['manager'] }],
     ])
   }
 }

@@ -15,6 +15,8 @@ import type { NodeStreams } from './node-streams.ts'
 import { asDuplex } from './stream-duplex.ts'
 
 export const remoteApiKind = 'api'
+/** The stream of host-access.ts, which is loaded at its first use. */
+export const hostAccessKind = 'host'
 
 /** Opens a connection to the API of a node. Throws `unavailable` if the node is unreachable. */
 export async function openRemoteApi(

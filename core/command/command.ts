@@ -303,6 +303,8 @@ export type Command =
       readonly reports: readonly TaskReport[]
     }
   | ({ readonly type: 'job.requested' } & AuditedJob)
+  /** Records a command on a node's host, or a connection through the node to `address`. */
+  | { readonly type: 'host.accessed'; readonly nodeId: NodeId; readonly address?: string }
   /** Without `https`, the domain keeps its setting. */
   | { readonly type: 'web-ui.enable'; readonly domain: string; readonly https?: string }
   | { readonly type: 'web-ui.disable' }

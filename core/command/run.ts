@@ -179,6 +179,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'web-ui.disable': disableWebUi,
   'web-ui.login': recordLogin,
   'job.requested': recordJob,
+  'host.accessed': recordJob,
   'address.add': addFloatingAddress,
   'address.remove': removeFloatingAddress,
   'acme.set': setAcme,

@@ -449,7 +449,7 @@ const nameRestrictions: readonly NameRestriction[] = [
     doors: [
       'output/terminal-text',
       // These files copy archives and the output of containers.
-      ...['containers/conversation', 'services/run-output'],
+      ...['containers/conversation', 'services/run-output', 'nodes/node-exec'],
       ...['tasks/task-logs', 'tasks/own-logs', 'stacks/stack-logs'],
       // These files write JSON, YAML and the results of templates.
       ...['output/list', 'output/inspect', 'system/events', 'system/info', 'system/version'],

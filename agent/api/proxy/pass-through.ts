@@ -302,6 +302,10 @@ export async function passUpgrade(
   return promise
 }
 
+/** The response with which the agent's own routes accept an upgrade. */
+export const upgradedHeaders =
+  'HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n'
+
 /**
  * Sends the headers of a 101 response, and joins the client to `other` once the client has read them.
  * The promise never rejects, because a failure closes both connections.

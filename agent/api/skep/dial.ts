@@ -19,11 +19,11 @@ import { dialInNamespace } from '../../../net/linux/sockets/namespace-dial.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
 import { systemClock } from '../../base/clock.ts'
 import { openProcess } from '../../containers/runtime/processes.ts'
-import type { ApiContext, ClusterRequestContext } from '../cluster-context.ts'
+import type { ApiContext, ClusterRequestContext, UpgradeRequest } from '../cluster-context.ts'
 import { param, sendNothing } from '../http/request-context.ts'
 import { pathOf } from '../http/version.ts'
 import { type EngineProxy, engineErrorOf } from '../proxy/engine.ts'
-import { acceptUpgrade, passUpgrade } from '../proxy/pass-through.ts'
+import { acceptUpgrade, passUpgrade, upgradedHeaders } from '../proxy/pass-through.ts'
 
 /** The maximum number of a container's open ports that an error lists. */
 const portsShownMax = 10
@@ -51,20 +51,14 @@ export async function checkDial(call: ClusterRequestContext): Promise<void> {
 /** Joins the client to the container's port. Throws only before anything was written to the client. */
 export async function dialContainer(
   api: ApiContext,
-  asked: {
-    readonly id: string
-    readonly request: IncomingMessage
-    readonly client: { readonly socket: Duplex; readonly head: Buffer }
-  },
+  { id, request, client }: UpgradeRequest,
 ): Promise<void> {
-  const { id, request, client } = asked
   const port = readPort(request)
   const owner = await ownerOf(api, id)
   if (owner !== api.engine) return passUpgrade(owner, request, client)
   const container = await openContainer(owner, id)
   const socket = await connect(container, port).finally(() => closeNamespace(container.namespace))
-  const headers = 'HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n'
-  await acceptUpgrade({ request, client, headers }, { socket })
+  await acceptUpgrade({ request, client, headers: upgradedHeaders }, { socket })
 }
 
 function readPort({ url = '' }: IncomingMessage): number {

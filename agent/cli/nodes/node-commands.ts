@@ -23,6 +23,31 @@ export const nodeCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'exec',
+    usage: '[OPTIONS] self|NODE [COMMAND] [ARG...]',
+    short: 'Run a command or a shell on the host of a node',
+    arguments: atLeast(1),
+    isInterspersed: false,
+    flags: [
+      {
+        name: 'interactive',
+        short: 'i',
+        kind: 'bool',
+        default: 'true',
+        help: 'Pass STDIN to the command',
+      },
+      { name: 'no-tty', short: 'T', kind: 'bool', help: 'Do not allocate a pseudo-TTY' },
+      {
+        name: 'tty',
+        short: 't',
+        kind: 'bool',
+        help: 'Allocate a pseudo-TTY even if STDOUT is not a terminal',
+      },
+    ],
+    run: async (context) => (await import('./node-exec.ts')).execOnNode(context),
+  },
+  {
+    type: 'command',
     name: 'inspect',
     usage: '[OPTIONS] self|NODE [NODE...]',
     short: 'Display detailed information on one or more nodes',

@@ -1,5 +1,6 @@
 // Implements `agent port-forward`. Each local connection becomes an upgraded request to the route in
-// agent/api/skep/dial.ts. The task is looked up again whenever a connection to its container fails.
+// agent/api/skep/dial.ts, or in host-access.ts for an address on a node's LAN. A task is looked up again whenever
+// a connection to its container fails.
 
 import { once } from 'node:events'
 import type { Server, Socket } from 'node:net'
@@ -14,6 +15,7 @@ import type { UpgradedConnection } from '../client/http-upgrade.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { interruptible } from '../interruptible.ts'
 import { withoutMessages, writeLine } from '../messages.ts'
+import { findHost } from '../nodes/node-exec.ts'
 import { findLiveContainer } from './find-container.ts'
 import { nameResolver, taskName } from './task-list.ts'
 
@@ -34,10 +36,14 @@ interface Target {
 export async function forwardPort(context: CommandContext): Promise<undefined> {
   const { api, args, io } = context
   const [name = '', ports = ''] = args
-  const { localPort, port } = parsePorts(ports)
-  const first = await findTarget(context, name, port)
+  const { localPort, host, port } = parsePorts(ports)
+  const remote = host === undefined ? `${port}` : `${host}:${port}`
+  const first = await (host === undefined
+    ? findTarget(context, name, port)
+    : findDevice(api, name, remote))
   const dial = createDialer(api, first, {
     find: async () => {
+      if (host !== undefined) return first
       const found = await findTarget({ ...context, io: withoutMessages(io) }, name, port)
       if (found.service === first.service) return found
       throw exitError(
@@ -56,10 +62,10 @@ export async function forwardPort(context: CommandContext): Promise<undefined> {
       closed.abort()
     })
     try {
-      const remote = await opening.run(() => dial(closed.signal), closed.signal)
-      joinSockets({ socket: local }, remote)
+      const upgraded = await opening.run(() => dial(closed.signal), closed.signal)
+      joinSockets({ socket: local }, upgraded)
       // ssh reports the end of the server's data only by exiting, so it accepts no further data.
-      if (api.target.type === 'program') remote.socket.once('end', () => local.destroySoon())
+      if (api.target.type === 'program') upgraded.socket.once('end', () => local.destroySoon())
     } catch (error) {
       if (!closed.signal.aborted) writeLine(io.stderr, messageOf(error))
       local.destroy()
@@ -68,7 +74,7 @@ export async function forwardPort(context: CommandContext): Promise<undefined> {
   const server = await listenOnLoopback(localPort, (local) =>
     open.set(local, forward(local)),
   ).catch((error: unknown) => {
-    throw exitError(explainListen(error, localPort, port), 1)
+    throw exitError(explainListen(error, localPort, remote), 1)
   })
   server.maxConnections = connectionsMax
   server.on('drop', () => {
@@ -81,7 +87,7 @@ export async function forwardPort(context: CommandContext): Promise<undefined> {
     )
   await interruptible(io, async (signal) => {
     announce(first)
-    const database = databasePorts.get(port)
+    const database = host === undefined ? databasePorts.get(port) : undefined
     if (database !== undefined)
       writeLine(
         io.stderr,
@@ -96,15 +102,25 @@ export async function forwardPort(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-/** Parses `[LOCAL:]PORT`. The local port 0 selects any free port. */
-function parsePorts(text: string): { readonly localPort: number; readonly port: number } {
-  const [, local, remote] = /^(?:(\d+):)?(\d+)$/.exec(text) ?? []
+/** Parses `[LOCAL:][HOST:]PORT`. The local port 0 selects any free port. */
+function parsePorts(text: string): {
+  readonly localPort: number
+  readonly host: string | undefined
+  readonly port: number
+} {
+  const [, local, host, remote] =
+    /^(?:(\d+):)?(?:([^:]*[^:\d][^:]*|\[.+\]):)?(\d+)$/.exec(text) ?? []
   const [localPort, port] = [Number(local ?? remote), Number(remote)]
-  if (localPort <= 65_535 && port >= 1 && port <= 65_535) return { localPort, port }
+  if (localPort <= 65_535 && port >= 1 && port <= 65_535) return { localPort, host, port }
   throw exitError(
-    `invalid port ${JSON.stringify(text)}: use PORT or LOCAL:PORT with TCP ports up to 65535, such as 15432:5432`,
+    `invalid port ${JSON.stringify(text)}: use PORT or LOCAL:PORT with TCP ports up to 65535, such as 15432:5432, or LOCAL:HOST:PORT for the LAN of a node`,
     1,
   )
+}
+
+async function findDevice(api: ApiClient, node: string, address: string): Promise<Target> {
+  const { name, path } = await findHost(api, node, `?address=${encodeURIComponent(address)}`)
+  return { name: `${address} through ${name}`, path, service: undefined }
 }
 
 /** Finds the container, and checks that this client may reach it and that the agents can. */
@@ -171,9 +187,9 @@ function failureOf({ name }: Target, error: unknown): CodedError {
   return exitError(`cannot forward to ${name}: ${messageOf(error).replace(daemonPrefix, '')}`, 1)
 }
 
-function explainListen(error: unknown, localPort: number, port: number): string {
+function explainListen(error: unknown, localPort: number, remote: string): string {
   const reason = codeOf(error) === 'EADDRINUSE' ? 'the port is in use' : shortReasonOf(error)
-  return `cannot listen on 127.0.0.1:${localPort}: ${reason}; choose another local port with LOCAL:${port}, or any free port with 0:${port}`
+  return `cannot listen on 127.0.0.1:${localPort}: ${reason}; choose another local port with LOCAL:${remote}, or any free port with 0:${remote}`
 }
 
 function portOf(server: Server): number | undefined {

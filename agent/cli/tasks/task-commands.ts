@@ -48,8 +48,8 @@ const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'port-forward',
-    usage: 'SERVICE|SERVICE.SLOT [LOCAL:]PORT',
-    short: 'Forward a local TCP port to a task on any node',
+    usage: 'SERVICE|SERVICE.SLOT|NODE [LOCAL:][HOST:]PORT',
+    short: "Forward a local TCP port to a task, or to a node's LAN",
     arguments: exactly(2),
     flags: [],
     run: async (context) => (await import('./port-forward.ts')).forwardPort(context),

@@ -146,7 +146,7 @@ export class Gateway {
     const { node } = this.#options
     const { secret, address } = readClaim(claim)
     const id = checkSession(node.stale().view, secret, node.leaderTime().nowMs)
-    return { type: 'key', id, address }
+    return { type: 'key', id, address, isWebSession: true }
   }
 
   async #serveApi(stream: MuxStream): Promise<void> {

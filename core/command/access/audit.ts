@@ -125,26 +125,46 @@ const jobSubjects: Readonly<Record<AuditedJob['job'], string>> = {
   forget: 'deletion of backups of',
 }
 
-/** Jobs have their own limit of records, so that a backup script cannot push out its author's changes. */
+type Request = Extract<Command, { type: 'job.requested' | 'host.accessed' }>
+
+/**
+ * Records a request that changes no state. Such requests have their own limits of records, so that a script
+ * cannot push out its author's changes.
+ */
 export function recordJob(
   draft: Draft,
-  { type, job, volume, backup }: Extract<Command, { type: 'job.requested' }>,
+  request: Request,
   { author, random }: CommandContext,
 ): CommandAnswer {
   const id = makeId<AuditId>(random)
   if (author === undefined) return { id, warnings: [] }
   const origin = describeAuthor(draft, author)
+  const { subject, name, detail } = describeRequest(draft, request)
   addRecord(draft, {
     ...origin,
-    authorId: `job:${origin.authorId}`,
+    authorId: `${request.type === 'job.requested' ? 'job' : 'host'}:${origin.authorId}`,
     id,
-    command: type,
+    command: request.type,
     action: 'requested',
-    subject: `${jobSubjects[job]} ${volume === undefined ? 'the cluster state' : 'volume'}`,
-    name: sanitizeText(volume ?? '', textCharactersMax),
-    fields: backup === undefined ? [] : [sanitizeText(backup, textCharactersMax)],
+    subject,
+    name: sanitizeText(name, textCharactersMax),
+    fields: detail === undefined ? [] : [sanitizeText(detail, textCharactersMax)],
   })
   return { id, warnings: [] }
+}
+
+function describeRequest(
+  view: View,
+  request: Request,
+): { readonly subject: string; readonly name: string; readonly detail: string | undefined } {
+  if (request.type === 'host.accessed') {
+    const { nodeId: id, address } = request
+    const subject = address === undefined ? 'command on node' : 'connection through node'
+    return { subject, name: nodeName(view.get('node', id) ?? { id }), detail: address }
+  }
+  const { job, volume, backup } = request
+  const subject = `${jobSubjects[job]} ${volume === undefined ? 'the cluster state' : 'volume'}`
+  return { subject, name: volume ?? '', detail: backup }
 }
 
 /** Stores a record within the limits of the trail. */

@@ -33,7 +33,7 @@ export function runAuthored(
   }
   // A revision is checked as a whole (revision.ts), and its steps come back to `runAs` one by one.
   // A job changes nothing, and writes its own record.
-  if (/^(stack\.(upload|apply|promote|inherit)|job\.requested)$/.test(command.type))
+  if (/^(stack\.(upload|apply|promote|inherit)|job\.requested|host\.accessed)$/.test(command.type))
     return runCommand(draft, command, { ...context, author })
   // The author is described first, because the command may remove the author's node.
   const actor = { rights, origin: describeAuthor(draft, author) }

@@ -58,6 +58,7 @@ export const authorOfCommand: {
   'key.remove': 'admin',
   'audit.start': 'admin',
   'job.requested': 'admin',
+  'host.accessed': 'admin',
   'stack.allow': 'admin',
   'stack.deny': 'admin',
   'stack.follow': 'admin',

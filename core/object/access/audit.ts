@@ -41,8 +41,9 @@ export function describeAudit({ action, subject, name, fields, image }: AuditRec
 }
 
 /** Returns the kind of the record's object. The subject of a job is a phrase that names the job. */
-export function kindOfAudit({ action, subject, name }: AuditRecord): string {
+export function kindOfAudit({ action, command, subject, name }: AuditRecord): string {
   if (action !== 'requested') return subject
+  if (command === 'host.accessed') return 'node'
   return name === '' ? 'cluster' : 'volume'
 }
 

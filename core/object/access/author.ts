@@ -6,8 +6,13 @@ import type { CredentialId, NodeId } from '../../base/id.ts'
 export type Author =
   /** A client of a manager's local socket, which is allowed to do everything. */
   | { readonly type: 'socket'; readonly nodeId: NodeId }
-  /** The holder of an access key, connected from `address`. */
-  | { readonly type: 'key'; readonly id: CredentialId; readonly address: string }
+  /** The holder of an access key, connected from `address`. A session of the web UI has no access to hosts. */
+  | {
+      readonly type: 'key'
+      readonly id: CredentialId
+      readonly address: string
+      readonly isWebSession?: true
+    }
   /** The leader, when it updates a service that follows an image tag. */
   | { readonly type: 'image-policy'; readonly nodeId: NodeId }
   /** The deployment of a followed stack, which has the role `deploy` while its attempt is current. */

@@ -444,6 +444,7 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   },
   'GET /containers/{id}/export': { ...container, isSlow: true },
   'DELETE /containers/{id}': { ...on('$created'), query: { force: true, v: true } },
+  'POST /skep/nodes/{id}/host': { ...on('self'), query: { address: '127.0.0.1:9' } },
   'POST /skep/containers/{id}/dial': { ...container, query: { port: 8080 } },
   'POST /containers/{id}/exec': { ...container, ...good('POST /containers/{id}/exec') },
   'POST /exec/{id}/start': { ...on('$exec'), ...good('POST /exec/{id}/start'), isStream: true },
