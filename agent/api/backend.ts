@@ -14,7 +14,7 @@ import type { NodePorts } from '../../core/object/port-report.ts'
 import type { SourceHead, SourceSpec } from '../../core/object/stack-source.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { DataAction } from '../../core/object/volume/data-report.ts'
-import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
+import type { DeferredJoin, Reconnect } from '../../core/spec/cluster-json.ts'
 import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { NodeHoldings } from '../../core/status/volume/node-holdings.ts'
 import type { Applied } from '../../core/store/change.ts'
@@ -95,8 +95,8 @@ export interface ControlApi {
   readonly restart: () => Promise<void>
   /** Returns false while this node is in a cluster and is still trying to reach its leader. */
   readonly isConnected: () => Promise<boolean>
-  /** Implements POST /skep/reconnect. Each target is the address of a manager or a join token. */
-  readonly reconnect: (targets: readonly string[]) => Promise<Reconnection>
+  /** Implements POST /skep/reconnect. */
+  readonly reconnect: (request: Reconnect) => Promise<Reconnection>
   /**
    * Implements POST /skep/backup. The backup is encrypted with `unlockKey`. If `unlockKey` is
    * empty, the cluster's unlock key or a new key is used.
@@ -330,6 +330,8 @@ export interface LocalState {
 export interface JoinCall {
   /** Whether a node that is already part of the cluster asks to be trusted again under its ID. */
   readonly isReadmission?: boolean
+  /** The URL of the proxy through which the node reaches the managers' domain. */
+  readonly proxy?: string
   readonly token: string
   /**
    * The managers' addresses as host[:port]. If the list is empty, the addresses in the join token

@@ -2,8 +2,10 @@
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../core/base/error.ts'
-import type { JoinSecrets } from '../../core/object/cluster.ts'
+import type { ClusterSpec, JoinSecrets } from '../../core/object/cluster.ts'
 import { defaultClusterSpec } from '../../core/object/defaults.ts'
+import { nodeDomainOf } from '../../core/object/domains/node-domain.ts'
+import { hasLeft, listNodes } from '../../core/object/node.ts'
 import {
   formatSwarm,
   parseClusterSpec,
@@ -122,16 +124,19 @@ export async function updateSwarm(call: ClusterRequestContext): Promise<void> {
   const isWorkerRotated = readFlag(call, 'rotateWorkerToken')
   const isManagerRotated = readFlag(call, 'rotateManagerToken')
   const isUnlockKeyRotated = readFlag(call, 'rotateManagerUnlockKey')
-  const cluster = (await backend.read()).cluster()
+  const view = await backend.read()
+  const cluster = view.cluster()
   if (cluster === undefined) throw new CodedError('not-in-swarm', swarmTexts.notPart)
   const spec = parseClusterSpec(body, cluster.spec)
+  if (!isOn(call, 'force')) checkDomainChange(view, spec)
   const isKeyRotated = spec.ca.forceRotate !== cluster.spec.ca.forceRotate
   const isCompromised = isKeyRotated && isOn(call, 'compromised')
   const rotate: Partial<JoinSecrets> = {
     ...(isWorkerRotated || isCompromised ? { worker: backend.makeJoinSecret() } : {}),
     ...(isManagerRotated || isCompromised ? { manager: backend.makeJoinSecret() } : {}),
   }
-  const { warnings } = await backend.submit({
+  const { submitWithTerms } = await import('./skep/acme.ts')
+  const { warnings } = await submitWithTerms(backend, {
     type: 'cluster.update',
     version,
     spec,
@@ -143,6 +148,19 @@ export async function updateSwarm(call: ClusterRequestContext): Promise<void> {
       : {}),
   })
   sendWarnings(call, warnings)
+}
+
+/** Throws `failed-precondition` if nodes connect through a domain that the spec gives up. */
+function checkDomainChange(view: View, spec: ClusterSpec): void {
+  const [before, after] = [nodeDomainOf(view.cluster()?.spec), nodeDomainOf(spec)]
+  const nodes = view.all('node').filter((node) => node.description?.isTunneled && !hasLeft(node))
+  if (before === undefined || before === after || nodes.length === 0) return
+  const effect =
+    after === undefined
+      ? 'would lose its connection'
+      : `that is offline now, or cannot reach ${after}, would lose its connection`
+  const text = `${before} is in use by ${listNodes(nodes)}, and a node ${effect} until you set that name again: to go on anyway, add --force`
+  throw new CodedError('failed-precondition', text)
 }
 
 /** POST /swarm/unlock decrypts the keys of a locked manager. */

@@ -40,6 +40,12 @@ export async function listenOnLoopback(
   return server
 }
 
+/** Returns the TCP port of a listening server. */
+export function portOf(server: Server): number {
+  const address = server.address()
+  return typeof address === 'object' ? (address?.port ?? 0) : 0
+}
+
 /**
  * Reports whether a process listens on a unix socket. The result is false only if connecting fails
  * with one of the `notListeningCodes`. Any other error means that a daemon is listening, but is

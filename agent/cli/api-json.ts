@@ -387,6 +387,11 @@ export interface NodeJson {
     readonly Message?: string
     readonly Addr?: string
   }
+  readonly Machine?: {
+    readonly PublicAddr?: string
+    readonly HardwareID?: string
+    readonly UsesHTTPS?: boolean
+  }
   readonly ManagerStatus?: {
     readonly Leader?: boolean
     readonly Reachability?: string

@@ -10,7 +10,9 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId, VolumeGroupId } from '../../core/base/id.ts'
 import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
+import { nodeDomainOf } from '../../core/object/domains/node-domain.ts'
 import type { Finding, MachineState } from '../../core/object/node.ts'
+import type { Reconnect } from '../../core/spec/cluster-json.ts'
 import type { Applied } from '../../core/store/change.ts'
 import { outsideAddressesOf } from '../../core/store/outside-addresses.ts'
 import type { View } from '../../core/store/view.ts'
@@ -22,6 +24,7 @@ import {
   formatJoinToken,
   hashSecret,
   joinAddressesMax,
+  joinPort,
   makeJoinSecret,
 } from '../../net/secure/join-token.ts'
 import { issuerOf, trustRootOf } from '../../net/secure/trust-root.ts'
@@ -37,7 +40,7 @@ import type {
   TaskLogEntry,
   TrustRootFacts,
 } from '../api/backend.ts'
-import { parseAdvertised, parseHostPort } from '../base/addresses.ts'
+import { formatHostPort, parseAdvertised, parseHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
 import type { Metric } from '../base/metrics.ts'
@@ -221,8 +224,8 @@ export class LocalControlApi implements ControlApi {
     return this.#local.recover(request)
   }
 
-  async reconnect(targets: readonly string[]): ReturnType<ControlApi['reconnect']> {
-    return this.#local.reconnect(targets)
+  async reconnect(request: Reconnect): ReturnType<ControlApi['reconnect']> {
+    return this.#local.reconnect(request)
   }
 
   restart(): Promise<void> {
@@ -304,10 +307,15 @@ export class LocalControlApi implements ControlApi {
         .trust.managers()
         .map(({ managerAddress = '' }) => managerAddress),
       ...outsideAddressesOf(view).map(({ address }) => address),
-    ]
-      .flatMap((text) => parseNodeAddress(text) ?? [])
-      .slice(0, joinAddressesMax)
-    return formatJoinToken({ digest, secret, addresses }, prefix)
+    ].flatMap((text) => parseNodeAddress(text) ?? [])
+    // The domain comes first, because a node remembers the address at which it has joined.
+    const [domain, port = joinPort] = [nodeDomainOf(cluster.spec), addresses[0]?.port]
+    if (domain !== undefined) addresses.unshift({ host: domain, port })
+    const distinct = [...new Map(addresses.map((each) => [formatHostPort(each), each])).values()]
+    return formatJoinToken(
+      { digest, secret, addresses: distinct.slice(0, joinAddressesMax) },
+      prefix,
+    )
   }
 
   makeJoinSecret(): string {

@@ -14,7 +14,7 @@ import { contain } from '../../core/base/bugs.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
-import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
+import type { DeferredJoin, Reconnect } from '../../core/spec/cluster-json.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { JoinCall, RecoverCall, RestoreCall } from '../api/backend.ts'
 import { formatHostPort, splitHostPort } from '../base/addresses.ts'
@@ -166,12 +166,12 @@ export class LocalNode {
     })
   }
 
-  async reconnect(targets: readonly string[]): Promise<Reconnection> {
+  async reconnect(request: Reconnect): Promise<Reconnection> {
     if (this.#node === undefined && this.#failure === undefined) {
       const text = 'this node is not part of a cluster; run "agent join TOKEN" to join one'
       throw new CodedError('not-in-swarm', text)
     }
-    return this.#change(() => this.member().reconnect(targets))
+    return this.#change(() => this.member().reconnect(request))
   }
 
   async restore(request: RestoreCall): Promise<NodeId> {

@@ -31,7 +31,13 @@ export interface AddressNotes {
    */
   readonly contacts?: readonly string[]
   readonly managers?: ManagerAddresses
+  /** The domains at which the managers accept HTTPS (agent/node/https-path.ts). */
+  readonly domains?: readonly string[]
+  /** The URL of the proxy for those domains, which may contain a password. */
+  readonly proxy?: string
 }
+
+export const proxyCharactersMax = 1_000
 
 /** The maximum number of contacts. It equals the maximum number of addresses in a join token. */
 export const contactsMax = 16
@@ -46,6 +52,8 @@ export const readAddressNotes = struct<AddressNotes>('addressNotes', {
   ownHosts: optional(list(shortText, 3, 'value')),
   formerAddress: optional(shortText),
   contacts: optional(list(shortText, contactsMax, 'value')),
+  domains: optional(list(shortText, 2, 'value')),
+  proxy: optional(text(proxyCharactersMax)),
   managers: optional(
     struct<ManagerAddresses>('managers', {
       found: readOutsideAddresses,

@@ -294,10 +294,8 @@ export class SessionRouter {
         from: anybody,
         handle: async (peer, body, { signal }) => {
           checkOpens(peer.nodeId)
-          return this.open(peer.nodeId, readSessionOpen(body), {
-            key: peer.certificate.role,
-            signal,
-          })
+          const open = withPublicAddress(readSessionOpen(body), peer.host)
+          return this.open(peer.nodeId, open, { key: peer.certificate.role, signal })
         },
       },
       'session.beat': {
@@ -389,5 +387,15 @@ export class SessionRouter {
         },
       },
     }
+  }
+}
+
+/** Records the address from which a node connects, in place of any that the node claims. */
+function withPublicAddress(open: SessionOpen, host: string): SessionOpen {
+  const { publicAddress: _claimed, ...description } = open.description
+  const own = [open.address, ...(description.network?.addresses ?? [])]
+  return {
+    ...open,
+    description: own.includes(host) ? description : { ...description, publicAddress: host },
   }
 }

@@ -14,7 +14,7 @@ import { answerJoinProbes } from '../../net/cluster/join-probe.ts'
 import type { CallOptions, CallReply } from '../../net/cluster/newcomer-call.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import type { OtherProtocol } from '../../net/cluster/protocol-detection.ts'
-import { formatAddress } from '../../net/cluster/tcp.ts'
+import { type Address, formatAddress } from '../../net/cluster/tcp.ts'
 import { type KeyPair, makeExchangeKeys } from '../../net/secure/crypto.ts'
 import { type JoinAddress, joinPort, parseJoinToken } from '../../net/secure/join-token.ts'
 import { parseHostPort, splitHostPort } from '../base/addresses.ts'
@@ -35,6 +35,7 @@ import { type JoinGrant, type JoinRequestMessage, readGrant } from '../manager/j
 import { realDisk } from '../storage/disk.ts'
 import { makeManagerKeys, type StoredManagerKeys } from '../storage/keystore.ts'
 import { saveMembers } from '../storage/members.ts'
+import { httpsAddressesOf } from './https-address.ts'
 import { ClusterNode } from './node.ts'
 import type { NodeOptions } from './node-options.ts'
 
@@ -45,6 +46,7 @@ export interface JoinRequest {
    * used.
    */
   readonly remoteAddresses: readonly string[]
+  readonly proxy?: string
   readonly listenOn: string
   readonly managerAddress: string
   /**
@@ -232,14 +234,19 @@ export function withJoinAddresses(
   {
     request,
     reply,
-  }: { readonly request: Pick<JoinRequest, 'remoteAddresses'>; readonly reply: CallReply },
+  }: {
+    readonly request: Pick<JoinRequest, 'remoteAddresses' | 'proxy'>
+    readonly reply: CallReply
+  },
 ): AddressNotes {
   const { found = [], shared = [] } = notes?.managers ?? {}
   const { nodeId: id } = reply.certificate
   const given = request.remoteAddresses.map((text) => formatAddress(parseHostPort(text, joinPort)))
   const others = found.filter((each) => each.id !== id).slice(0, outsideAddressesMax - 1)
+  const known = { ...withContacts(notes, given), ...defined({ proxy: request.proxy }) }
+  if (reply.address.tunnel !== undefined) return { ...known, domains: [reply.address.host] }
   const met = { id, address: formatAddress(reply.address) }
-  return withManagers(withContacts(notes, given), { found: [met, ...others], shared })
+  return withManagers(known, { found: [met, ...others], shared })
 }
 
 /** Starts listening. If the address is unavailable, returns the error instead of throwing it. */
@@ -296,14 +303,18 @@ function withNatAdvice(
   return new CodedError(error.code, text, { cause: error })
 }
 
-/** Returns the addresses to dial: those of the request, or else those of the token. */
+/**
+ * Returns the addresses to dial: those of the request, or else those of the token. Any of their DNS names may
+ * also lead to the managers through HTTPS.
+ */
 export function managersOf(
-  request: Pick<JoinRequest, 'remoteAddresses'>,
+  { remoteAddresses, proxy }: Pick<JoinRequest, 'remoteAddresses' | 'proxy'>,
   known: readonly JoinAddress[],
-): readonly { readonly host: string; readonly port: number }[] {
-  const given = request.remoteAddresses.map((text) => parseHostPort(text, joinPort))
+): readonly Address[] {
+  const given = remoteAddresses.map((text) => parseHostPort(text, joinPort))
   const addresses = given.length > 0 ? given : known
-  if (addresses.length > 0) return addresses
+  if (addresses.length > 0)
+    return [...addresses, ...httpsAddressesOf([...given, ...known], proxy, { isRequired: !!proxy })]
   throw new CodedError(
     'bad-request',
     'this join token does not contain a manager address; specify one, as in "agent join TOKEN HOST:2377"',

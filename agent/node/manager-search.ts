@@ -4,7 +4,7 @@
 //
 //   the addresses of all managers   \
 //   this node's former address       |    handshake: which       the node is also dialed
-//   the contacts (address-notes.ts)  +--> member is there?  -->  at that address
+//   the contacts, and the domain     +--> member is there?  -->  at that address
 //   responses to a broadcast query  /                            (peer-addresses.ts)
 //
 // None of these addresses is trusted. An address is used only after a member has authenticated
@@ -35,6 +35,8 @@ export interface ManagerSearchOptions extends Pick<NodeOptions, 'clock' | 'log' 
   readonly machine: () => MachineAddresses | undefined
   readonly trust: Pick<Trust, 'managers'>
   readonly peers: Pick<Peers, 'identify' | 'peer' | 'reach'>
+  /** Returns the addresses at the domain for nodes. */
+  readonly domainAddresses: () => readonly Address[]
   /** Reports whether the node has a session and, if it runs a manager, a leader. */
   readonly isConnected: () => boolean
   /** Reports whether this node is the leader and one of the nodes does not respond. */
@@ -179,6 +181,7 @@ export class ManagerSearch {
     for (const address of known) {
       if (formatAddress(address) !== managerAddress) this.#verify(address)
     }
+    for (const address of this.#options.domainAddresses()) this.#verify(address)
     this.#hints.clear()
     this.#discovery?.query(known.map(({ port }) => port))
   }

@@ -25,6 +25,7 @@ import { commit, stateLevel, version } from '../base/version.ts'
 import { cdiSupportOf } from '../containers/cdi/edits.ts'
 import { describedCdiDirectories } from '../containers/docker/docker-describe.ts'
 import type { Executor } from '../containers/executor.ts'
+import { readHardwareId } from './hardware-id.ts'
 import { HardwareWatch } from './hardware-watch.ts'
 import { describePorts, type PortDescription } from './port-description.ts'
 
@@ -275,7 +276,7 @@ export class DescriptionKeeper {
           stateLevel,
           hasSlotAddresses: true,
           agentCommit: commit,
-          ...defined({ listenPort: port }),
+          ...defined({ listenPort: port, hardwareId: readHardwareId() }),
         }
         const isChanged = this.#fault !== undefined || !equal(this.#engine, next)
         this.#fault = undefined

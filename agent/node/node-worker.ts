@@ -17,6 +17,7 @@ import {
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import { planShutdown } from '../../core/machine/task-order.ts'
 import { WorkerMachine } from '../../core/machine/worker.ts'
+import { nodeDomainId } from '../../core/object/domains/node-domain.ts'
 import { webUiId } from '../../core/object/domains/web-ui.ts'
 import type { NetworkDescription } from '../../core/object/node.ts'
 import { isEnded, type TaskReport } from '../../core/object/task.ts'
@@ -47,6 +48,7 @@ import { UnreachableNodes } from '../network/unreachable-nodes.ts'
 import { AuthClient } from '../outbound/auth-client.ts'
 import { realDisk } from '../storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../storage/locking-store.ts'
+import { meshKinds } from '../traffic/messages.ts'
 import { createDeviceFile, type DeviceFile } from '../worker/device-file.ts'
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
 import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
@@ -75,6 +77,8 @@ export interface NodeWorkerParts {
   readonly obstacle: () => string | undefined
   readonly isLocked: () => boolean
   readonly serveWebUi: (stream: MuxStream) => Promise<void>
+  /** Serves a client of the domain for nodes. */
+  readonly serveNodes: (stream: MuxStream) => Promise<void>
   /** Returns the size of the cluster and its heartbeat period, which is longer on metered links. */
   readonly cluster: () => { readonly nodeCount: number; readonly heartbeatMs: number }
   /** Called when the node's description or other data in its session request has changed. */
@@ -198,10 +202,12 @@ export class NodeWorker {
       dnsTable: names.dnsTable,
       wantTunnel: (nodeId) => services.tunnels.want(nodeId),
       checkTunnels: () => services.tunnels.recheck(),
-      relay: (stream) =>
-        Object(stream.header).nodeId === webUiId
-          ? parts.serveWebUi(stream)
-          : services.tunnels.relay(stream),
+      relay: async (stream) => {
+        const { nodeId, header } = Object(stream.header)
+        if (nodeId !== webUiId) return services.tunnels.relay(stream)
+        if (stream.kind === meshKinds.ping) return stream.end()
+        return header?.taskId === nodeDomainId ? parts.serveNodes(stream) : parts.serveWebUi(stream)
+      },
       onAccess: (batch) => this.#accessLogs.add(batch),
       askOutside: this.#authClient.ask,
     })

@@ -19,13 +19,14 @@ import type {
   FoundPath,
   MachineState,
   ManagerStatus,
-  OutsideAddress,
+  NodeDescription,
 } from '../../core/object/node.ts'
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { Task } from '../../core/object/task.ts'
 import { heartbeatMsOf } from '../../core/object/traffic-profile.ts'
 import { isVoter } from '../../core/raft/membership.ts'
 import type { Restored } from '../../core/raft/types.ts'
+import type { Reconnect } from '../../core/spec/cluster-json.ts'
 import type { View } from '../../core/store/view.ts'
 import type { IsStale } from '../../net/cluster/open-connections.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
@@ -63,6 +64,7 @@ import type { BackupParts } from './backup.ts'
 import { CloneWatch } from './clone-watch.ts'
 import { EpochExchange } from './epoch-exchange.ts'
 import { freeVolume } from './free-volume.ts'
+import { HttpsPath } from './https-path.ts'
 import { createLeaderJobs, type LeaderJobs } from './leader-jobs.ts'
 import { createLostNodeCaller, isMissingNode, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
@@ -83,6 +85,8 @@ import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
 import { TrustRepair } from './trust-repair.ts'
 import { createWebUi } from './web-ui.ts'
+
+type ManagerRoutes = Pick<NodeDescription, 'outsideAddresses' | 'isTunneled'>
 
 const pollMs = 50
 /**
@@ -105,6 +109,7 @@ export class ClusterNode {
   /** The handlers for messages and requests from other nodes. */
   readonly #handlers: HandlerTable = { messages: {}, requests: {}, streams: {} }
   readonly #peers: Peers
+  readonly #https: HttpsPath
   readonly #addresses: PeerAddresses
   readonly #services: PeerServices
   readonly #worker: NodeWorker
@@ -120,8 +125,8 @@ export class ClusterNode {
   readonly #membership: Membership
   #heartbeatMs = 0
   #sessionFailure: string | undefined
-  /** The managers' outside addresses that were in the last request for a session. */
-  #reportedAddresses: readonly OutsideAddress[] = []
+  /** How the last request for a session has described the way to the managers. */
+  #reportedRoutes: ManagerRoutes = {}
   readonly #recovery: ManagerRecovery
   readonly #lostNodes: LostNodeCaller
   readonly #serviceImages: ServiceImages
@@ -174,8 +179,24 @@ export class ClusterNode {
       log,
     })
     this.#peers = this.#createPeers()
+    this.#https = new HttpsPath({
+      ownId,
+      trust,
+      peers: this.#peers,
+      streams: () => this.#services.streams,
+      saved: identity.addressNotes,
+      adoptOverlay: (socket) => this.#worker.networks.adoptTcp(socket, new Uint8Array(0)),
+      onChange: () => {
+        this.#addresses.followManagers()
+        this.#followManagerAddresses()
+      },
+      clock,
+      log,
+      signal: this.#closing.signal,
+    })
     this.#addresses = new PeerAddresses({
       ownId,
+      https: this.#https,
       trust,
       peers: this.#peers,
       dropConnections: (isStale) => this.#dropConnections(isStale),
@@ -208,6 +229,7 @@ export class ClusterNode {
       services: this.#services,
       listenPort: () => this.#ownAddresses.listenPort,
       serveWebUi: createWebUi(options, { node: this, signal: this.#closing.signal }),
+      serveNodes: (stream) => this.#https.serve(stream),
       isLocking: () => this.#lifecycle.isLocking,
       obstacle: () => (this.#clones.isCopy ? 'it is a copy of another node' : undefined),
       isLocked: () => this.isLocked,
@@ -283,6 +305,7 @@ export class ClusterNode {
       this.#tableCatchUp.handlers,
       this.#epochs.handlers,
       this.#peers.handlers,
+      this.#https.handlers,
       { streams: this.usage.streams },
       this.storage.handlers,
       ...this.#services.nodeHandlers(),
@@ -519,9 +542,10 @@ export class ClusterNode {
   }
 
   /** Tells this node where its managers are. Throws `bad-request` or `conflict`. */
-  async reconnect(targets: readonly string[]): Promise<Reconnection> {
+  async reconnect(request: Reconnect): Promise<Reconnection> {
     this.checkNotCopy()
-    return reconnect(targets, {
+    return reconnect(request, {
+      https: this.#https,
       identity: () => this.identity,
       changeIdentity: (change) => this.#changeIdentity(change),
       search: this.#search,
@@ -791,6 +815,7 @@ export class ClusterNode {
       onFatal,
       identity: () => this.identity,
       machine: () => this.#ownAddresses.machine,
+      domainAddresses: () => [...this.#https.contacts, ...this.#https.tunnels],
       isConnected: () => this.#isConnected(),
       isMissingNode: () => isMissingNode(this.#manager?.machine),
       onOwnKeys: (address) => this.#clones.checkAddress(address),
@@ -837,6 +862,7 @@ export class ClusterNode {
         this.#worker.assign(assignments)
         this.#upgrades.assign(assignments)
         if (assignments.outsideAddresses) this.#addresses.setShared(assignments.outsideAddresses)
+        if (assignments.nodeDomain !== undefined) this.#https.announce(assignments.nodeDomain)
       },
       onTable: (change) => {
         if (!this.trust.takeChange(change)) this.#session.renew()
@@ -1032,13 +1058,12 @@ export class ClusterNode {
     if (described === undefined) return undefined
     this.#worker.lease.endRestart()
     const { fault } = described
-    const { found } = this.#addresses.managers
     const { ids } = this.#worker.unreachable
     const { secondWriters } = this.#worker.host
-    this.#reportedAddresses = found
+    this.#reportedRoutes = this.#managerRoutes()
     const description = {
       ...described.description,
-      ...(found.length > 0 && { outsideAddresses: found }),
+      ...this.#reportedRoutes,
       ...(ids.length > 0 && { unreachableNodes: ids }),
       ...(secondWriters.length > 0 && { secondWriters }),
     }
@@ -1088,16 +1113,26 @@ export class ClusterNode {
     return this.#session.isOpen && (raft === undefined || raft.leaderId !== undefined)
   }
 
+  #managerRoutes(): ManagerRoutes {
+    const { found } = this.#addresses.managers
+    return {
+      ...(found.length > 0 && { outsideAddresses: found }),
+      ...(this.#https.isUsed && { isTunneled: true }),
+    }
+  }
+
   /** Uses the managers' outside addresses for overlays, reports them, and saves them. */
   #followManagerAddresses(): void {
     if (this.#closing.signal.aborted) return
     this.#worker.networks.followAddresses()
-    if (!equal(this.#addresses.managers.found, this.#reportedAddresses)) this.#session.renew()
+    if (!equal(this.#managerRoutes(), this.#reportedRoutes)) this.#session.renew()
     this.#changeIdentity((identity) => {
       const { managers } = this.#addresses
       const { addressNotes: notes } = identity
-      const isSaved = equal(notes?.managers, managers) || this.#closing.signal.aborted
-      return isSaved ? identity : { ...identity, addressNotes: withManagers(notes, managers) }
+      const met = notes && equal(notes.managers, managers) ? notes : withManagers(notes, managers)
+      const addressNotes = this.#https.addTo(met)
+      const isSaved = equal(notes, addressNotes) || this.#closing.signal.aborted
+      return isSaved ? identity : { ...identity, addressNotes }
     }).catch((error: unknown) => {
       this.#options.log('warn', 'node.address-not-saved', { reason: reasonOf(error) })
     })

@@ -16,6 +16,7 @@ import type { Peers } from '../../net/cluster/peers.ts'
 import { type Address, formatAddress } from '../../net/cluster/tcp.ts'
 import type { ManagerAddresses } from '../keys/address-notes.ts'
 import type { Trust } from '../keys/trust.ts'
+import type { HttpsPath } from './https-path.ts'
 
 export interface PeerAddressesOptions {
   readonly ownId: NodeId
@@ -23,6 +24,7 @@ export interface PeerAddressesOptions {
   readonly peers: Pick<Peers, 'setAddresses' | 'setFoundAddresses'>
   readonly dropConnections: (isStale: IsStale) => void
   readonly saved: ManagerAddresses | undefined
+  readonly https: Pick<HttpsPath, 'tunnels' | 'noteFound' | 'noteDialed' | 'locate' | 'isUsed'>
   /** Called when `managers` has changed, or when `locate` may give another result. */
   readonly onChange: () => void
 }
@@ -65,6 +67,11 @@ export class PeerAddresses {
 
   /** Records that a node has authenticated at an address. */
   setFound(nodeId: NodeId, address: Address): void {
+    if (address.tunnel !== undefined) {
+      this.#options.https.noteFound(address)
+      // The member table may not list this manager yet.
+      return this.#options.peers.setFoundAddresses(nodeId, [...this.#extraOf(nodeId), address])
+    }
     const text = formatAddress(address)
     // A manager that also answers at its advertised address keeps its other address.
     if (text === this.#advertised.get(nodeId)) return
@@ -75,14 +82,21 @@ export class PeerAddresses {
 
   setShared(shared: readonly OutsideAddress[]): void {
     this.#shared = shared.filter(({ id }) => id !== this.#options.ownId)
-    for (const id of this.#advertised.keys()) this.#setExtra(id)
+    this.followManagers()
     this.#notify()
+  }
+
+  /** Updates the managers' addresses after the HTTPS path has changed. */
+  followManagers(): void {
+    for (const id of this.#advertised.keys()) this.#setExtra(id)
   }
 
   /** Records a connection that this node has opened. `ip` differs from a host name in `address`. */
   noteDialed(nodeId: NodeId, address: Address, ip: string): void {
     const advertised = this.#advertised.get(nodeId)
     if (advertised === undefined) return
+    this.#options.https.noteDialed(address)
+    if (address.tunnel !== undefined) return
     if (formatAddress(address) === advertised) this.#used.delete(nodeId)
     else this.#used.set(nodeId, { host: ip, port: address.port })
     this.setFound(nodeId, address)
@@ -92,6 +106,7 @@ export class PeerAddresses {
   /** Adds the addresses at which a manager is reached to those that it has reported for overlays. */
   locate(node: OverlayNode): OverlayNode {
     if (!node.isManager) return node
+    if (this.#options.https.isUsed) return this.#options.https.locate(node)
     const used = this.#used.get(node.id)
     const possible = node.hasDataPathAddress === true ? [] : this.#extraOf(node.id)
     const hosts = [...(used === undefined ? [] : [used]), ...possible].map(({ host }) => host)
@@ -153,7 +168,8 @@ export class PeerAddresses {
   }
 
   #setExtra(nodeId: NodeId): void {
-    this.#options.peers.setFoundAddresses(nodeId, this.#extraOf(nodeId))
+    const tunnels = this.#advertised.has(nodeId) ? this.#options.https.tunnels : []
+    this.#options.peers.setFoundAddresses(nodeId, [...this.#extraOf(nodeId), ...tunnels])
   }
 
   #notify(): void {

@@ -5,6 +5,7 @@
 // Nothing changes on this machine until a manager has accepted the request. The request can be
 // repeated, so a crash at any point is repaired by running the command again.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { keyInCertificate } from '../../net/secure/certificate.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
@@ -25,7 +26,7 @@ import {
 import type { ClusterNode } from './node.ts'
 import type { NodeOptions } from './node-options.ts'
 
-type ReadmitRequest = Pick<JoinRequest, 'token' | 'remoteAddresses' | 'availability'>
+type ReadmitRequest = Pick<JoinRequest, 'token' | 'remoteAddresses' | 'availability' | 'proxy'>
 
 /** The part of a node's state that a manager replaces when it re-admits the node. */
 interface Renewal {
@@ -62,7 +63,10 @@ async function requestRenewal(
   { nodeId, clusterId, certificate, successions, address, addressNotes }: NodeIdentity,
 ): Promise<Renewal> {
   const token = parseJoinToken(request.token)
-  const addresses = managersOf(request, token.addresses)
+  const addresses = managersOf(
+    { ...defined({ proxy: addressNotes?.proxy }), ...request },
+    token.addresses,
+  )
   const nodeKeys = await NodeKeys.load({ disk: realDisk, directory: options.stateDirectory })
   const { availability } = request
   const body: ReadmitRequestMessage = {

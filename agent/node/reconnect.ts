@@ -3,6 +3,7 @@
 
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
+import type { Reconnect } from '../../core/spec/cluster-json.ts'
 import { type Address, formatAddress } from '../../net/cluster/tcp.ts'
 import { joinPort, parseJoinToken } from '../../net/secure/join-token.ts'
 import { splitHostPort } from '../base/addresses.ts'
@@ -10,12 +11,15 @@ import type { Clock } from '../base/clock.ts'
 import { contactsMax, withContacts } from '../keys/address-notes.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
 import type { Trust } from '../keys/trust.ts'
+import { httpsAddressesOf } from './https-address.ts'
+import type { HttpsPath } from './https-path.ts'
 import type { ManagerSearch } from './manager-search.ts'
 import type { AddressResult, Reconnection } from './requests.ts'
 
 export interface ReconnectParts {
   readonly identity: () => NodeIdentity
   readonly changeIdentity: (change: (identity: NodeIdentity) => NodeIdentity) => Promise<void>
+  readonly https: Pick<HttpsPath, 'proxy' | 'setProxy'>
   readonly search: Pick<ManagerSearch, 'visit'>
   readonly trust: Pick<Trust, 'managers'>
   readonly isConnected: () => boolean
@@ -34,22 +38,28 @@ const pollMs = 50
  * Throws `bad-request` for an invalid target.
  */
 export async function reconnect(
-  targets: readonly string[],
+  { addresses: targets, proxy }: Reconnect,
   parts: ReconnectParts,
 ): Promise<Reconnection> {
   const { isConnected, clock } = parts
   const addresses = parseTargets(targets, defaultPort(parts))
-  const examineAll = (): Promise<readonly AddressResult[]> =>
-    Promise.all(addresses.map((address) => examine(address, parts)))
+  const tunnels = httpsAddressesOf(addresses, proxy ?? parts.https.proxy, { isRequired: !!proxy })
+  const examineAll = async (): Promise<readonly AddressResult[]> => {
+    // A new proxy must show that it works, because it replaces one that may.
+    const direct = await Promise.all((proxy ? [] : addresses).map((each) => examine(each, parts)))
+    if (direct.some(({ type }) => type !== 'no-response')) return direct
+    return [...direct, ...(await Promise.all(tunnels.map((each) => examine(each, parts))))]
+  }
   const results = await examineAll()
+  const has = (type: AddressResult['type']): boolean => results.some((each) => each.type === type)
+  if (proxy !== undefined && (has('manager') || has('refused'))) parts.https.setProxy(proxy)
   // An address that has not responded is kept too, because its manager may still be starting.
   const useful = results.filter(({ type }) => type !== 'other-cluster' && type !== 'self')
-  const contacts = useful.map(({ address }) => address)
+  const contacts = useful.map(({ address }) => address).filter((text) => parseNodeAddress(text))
   await parts.changeIdentity((identity) => ({
     ...identity,
     addressNotes: withContacts(identity.addressNotes, contacts),
   }))
-  const has = (type: AddressResult['type']): boolean => results.some((each) => each.type === type)
   const waitMs = has('manager') ? connectMsMax : has('refused') ? refusedMsMax : 0
   const deadlineMs = clock.steadyMs() + waitMs
   while (!isConnected() && !parts.isLocked() && clock.steadyMs() < deadlineMs) {

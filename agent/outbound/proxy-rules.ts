@@ -39,15 +39,24 @@ export function proxySettingsOf(env: Readonly<Record<string, string | undefined>
 export function proxyFor(url: URL, settings: ProxySettings): URL | undefined {
   const given = url.protocol === 'https:' ? settings.https : settings.http
   if (given === undefined || given === '' || isDirect(url, settings.none ?? '')) return undefined
-  const hasScheme = /^[a-z][a-z\d+.-]*:\/\//i.test(given)
-  const proxy = URL.parse(hasScheme ? given : `http://${given}`)
-  if (proxy !== null && isUsable(proxy)) return proxy
+  const proxy = parseProxy(given)
+  if (proxy !== undefined) return proxy
   const name = url.protocol === 'https:' ? 'HTTPS_PROXY' : 'HTTP_PROXY'
   const text = `${name}=${withoutCredentials(given)} is not a valid proxy; use http://HOST:PORT, https:// or socks5://`
-  const help = /[%#/?].*@/.test(given.replace('://', ''))
+  throw new CodedError('invalid-argument', text + proxyHelpFor(given))
+}
+
+/** Parses a URL, or the HOST:PORT of an HTTP proxy. */
+export function parseProxy(text: string): URL | undefined {
+  const proxy = URL.parse(/^[a-z][a-z\d+.-]*:\/\//i.test(text) ? text : `http://${text}`)
+  return proxy !== null && isUsable(proxy) ? proxy : undefined
+}
+
+/** Returns a clause for the error about an invalid proxy, if its credentials are the likely cause. */
+export function proxyHelpFor(text: string): string {
+  return /[%#/?].*@/.test(text.replace('://', ''))
     ? '; in the credentials, write % # / ? as %25 %23 %2F %3F'
     : ''
-  throw new CodedError('invalid-argument', text + help)
 }
 
 function isUsable({ protocol, hostname, username, password }: URL): boolean {

@@ -3,14 +3,16 @@
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
+import { trackVolumes } from '../control/volume/volumes.ts'
 import { agentCapabilities } from '../object/agent-capability.ts'
 import { type Cluster, nameLabel, trustedNodesLabel, trustedNodesOf } from '../object/cluster.ts'
+import { nodeDomainLabel } from '../object/domains/node-domain.ts'
 import type { Node } from '../object/node.ts'
 import { labelWarnings } from '../spec/ignored-labels.ts'
 import { validateCluster } from '../spec/validate.ts'
 import { keepClusterName } from '../store/cluster-name.ts'
 import type { Draft } from '../store/draft.ts'
-import { allManagersSupport } from '../store/level.ts'
+import { allManagersSupport, requireCapability } from '../store/level.ts'
 import { settingsVersionOf } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import { revokeTokens } from './join-token.ts'
@@ -39,6 +41,9 @@ export function initCluster(
     ...defined({ unlockKey: command.unlockKey, firstAgentLevel: command.firstAgentLevel }),
     ...(trustedNodesLabel in command.spec.labels && {
       stateLevel: agentCapabilities['trusted-nodes'].level,
+    }),
+    ...(nodeDomainLabel in command.spec.labels && {
+      stateLevel: agentCapabilities['node-domain'].level,
     }),
     defaultAddressPool: command.defaultAddressPool,
     subnetSize: command.subnetSize,
@@ -80,6 +85,11 @@ export function updateCluster(
   if (command.nextKey !== undefined) revokeTokens(draft)
   followTrustedNodes(draft, cluster.spec)
   const { labels } = command.spec
+  if (labels[nodeDomainLabel] !== cluster.spec.labels[nodeDomainLabel]) {
+    // Existing volumes are adopted only while the state level is low.
+    trackVolumes(draft)
+    requireCapability(draft, 'node-domain')
+  }
   const warnings = labelWarnings({ place: 'cluster', owner: 'the cluster', labels })
   return { id: cluster.id, warnings }
 }

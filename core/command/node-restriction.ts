@@ -11,7 +11,6 @@ import { lanNetworksOf } from '../allocate/lan-services.ts'
 import { mayUseMac } from '../allocate/mac.ts'
 import { plainAddress } from '../base/address.ts'
 import { isHostPort } from '../object/domains/host-route.ts'
-import { webUiName } from '../object/domains/web-ui-name.ts'
 import { lanSideOf } from '../object/lan.ts'
 import { isLeased } from '../object/lease.ts'
 import type { NodeDescription, UnavailablePort } from '../object/node.ts'
@@ -24,7 +23,7 @@ import {
   type TaskStatus,
 } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
-import { routesOfService } from '../store/hosts.ts'
+import { agentOwners, routesOfService } from '../store/hosts.ts'
 
 type Rules<Report, Subject> = {
   readonly [Field in keyof Required<Report>]: (
@@ -110,6 +109,10 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   // Other nodes dial these addresses only in addition to those that they know. A node has one address
   // for each manager, so it cannot outvote the other nodes (core/store/outside-addresses.ts).
   outsideAddresses: (all) => [...new Map(all.map((each) => [each.id, each])).values()],
+  // The node's gateway replaces this field (agent/manager/session-router.ts).
+  publicAddress: own,
+  // A false report only makes commands ask for --force, or refuse this node's promotion.
+  isTunneled: own,
   // A node that reports false routes can exclude only itself from a network, never another node
   // (core/allocate/networks.ts).
   network: condensedRoutes,
@@ -117,6 +120,7 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   isDiskReadOnly: own,
   // These fields are only displayed, and are presented as the node's own report about itself.
   fullDisk: own,
+  hardwareId: own,
   stallSeconds: own,
   findings: own,
   secondWriters: own,
@@ -196,7 +200,7 @@ function ownEndpoint(draft: Draft, task: Task, report: TaskEndpoint): readonly T
  */
 function isPublished(draft: Draft, { port, protocol, service: name }: UnavailablePort): boolean {
   const service = draft.named('service', name)
-  if (service === undefined) return name === webUiName && draft.cluster()?.webUi !== undefined
+  if (service === undefined) return agentOwners(draft).some(({ spec }) => spec.name === name)
   if (isHostPort({ port, protocol }) && routesOfService(draft, service).length > 0) return true
   const { ports } = service.endpoint
   return ports.some((each) => each.publishedPort === port && each.protocol === protocol)

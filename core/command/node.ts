@@ -131,6 +131,10 @@ export function updateNode(
   if (isDemoted) checkDemotion(draft, node, context)
   const isPromoted = node.spec.role === 'worker' && command.spec.role === 'manager'
   if (isPromoted) checkLevel(draft, agentOf(node))
+  if (isPromoted && node.description?.isTunneled) {
+    const text = `node ${nodeName(node)} connects through HTTPS, which only workers can do: open the cluster port between it and the managers, and restart its agent`
+    throw new CodedError('failed-precondition', text)
+  }
   const ofWindow = acceptWindow(draft, command.spec.labels, node)
   const kept = command.spec.availability === 'drain' ? withRunningFleets(node, []) : node
   const put = (): Node => draft.put<Node>({ ...kept, spec: command.spec })

@@ -41,6 +41,8 @@ export interface Assignments {
    * because a released leader does not know them.
    */
   readonly outsideAddresses?: readonly OutsideAddress[]
+  /** The domain at which the managers accept HTTPS, or the empty text. An absent field means no change. */
+  readonly nodeDomain?: string
   /** All orders for this node's volume groups. An absent field means the same as for `sites`. */
   readonly storage?: StorageOrders
   /**

@@ -20,7 +20,11 @@ import { orderChanges, orderOf } from '../dispatch/upgrade-orders.ts'
 import { nodeName, type OutsideAddress } from '../object/node.ts'
 import { upgradeId } from '../object/upgrade.ts'
 import type { Applied } from '../store/change.ts'
-import { changesOutsideAddresses, outsideAddressesOf } from '../store/outside-addresses.ts'
+import {
+  announcedDomainOf,
+  changesOutsideAddresses,
+  outsideAddressesOf,
+} from '../store/outside-addresses.ts'
 import { isKept } from './kept-stacks.ts'
 import type { ManagerContext } from './manager-context.ts'
 import { noChange, PathFeed } from './path-feed.ts'
@@ -35,6 +39,7 @@ interface Feeds {
   readonly paths: PathFeed
   readonly storage: OrderFeed
   outsideAddresses: readonly OutsideAddress[]
+  nodeDomain: string | undefined
 }
 
 export class Assigner {
@@ -135,6 +140,7 @@ export class Assigner {
       paths: new PathFeed(() => committed),
       storage: new OrderFeed(committed, { bugs, previous: this.#feeds?.storage }),
       outsideAddresses: outsideAddressesOf(committed),
+      nodeDomain: announcedDomainOf(committed),
     }
     this.#isStale = false
     for (const nodeId of this.#open) this.#assignAll(nodeId, nowMs)
@@ -154,6 +160,10 @@ export class Assigner {
       if (this.#open.has(nodeId)) this.#assign(nodeId, change)
     }
     if (changesOutsideAddresses(applied)) this.#shareAddresses(feeds)
+    const nodeDomain = announcedDomainOf(this.#context.store.committed)
+    if (nodeDomain !== undefined && nodeDomain !== feeds.nodeDomain)
+      for (const nodeId of this.#open) this.#assign(nodeId, { ...noChange, nodeDomain })
+    feeds.nodeDomain = nodeDomain
     const storage = feeds.storage.take(applied)
     if (changesOffline(applied)) {
       // The setting that decides which secrets may be stored on disk has changed. Incremental
@@ -214,6 +224,7 @@ export class Assigner {
       upgrade: order && { order },
       storage: feeds.storage.complete(nodeId),
       outsideAddresses: feeds.outsideAddresses,
+      nodeDomain: feeds.nodeDomain,
     })
     const complete = completeAssignments(committed, nodeId, parts)
     // A frozen box that gives up its own tasks must not start the restored ones instead.

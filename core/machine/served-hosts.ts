@@ -4,7 +4,7 @@
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
-import type { ServiceId, TaskId } from '../base/id.ts'
+import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { changedKeys, Groups, SortedRows } from '../base/maps.ts'
 import type { HostSite, HostTable, HostUpstream, IngressBackend } from '../dispatch/host-table.ts'
 import { emptyMesh, listeningPort, type MeshState } from '../dispatch/mesh.ts'
@@ -19,6 +19,7 @@ import {
   siteForDisk,
 } from '../dispatch/sites.ts'
 import { webUiId } from '../object/domains/web-ui.ts'
+import { isAgentRoute } from '../object/domains/web-ui-name.ts'
 import { ingressPolicyOf } from '../object/ingress-labels.ts'
 import { soleListeningPort } from '../object/task.ts'
 import { localPolicy, ownBackend } from './published-ports.ts'
@@ -241,9 +242,6 @@ function upstreamKey({ serviceId, port, peerIds }: Target): string {
   return port === listeningPort ? serviceId : `${serviceId}:${port}`
 }
 
-/** The traffic process passes the clients of this backend to its own agent. */
-const webUiBackend: IngressBackend = { taskId: webUiId, nodeId: webUiId, port: 443 }
-
 function upstreamOf(
   target: Target,
   known: {
@@ -274,7 +272,10 @@ function upstreamOf(
       service?.policy ?? ingressPolicyOf(own.at(-1)?.task.serviceLabels ?? {}),
       own,
     ),
-    backends: target.serviceId === webUiId ? [webUiBackend] : [...here, ...there],
+    // The traffic process passes the clients of this pseudo node to its own agent.
+    backends: isAgentRoute(target.serviceName)
+      ? [{ taskId: asId(target.serviceId), nodeId: webUiId, port: 443 }]
+      : [...here, ...there],
   }
 }
 

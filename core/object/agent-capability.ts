@@ -48,6 +48,8 @@ export const agentCapabilities = {
   middleware: level(4, 'this proxy feature'),
   /** The agent keeps a VOLUME path in the named volume above it. */
   'nested-volumes': level(4, 'nested volumes'),
+  /** An older leader would not serve the route. */
+  'node-domain': level(6, 'a domain for nodes'),
   /** An older leader would ignore a node's `backupName`, and an older node lists no tags of backups. */
   'node-replacement': level(5, 'the replacement of nodes'),
   /** An older leader would connect the nodes' networks and ports (node-scope.ts). */

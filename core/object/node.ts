@@ -227,6 +227,12 @@ export interface NodeDescription {
    * its networks.
    */
   readonly network?: NetworkDescription
+  /** The address from which the node's manager sees it connect, unless that is the node's own address. */
+  readonly publicAddress?: string
+  /** The machine's serial number, or else a MAC address. It differs between copies of a disk image. */
+  readonly hardwareId?: string
+  /** True if the node reaches the managers through HTTPS (domains/node-domain.ts). */
+  readonly isTunneled?: boolean
   /** The addresses at which this node has reached managers, apart from the advertised ones. */
   readonly outsideAddresses?: readonly OutsideAddress[]
   /** The nodes on this node's overlay networks that are up, but do not respond on any path. */

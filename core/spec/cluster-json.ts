@@ -27,7 +27,9 @@ import {
   unlessZero,
   word,
 } from '../base/schema.ts'
-import type { Cluster, ClusterSpec } from '../object/cluster.ts'
+import { type Cluster, type ClusterSpec, trustedNodesLabel } from '../object/cluster.ts'
+import { nodeDomainLabel } from '../object/domains/node-domain.ts'
+import { pickLabels } from '../object/meta.ts'
 import { driverJson, formatMeta } from './common-json.ts'
 import { formatTls, type TlsInfo } from './node-json.ts'
 import { builtinPool, validateCluster, validateSwarmInit } from './validate.ts'
@@ -171,7 +173,8 @@ function mergeSpec(sent: Sent, inForce: ClusterSpec): ClusterSpec {
   }
   return {
     name: inForce.name,
-    labels: sent.labels ?? {},
+    // Some clients send no labels, and must not end the protection or the connections of a fleet.
+    labels: { ...pickLabels(inForce.labels, [trustedNodesLabel, nodeDomainLabel]), ...sent.labels },
     orchestration: { ...inForce.orchestration, ...sent.orchestration },
     raft: { ...inForce.raft, ...sent.raft },
     dispatcher: { ...inForce.dispatcher, ...sent.dispatcher },
@@ -298,6 +301,8 @@ export interface SwarmJoin {
   readonly remoteAddresses: readonly string[]
   readonly joinToken: string
   readonly availability: 'active' | 'pause' | 'drain'
+  /** The URL of the proxy through which the node reaches the managers' domain. Docker has no such field. */
+  readonly proxy?: string
 }
 
 const joinFields: FieldMap<SwarmJoin> = {
@@ -306,6 +311,7 @@ const joinFields: FieldMap<SwarmJoin> = {
   dataPathAddress: unlessZero('DataPathAddr', string),
   remoteAddresses: always('RemoteAddrs', strings, []),
   joinToken: always('JoinToken', string, ''),
+  proxy: unlessZero('Proxy', string),
   availability: always('Availability', availabilityJson, 'active'),
 }
 const joinJson = object<SwarmJoin>(joinFields)
@@ -352,13 +358,22 @@ export function parseRecover(body: unknown): Recover {
   return parseAs(recoverJson, body)
 }
 
-const reconnectJson = object<{ readonly addresses: readonly string[] }>({
+/** The parameters of POST /skep/reconnect. */
+export interface Reconnect {
+  /** The addresses of managers, or join tokens. */
+  readonly addresses: readonly string[]
+  /** Replaces the node's proxy. The empty text removes it. */
+  readonly proxy?: string
+}
+
+const reconnectJson = object<Reconnect>({
   addresses: always('Addresses', strings, []),
+  proxy: given('Proxy', string),
 })
 
-/** Returns the addresses and join tokens from the body of POST /skep/reconnect. Throws `bad-request`. */
-export function parseReconnect(body: unknown): readonly string[] {
-  return parseAs(reconnectJson, body).addresses
+/** Parses the body of POST /skep/reconnect. Throws `bad-request`. */
+export function parseReconnect(body: unknown): Reconnect {
+  return parseAs(reconnectJson, body)
 }
 
 const unlockJson = object<{ readonly unlockKey: string }>({

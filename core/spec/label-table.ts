@@ -4,6 +4,7 @@
 // test/core/spec/label-table.test.ts compares it with the source and with docs/labels.md.
 
 import type { CapabilityOf } from '../object/agent-capability.ts'
+import { nodeDomainFault } from '../object/domains/node-domain.ts'
 import { addressLabelFault } from '../object/fixed-address.ts'
 import { hasQuotedDevice } from '../object/host-access.ts'
 import { domainNameFault, linksFault, nameScopes } from '../object/name-scope.ts'
@@ -321,6 +322,12 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'skep.link': {
     places: ['cluster'],
     fault: oneOf(...trafficProfiles),
+    grant: 'free',
+    quoted: 'always',
+  },
+  'skep.node-domain': {
+    places: ['cluster'],
+    fault: nodeDomainFault,
     grant: 'free',
     quoted: 'always',
   },

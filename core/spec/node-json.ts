@@ -80,8 +80,14 @@ export function formatNode(node: Node, extras: NodeExtras = {}): unknown {
     Status: compact({ State: state, Message: message, Addr: address }),
     ManagerStatus: extras.manager === undefined ? undefined : formatManager(extras.manager),
     Agent: node.description === undefined ? undefined : formatAgent(node.description),
+    Machine: node.description && formatMachine(node.description),
     DeafPorts: node.description?.deafPorts?.map(formatDeafPort),
   })
+}
+
+/** Formats what tells boxes from one disk image apart. This is a Skep extension to the API. */
+function formatMachine({ publicAddress, hardwareId, isTunneled }: NodeDescription): unknown {
+  return compact({ PublicAddr: publicAddress, HardwareID: hardwareId, UsesHTTPS: isTunneled })
 }
 
 /** Formats the agent's version, which is a Skep extension to the API. */

@@ -3,7 +3,7 @@
 // out of date.
 
 import { parseBug } from '../base/bugs.ts'
-import { webUiName } from '../object/domains/web-ui-name.ts'
+import { isAgentRoute } from '../object/domains/web-ui-name.ts'
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import type { View } from '../store/view.ts'
 import { findAddressConditions } from './address-conditions.ts'
@@ -62,7 +62,7 @@ function unavailablePorts(view: View, node: Node): readonly FoundCondition[] {
     const service = view.named('service', port.service)
     // A port is skipped if its service no longer exists. A node without the cluster state cannot
     // tell whether the service exists, so such a node always reports the port.
-    if (service === undefined && port.service !== webUiName && view.cluster() !== undefined)
+    if (service === undefined && !isAgentRoute(port.service) && view.cluster() !== undefined)
       return []
     const title = `${nodeName(node)} cannot listen on port ${port.port}/${port.protocol} of ${port.service}`
     return {

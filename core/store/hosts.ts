@@ -5,10 +5,12 @@
 
 import type { ServiceId } from '../base/id.ts'
 import { changedKeys, memoized } from '../base/maps.ts'
+import type { ClusterSpec } from '../object/cluster.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
 import type { HostRoute, HttpsMode } from '../object/domains/host-route.ts'
+import { labelsOfNodeDomain, nodeDomainId, nodeDomainOf } from '../object/domains/node-domain.ts'
 import { isReservedByWebUi, labelsOfWebUi, type WebUi, webUiId } from '../object/domains/web-ui.ts'
-import { webUiName } from '../object/domains/web-ui-name.ts'
+import { isAgentRoute, nodeDomainName, webUiName } from '../object/domains/web-ui-name.ts'
 import { type IngressScope, parseScope } from '../object/ingress-scope.ts'
 import { offlineLabel, offlineSecretsLabel, type Secret, versionLabel } from '../object/secret.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
@@ -29,7 +31,7 @@ export interface ServiceRoute {
   readonly service: RouteOwner
 }
 
-/** A service, or the web UI. */
+/** A service, the web UI or the domain for nodes. */
 export interface RouteOwner {
   readonly id: ServiceId
   readonly updatedAtMs: number
@@ -62,7 +64,7 @@ const answers = new WeakMap<object, { readonly basis: readonly object[]; readonl
 /** Returns all hosts, sorted by name. The same map is returned until its inputs change. */
 export function hostsOf(view: View): Hosts {
   const turn = view.turnOfHosts()
-  const token = turn[0] ?? view.cluster()?.webUi
+  const token = turn[0] ?? agentOwners(view)[0]
   if (token === undefined) return noHosts
   const basis = [...turn, view.cluster() ?? noHosts]
   const had = answers.get(token)
@@ -90,9 +92,9 @@ function collectHosts(view: View): Hosts {
     .toSorted((a, b) => a.createdAtMs - b.createdAtMs || compare(a.id, b.id))
   const byName = new Map<string, Map<string, ServiceRoute>>()
   const webUi = view.cluster()?.webUi
-  for (const service of [...webUiOwner(view), ...services]) {
+  for (const service of [...agentOwners(view), ...services]) {
     for (const route of routesOfService(view, service)) {
-      if (service.id !== webUiId && isReservedByWebUi(webUi, route.name)) continue
+      if (!isAgentRoute(service.spec.name) && isReservedByWebUi(webUi, route.name)) continue
       const byPath = byName.get(route.name) ?? new Map<string, ServiceRoute>()
       if (!byPath.has(route.path))
         byName.set(route.name, byPath.set(route.path, { route, service }))
@@ -113,10 +115,18 @@ const ownerOfWebUi = memoized((webUi: WebUi): readonly RouteOwner[] => [
   },
 ])
 
-/** Returns the owner of the web UI's route, or nothing while the web UI has no address. */
-export function webUiOwner(view: Pick<View, 'cluster'>): readonly RouteOwner[] {
-  const webUi = view.cluster()?.webUi
-  return webUi === undefined ? [] : ownerOfWebUi(webUi)
+const ownerOfNodeDomain = memoized((spec: ClusterSpec): readonly RouteOwner[] => {
+  const domain = nodeDomainOf(spec)
+  const labels = domain === undefined ? undefined : labelsOfNodeDomain(domain)
+  return labels
+    ? [{ id: nodeDomainId, updatedAtMs: 0, spec: { name: nodeDomainName, labels } }]
+    : []
+})
+
+/** Returns the owners of the routes that the agents serve themselves. */
+export function agentOwners(view: Pick<View, 'cluster'>): readonly RouteOwner[] {
+  const { webUi, spec } = view.cluster() ?? {}
+  return [...(webUi ? ownerOfWebUi(webUi) : []), ...(spec ? ownerOfNodeDomain(spec) : [])]
 }
 
 /** Returns the routes of services that are not served, because the web UI has reserved their name. */

@@ -5,6 +5,7 @@
 
 import { isRemoteUnicast, parseIp, parseNodeAddress } from '../base/address.ts'
 import { equal } from '../base/equal.ts'
+import { nodeDomainLabel, nodeDomainOf } from '../object/domains/node-domain.ts'
 import { type Node, type OutsideAddress, outsideAddressesMax } from '../object/node.ts'
 import type { Applied } from './change.ts'
 import type { View } from './view.ts'
@@ -39,6 +40,12 @@ export function outsideHostsOf(view: View): ReadonlyMap<string, readonly string[
       all.flatMap(({ address }) => parseNodeAddress(address)?.host ?? []),
     ]),
   )
+}
+
+/** Returns the domain for nodes, the empty text if it was turned off, or undefined if the cluster has never had one. */
+export function announcedDomainOf(view: View): string | undefined {
+  const spec = view.cluster()?.spec
+  return spec?.labels[nodeDomainLabel] === undefined ? undefined : (nodeDomainOf(spec) ?? '')
 }
 
 /** Reports whether the changes can affect the result of `outsideAddressesOf`. */

@@ -95,7 +95,8 @@ export interface PeerHandlers {
 export interface ConnectionOptions {
   readonly stream: SecureStream
   readonly host: string
-  readonly socket: Socket
+  readonly socket: Socket | undefined
+  readonly isTunneled: boolean
   readonly isDialer: boolean
   readonly hello: Hello
   readonly clock: SteadyClock
@@ -116,7 +117,9 @@ export interface ConnectionOptions {
 export interface Connection {
   readonly mux: Mux
   readonly proof: PeerProof
-  readonly socket: Socket
+  /** Absent on the manager's side of a tunnel, where the socket belongs to the web proxy. */
+  readonly socket: Socket | undefined
+  readonly isTunneled: boolean
   readonly connectionClass: ConnectionClass
   readonly isDialer: boolean
   readonly openedAtMs: number
@@ -137,7 +140,7 @@ export const closeGraceMs = 2_000
  * multiplexer.
  */
 export function createConnection(options: ConnectionOptions): Connection {
-  const { host, socket, isDialer, stream, clock } = options
+  const { host, socket, isTunneled, isDialer, stream, clock } = options
   const { peer: proof } = stream
   let role: PeerRole | undefined = proof.type === 'member' ? proof.role : undefined
   const connectionClass = proof.type === 'member' ? proof.lane : 'control'
@@ -169,7 +172,7 @@ export function createConnection(options: ConnectionOptions): Connection {
     role = next
   }
   const openedAtMs = clock.steadyMs()
-  return { mux, proof, socket, connectionClass, isDialer, openedAtMs, peer, setRole }
+  return { mux, proof, socket, isTunneled, connectionClass, isDialer, openedAtMs, peer, setRole }
 }
 
 /**

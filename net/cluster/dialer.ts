@@ -1,5 +1,6 @@
 // Opens a TCP connection and performs the handshake. If a node has several addresses, the attempts
-// start at short intervals and the first success wins, as in Happy Eyeballs (RFC 8305).
+// start at short intervals and the first success wins, as in Happy Eyeballs (RFC 8305). An address with a
+// tunnel is the last resort, and waits until the others have failed or have been silent for some seconds.
 
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
@@ -10,7 +11,7 @@ import type { Timers } from '../base/clock.ts'
 import type { Certificate } from '../secure/certificate.ts'
 import type { Identity, InitiatorOptions, TrustPolicy } from '../secure/handshake.ts'
 import { dialSecure, type HandshakeOptions, type SecureStream } from '../secure/secure-stream.ts'
-import { type Address, dial, formatAddress } from './tcp.ts'
+import { type Address, connectTimeoutMs, dial, formatAddress } from './tcp.ts'
 
 /** The delay between attempts on different addresses. */
 const staggerMs = 300
@@ -38,9 +39,11 @@ export async function dialStream(
   initiator: InitiatorOptions,
   options: DialOptions & Pick<HandshakeOptions, 'timeoutMs'>,
 ): Promise<DialedStream> {
-  const socket = await dial(address, options)
+  const nodeId = initiator.type === 'member' ? initiator.nodeId : undefined
+  const tunnel = await address.tunnel?.({ nodeId, signal: options.signal })
+  const socket = tunnel?.socket ?? (await dial(address, options))
   try {
-    const stream = await dialSecure(socket, initiator, options)
+    const stream = await dialSecure(tunnel?.link ?? socket, initiator, options)
     return { stream, socket }
   } catch (error) {
     if (!(error instanceof CodedError) || !['timeout', 'unavailable'].includes(error.code)) {
@@ -64,6 +67,8 @@ export async function dialFirst<T>(
      * Closes the result of an attempt that succeeded after another attempt had already been chosen.
      */
     readonly dispose: (late: T) => void
+    /** True if the last connection needed a tunnel, which then has no reason to wait. */
+    readonly isTunnelLikely?: boolean
   },
 ): Promise<T> {
   assert(addresses.length > 0, 'there is an address to try')
@@ -72,8 +77,16 @@ export async function dialFirst<T>(
   const done = new AbortController()
   const signal = AbortSignal.any([options.signal, done.signal])
   const errors: CodedError[] = []
+  let directCount = addresses.filter(({ tunnel }) => tunnel === undefined).length
+  const exhausted = Promise.withResolvers<void>()
+  if (directCount === 0) exhausted.resolve()
   const tryAddress = async (address: Address, index: number): Promise<T> => {
-    if (index > 0) await pause(index * staggerMs, { timers, signal })
+    const isLastResort = address.tunnel !== undefined && options.isTunnelLikely !== true
+    const pauseMs = index * staggerMs + (isLastResort ? connectTimeoutMs : 0)
+    const turn = pauseMs === 0 ? undefined : pause(pauseMs, { timers, signal })
+    if (turn) await (address.tunnel ? Promise.race([turn, exhausted.promise]) : turn)
+    // A node that has responded would give the same answer through the tunnel.
+    if (address.tunnel !== undefined && errors.some(isAnswer)) throw dialAborted()
     try {
       const value = await attempt(address, signal)
       if (!hasWon) {
@@ -84,6 +97,7 @@ export async function dialFirst<T>(
       throw dialAborted()
     } catch (error) {
       if (error instanceof CodedError) errors.push(error)
+      if (address.tunnel === undefined && --directCount === 0) exhausted.resolve()
       throw error
     }
   }
@@ -93,7 +107,7 @@ export async function dialFirst<T>(
     const bug = error instanceof AggregateError ? error.errors.find(isNotCoded) : error
     if (bug !== undefined) throw bug
     // An error that a node sent is more informative than a timeout on another address.
-    const answer = errors.find(({ code }) => code !== 'unavailable' && code !== 'timeout')
+    const answer = errors.find(isAnswer)
     throw answer ?? (options.signal.aborted ? errors[0] : joinFailures(errors)) ?? dialAborted()
   } finally {
     done.abort(reasonUnread)
@@ -174,6 +188,10 @@ function pause(ms: number, { timers, signal }: DialOptions): Promise<void> {
     if (signal.aborted) abort()
     else signal.addEventListener('abort', abort, { once: true })
   })
+}
+
+function isAnswer({ code }: CodedError): boolean {
+  return code !== 'unavailable' && code !== 'timeout'
 }
 
 function isNotCoded(error: unknown): boolean {

@@ -116,13 +116,14 @@ export class Keepalive {
     watch.messagesMoved = mux.messagesMoved
   }
 
-  #act({ mux, socket, connectionClass, isDialer }: Connection, watch: Watch): void {
+  #act({ mux, socket, isTunneled, connectionClass, isDialer }: Connection, watch: Watch): void {
     const { silentChecks, idleChecks, supersededAtMs = Infinity } = watch
     const isBulk = connectionClass === 'bulk'
+    // Through a tunnel, an overlay keeps the bulk connection open all day.
     const { silentChecksToPing, silentChecksMax } =
-      this.#wasMetered && !isBulk ? meteredLimits : usualLimits
+      this.#wasMetered && (!isBulk || isTunneled) ? meteredLimits : usualLimits
     const nowMs = this.#clock.steadyMs()
-    const fd = isBulk ? descriptorOf(socket) : undefined
+    const fd = isBulk && socket ? descriptorOf(socket) : undefined
     if (fd !== undefined) watch.guard.check(fd, nowMs)
     if (silentChecks >= silentChecksMax) {
       const silentMs = silentChecks * checkMs

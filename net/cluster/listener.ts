@@ -1,8 +1,10 @@
 // Listens on the cluster port. Each connection goes through admission control and the handshake,
 // and is passed on once the peer is authenticated. Invalid join tokens and access keys are counted
-// and rejected after a delay.
+// and rejected after a delay. Connections that arrive through HTTPS take the same steps, but only workers
+// and machines that join as workers may use them.
 
 import type { Server, Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { CodedError, hasCode, reasonOf, shortReasonOf } from '../../core/base/error.ts'
 import type { CredentialId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -11,7 +13,7 @@ import type { SteadyClock } from '../base/clock.ts'
 import { findPortHolder } from '../linux/port-holder.ts'
 import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
 import type { CertificateRole } from '../secure/certificate.ts'
-import type { Identity, TrustPolicy } from '../secure/handshake.ts'
+import type { HandshakeResponderOptions, Identity, TrustPolicy } from '../secure/handshake.ts'
 import { acceptSecure, handshakeTimeoutMs, type SecureStream } from '../secure/secure-stream.ts'
 import { type AdmissionLimits, createAdmission } from './admission.ts'
 import { isTakenByOther, type OtherProtocol } from './protocol-detection.ts'
@@ -31,7 +33,10 @@ export interface ListenerOptions {
   readonly clock: SteadyClock
   readonly log: Log
   readonly limits?: AdmissionLimits
-  readonly onStream: (stream: SecureStream, from: { host: string; socket: Socket }) => void
+  readonly onStream: (
+    stream: SecureStream,
+    from: { host: string; socket: Socket | undefined },
+  ) => void
 }
 
 export interface Listener {
@@ -40,6 +45,8 @@ export interface Listener {
    * assigned.
    */
   readonly address: Address
+  /** Takes a connection that a client at `host` has opened through HTTPS. */
+  readonly adopt: (link: Duplex, host: string) => void
   readonly counts: () => {
     readonly halfOpen: number
     readonly evicted: number
@@ -64,21 +71,19 @@ const backlog = 1_024
 export async function openListener(options: ListenerOptions): Promise<Listener> {
   const { clock, log, admitGuest, admitKey } = options
   const admission = createAdmission(clock, options.limits)
-  const sockets = new Set<Socket>()
+  const sockets = new Set<Duplex>()
   let wrongTokens = 0
   const mayLog = createLogBudget(clock)
 
-  const accept = async (socket: Socket): Promise<void> => {
-    const host = withoutMapping(socket.remoteAddress ?? '')
-    const pending = admission.enter(host, () => socket.destroy())
-    sockets.add(socket)
-    socket.on('close', () => {
-      sockets.delete(socket)
+  const accept = async (link: Duplex, host: string, socket?: Socket): Promise<void> => {
+    const pending = admission.enter(host, () => link.destroy())
+    sockets.add(link)
+    link.on('close', () => {
+      sockets.delete(link)
       pending.leave()
     })
-    if (options.others !== undefined && (await isTakenByOther(socket, options.others, clock)))
-      return
-    tune(socket)
+    if (socket && options.others && (await isTakenByOther(socket, options.others, clock))) return
+    if (socket) tune(socket)
     let wrongSecret: 'token' | 'key' | undefined
     const counted =
       <T>(admit: (secret: string, host: string) => T | Promise<T>, kind: 'token' | 'key') =>
@@ -101,32 +106,34 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
       if (mayLog()) log('warn', isToken ? 'join.refused' : 'key.rejected', fields)
       await new Promise<void>((done) => clock.after(wrongTokenDelayMs, done))
     }
-    const responder = {
+    const usual = {
       identity: options.identity(),
       trust: options.trust,
       admitGuest: counted(admitGuest, 'token'),
       ...(admitKey && { admitKey: counted(admitKey, 'key') }),
     }
+    const responder = socket ? usual : forWorkersOnly(usual)
     // The dialer adapts its timeout to slow machines, so the listener allows the longest one, but only
     // to a client that has sent its first message in the usual time.
-    const cancel = clock.after(handshakeTimeoutMs, () => socket.destroy())
+    const cancel = clock.after(handshakeTimeoutMs, () => link.destroy())
     const admit = (): Promise<void> => {
       cancel()
       return pending.turn()
     }
     const how = { timers: clock, timeoutMs: slowFactorMax * handshakeTimeoutMs, admit, refuse }
-    const stream = await acceptSecure(socket, responder, how).finally(cancel)
+    const stream = await acceptSecure(link, responder, how).finally(cancel)
     pending.leave()
     options.onStream(stream, { host, socket })
   }
+  const take = (link: Duplex, host: string, socket?: Socket): void => {
+    accept(link, host, socket).catch((error: unknown) => {
+      if (!(error instanceof CodedError)) throw error
+      log('debug', 'peer.unheard', { host, reason: error.message })
+    })
+  }
   const server = makeTcpServer({
     noDelay: true,
-    onConnection: (socket) => {
-      accept(socket).catch((error: unknown) => {
-        if (!(error instanceof CodedError)) throw error
-        log('debug', 'peer.unheard', { host: socket.remoteAddress, reason: error.message })
-      })
-    },
+    onConnection: (socket) => take(socket, withoutMapping(socket.remoteAddress ?? ''), socket),
     // A failed accept, for example for lack of file descriptors, affects only one connection.
     // `listen` handles bind errors.
     onError: (error) => {
@@ -139,6 +146,7 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
   const { halfOpen, evicted } = admission
   return {
     address: { host: options.address.host, port: portOf(server) ?? options.address.port },
+    adopt: (link, host) => take(link, withoutMapping(host)),
     counts: () => ({
       halfOpen: halfOpen(),
       evicted: evicted(),
@@ -149,6 +157,25 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
         server.close(() => resolve())
         for (const socket of sockets) socket.destroy()
       }),
+  }
+}
+
+function forWorkersOnly(usual: HandshakeResponderOptions): HandshakeResponderOptions {
+  const refuse = (): never => {
+    const text =
+      'only workers can connect through HTTPS: managers and access keys need the cluster port'
+    throw new CodedError('failed-precondition', text)
+  }
+  return {
+    ...usual,
+    trust: {
+      ...usual.trust,
+      roleOf: (certificate) =>
+        certificate.role === 'manager' ? refuse() : usual.trust.roleOf(certificate),
+    },
+    admitGuest: async (secret): Promise<CertificateRole> =>
+      (await usual.admitGuest(secret)) === 'worker' ? 'worker' : refuse(),
+    admitKey: refuse,
   }
 }
 

@@ -37,7 +37,9 @@ export interface OpenConnectionsOptions {
 
 export interface OpenOptions {
   readonly host: string
-  readonly socket: Socket
+  readonly socket: Socket | undefined
+  /** True if the connection passes through HTTPS. */
+  readonly isTunneled?: boolean
   readonly isDialer: boolean
   readonly handlers: PeerHandlers
   /** Whether the connection carries only one request. If so, `onOpen` is not called. */
@@ -105,6 +107,7 @@ export class OpenConnections {
       stream,
       host,
       socket,
+      isTunneled: options.isTunneled === true,
       isDialer,
       handlers,
       clock,
@@ -203,7 +206,7 @@ export class OpenConnections {
   /** Immediately closes the stale connections to members, because nothing can be sent on them. */
   drop(isStale: IsStale): void {
     for (const { proof, socket, mux } of [...this.#all]) {
-      if (proof.type !== 'member') continue
+      if (proof.type !== 'member' || socket === undefined) continue
       if (isStale(endsOf(proof.certificate.nodeId, socket))) mux.destroy(addressGone())
     }
   }

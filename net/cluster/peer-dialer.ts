@@ -92,6 +92,7 @@ export class PeerDialer {
    * use the control connection without waiting for the next attempt.
    */
   #hasBulkDialFailed = false
+  #wasTunneled = false
 
   constructor(options: PeerDialerOptions) {
     this.#options = options
@@ -276,8 +277,10 @@ export class PeerDialer {
           attempt: (address, signal) =>
             dialMember(address, { connectionClass, nodeId, signal, timeoutMs }),
           dispose: ({ mux }) => void mux.close(closeGraceMs),
+          isTunnelLikely: this.#wasTunneled,
         }),
       )
+      this.#wasTunneled = dialed.isTunneled
       // If both nodes dialed simultaneously, the peer's connection may have been kept instead of
       // this one.
       const chosen = connections.get(connectionClass) ?? dialed

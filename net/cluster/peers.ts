@@ -15,6 +15,7 @@
 // The handlers define the meaning of each kind of message.
 
 import type { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { assert } from '../../core/base/assert.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
@@ -122,6 +123,8 @@ export interface Peers {
    * `unavailable` if the address cannot be bound.
    */
   readonly listen: (address: Address) => Promise<Address>
+  /** Takes a connection that a client at `host` has opened through HTTPS. */
+  readonly adopt: Listener['adopt']
   /**
    * Replaces the known addresses of a node. A node without addresses is reachable only after it has
    * dialed this node.
@@ -320,6 +323,11 @@ class PeerTable implements Peers {
     return this.#listener.address
   }
 
+  adopt(link: Duplex, host: string): void {
+    if (this.#listener === undefined) link.destroy()
+    else this.#listener.adopt(link, host)
+  }
+
   setAddresses(nodeId: NodeId, addresses: readonly Address[]): void {
     // No state is created for a peer without addresses. In a large cluster, that applies to most
     // members.
@@ -393,7 +401,7 @@ class PeerTable implements Peers {
 
   isNear(nodeId: NodeId): boolean {
     const control = this.#peers.get(nodeId)?.connections.get('control')
-    return control !== undefined && roundTripMs(control.socket, 'shortest') <= nearMsMax
+    return control?.isTunneled === false && roundTripMs(control.socket, 'shortest') <= nearMsMax
   }
 
   isStreamable(nodeId: NodeId): boolean {
@@ -408,7 +416,9 @@ class PeerTable implements Peers {
 
   async dialPorts(nodeId: NodeId): Promise<PortsConnection> {
     const { identity, trust, clock: timers } = this.#options
-    const { addresses, handshakeTimeout } = this.#ensurePeer(nodeId).dialer
+    const { addresses: all, handshakeTimeout } = this.#ensurePeer(nodeId).dialer
+    // The caller needs a plain socket.
+    const addresses = all.filter(({ tunnel }) => tunnel === undefined)
     if (addresses.length === 0) {
       throw new CodedError('unavailable', `the address of node ${nodeId} is not known`)
     }
@@ -594,7 +604,10 @@ class PeerTable implements Peers {
   #hasLongRoundTrip({ connections }: Peer): boolean {
     const { bulkRoundTripMs = bulkRoundTripMsUsual } = this.#options
     const control = connections.get('control')
-    return control !== undefined && roundTripMs(control.socket) >= bulkRoundTripMs
+    return (
+      control !== undefined &&
+      (control.isTunneled || roundTripMs(control.socket) >= bulkRoundTripMs)
+    )
   }
 
   async #dialMember(address: Address, want: DialedMember): Promise<Connection> {
@@ -609,7 +622,8 @@ class PeerTable implements Peers {
       if (hasCode(error, 'not-a-member', 'permission-denied')) onKeyRefused?.(nodeId, address)
       throw error
     })
-    const how = { host: address.host, socket, isDialer: true, handlers }
+    const isTunneled = address.tunnel !== undefined
+    const how = { host: address.host, socket, isTunneled, isDialer: true, handlers }
     const refusal = await this.#refuseClone(stream, how)
     // The refusal is about the peer. Its code and detail must not look like a refusal of this node.
     if (refusal !== undefined) throw new CodedError('unavailable', refusal.message)
@@ -619,11 +633,11 @@ class PeerTable implements Peers {
 
   async #accepted(
     stream: SecureStream,
-    from: { readonly host: string; readonly socket: Socket },
+    from: { readonly host: string; readonly socket: Socket | undefined },
   ): Promise<void> {
     const { peer: proof } = stream
     const { handlers, onPortsConnection } = this.#options
-    const how = { ...from, isDialer: false, handlers }
+    const how = { ...from, isTunneled: from.socket === undefined, isDialer: false, handlers }
     if (this.#closing.signal.aborted) return stream.destroy()
     if (proof.type === 'guest') return this.#connections.openForNewcomer(stream, how)
     if (proof.type === 'key') {
@@ -632,7 +646,7 @@ class PeerTable implements Peers {
     }
     if ((await this.#refuseClone(stream, how)) !== undefined) return
     if (proof.lane !== 'ports') this.#connections.open(stream, how)
-    else if (onPortsConnection === undefined) stream.destroy()
+    else if (onPortsConnection === undefined || from.socket === undefined) stream.destroy()
     else onPortsConnection({ stream, proof, socket: from.socket, isDialer: false })
   }
 

@@ -2,7 +2,9 @@
 
 import type { Socket } from 'node:net'
 import { isIP } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
 import type { Timers } from '../base/clock.ts'
 import { dialHost } from '../linux/sockets/host-dial.ts'
 import {
@@ -19,10 +21,16 @@ import {
 export interface Address {
   readonly host: string
   readonly port: number
+  /** Present if the address is reached through HTTPS. `nodeId` is the manager that should answer. */
+  readonly tunnel?: (to: {
+    readonly nodeId: NodeId | undefined
+    readonly signal: AbortSignal
+  }) => Promise<{ readonly link: Duplex; readonly socket: Socket }>
 }
 
 /** Formats an address as "host:port", with brackets around an IPv6 host. */
-export function formatAddress({ host, port }: Address): string {
+export function formatAddress({ host, port, tunnel }: Address): string {
+  if (tunnel !== undefined) return `https://${host}`
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
@@ -86,14 +94,17 @@ export function tune(socket: Socket): void {
  * Returns the round-trip time that the kernel has measured, or 0 if it is unavailable. The `shortest`
  * time describes only the network, whereas the `smoothed` time includes delayed acknowledgements.
  */
-export function roundTripMs(socket: Socket, kind: 'smoothed' | 'shortest' = 'smoothed'): number {
+export function roundTripMs(
+  socket: Socket | undefined,
+  kind: 'smoothed' | 'shortest' = 'smoothed',
+): number {
   const read = (fd: number): number =>
     kind === 'smoothed' ? roundTripMsOf(fd) : tcpInfoOf(fd).roundTripMsMin
   return withDescriptor(socket, read) ?? 0
 }
 
 /** Reports whether packets are being lost. The kernel of a peer that is only busy still acknowledges them. */
-export async function isPathSilent(socket: Socket, timers: Timers): Promise<boolean> {
+export async function isPathSilent(socket: Socket | undefined, timers: Timers): Promise<boolean> {
   if (withDescriptor(socket, isRetransmitting)) return true
   // A handshake that a dropout has delayed counts as a long round trip, so the kernel may wait for many
   // seconds before its first retransmission.
@@ -103,13 +114,13 @@ export async function isPathSilent(socket: Socket, timers: Timers): Promise<bool
   return progressOf(socket)?.deliveredBytes === before.deliveredBytes
 }
 
-export function progressOf(socket: Socket): TcpProgress | undefined {
+export function progressOf(socket: Socket | undefined): TcpProgress | undefined {
   return withDescriptor(socket, tcpProgressOf)
 }
 
 /** Returns undefined if the socket has closed, or if the kernel does not support the call. */
-function withDescriptor<T>(socket: Socket, call: (fd: number) => T): T | undefined {
-  const fd = descriptorOf(socket)
+function withDescriptor<T>(socket: Socket | undefined, call: (fd: number) => T): T | undefined {
+  const fd = socket && descriptorOf(socket)
   try {
     return fd === undefined ? undefined : call(fd)
   } catch (error) {

@@ -18,11 +18,11 @@ import { foreignWarnings } from '../../../core/store/foreign-hosts.ts'
 import { blockReason } from '../../../core/store/host-passwords.ts'
 import { routePorts } from '../../../core/store/host-ports.ts'
 import {
+  agentOwners,
   type Host,
   type RouteOwner,
   routesOfService,
   type ServiceRoute,
-  webUiOwner,
 } from '../../../core/store/hosts.ts'
 import type { View } from '../../../core/store/view.ts'
 
@@ -169,7 +169,7 @@ export function formatWarnings(
   isAsked: (service: RouteOwner) => boolean,
 ): readonly object[] {
   const services = view.servicesWithHosts().filter(isAsked)
-  const routed = [...services, ...webUiOwner(view).filter(isAsked)].filter(
+  const routed = [...services, ...agentOwners(view).filter(isAsked)].filter(
     (service) => routesOfService(view, service).length > 0,
   )
   const names = new Set(routed.map(({ spec }) => spec.name))

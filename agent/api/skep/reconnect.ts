@@ -9,8 +9,8 @@ import { readJson, sendJson } from '../http/request-context.ts'
  * each address, and with whether the node is now connected.
  */
 export async function reconnectNode(call: ClusterRequestContext): Promise<void> {
-  const targets = parseReconnect(await readJson(call))
-  const { results, isConnected, isLocked } = await call.api.backend.reconnect(targets)
+  const request = parseReconnect(await readJson(call))
+  const { results, isConnected, isLocked } = await call.api.backend.reconnect(request)
   sendJson(call, 200, {
     Results: results.map(({ type, address, detail }) => ({
       Address: address,

@@ -11,6 +11,7 @@ export function formatNode(json: NodeJson): string {
   const node = sanitizeFields(json)
   const { Spec: spec = {}, Description: description = {}, Status: status = {} } = node
   const { Resources: resources = {}, Engine: engine = {}, Platform: platform = {} } = description
+  const { Machine: machine = {} } = node
   const memory = resources.MemoryBytes ?? 0
   const parts = [
     `ID:\t\t\t${node.ID}`,
@@ -24,8 +25,11 @@ export function formatNode(json: NodeJson): string {
       : `\n Message:              \t${capitalize(status.Message)}`,
     `\n Availability:         \t${capitalize(spec.Availability ?? '')}`,
     status.Addr === undefined || status.Addr === '' ? '' : `\n Address:\t\t${status.Addr}`,
+    machine.PublicAddr === undefined ? '' : `\n Public Address:\t${machine.PublicAddr}`,
+    machine.UsesHTTPS === true ? '\n Connection:\t\tHTTPS' : '',
     formatManager(node),
     `\nPlatform:\n Operating System:\t${platform.OS ?? ''}\n Architecture:\t\t${platform.Architecture ?? ''}`,
+    machine.HardwareID === undefined ? '' : `\n Hardware ID:\t\t${machine.HardwareID}`,
     `\nResources:\n CPUs:\t\t\t${Math.trunc((resources.NanoCPUs ?? 0) / 1e9)}`,
     `\n Memory:\t\t${memory === 0 ? '' : formatBytes(memory)}`,
     formatPlugins(engine.Plugins ?? []),

@@ -4,6 +4,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { nsPerMs, parseDuration } from '../../../core/base/time.ts'
 import { nameLabel, trustedNodesLabel } from '../../../core/object/cluster.ts'
+import { nodeDomainLabel } from '../../../core/object/domains/node-domain.ts'
 import { offlineSecretsLabel } from '../../../core/object/secret.ts'
 import {
   heartbeatMsOf,
@@ -19,6 +20,7 @@ import { type FlagValues, given } from '../flags/flags.ts'
 import { invalid } from '../flags/invalid.ts'
 import { readInt, readUint } from '../flags/number.ts'
 import { parseExternalCa } from '../flags/swarm.ts'
+import type { WarningsJson } from '../messages.ts'
 import { readSmallFile } from '../small-file.ts'
 
 /** Fetches the cluster with its spec, version and join tokens. */
@@ -38,14 +40,16 @@ export async function updateCluster(
      * signed with the current key.
      */
     readonly isCompromised?: boolean
+    readonly isForced?: boolean
   },
-): Promise<void> {
+): Promise<WarningsJson | undefined> {
   const kinds = ['ManagerToken', 'ManagerUnlockKey', 'WorkerToken'] as const
   const rotations = kinds.map((kind) => [`rotate${kind}`, String(change.rotate === kind)])
-  await api.post('/swarm/update', {
+  return api.post('/swarm/update', {
     query: {
       ...Object.fromEntries(rotations),
       ...(change.isCompromised === true ? { compromised: '1' } : {}),
+      ...(change.isForced === true ? { force: '1' } : {}),
       version: String(cluster.Version?.Index ?? 0),
     },
     body: change.spec,
@@ -72,6 +76,7 @@ export async function clusterSpec(
       ? { [offlineSecretsLabel]: String(flags.isOn('offline-secrets')) }
       : {}),
     ...(link === undefined ? {} : { [trafficProfileLabel]: link }),
+    ...set('node-domain', nodeDomainLabel, (text) => text || 'off'),
     ...set('trusted-nodes', trustedNodesLabel, readTrustedNodes),
   }
   return {

@@ -24,8 +24,9 @@ const descriptions: Readonly<Record<string, (detail: string) => string>> = {
 }
 
 /** Prints what is at each address. Fails unless a manager was found and the node can use it. */
-export async function reconnectNode({ api, args, io }: CommandContext): Promise<undefined> {
-  const answer = await api.post<ReconnectionJson>('/skep/reconnect', { body: { Addresses: args } })
+export async function reconnectNode({ api, args, flags, io }: CommandContext): Promise<undefined> {
+  const body = { Addresses: args, ...(flags.isSet('proxy') && { Proxy: flags.text('proxy') }) }
+  const answer = await api.post<ReconnectionJson>('/skep/reconnect', { body })
   const { Results = [], Connected = false, Locked = false } = answer
   for (const { Address = '', Result = '', Detail = '' } of Results) {
     writeLine(io.stdout, `${Address} ${descriptions[Result]?.(Detail) ?? Detail}`)
@@ -34,6 +35,7 @@ export async function reconnectNode({ api, args, io }: CommandContext): Promise<
   if (!has('manager')) {
     const sentences = [
       'No manager of this cluster accepted this node at the given addresses.',
+      ...(flags.isSet('proxy') ? ['The proxy was not changed.'] : []),
       ...(Connected ? ['This node is still connected to its cluster.'] : []),
       has('no-response')
         ? 'Check that the manager is running and that no firewall blocks its TCP port. This node keeps trying the addresses that did not respond whenever it is disconnected.'

@@ -12,6 +12,7 @@ import {
   initFlags,
   joinFlags,
   keyFileFlag,
+  proxyFlag,
   swarmFlags,
 } from './swarm-flags.ts'
 
@@ -184,7 +185,7 @@ export const swarmCommands: readonly CliCommand[] = [
       },
       {
         ...confirmFlag,
-        help: 'With --host-labels or --trusted-nodes, do not prompt for confirmation (also --yes or -y)',
+        help: 'Confirm a change of --host-labels, --node-domain or --trusted-nodes (also --yes or -y)',
       },
       ...swarmFlags,
     ],
@@ -204,7 +205,7 @@ export const clusterCommands: readonly CliCommand[] = [
     usage: '(HOST[:PORT] | TOKEN)...',
     short: 'Tell this node the new addresses of its managers',
     arguments: atLeast(1),
-    flags: [],
+    flags: [{ ...proxyFlag, help: `${proxyFlag.help}, or "" for none` }],
     run: async (context) => (await import('./reconnect.ts')).reconnectNode(context),
   },
   {

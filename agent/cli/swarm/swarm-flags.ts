@@ -47,6 +47,11 @@ export const swarmFlags: readonly Flag[] = [
     help: 'Type of network between the nodes ("lan", "metered"); metered sends fewer heartbeats and detects failures later',
   },
   {
+    name: 'node-domain',
+    kind: 'string',
+    help: 'DNS name of the managers, at which they also accept workers on port 443, or "off"',
+  },
+  {
     name: 'trusted-nodes',
     kind: 'string',
     help: 'Constraint of the nodes that may run and reach any service, or "all"; other nodes get only the services that select them',
@@ -146,8 +151,15 @@ export const dryRunFlag: Flag = {
  * The flags of `swarm join`. The top-level `join` uses them too, but also accepts the token as an
  * argument.
  */
+export const proxyFlag: Flag = {
+  name: 'proxy',
+  kind: 'string',
+  help: 'Proxy through which this worker reaches the domain of the managers, as http://[USER:PASSWORD@]HOST:PORT',
+}
+
 export const joinFlags: readonly Flag[] = [
   ...addressFlags,
+  proxyFlag,
   { name: 'token', kind: 'string', help: 'Token for entry into the swarm' },
 ]
 

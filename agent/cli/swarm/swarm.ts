@@ -159,6 +159,7 @@ function requestOf(
     DataPathAddr: flags.text('data-path-addr'),
     RemoteAddrs: to.remotes,
     JoinToken: to.token,
+    ...(flags.isSet('proxy') && { Proxy: flags.text('proxy') }),
     Availability: availabilityOf(flags),
   }
 }
@@ -202,10 +203,12 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   if (pool !== undefined) await sendAddressPool(context, pool)
   if (acme !== undefined) await sendAcme(context, acme)
   await setHostLabels?.()
-  if ((pool ?? acme ?? setHostLabels) === undefined) await updateCluster(api, cluster, { spec })
+  const update = async (base: typeof cluster): Promise<void> =>
+    writeWarnings(io, await updateCluster(api, base, { spec, isForced: flags.isOn('force') }))
+  if ((pool ?? acme ?? setHostLabels) === undefined) await update(cluster)
   else if (flags.given().some(({ name }) => !/^(acme|host-labels|default-addr-pool)/.test(name))) {
     const changed = await getCluster(api)
-    await updateCluster(api, equal(changed.Spec, cluster.Spec) ? changed : cluster, { spec })
+    await update(equal(changed.Spec, cluster.Spec) ? changed : cluster)
   }
   writeLine(io.stdout, 'Swarm updated.')
   const isNewlyLocked =

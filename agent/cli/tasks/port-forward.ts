@@ -3,13 +3,13 @@
 // a connection to its container fails.
 
 import { once } from 'node:events'
-import type { Server, Socket } from 'node:net'
+import type { Socket } from 'node:net'
 import { type CodedError, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { databasePorts } from '../../../core/spec/databases.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import { joinSockets } from '../../base/join-sockets.ts'
-import { listenOnLoopback } from '../../base/sockets.ts'
+import { listenOnLoopback, portOf } from '../../base/sockets.ts'
 import { type ApiClient, daemonPrefix } from '../api.ts'
 import type { UpgradedConnection } from '../client/http-upgrade.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
@@ -190,9 +190,4 @@ function failureOf({ name }: Target, error: unknown): CodedError {
 function explainListen(error: unknown, localPort: number, remote: string): string {
   const reason = codeOf(error) === 'EADDRINUSE' ? 'the port is in use' : shortReasonOf(error)
   return `cannot listen on 127.0.0.1:${localPort}: ${reason}; choose another local port with LOCAL:${remote}, or any free port with 0:${remote}`
-}
-
-function portOf(server: Server): number | undefined {
-  const address = server.address()
-  return typeof address === 'object' ? address?.port : undefined
 }

@@ -2,7 +2,7 @@
 // requests and errors.
 
 import { formatDay } from '../../../core/base/time.ts'
-import { webUiName } from '../../../core/object/domains/web-ui-name.ts'
+import { isAgentRoute, webUiName } from '../../../core/object/domains/web-ui-name.ts'
 import { formatAge } from '../../../core/status/wording.ts'
 import { copyableCommand } from './copy.ts'
 import type { Domain, LoggedRequest, RequestReport } from './details.ts'
@@ -56,7 +56,11 @@ function timeLeft({ clock: { nowMs } }: View, expiresMs: number): Content {
 function describeRoute({ path, service, features }: Domain['routes'][number]): Content {
   return [
     `${path || '/'} routes to `,
-    service === webUiName ? 'this web UI' : link({ type: 'service', name: service }),
+    service === webUiName
+      ? 'this web UI'
+      : isAgentRoute(service)
+        ? 'the managers'
+        : link({ type: 'service', name: service }),
     features && ` (${features.join(', ')})`,
   ]
 }
@@ -82,7 +86,7 @@ export function domainScreen(view: View, name: string): Content {
     !problems && found.problems.map((problem) => note(status('warn', problem))),
   ]
   const report = fetchedValue(requests)
-  const isOfService = domain !== undefined && domain.routes[0]?.service !== webUiName
+  const isOfService = domain?.routes.some(({ service }) => !isAgentRoute(service))
   return [
     h(
       'section',

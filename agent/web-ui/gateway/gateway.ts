@@ -20,7 +20,6 @@ import { ownProgram, startWithDescriptor } from '../../base/child.ts'
 import type { FeatureScope } from '../../base/feature.ts'
 import { openLocalMux } from '../../peers/local-mux.ts'
 import { asDuplex } from '../../peers/stream-duplex.ts'
-import { meshKinds } from '../../traffic/messages.ts'
 import { checkSession, makeSession } from './session.ts'
 
 export interface GatewayOptions extends FeatureScope {
@@ -64,7 +63,6 @@ export class Gateway {
 
   /** Serves a stream of the traffic process (agent/traffic/process/mesh-streams.ts). */
   async serve(stream: MuxStream): Promise<void> {
-    if (stream.kind === meshKinds.ping) return stream.end()
     const { client } = readClient(stream.header).header
     this.#cancelIdle()
     this.#clientCount++

@@ -2,7 +2,7 @@
 // access log (net/web/access-log.ts describes its lines).
 
 import { defined } from '../../../core/base/defined.ts'
-import { webUiName } from '../../../core/object/domains/web-ui-name.ts'
+import { isAgentRoute } from '../../../core/object/domains/web-ui-name.ts'
 import { formatNames } from '../../../core/status/wording.ts'
 import type { HostListJson } from '../../cli/hosts/host-api.ts'
 import { readJsonLines } from '../../cli/json-lines.ts'
@@ -34,7 +34,7 @@ export async function readRequests(
     Hosts.find((host) => host.Name === domain || host.DisplayName === domain) ?? {}
   const all = [
     ...Map.groupBy(
-      Routes.filter(({ ServiceName }) => ServiceName !== webUiName),
+      Routes.filter(({ ServiceName }) => !isAgentRoute(ServiceName)),
       ({ ServiceName }) => ServiceName,
     ),
   ]

@@ -21,11 +21,11 @@ import { type ServiceSpec, specsInUse } from '../../object/service.ts'
 import { sharedRouteAdvice } from '../../spec/serving-nodes.ts'
 import type { Draft } from '../../store/draft.ts'
 import {
+  agentOwners,
   findTakenRoute,
   hostSecret,
   hostsOf,
   type RouteOwner,
-  webUiOwner,
 } from '../../store/hosts.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
@@ -135,7 +135,7 @@ export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
   const usesIt = ({ labels }: RouteOwner['spec']): boolean =>
     Object.values(hostSecretsOf(labels)).some((name) => hostSecret(view, name)?.id === secret.id)
   const users = view.all('service').filter((service) => specsInUse(service).some(usesIt))
-  return [...users, ...webUiOwner(view).filter(({ spec }) => usesIt(spec))].map(
+  return [...users, ...agentOwners(view).filter(({ spec }) => usesIt(spec))].map(
     ({ spec }) => spec.name,
   )
 }

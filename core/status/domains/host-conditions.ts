@@ -19,6 +19,7 @@ import { checkEach, describeService } from '../check.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { findAuthConditions } from './auth-conditions.ts'
 import { findMiddlewareConditions } from './middleware-conditions.ts'
+import { findNodeDomainConditions } from './node-domain-conditions.ts'
 import { findWebUiConditions } from './web-ui-conditions.ts'
 
 /** A certificate is reported as a problem when it expires within this time. */
@@ -42,6 +43,7 @@ export function findHostConditions(
     ]),
     ...findMiddlewareConditions(view),
     ...findWebUiConditions(view),
+    ...findNodeDomainConditions(view),
   ]
 }
 
