@@ -50,6 +50,7 @@ import { realDisk } from '../storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../storage/locking-store.ts'
 import { meshKinds } from '../traffic/messages.ts'
 import { createDeviceFile, type DeviceFile } from '../worker/device-file.ts'
+import { EarlierLogs } from '../worker/earlier-logs.ts'
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
 import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
 import { type UsagePort, WorkerHost } from '../worker/worker-host.ts'
@@ -115,6 +116,7 @@ export class NodeWorker {
   readonly #store: LockingStore
   readonly #deviceFile: DeviceFile
   readonly #accessLogs: AccessLogs
+  readonly #earlierLogs: EarlierLogs
   readonly #authClient: AuthClient
   readonly #floating: FloatingAddresses
   #overlay: OverlayState = emptyOverlay
@@ -221,6 +223,8 @@ export class NodeWorker {
       memoryDirectory: `${join(filesDirectory, ownId)}.kept`,
       isLocking: parts.isLocking,
     })
+    const directory = join(stateDirectory, 'worker', 'logs')
+    this.#earlierLogs = new EarlierLogs({ disk: realDisk, directory, executor, log })
     this.#deviceFile = createDeviceFile({
       path: `${filesDirectory}.${ownId}.devices`,
       damages,
@@ -317,7 +321,7 @@ export class NodeWorker {
   readonly logs: Executor['logs'] = (id, options, signal) =>
     isAccessSelection(options)
       ? this.#accessLogs.read(id, options, signal)
-      : this.executor.logs(id, options, signal)
+      : this.#earlierLogs.read(id, options, signal)
 
   /**
    * Returns functions that restore kernel settings after other programs have removed them. Each
@@ -436,6 +440,7 @@ export class NodeWorker {
         save: this.#deviceFile.save,
       },
       executor,
+      earlierLogs: this.#earlierLogs,
       usage,
       whenListening,
       clock,

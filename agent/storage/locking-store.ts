@@ -48,12 +48,17 @@ export interface LockingStore extends WorkerStore {
   readonly erase: () => void
 }
 
+/** The pause between two checks for deleted files. Without them, the node could not start offline. */
+const checkMs = 60_000
+
 export function createLockingStore(options: LockingStoreOptions): LockingStore {
-  const { memoryDirectory, isLocking, log } = options
+  const { memoryDirectory, isLocking, clock, log } = options
   const disk = createWorkerStore(options)
   const openWhole = (): WorkerStore => createWorkerStore({ ...options, directory: memoryDirectory })
   let whole = openWhole()
   let last: StoredWorkerMemory | undefined
+  let cancelCheck: (() => void) | undefined
+  let isClosed = false
   // Removes private keys and password hashes from the configuration of the web sites. The result is
   // memoized, because the store rewrites a file whenever it receives a new object, even one with
   // the same content.
@@ -61,6 +66,12 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
 
   const store = (memory: StoredWorkerMemory): void => {
     last = memory
+    cancelCheck?.()
+    if (!isClosed)
+      cancelCheck = clock.after(checkMs, () => {
+        store(memory)
+        void flush()
+      })
     if (!isLocking()) {
       disk.store(memory)
       return
@@ -110,6 +121,8 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
     },
     flush,
     close: async () => {
+      isClosed = true
+      cancelCheck?.()
       await Promise.all([disk.close(), whole.close()])
     },
     erase: () => eraseMemory(memoryDirectory),

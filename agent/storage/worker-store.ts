@@ -38,6 +38,7 @@ import {
 import type { Task } from '../../core/object/task.ts'
 import type { StorageOrders } from '../../core/object/volume/storage-order.ts'
 import { deriveKey } from '../../net/secure/crypto.ts'
+import { ignoreAbsent } from '../base/async-files.ts'
 import type { Clock } from '../base/clock.ts'
 import { Damages, reasonWithoutRemedy } from './damage.ts'
 import type { Disk } from './disk.ts'
@@ -266,7 +267,7 @@ interface PartPlace {
   readonly damages: Damages
 }
 
-/** One file of the store. It is written only when its value has changed. */
+/** One file of the store. It is written only when its value has changed, or when it has been deleted. */
 class StoredPart<T> {
   readonly #format: PartFormat<T>
   readonly #place: PartPlace
@@ -304,10 +305,16 @@ class StoredPart<T> {
 
   async save(value: T): Promise<void> {
     const { disk, path, key } = this.#place
-    if (this.#stored !== undefined && this.#format.isSame(value, this.#stored)) return
+    if (
+      this.#stored !== undefined &&
+      this.#format.isSame(value, this.#stored) &&
+      (await isThere(disk, path))
+    )
+      return
     this.#stored = undefined
     this.#isAbsent = false
     if (this.#isStuck) throw new Error(`${path} is unreadable and will not be overwritten`)
+    await disk.makeDirectory(parentOf(path))
     await saveState(disk, path, { value: this.#format.encode(value), key })
     this.#stored = value
   }
@@ -320,6 +327,12 @@ class StoredPart<T> {
     await disk.syncDirectory(parentOf(path))
     this.#isAbsent = true
   }
+}
+
+async function isThere(disk: Disk, path: string): Promise<boolean> {
+  const file = await disk.open(path, 'read').catch(ignoreAbsent)
+  await file?.close()
+  return file !== undefined
 }
 
 function listIn<T>(value: unknown, name: string): readonly T[] {

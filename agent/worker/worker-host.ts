@@ -47,6 +47,7 @@ import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
 import { type DevicePort, DeviceWatch } from './device-watch.ts'
 import { DownloadWatch } from './download-watch.ts'
+import type { EarlierLogs } from './earlier-logs.ts'
 import { isFirstStart } from './first-start.ts'
 import { HealthWatch } from './health-watch.ts'
 import { ListenerWatch } from './listener-watch.ts'
@@ -94,6 +95,7 @@ export interface WorkerHostOptions {
   readonly report: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
   /** Saves the assignments, so that the node can restart without a manager. */
   readonly store: (memory: WorkerMemory) => void
+  readonly earlierLogs?: Pick<EarlierLogs, 'save' | 'keepOnly'>
   /** Receives all orders for the node's volume groups (see the `storage` effect). */
   readonly onStorage?: (orders: StorageOrders, from: { readonly isRestored: boolean }) => void
   /** Returns the node information that is available to templates. */
@@ -391,7 +393,7 @@ export class WorkerHost implements TaskControl {
   #carryOut(effect: WorkerEffect): void {
     switch (effect.type) {
       case 'run':
-        void this.#run(effect.operation, effect.task)
+        void this.#run(effect)
         return
       case 'removeStray':
         void this.#removeStray(effect.taskId)
@@ -565,10 +567,16 @@ export class WorkerHost implements TaskControl {
     return signal
   }
 
-  async #run(operation: OperationName, task: LocalTask): Promise<void> {
+  async #run({
+    operation,
+    task,
+    isRenewed,
+  }: Extract<WorkerEffect, { type: 'run' }>): Promise<void> {
+    const { earlierLogs, machine } = this.#options
     const controller = new AbortController()
     this.#running.set(task.id, controller)
     const signal = AbortSignal.any([controller.signal, this.#closing.signal])
+    if (operation === 'remove' && isRenewed) await earlierLogs?.save(task.id)
     const result = await this.#attempt(operation, task, signal)
     this.#running.delete(task.id)
     this.#gate.leave(task.id)
@@ -580,6 +588,7 @@ export class WorkerHost implements TaskControl {
       this.#options.log('info', 'task.operation-failed', { task: task.id, operation, message })
     }
     this.#dispatch({ type: 'operationEnded', nowMs: this.#nowMs(), taskId: task.id, result })
+    if (result.type === 'removed') void earlierLogs?.keepOnly(machine.tasks().map(({ id }) => id))
     if (result.type === 'started') this.#options.usage?.started(task.id)
     if (result.type === 'failed' && result.isEngineLost) void this.#relist()
   }

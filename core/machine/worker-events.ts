@@ -148,7 +148,13 @@ export type WorkerEvent =
     } & WatchedContainer)
 
 export type WorkerEffect =
-  | { readonly type: 'run'; readonly operation: OperationName; readonly task: LocalTask }
+  /** `isRenewed` means that the task gets another container after this one has been removed. */
+  | {
+      readonly type: 'run'
+      readonly operation: OperationName
+      readonly task: LocalTask
+      readonly isRenewed?: true
+    }
   | { readonly type: 'removeStray'; readonly taskId: TaskId }
   | { readonly type: 'cancel'; readonly taskId: TaskId }
   /**

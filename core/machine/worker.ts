@@ -680,8 +680,14 @@ export class WorkerMachine {
     const owner = operation === 'prepare' ? findOwner(task, this.#drivers.values()) : undefined
     const joined = defined({ joined: owner && joinKeyOf(owner) })
     this.#update(task.id, (ready) => begin({ ...ready, ...joined }, operation, nowMs))
-    const current = withOwnHealth(task, this.#drivers.get(task.id)?.status)
-    return { type: 'run', operation, task: owner === undefined ? current : { ...current, owner } }
+    const driver = this.#drivers.get(task.id)
+    const current = withOwnHealth(task, driver?.status)
+    return {
+      type: 'run',
+      operation,
+      task: owner === undefined ? current : { ...current, owner },
+      ...(driver?.isRenewed === true && !driver.isUnassigned && { isRenewed: true }),
+    }
   }
 
   #report(effects: WorkerEffect[]): void {
