@@ -30,6 +30,7 @@ import type {
 } from '../containers/standalone-endpoint.ts'
 import type { TaskControl } from '../containers/task-control.ts'
 import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.ts'
+import type { UntrustedNode } from '../node/trust-repair.ts'
 import type { StackIdentity } from '../stack-source/age.ts'
 import type { AgentFiles } from '../upgrade/files/agent-files.ts'
 import type { ClusterUsage } from '../usage/cluster-usage.ts'
@@ -269,7 +270,7 @@ export interface ControlApi {
    */
   readonly namesWithoutKey: () => readonly string[]
   /** Returns the nodes that have recently failed to authenticate with this manager. */
-  readonly untrustedNodes: () => readonly NodeId[]
+  readonly untrustedNodes: () => readonly UntrustedNode[]
   /** Reports whether a node is connected with its worker key, as a locked manager is. */
   readonly usesWorkerKey: (id: NodeId) => boolean
   readonly nowMs: () => number

@@ -137,7 +137,10 @@ function refusal(
 ): CodedError {
   const [writer, remedy] = isRestricted(call)
     ? ['a Compose project', 'ask an administrator to stop that project']
-    : [`the Compose project ${project}`, `run "${composeDownCommand(project)}" on that node`]
+    : [
+        `the Compose project ${project}`,
+        `run "${composeDownCommand(project)}" on that node, where "agent node exec ${node.id}" opens a shell`,
+      ]
   return new CodedError(
     'failed-precondition',
     `${writer} is still writing to ${describeVolume(source)} on ${nodeName(node)}, and service ${spec.name} could corrupt the data as a second writer; ${remedy}, or set the service label ${sharedVolumesLabel}=true if both may write at the same time`,

@@ -1,10 +1,14 @@
 // Implements the /nodes routes.
 
 import { defined } from '../../core/base/defined.ts'
-import { hasCode } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import { list, record, text } from '../../core/base/loose-json.ts'
+import * as schema from '../../core/base/schema.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
+import { isUndecided } from '../../core/dispatch/lost-history.ts'
 import { describeHeldCredentials } from '../../core/machine/held-credentials.ts'
+import type { Labels } from '../../core/object/meta.ts'
 import { hasLeft, type Node } from '../../core/object/node.ts'
 import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
 import { demotionWarnings, promotionWarnings } from '../../core/status/promotion-warnings.ts'
@@ -68,6 +72,26 @@ function format(call: ClusterRequestContext, view: View, node: Node): unknown {
             view.named('service', text(record(port)['Service'])) !== undefined,
         )
   return { ...fields, ...defined({ DeafPorts: ports, UnavailablePorts: ports }) }
+}
+
+const readmissionJson = schema.object<{ readonly labels: Labels }>({
+  labels: schema.always('Labels', schema.labels, {}),
+})
+
+/** POST /skep/nodes/{id}/readmit takes back a node that is trying to connect to this manager. */
+export async function readmitNode(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const { labels } = schema.parseAs(readmissionJson, await readJson(call))
+  const [view, given] = [await backend.read(), param(call)]
+  const certificate = backend.untrustedNodes().find(({ id }) => id === given)
+    ?.applicant?.certificate
+  if (certificate === undefined || !isUndecided(view, certificate)) {
+    const text = `no node with the ID ${sanitizeText(given, 80)} is waiting for its re-admission at this manager: use the full ID from "agent status", which lists such a node while it is online`
+    throw new CodedError('not-found', text)
+  }
+  const { nodeId: id, key, rotation = 0 } = certificate
+  const { warnings } = await backend.submit({ type: 'node.readmit', id, key, rotation, labels })
+  sendWarnings(call, warnings)
 }
 
 /** POST /nodes/{id}/update?version=N. */

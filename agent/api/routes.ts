@@ -112,6 +112,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/restart', restartAgent),
   route('admin', 'POST /skep/recover', recoverSwarm),
   route('deploy', 'POST /skep/services/{id}/rebalance', lazy(services, 'rebalanceService')),
+  route('deploy', 'POST /skep/services/{id}/restart', lazy(services, 'restartService')),
   route('deploy', 'POST /skep/services/check', lazy(placement, 'checkServices')),
   route('deploy', 'GET /skep/services/{id}/preview', lazy(previews, 'previewService')),
   route('admin', 'GET /skep/nodes/{id}/drain', lazy(previews, 'previewNodeDrain')),
@@ -135,6 +136,7 @@ export const routes: readonly ClusterRoute[] = [
   route('any', 'GET /skep/figures', lazy(usage, 'showUsage')),
   route('admin', 'POST /skep/nodes/{id}/replacement', lazy(nodeReplacement, 'replaceNode')),
   route('admin', 'DELETE /skep/nodes/{id}/replacement', lazy(nodeReplacement, 'cancelReplacement')),
+  route('admin', 'POST /skep/nodes/{id}/readmit', lazy(nodes, 'readmitNode')),
   route('admin', 'GET /skep/nodes/{id}/logs', lazy(nodeLogs, 'nodeLog')),
   {
     ...route('admin', 'POST /skep/nodes/{id}/host', lazy(hostAccess, 'checkHost')),

@@ -296,6 +296,18 @@ export async function rebalanceService(call: ClusterRequestContext): Promise<voi
   sendNothing(call)
 }
 
+/** POST /skep/services/{id}/restart?node=NODE replaces the service's tasks on that node. */
+export async function restartService(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const view = await backend.read()
+  const [service, node] = [
+    findService(view, param(call)),
+    findNode(view, call.query.get('node') ?? ''),
+  ]
+  await backend.submit({ type: 'service.restart', id: service.id, nodeId: node.id })
+  sendNothing(call)
+}
+
 /** DELETE /services/{id}. */
 export async function removeService(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api

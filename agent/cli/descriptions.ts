@@ -69,6 +69,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Runs a command as root on the machine of a node, outside any container, and exits with its status. Without a command, it starts a shell. The node needs no open port and no free disk space, and the cluster needs no quorum. The command gets a terminal if your input and output are one. Run this command on a manager, through ssh://, or with an access key of the role admin.',
   'node promote':
     'Turns workers into managers. The cluster accepts changes only while more than half of its managers are reachable (quorum), so three managers tolerate one failure and five tolerate two.',
+  'node readmit':
+    'After a restore of the cluster state, "agent status" lists the nodes that joined after the backup while they try to connect. Give the full ID of such a node, and all its labels. Skep never takes labels from the node. A box keeps the containers of its fleets until its next release.',
   'node rm':
     'Removes a node that is down. Run "agent leave" on the node first, and demote a manager before that. --force also removes a worker that is still running. Volume data on the node is not moved to another node.',
   'node replace':

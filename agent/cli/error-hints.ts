@@ -64,7 +64,7 @@ const hints: readonly Hint[] = [
     commands: ['node rm'],
     pattern: /node (\S+) is not down and can't be removed/,
     text: (node) =>
-      `Run "agent leave" on ${node} and wait until the node is down, or add --force to remove it now.`,
+      `Run "agent node exec ${node} agent leave" and wait until the node is down, or add --force to remove it now.`,
   },
   {
     commands: ['node rm'],

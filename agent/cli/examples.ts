@@ -141,6 +141,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'node ls': ['node ls', 'node ls --filter role=manager'],
   'node promote': ['node promote n2 n3'],
   'node ps': ['node ps', 'node ps --filter desired-state=running n2'],
+  'node readmit': ['node readmit --label kind=shop --label site=berlin 7v2m0k4q9x1c8b3n5z6l0j2hd'],
   'node replace': [
     'node replace shop7 shop7b',
     'node replace --accept-loss shop_cache shop7 shop7b',
@@ -220,7 +221,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'stack ps --filter desired-state=running shop',
   ],
   'stack recipient': ['stack recipient shop', 'stack recipient --rotate shop'],
-  'stack restart': ['stack restart', 'stack restart shop web'],
+  'stack restart': ['stack restart', 'stack restart shop web', 'stack restart --node shop7 shop'],
   'stack rm': ['stack rm shop', 'stack rm --volumes shop'],
   'stack rollback': ['stack rollback shop', 'stack rollback --dry-run shop 3'],
   'stack save': ['stack save --platform linux/arm64 -o images.tar'],

@@ -516,7 +516,7 @@ export class LocalControlApi implements ControlApi {
     return this.#options.damages.texts()
   }
 
-  untrustedNodes(): readonly NodeId[] {
+  untrustedNodes(): ReturnType<ControlApi['untrustedNodes']> {
     return this.#local.node?.untrustedNodes ?? []
   }
 

@@ -35,8 +35,11 @@ export interface AddressNotes {
   readonly domains?: readonly string[]
   /** The URL of the proxy for those domains, which may contain a password. */
   readonly proxy?: string
+  /** The node's last labels as shell words. After a restore, they help an administrator to recognize the node. */
+  readonly labels?: string
 }
 
+export const labelsCharactersMax = 230
 export const proxyCharactersMax = 1_000
 
 /** The maximum number of contacts. It equals the maximum number of addresses in a join token. */
@@ -54,6 +57,7 @@ export const readAddressNotes = struct<AddressNotes>('addressNotes', {
   contacts: optional(list(shortText, contactsMax, 'value')),
   domains: optional(list(shortText, 2, 'value')),
   proxy: optional(text(proxyCharactersMax)),
+  labels: optional(text(labelsCharactersMax)),
   managers: optional(
     struct<ManagerAddresses>('managers', {
       found: readOutsideAddresses,

@@ -31,12 +31,19 @@ import { isRetiredKey, shortcutFrom } from './key-shortcuts.ts'
 
 type View = ManagerMachine['view']
 
+/** A node that has proved the key of a certificate from the history that a restore has lost. */
+export interface Applicant {
+  readonly certificate: Certificate
+  /** What the node says about itself. */
+  readonly remark: string | undefined
+}
+
 /** Receives what handshakes reveal about keys that the member table does not list. */
 export interface TrustListener {
   /** Called on a manager when a worker has proved a newer key than the recorded key. */
   readonly rotatedKey: (node: Node, certificate: Certificate) => void
   /** Called on a manager when the operator must re-admit another node. */
-  readonly untrustedNode: (nodeId: NodeId) => void
+  readonly untrustedNode: (nodeId: NodeId, applicant?: Applicant) => void
   /** Called when this node and a manager do not trust each other. */
   readonly untrustedManager: () => void
 }
@@ -218,13 +225,16 @@ function createHistory(
       if (node !== undefined && !isEqual(node.keys.worker, certificate.key))
         listener?.rotatedKey(node, certificate)
     },
-    untrusted: ({ nodeId, role }, isVerified) => {
-      const isManager = viewOf() !== undefined
+    untrusted: (certificate, isVerified, remark) => {
+      const [{ nodeId, role }, view] = [certificate, viewOf()]
+      const isManager = view !== undefined
+      const isApplicant =
+        isVerified && isManager && !known.member(nodeId) && isUndecided(view, certificate)
       // Anyone can present an unverified certificate, which must not change a manager's status.
       if (role === 'manager' && (isVerified || !isManager)) listener?.untrustedManager()
       // For a member, the report only changes the advice while that member is not ready.
       if (isManager && (isVerified || known.member(nodeId) !== undefined))
-        listener?.untrustedNode(nodeId)
+        listener?.untrustedNode(nodeId, isApplicant ? { certificate, remark } : undefined)
     },
   }
 }

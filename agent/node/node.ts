@@ -13,8 +13,10 @@ import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
+import { shellWord } from '../../core/base/shell-word.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
+import type { Labels } from '../../core/object/meta.ts'
 import type {
   FoundPath,
   MachineState,
@@ -38,7 +40,7 @@ import { createKeyService } from '../access/key-service.ts'
 import { levelFeatures, version } from '../base/version.ts'
 import type { NamedVolumes } from '../containers/executor.ts'
 import type { TaskControl } from '../containers/task-control.ts'
-import { withManagers } from '../keys/address-notes.ts'
+import { labelsCharactersMax, withManagers } from '../keys/address-notes.ts'
 import { eraseState, type NodeIdentity } from '../keys/identity.ts'
 import { KeyRotation } from '../keys/key-rotation.ts'
 import type { ManagerKeys } from '../keys/manager-keys.ts'
@@ -83,7 +85,7 @@ import type { Reconnection, RecoveryPlan } from './requests.ts'
 import { createServiceImages, type ServiceImages } from './service-images.ts'
 import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
-import { TrustRepair } from './trust-repair.ts'
+import { TrustRepair, type UntrustedNode } from './trust-repair.ts'
 import { createWebUi } from './web-ui.ts'
 
 type ManagerRoutes = Pick<NodeDescription, 'outsideAddresses' | 'isTunneled'>
@@ -388,7 +390,7 @@ export class ClusterNode {
   }
 
   /** The nodes that have recently failed to authenticate with this manager. */
-  get untrustedNodes(): readonly NodeId[] {
+  get untrustedNodes(): readonly UntrustedNode[] {
     return this.#trustRepair.untrustedNodes()
   }
 
@@ -862,6 +864,7 @@ export class ClusterNode {
         this.#worker.assign(assignments)
         this.#upgrades.assign(assignments)
         if (assignments.outsideAddresses) this.#addresses.setShared(assignments.outsideAddresses)
+        if (assignments.labels) this.#saveLabels(assignments.labels)
         if (assignments.nodeDomain !== undefined) this.#https.announce(assignments.nodeDomain)
       },
       onTable: (change) => {
@@ -1046,8 +1049,27 @@ export class ClusterNode {
       successions,
       incarnation: this.#incarnation,
       tenure: this.#clones.tenure,
+      ...(this.#trustRepair.trouble !== undefined && { remark: this.#remark() }),
       ...this.#rotation.inUse(role),
     }
+  }
+
+  /** The managers only show this text. They never take a label from a node. */
+  #remark(): string {
+    const { hostname } = this.#worker.description.templateNode()
+    return `${hostname} ${this.identity.addressNotes?.labels ?? ''}`.trimEnd()
+  }
+
+  #saveLabels(own: Labels): void {
+    const words = Object.entries(own).map(([key, value]) => shellWord(`${key}=${value}`))
+    const labels = words.join(' ').slice(0, labelsCharactersMax)
+    this.#changeIdentity((identity) =>
+      (identity.addressNotes?.labels ?? '') === labels || this.#closing.signal.aborted
+        ? identity
+        : { ...identity, addressNotes: { ...identity.addressNotes, labels } },
+    ).catch((error: unknown) => {
+      this.#options.log('warn', 'node.labels-not-saved', { reason: reasonOf(error) })
+    })
   }
 
   /**

@@ -13,7 +13,7 @@ import { originOf } from '../../core/store/key-order.ts'
 import type { Certificate } from '../../net/secure/certificate.ts'
 import { isUntrusted } from '../../net/secure/handshake.ts'
 import type { Clock } from '../base/clock.ts'
-import type { TrustListener } from '../keys/trust.ts'
+import type { Applicant, TrustListener } from '../keys/trust.ts'
 
 export interface TrustRepairOptions {
   readonly submit: (command: Command) => Promise<unknown>
@@ -31,6 +31,13 @@ export interface TrustRepairOptions {
 interface Gap {
   readonly firstMs: number
   readonly lastMs: number
+  readonly applicant?: Applicant
+}
+
+export interface UntrustedNode {
+  readonly id: NodeId
+  /** Present if `agent node readmit` can take the node back. */
+  readonly applicant: Applicant | undefined
 }
 
 /** The leader calls a lost node every 10 seconds, so this covers several missed attempts. */
@@ -52,12 +59,13 @@ export class TrustRepair implements TrustListener {
   get trouble(): string | undefined {
     const gap = this.#ownGap()
     if (gap === undefined || !this.#isLasting(gap)) return undefined
-    return `trust is missing between this node and the managers, usually because an older backup was restored or the cluster key was replaced; running containers are not affected; to re-admit the node, ${readmitAdvice}`
+    return `trust is missing between this node and the managers, usually because an older backup was restored or the cluster key was replaced; running containers are not affected; to re-admit the node, follow the advice of "agent status" on a manager, or ${readmitAdvice}`
   }
 
   /** Returns the nodes that have recently failed to authenticate with this manager. */
-  untrustedNodes(): readonly NodeId[] {
-    return [...this.#nodes].filter(([, gap]) => this.#isLasting(gap)).map(([id]) => id)
+  untrustedNodes(): readonly UntrustedNode[] {
+    const lasting = [...this.#nodes].filter(([, gap]) => this.#isLasting(gap))
+    return lasting.map(([id, { applicant }]) => ({ id, applicant }))
   }
 
   /** Handles the error with which this node's session has failed. */
@@ -72,11 +80,11 @@ export class TrustRepair implements TrustListener {
     this.#own = this.#seen(this.#ownGap())
   }
 
-  untrustedNode(id: NodeId): void {
+  untrustedNode(id: NodeId, applicant?: Applicant): void {
     for (const [each, gap] of this.#nodes) if (this.#isExpired(gap)) this.#nodes.delete(each)
     const known = this.#nodes.get(id)
     if (known === undefined && this.#nodes.size >= limits.nodesMax) return
-    this.#nodes.set(id, this.#seen(known))
+    this.#nodes.set(id, { ...known, ...this.#seen(known), ...(applicant && { applicant }) })
   }
 
   rotatedKey(node: Node, certificate: Certificate): void {

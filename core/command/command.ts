@@ -33,6 +33,7 @@ import type {
 import type { OrderFault, SecretFinding, Validity } from '../object/domains/certificate.ts'
 import type { FloatingCommand } from '../object/floating-address.ts'
 import type { ImagePolicyCommand } from '../object/image-policy.ts'
+import type { Labels } from '../object/meta.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type {
   NodeDescription,
@@ -144,6 +145,14 @@ export type Command =
       /** The named token that the node has presented. */
       readonly tokenId?: CredentialId
     }
+  /** Takes back a worker that joined after the restored backup was made, with the key that it has shown. */
+  | {
+      readonly type: 'node.readmit'
+      readonly id: NodeId
+      readonly key: Uint8Array
+      readonly rotation: number
+      readonly labels: Labels
+    }
   /** Replaces a node's keys. The previous keys in `from` prove the node's identity. */
   | {
       readonly type: 'node.rekey'
@@ -214,6 +223,8 @@ export type Command =
   | { readonly type: 'service.remove'; readonly id: ServiceId }
   /** Spreads the service's tasks evenly over the nodes, once. */
   | { readonly type: 'service.rebalance'; readonly id: ServiceId }
+  /** Replaces the service's tasks on one node. */
+  | { readonly type: 'service.restart'; readonly id: ServiceId; readonly nodeId: NodeId }
   /** Ends the wait of an imported service, because Docker Swarm has removed its services. */
   | { readonly type: 'service.release'; readonly id: ServiceId }
   | { readonly type: 'secret.create'; readonly spec: SecretSpec }

@@ -100,6 +100,8 @@ export function joinNode(
     ...defined({ rotation: command.rotation, joinToken: token && takeUse(draft, token) }),
     ...defined({ trustedNodes: trustedNodesOf(draft.cluster()?.spec) }),
     ...keyEpochOf(draft),
+    // A re-admitted box may run a later release than the restored state has (core/control/fleet/restore.ts).
+    ...(command.rotation !== undefined && draft.cluster()?.restored && { restoredStacks: [] }),
     status: { state: 'unknown', address },
     ...(keys.manager === undefined || managerAddress === undefined
       ? {}

@@ -62,6 +62,7 @@ import {
   updateNode,
 } from './node.ts'
 import { advanceReplacement, cancelReplacement, finishReplacement } from './node-replacement.ts'
+import { restartOnNode } from './node-restart.ts'
 import {
   createConfig,
   createSecret,
@@ -70,6 +71,7 @@ import {
   updateConfig,
   updateSecret,
 } from './objects.ts'
+import { readmitNode } from './readmit.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
 import { applyRevision, inheritVerdict, uploadPart } from './stack/apply.ts'
 import { promotePilot } from './stack/pilot.ts'
@@ -122,11 +124,13 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'node.replace-cancel': cancelReplacement,
   'node.retire': retireManager,
   'node.describe': describeNode,
+  'node.readmit': readmitNode,
   'node.state': setNodeState,
   'service.create': holdingBoxes(withExposureWarnings(createService)),
   'service.update': holdingBoxes(withExposureWarnings(updateService)),
   'service.remove': endingStack('service', removeService),
   'service.rebalance': rebalanceService,
+  'service.restart': restartOnNode,
   'service.release': releaseService,
   'service.follow': holdingBoxes(followImage),
   'service.checked': noteImageCheck,

@@ -2,27 +2,24 @@
 // changed, so this is not a release, and the other nodes keep their tasks. A box still waits for its update window.
 
 import { equal } from '../base/equal.ts'
-import { asId, type TaskId } from '../base/id.ts'
 import { minuteMs } from '../base/time.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
 import { nodeSecretLabel } from '../object/node-secrets.ts'
 import type { Service } from '../object/service.ts'
-import { type DesiredState, isAssigned, isUp, type Task } from '../object/task.ts'
+import { isAssigned, isUp, type Task } from '../object/task.ts'
 import { windowsAt } from '../object/window.ts'
 import { findNodeSecrets } from '../schedule/node-secrets.ts'
-import { forTask, usageOf } from '../schedule/node-usage.ts'
-import { isEligible } from '../schedule/ranking.ts'
 import { familyNameOf } from '../store/backup-targets.ts'
 import type { Draft } from '../store/draft.ts'
 import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { type ControlPass, tasksIn } from './controller.ts'
 import { isOfFleet } from './fleet/records.ts'
-import { putTask } from './new-tasks.ts'
+import { replaceableTaskOf, replaceOnNode } from './node-restart.ts'
 import { slotsOf, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
-import { isHalted, nextStateOf, retryAtMs } from './update-settings.ts'
+import { isHalted, retryAtMs } from './update-settings.ts'
 import { fallbackOn, targetOn } from './version/node-version.ts'
 import { hasPassedTrial } from './version/trial.ts'
 
@@ -47,21 +44,11 @@ export function followNodeSecrets(pass: ControlPass, service: Service): void {
       pass.wake(dueMs)
       continue
     }
-    const desiredState = [nextStateOf(service), 'ready' as const].find((state) =>
-      fitsOn(draft, node, task, state),
-    )
-    if (desiredState === undefined) continue
-    putTask(pass, service, { slot: task, desiredState, from: task })
-    if (slot.number > 0) return
+    // A paused node takes no new values.
+    const isReplaced =
+      node.spec.availability === 'active' && replaceOnNode(pass, service, task, node)
+    if (isReplaced && slot.number > 0) return
   }
-}
-
-/** A slot that has used up its restarts may have failed because of the value. */
-function replaceableTaskOf(service: Service, { active, tasks }: TaskSlot): Task | undefined {
-  if (active.length > 0) return active.length === 1 ? active[0] : undefined
-  const last = tasks.at(-1)
-  const hasFailed = last?.status.state === 'failed' && last.desiredState !== 'remove'
-  return hasFailed && !isDirty(service, last) ? last : undefined
 }
 
 export function successorsOf({ tasks }: TaskSlot, task: Task): readonly Task[] {
@@ -102,13 +89,6 @@ function windowOpensAtMs(draft: Draft, { spec }: Service, task: Task, node: Node
   )
   if (isUrgent && isSameLabel) return 0
   return opensAtMs === 0 ? draft.nowMs + minuteMs : opensAtMs - draft.wall.offsetMs
-}
-
-/** The handover would drop a successor that the scheduler refuses, and this controller would create it again. */
-function fitsOn(draft: Draft, node: Node, task: Task, desiredState: DesiredState): boolean {
-  const { restarts: _restarts, ...fresh } = task
-  const successor = { ...fresh, id: asId<TaskId>('successor'), desiredState }
-  return isEligible(draft, forTask(usageOf(draft, node), successor), successor)
 }
 
 function isSameSite(view: View, task: Task, node: Node): boolean {

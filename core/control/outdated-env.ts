@@ -2,12 +2,15 @@
 // `node update` and `status`. Skep replaces no task for a variable, because editing a label must not cause an outage.
 
 import { quote } from '../base/schema.ts'
+import { shellWord } from '../base/shell-word.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { type OutdatedVariable, outdatedVariables } from '../object/node-env.ts'
 import { mayBeRunning, type Task, taskName } from '../object/task.ts'
 import { labelObstacles, siteObstacles } from '../schedule/node-labels.ts'
 import { secretObstacles } from '../schedule/node-secrets.ts'
 import { restartCommand } from '../spec/service-advice.ts'
+import { commandOnNode, nodeWord } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
 import { hasOutdatedSecret, successorsOf } from './node-secrets.ts'
 import { slotsOf } from './slots.ts'
@@ -78,7 +81,7 @@ function remedyFor(
   if (obstacle !== undefined) {
     return {
       help: `Its next task cannot start there without ${obstacle.requirement} (${obstacle.reason}). Run:`,
-      command: `${obstacle.nodeCommand} ${node.id}`,
+      command: `${obstacle.nodeCommand} ${nodeWord(view, node)}`,
     }
   }
   const [missing] = secretObstacles(view, first.serviceLabels, node)
@@ -94,6 +97,12 @@ function remedyFor(
       command: `agent service ps ${first.serviceName}`,
     }
   }
+  const help = `To replace its tasks on that node only, run${node.status.state === 'down' ? ' this after the node has returned' : ''}:`
+  const stack = first.serviceLabels[namespaceLabel]
+  if (stack !== undefined) {
+    const command = `agent stack restart --node ${nodeWord(view, node)} -p ${shellWord(stack)} ${first.serviceName}`
+    return { help, command }
+  }
   // A stopped container of such a service would not be replaced.
   if (first.spec.restart?.condition === 'none') {
     return {
@@ -101,8 +110,6 @@ function remedyFor(
       command: restartCommand(first),
     }
   }
-  return {
-    help: `To replace its tasks on that node only, run there${node.status.state === 'down' ? ' after the node has returned' : ''}:`,
-    command: `agent container stop ${tasks.map(taskName).join(' ')}`,
-  }
+  const stop = `agent container stop ${tasks.map(taskName).join(' ')}`
+  return { help, command: commandOnNode(view, node, stop) }
 }

@@ -2,6 +2,7 @@
 // in-process session of a manager's own worker, and in the simulator.
 
 import type { ConfigId, SecretId, TaskId } from '../base/id.ts'
+import type { Labels } from '../object/meta.ts'
 import type { OutsideAddress } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import type { UpgradeOrder } from '../object/upgrade.ts'
@@ -43,6 +44,8 @@ export interface Assignments {
   readonly outsideAddresses?: readonly OutsideAddress[]
   /** The domain at which the managers accept HTTPS, or the empty text. An absent field means no change. */
   readonly nodeDomain?: string
+  /** The node's own labels, which it only remembers. An absent field means no change. */
+  readonly labels?: Labels
   /** All orders for this node's volume groups. An absent field means the same as for `sites`. */
   readonly storage?: StorageOrders
   /**

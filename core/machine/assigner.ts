@@ -164,6 +164,11 @@ export class Assigner {
     if (nodeDomain !== undefined && nodeDomain !== feeds.nodeDomain)
       for (const nodeId of this.#open) this.#assign(nodeId, { ...noChange, nodeDomain })
     feeds.nodeDomain = nodeDomain
+    for (const { before, after } of applied) {
+      if (before?.kind !== 'node' || after?.kind !== 'node' || !this.#open.has(after.id)) continue
+      const { labels } = after.spec
+      if (!equal(before.spec.labels, labels)) this.#assign(after.id, { ...noChange, labels })
+    }
     const storage = feeds.storage.take(applied)
     if (changesOffline(applied)) {
       // The setting that decides which secrets may be stored on disk has changed. Incremental
@@ -218,7 +223,9 @@ export class Assigner {
     const keptStacks = keptStacksOn(committed, nodeId)
     if (keptStacks.length > 0) this.#kept.set(nodeId, keptStacks)
     else this.#kept.delete(nodeId)
+    const { labels = {} } = committed.get('node', nodeId)?.spec ?? {}
     const others = defined({
+      labels: Object.keys(labels).length > 0 ? labels : undefined,
       keptStacks: keptStacks.length > 0 ? keptStacks : undefined,
       paths: feeds.paths.complete(nodeId),
       upgrade: order && { order },

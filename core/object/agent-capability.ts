@@ -105,6 +105,8 @@ export const agentCapabilities = {
   'domain-name': plugin,
   /** The node knows the field `healthyOn` of a task. */
   'early-checks': plugin,
+  /** The node serves `agent node exec`, and forwards ports to its LAN. */
+  'host-access': plugin,
   /** The node keeps its own tasks of the stacks that a restored leader names. */
   'kept-stacks': plugin,
   links: plugin,

@@ -117,6 +117,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'host-access',
+    label: 'commands on the host',
+    key: 'labels',
+    // No task needs it.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'web-ui',
     label: 'the permanent address of the web UI',
     key: 'labels',

@@ -162,7 +162,7 @@ const refusals: readonly {
   {
     said: /no space left on device/,
     text: ({ name }) =>
-      `the node has no disk space left for ${name}: free up space on that node or enlarge its disk; if its images can be pulled or imported again, "agent image prune --all" there deletes all unused images`,
+      `the node has no disk space left for ${name}: free up space on that node or enlarge its disk; if its images can be pulled or imported again, "agent node exec NODE agent image prune --all" deletes all unused images`,
   },
 ]
 

@@ -4,6 +4,7 @@
 import { dayMs, formatDay } from '../base/time.ts'
 import { nodeName } from '../object/node.ts'
 import type { WrongClock } from '../object/node-clock.ts'
+import { commandOnNode } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { formatAge } from './wording.ts'
@@ -33,7 +34,7 @@ export function findClockConditions(
       follows: [],
       help: isUndecided
         ? `Run "date -u" on ${name} and on ${otherName}, and enable time synchronization (NTP) on the machine whose clock is wrong.`
-        : `Set the clock of ${name}, and enable time synchronization (NTP) there, for example with "timedatectl set-ntp true".`,
+        : `Set the clock of ${name}, and enable time synchronization (NTP) there, for example with "${commandOnNode(view, node, 'timedatectl set-ntp true')}".`,
     }
   })
 }

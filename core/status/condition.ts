@@ -123,7 +123,12 @@ export interface StatusContext {
   /** Without a leader, the reachable managers that are connected with their worker key. */
   readonly workerKeyIds?: readonly NodeId[]
   /** The nodes that have recently failed to authenticate with this manager. */
-  readonly untrustedNodes?: readonly { readonly id: NodeId; readonly sinceMs: number }[]
+  readonly untrustedNodes?: readonly {
+    readonly id: NodeId
+    readonly sinceMs: number
+    /** What the node says about itself, which may be empty. It is present if a manager can re-admit the node. */
+    readonly remark?: string
+  }[]
   /** Set if the view contains only the queried node (see own-view.ts). */
   readonly alone?: Isolation
   /** Set on a manager that has asked the leader. */

@@ -5,18 +5,22 @@
 import { parseBug } from '../base/bugs.ts'
 import { isAgentRoute } from '../object/domains/web-ui-name.ts'
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
+import { commandOnNode, shellOn } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
 import { findAddressConditions } from './address-conditions.ts'
 import { formatChoices } from './choices.ts'
 import type { FoundCondition } from './condition.ts'
-import { commandOn } from './node-conditions.ts'
 import { formatBytes } from './wording.ts'
 
 export function findMachineConditions(view: View): readonly FoundCondition[] {
   const reported = view
     .all('node')
     .filter(({ status }) => status.state !== 'down')
-    .flatMap((node) => [...diskFull(node), ...unavailablePorts(view, node), ...faults(node)])
+    .flatMap((node) => [
+      ...diskFull(view, node),
+      ...unavailablePorts(view, node),
+      ...faults(view, node),
+    ])
   return [...reported, ...findAddressConditions(view)]
 }
 
@@ -33,7 +37,7 @@ function common(node: Node, key: string) {
   }
 }
 
-function diskFull(node: Node): readonly FoundCondition[] {
+function diskFull(view: View, node: Node): readonly FoundCondition[] {
   const disk = node.description?.fullDisk
   if (disk === undefined) return []
   const name = nodeName(node)
@@ -45,10 +49,10 @@ function diskFull(node: Node): readonly FoundCondition[] {
       title: `${name} is running out of disk space`,
       message: `${name} is running out of disk space: the disk is ${disk.percent}% full, with ${formatBytes(disk.freeBytes)} free.`,
       help: formatChoices([
-        `Free up space on ${name}, or enlarge its disk. "du -xh / | sort -h | tail -20" shows what uses the space.`,
-        'If you can get its images again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".',
+        `Free up space on ${name}, or enlarge its disk. "${commandOnNode(view, node, 'du -xh /')} | sort -h | tail -20" shows what uses the space.`,
+        `If you can get its images again, you can DELETE ALL UNUSED IMAGES there with "${commandOnNode(view, node, 'agent image prune --all')}".`,
       ]),
-      ...commandOn(node, 'image ls'),
+      command: commandOnNode(view, node, 'agent image ls'),
     },
   ]
 }
@@ -80,7 +84,7 @@ function unavailablePorts(view: View, node: Node): readonly FoundCondition[] {
  * Reports the findings of `agent doctor` on a node. The suggested remedy comes from that node and
  * is not trusted, so it is shown as text and never offered as a command to run.
  */
-function faults(node: Node): readonly FoundCondition[] {
+function faults(view: View, node: Node): readonly FoundCondition[] {
   const name = nodeName(node)
   const found = (node.description?.findings ?? []).filter(
     ({ level, text }) => level === 'fault' && parseBug(text) === undefined,
@@ -91,6 +95,8 @@ function faults(node: Node): readonly FoundCondition[] {
     isUrgent: false,
     title: `${name} has a system problem`,
     message: `${name}: ${finding.text}`,
-    ...(finding.remedy === '' ? {} : { help: `Suggested fix on ${name}: ${finding.remedy}` }),
+    ...(finding.remedy === ''
+      ? {}
+      : { help: `Suggested fix on ${name}: ${finding.remedy}`, ...shellOn(view, node) }),
   }))
 }

@@ -12,6 +12,7 @@ import {
   troubleKeyOf,
 } from '../object/node.ts'
 import { agentOf, levelFault } from '../store/level.ts'
+import { commandOnNode } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
 import { formatChoices } from './choices.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -34,7 +35,7 @@ export function findNodeConditions(
   const down = nodes
     .filter((node) => isUnexpectedlyDown(node) && !untrusted.has(node.id))
     .map((node) => ({
-      ...nodeDown(node, managers, circumstances),
+      ...nodeDown(view, node, managers, circumstances),
       ...outageOf(node, stranded.get(node)),
     }))
   // Only a leader marks nodes as down. Without a leader, the store therefore does not show how many
@@ -105,6 +106,7 @@ function outageOf(node: Node, lost: string | undefined): Pick<FoundCondition, 'g
 }
 
 function nodeDown(
+  view: View,
   node: Node,
   managers: readonly Node[],
   circumstances: StatusContext,
@@ -136,12 +138,12 @@ function nodeDown(
     sinceMs,
     isUrgent: true,
     follows: [],
-    ...(hasFault(node) ? commandOn(node, 'info') : { help }),
+    ...(hasFault(node) ? { command: commandOnNode(view, node, 'agent info') } : { help }),
   }
 }
 
 /**
- * Returns a suggested shell command that addresses the agent of the given node. Each node chooses
+ * Returns a command that addresses the agent of a manager which the other managers may not reach. Each node chooses
  * its own host name, so the name is not trusted. A host name with shell metacharacters is never put
  * into the command.
  */

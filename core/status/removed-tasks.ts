@@ -5,6 +5,7 @@ import { formatDuration } from '../base/time.ts'
 import { hasLongGrace } from '../object/lease.ts'
 import { nodeName } from '../object/node.ts'
 import { isStarted, taskName } from '../object/task.ts'
+import { commandOnNode } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
 
@@ -21,8 +22,8 @@ export function findRemovedTaskNotes(view: View): readonly FoundCondition[] {
       subject: task.serviceName,
       title: `${task.serviceName} is still stopping`,
       message: `The removed service ${task.serviceName} still has a container on ${nodeName(node)}, which may take ${grace} to stop${isLost ? ' after the node returns' : ''}`,
-      help: 'To end it without a clean shutdown, run on that node:',
-      command: `agent container kill ${taskName(task)}`,
+      help: 'To end it without a clean shutdown, run:',
+      command: commandOnNode(view, node, `agent container kill ${taskName(task)}`),
       sinceMs: task.updatedAtMs,
       isUrgent: false,
       isNote: true,

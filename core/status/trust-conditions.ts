@@ -1,6 +1,7 @@
 // Reports nodes that can reach a manager but cannot authenticate with it, for example after an old
 // backup was restored.
 
+import { quote } from '../base/schema.ts'
 import { nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -13,7 +14,7 @@ export function findTrustConditions(
   view: View,
   { untrustedNodes = [] }: StatusContext,
 ): readonly FoundCondition[] {
-  return untrustedNodes.flatMap(({ id, sinceMs }): readonly FoundCondition[] => {
+  return untrustedNodes.flatMap(({ id, sinceMs, remark }): readonly FoundCondition[] => {
     const node = view.get('node', id)
     if (node?.status.state === 'ready') return []
     const name = node === undefined ? `node ${id}` : nodeName(node)
@@ -25,6 +26,19 @@ export function findTrustConditions(
       node === undefined
         ? ' If you removed the node on purpose, "agent ca --rotate" revokes it.'
         : ''
+    const claim = remark
+      ? `It claims the host name and labels ${quote(remark)}, which Skep cannot verify. `
+      : ''
+    const remedy =
+      node === undefined && remark !== undefined
+        ? {
+            help: `${claim}It keeps its ID, volumes and images, and the containers of its fleets.${stranger} To re-admit it, add each of its labels to this command as --label KEY=VALUE:`,
+            command: `agent node readmit ${id}`,
+          }
+        : {
+            help: `To re-admit the node, run "agent join --readmit TOKEN" on it. The node keeps its ID, ${node === undefined ? '' : 'containers, '}volumes and images.${stranger} To print the token, run:`,
+            command: 'agent token worker -q',
+          }
     return [
       {
         // The ID is that of a node that is down, so that its waiting tasks are listed here.
@@ -37,8 +51,7 @@ export function findTrustConditions(
         sinceMs,
         isUrgent: true,
         follows: [],
-        help: `To re-admit the node, run "agent join --readmit TOKEN" on it. The node keeps its ID, ${node === undefined ? '' : 'containers, '}volumes and images.${stranger} To print the token, run:`,
-        command: 'agent token worker -q',
+        ...remedy,
       },
     ]
   })

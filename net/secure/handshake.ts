@@ -26,6 +26,7 @@ import {
   oneOf,
   optional,
   type Shape,
+  shown,
   struct,
   text,
   union,
@@ -81,6 +82,8 @@ export interface Identity {
    */
   readonly incarnation: string
   readonly tenure?: Tenure
+  /** The host name and the last labels of a node that is cut off, for an administrator to read. */
+  readonly remark?: string
 }
 
 /** The peer's identity, as established by the handshake. */
@@ -153,7 +156,7 @@ export interface TrustHistory {
    * Called when trust is missing on either side. The peer holds the key in the certificate, but
    * the other fields are only claims unless `isVerified` is set.
    */
-  readonly untrusted: (certificate: Certificate, isVerified: boolean) => void
+  readonly untrusted: (certificate: Certificate, isVerified: boolean, remark?: string) => void
 }
 
 export type InitiatorOptions =
@@ -206,6 +209,7 @@ const limits = { bytesMax: 4096, depthMax: 4, itemsMax: 256 }
 const prologue = encodeText('skep channel 1')
 const nothing = new Uint8Array(0)
 const keyHintBytes = 8
+const remarkCharactersMax = 300
 
 /** Returns the bytes by which the initiator names its newest cluster key. They are not encrypted. */
 export function keyHintOf(clusterKey: Uint8Array): Uint8Array {
@@ -316,6 +320,7 @@ interface Introduction {
   /** The current cluster key, signed with the key that the peer knows. */
   readonly shortcut?: Succession
   readonly tenure?: Tenure
+  readonly remark?: string
 }
 
 interface Member {
@@ -345,9 +350,10 @@ function thirdPayload(
   isRefusal = false,
 ): Uint8Array {
   const hint = keyHintOf(responder.clusterKey)
-  return options.type === 'member'
-    ? encode({ type: 'member', lane: options.lane, isRefusal, ...introductionOf(options, hint) })
-    : encode({ type: options.type, secret: options.token.secret })
+  if (options.type !== 'member') return encode({ type: options.type, secret: options.token.secret })
+  const remark = defined({ remark: options.identity.remark?.slice(0, remarkCharactersMax) })
+  const own = { type: 'member', lane: options.lane, isRefusal, ...introductionOf(options, hint) }
+  return encode({ ...own, ...remark })
 }
 
 const introductionShape: Shape<Introduction> = {
@@ -358,6 +364,7 @@ const introductionShape: Shape<Introduction> = {
   signer: optional(bytes(keyBytes)),
   shortcut: optional(readSuccession),
   tenure: optional(readTenure),
+  remark: optional(shown(remarkCharactersMax)),
 }
 
 type InitiatorIntroduction =
@@ -485,7 +492,7 @@ function checkMember(
     return { certificate, role, clusterKey, successions: introduction.successions }
   }
   if (isOldRestore || history?.isReadmittable(certificate, isCurrent) === true) {
-    history?.untrusted(certificate, true)
+    history?.untrusted(certificate, true, introduction.remark)
     // A worker stops its tasks on `not-a-member`, whereas a manager retries with its worker key.
     throw untrustedError(
       certificate.role === 'manager' ? refusal : 'permission-denied',

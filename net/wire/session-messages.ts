@@ -644,6 +644,7 @@ const assignments = trusted<Omit<Assignments, 'overlay' | 'mesh'> & Partial<Assi
     floating: optional(ipAddresses(floatingAddressesMax)),
     outsideAddresses: optional(readOutsideAddresses),
     nodeDomain: optional(text(300)),
+    labels: optional(readFields),
     keptStacks: optional(items),
     storage: optional(struct('storage', { groups: items, directories: items })),
     paths: optional(struct('paths', { paths: items, isAwaited: flag })),

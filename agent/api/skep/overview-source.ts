@@ -207,9 +207,11 @@ function clusterOverviewInput(
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
     managerHosts,
     nonVoterIds,
-    untrustedNodes: backend
-      .untrustedNodes()
-      .map((id) => ({ id, sinceMs: since(`untrusted:${id}`, nowMs) })),
+    untrustedNodes: backend.untrustedNodes().map(({ id, applicant }) => ({
+      id,
+      sinceMs: since(`untrusted:${id}`, nowMs),
+      ...(applicant && { remark: applicant.remark ?? '' }),
+    })),
     nowMs,
     wrongClocks: withOwnClock(wrongClocks, { nodeId: own?.id, dateMs: backend.nowMs(), nowMs }),
     utcOffsetMs: localOffsetMs(nowMs),

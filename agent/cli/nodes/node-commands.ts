@@ -94,6 +94,15 @@ export const nodeCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'readmit',
+    usage: '[OPTIONS] ID',
+    short: 'Take back a node that joined after the restored backup was made',
+    arguments: exactly(1),
+    flags: [{ name: 'label', kind: 'list', help: 'Give the node a label ("key=value")' }],
+    run: async (context) => (await import('./node.ts')).readmitNode(context),
+  },
+  {
+    type: 'command',
     name: 'replace',
     usage: '[OPTIONS] OLD NEW',
     short: 'Give the labels and backups of a lost node to a new node',

@@ -1,7 +1,6 @@
 // Implements `agent node exec`, which runs a command on a node's host (agent/base/host-frames.ts).
 
 import { Writable } from 'node:stream'
-import { hasCode } from '../../../core/base/error.ts'
 import { encodeText } from '../../../core/base/text.ts'
 import {
   encodeHostFrames,
@@ -13,6 +12,7 @@ import type { ApiClient } from '../api.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { UpgradedConnection } from '../client/http-upgrade.ts'
 import { type CommandContext, exitError } from '../command.ts'
+import { explainOldAgent } from '../hosts/host-api.ts'
 
 /** As with ssh, this status means that the result of the command is unknown. */
 const lostStatus = 255
@@ -52,17 +52,9 @@ export async function findHost(
   query = '',
 ): Promise<{ readonly name: string; readonly path: string }> {
   const pathOf = (node: string): string => `/skep/nodes/${encodeURIComponent(node)}/host${query}`
-  try {
-    const { ID, Name } = await api.post<{ ID: string; Name: string }>(pathOf(given))
-    return { name: Name, path: pathOf(ID) }
-  } catch (error) {
-    const isUnrouted = hasCode(error, 'not-found') && error.message.endsWith('page not found')
-    if (!isUnrouted && !hasCode(error, 'not-supported')) throw error
-    throw exitError(
-      'the agent of this manager is too old to reach the hosts of nodes: upgrade it with "agent upgrade"',
-      1,
-    )
-  }
+  const found = api.post<{ ID: string; Name: string }>(pathOf(given))
+  const { ID, Name } = await explainOldAgent(found, 'access to the hosts of nodes')
+  return { name: Name, path: pathOf(ID) }
 }
 
 /** Returns the command's exit status, or undefined if the connection has ended without one. */

@@ -88,6 +88,15 @@ export async function updateNode(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
+export async function readmitNode({ api, args, flags, io }: CommandContext): Promise<undefined> {
+  const [id = ''] = args
+  const body = { Labels: recordOf(flags.all('label')) }
+  const path = `/skep/nodes/${encodeURIComponent(id)}/readmit`
+  writeWarnings(io, await api.post<WarningsJson | undefined>(path, { body }))
+  writeLine(io.stdout, id)
+  return undefined
+}
+
 /** The time that a user has to read the risks of a drain, and to cancel it. */
 const drainDelayMs = 10_000
 

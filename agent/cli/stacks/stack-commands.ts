@@ -213,7 +213,16 @@ const commands: readonly CliCommand[] = [
     usage: '[OPTIONS] [STACK] [SERVICE...]',
     short: 'Restart the services of a stack in the order of their dependencies',
     arguments: atLeast(0),
-    flags: [projectNameFlag, quietProgressFlag, waitTimeoutFlag],
+    flags: [
+      {
+        name: 'node',
+        kind: 'string',
+        help: 'Restart only the tasks on this node, with its present labels',
+      },
+      projectNameFlag,
+      quietProgressFlag,
+      waitTimeoutFlag,
+    ],
     run: async (context) => (await import('./stack-lifecycle.ts')).restartStack(context),
   },
   {

@@ -127,6 +127,10 @@ export async function restartStack(context: CommandContext): Promise<undefined> 
       1,
     )
   }
+  if (context.flags.isSet('node')) {
+    const { restartOnNode } = await import('./node-restart.ts')
+    return restartOnNode(context, chosenGroups({ ...selection, chosen }))
+  }
   await (await import('./outdated-files.ts')).warnOfOutdatedFiles(context, stack, chosen)
   for (const all of chosenGroups({ ...selection, chosen })) {
     const group = all.filter(({ spec }) => !isJob(spec.mode) || isStopped(spec))

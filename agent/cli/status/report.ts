@@ -107,5 +107,5 @@ function warningLines(nodes: readonly NodeRow[]): readonly string[] {
     names.length > 4
       ? `${names.slice(0, 3).join(', ')} and ${formatCount(names.length - 3, 'other')}`
       : names.join(', ')
-  return [`There are warnings on ${shown}. Run "agent doctor" there to see them.`]
+  return [`There are warnings on ${shown}. To see them, run "agent node exec NODE agent doctor".`]
 }

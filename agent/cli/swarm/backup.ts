@@ -65,7 +65,7 @@ export async function restoreSwarm(
     `Restored the cluster state. This machine (node ${nodeId}) is now the only manager.`,
     'All changes since the backup are lost. If you removed a node or replaced a key or token since then, do so again.',
     'Nodes that this machine can reach reconnect automatically, and the other former managers return as workers.',
-    'A node needs "agent join --readmit TOKEN" if it joined after the backup, or if "agent ca --rotate" was run after the backup. The node keeps its ID, volumes and images.',
+    'A node that joined after the backup needs "agent node readmit ID" here. If "agent ca --rotate" was run after the backup, each node needs "agent join --readmit TOKEN". A node keeps its ID, volumes and images.',
     'Run "agent status" here and on each node that does not reconnect. It names the command that the node needs.',
     'The machine on which the backup was made must not run again. If it is still running, stop it.',
   ]

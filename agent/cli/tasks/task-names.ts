@@ -31,7 +31,7 @@ export async function runWithTaskNames(
     let { message } = error
     for (const [at, name] of context.args.entries()) {
       if (args[at] === name) continue
-      const advice = `The container of task ${name} is not on this node. Run the command on the node that "agent ps" shows.`
+      const advice = `The container of task ${name} is not on this node. Put "agent node exec NODE" before the command, with the node that "agent ps" shows.`
       message = message.replace(`No such container: ${args[at]}`, () => advice)
     }
     throw new CodedError(error.code, message, { detail: error.detail })

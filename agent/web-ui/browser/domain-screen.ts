@@ -86,7 +86,8 @@ export function domainScreen(view: View, name: string): Content {
     !problems && found.problems.map((problem) => note(status('warn', problem))),
   ]
   const report = fetchedValue(requests)
-  const isOfService = domain?.routes.some(({ service }) => !isAgentRoute(service))
+  const isOfService =
+    domain !== undefined && !domain.routes.every(({ service }) => isAgentRoute(service))
   return [
     h(
       'section',

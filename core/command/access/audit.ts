@@ -12,6 +12,7 @@ import { type AuditedJob, type AuditRecord, compareAudit } from '../../object/ac
 import type { Author } from '../../object/access/author.ts'
 import { nodeName } from '../../object/node.ts'
 import type { ClusterObject } from '../../object/object.ts'
+import { taskName } from '../../object/task.ts'
 import type { Draft } from '../../store/draft.ts'
 import { isInUse, levelWarnings, requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
@@ -200,6 +201,7 @@ function subjectOf(object: ClusterObject): string {
 function nameOf(object: ClusterObject): string {
   if (object.kind === 'cluster' || object.kind === 'upgrade') return ''
   if (object.kind === 'node') return nodeName(object)
+  if (object.kind === 'task') return taskName(object)
   if (object.kind === 'volume-group') return object.names.join(', ')
   if ('name' in object) return object.name
   return 'spec' in object && 'name' in object.spec ? object.spec.name : object.id

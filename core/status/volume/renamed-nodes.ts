@@ -6,6 +6,7 @@ import type { Task } from '../../object/task.ts'
 import { claimsOf, describeVolume } from '../../object/volume/volume.ts'
 import { volumesOn } from '../../schedule/volumes.ts'
 import { restartCommand } from '../../spec/service-advice.ts'
+import { commandOnNode } from '../../store/node-commands.ts'
 import type { View } from '../../store/view.ts'
 import { nameOfNode, placeOn } from '../../store/volume-groups.ts'
 import { checkEach, describeService } from '../check.ts'
@@ -46,7 +47,7 @@ function abandonedData(view: View, task: Task): readonly FoundCondition[] {
       isUrgent: false,
       follows: [],
       help: formatChoices([
-        `To keep using the data, restore the hostname, run "agent restart" there, and then run "${restartCommand(task)}".`,
+        `To keep using the data, restore the hostname, run "${commandOnNode(view, node, 'agent restart')}", and then run "${restartCommand(task)}".`,
         'If you have copied the data or do not need it, DELETE it with "agent volume rm".',
       ]),
     }))

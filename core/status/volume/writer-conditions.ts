@@ -7,6 +7,7 @@ import type { SecondWriter } from '../../object/volume/second-writer.ts'
 import { describeVolume, sharedVolumesLabel } from '../../object/volume/volume.ts'
 import { restartCommand } from '../../spec/service-advice.ts'
 import { isSharing } from '../../spec/writers.ts'
+import { commandOnNode } from '../../store/node-commands.ts'
 import type { View } from '../../store/view.ts'
 import type { FoundCondition } from '../condition.ts'
 
@@ -32,7 +33,7 @@ function conditionOf(view: View, node: Node, writer: SecondWriter): FoundConditi
   const { type, name, service, data } = writer
   const noun = data === undefined ? 'a stray container' : 'a second writer'
   return {
-    ...describe(view, writer, nodeName(node)),
+    ...describe(view, writer, node),
     ...defined({ serviceId: view.named('service', service)?.id }),
     id: `second-writer:${node.id}:${name}`,
     kind: 'second-writer',
@@ -48,17 +49,18 @@ function conditionOf(view: View, node: Node, writer: SecondWriter): FoundConditi
 function describe(
   view: View,
   { type, name, service, data }: SecondWriter,
-  node: string,
+  machine: Node,
 ): Pick<FoundCondition, 'message' | 'help' | 'command'> {
+  const node = nodeName(machine)
   const volume = describeVolume(data ?? '')
   const spec = view.named('service', service)?.spec
   const sharing = `If both are meant to write there, give ${service} the label ${sharedVolumesLabel}=true.`
-  const command = `agent container stop ${shellWord(name)}`
+  const command = commandOnNode(view, machine, `agent container stop ${shellWord(name)}`)
   switch (type) {
     case 'stray':
       return {
         message: `${service} has a container on ${node} that belongs to no running task: ${name}.${data === undefined ? '' : ` It can become a second writer of ${volume}.`}`,
-        help: `The container was started outside Skep. ${spec ? `To get a new task, run "${restartCommand(spec)}". ` : ''}To stop the container, run on ${node}:`,
+        help: `The container was started outside Skep. ${spec ? `To get a new task, run "${restartCommand(spec)}". ` : ''}To stop the container, run:`,
         command,
       }
     case 'stopped':
@@ -74,7 +76,7 @@ function describe(
     case 'foreign':
       return {
         message: `${service} has a second writer on ${node}: container ${name} runs the same program on ${volume}, which can corrupt the data.`,
-        help: `${sharing} Otherwise, run on ${node}:`,
+        help: `${sharing} Otherwise, run:`,
         command,
       }
   }

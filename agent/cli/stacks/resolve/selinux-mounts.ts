@@ -35,7 +35,7 @@ export async function warnOfSelinuxMounts(
     const command = formatShellWords(['chcon', '-R', '-t', 'container_file_t', ...sources])
     writeWarning(
       context.io,
-      `The mount options z and Z are ignored, so SELinux may deny service ${key} access to its bind mounts on ${formatNames(names)}. To label the files, run this command there: ${command}`,
+      `The mount options z and Z are ignored, so SELinux may deny service ${key} access to its bind mounts on ${formatNames(names)}. To label the files, run this command for each: agent node exec NODE ${command}`,
     )
   }
 }

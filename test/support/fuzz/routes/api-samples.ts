@@ -179,6 +179,11 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
     query: { node: '$node' },
     refusal: /no unfinished replacement/,
   },
+  'POST /skep/nodes/{id}/readmit': {
+    ...node,
+    body: { Labels: { kind: 'shop' } },
+    refusal: /waiting for its re-admission/,
+  },
   'GET /skep/nodes/{id}/drain': node,
   'GET /skep/nodes/{id}/logs': { ...node, query: period, isStream: true },
 
@@ -192,6 +197,11 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   },
   'DELETE /services/{id}': on('$service'),
   'GET /services/{id}/logs': { ...service, ...logs },
+  'POST /skep/services/{id}/restart': {
+    ...on('app_deployed'),
+    query: { node: '$node' },
+    needs: ['$revision'],
+  },
   'POST /skep/services/{id}/rebalance': { ...on('app_deployed'), needs: ['$revision'] },
   'POST /skep/services/check': { body: { Services } },
   'GET /skep/services/{id}/preview': { ...service, query: { action: 'scale', replicas: 2 } },
