@@ -141,7 +141,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'node ls': ['node ls', 'node ls --filter role=manager'],
   'node promote': ['node promote n2 n3'],
   'node ps': ['node ps', 'node ps --filter desired-state=running n2'],
-  'node readmit': ['node readmit --label kind=shop --label site=berlin 7v2m0k4q9x1c8b3n5z6l0j2hd'],
+  'node readmit': ['node readmit --label kind=shop 7v2m0k4q9x1c8b3n5z6l0j2hd'],
   'node replace': [
     'node replace shop7 shop7b',
     'node replace --accept-loss shop_cache shop7 shop7b',

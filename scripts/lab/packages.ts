@@ -100,6 +100,13 @@ export const recipeNeeds: readonly Need[] = [
   { program: 'mke2fs', debianPackage: 'e2fsprogs' },
 ]
 
+/** The proxy of the tests of port 443. Only `make soak` runs them. Debian's other Squid cannot inspect TLS. */
+export const proxyNeeds: readonly Need[] = [
+  { program: '/usr/lib/squid/security_file_certgen', debianPackage: 'squid-openssl' },
+  { program: 'openssl', debianPackage: 'openssl' },
+  { program: 'mke2fs', debianPackage: 'e2fsprogs' },
+]
+
 const arm64Libraries = '/usr/aarch64-linux-gnu/lib'
 
 /** The programs that `make test` needs. */

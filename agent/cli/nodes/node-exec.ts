@@ -20,7 +20,7 @@ const lostStatus = 255
 export async function execOnNode({ api, args, flags, io }: CommandContext): Promise<number> {
   const [name = '', ...words] = args
   const command = words[0] === '--' ? words.slice(1) : words
-  const isInput = flags.isOn('interactive')
+  const isInput = flags.isOn('interactive') || !flags.isSet('interactive')
   const isWanted = flags.isSet('tty')
     ? flags.isOn('tty')
     : isInput && io.stdin.isTty && io.stdout.isTty

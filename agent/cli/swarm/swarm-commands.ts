@@ -185,7 +185,7 @@ export const swarmCommands: readonly CliCommand[] = [
       },
       {
         ...confirmFlag,
-        help: 'Confirm a change of --host-labels, --node-domain or --trusted-nodes (also --yes or -y)',
+        help: 'Do not prompt or refuse at a change of --host-labels, --node-domain or --trusted-nodes (also --yes or -y)',
       },
       ...swarmFlags,
     ],

@@ -103,6 +103,7 @@ const samples: Readonly<Record<string, Sample | string>> = {
   'skep.encrypted': { value: 'age', isConsumed: true },
   'skep.offline-secrets': 'false',
   'skep.link': 'metered',
+  'skep.node-domain': 'off',
   'skep.trusted-nodes': 'all',
   'skep.name': 'berlin',
   'skep.window': { value: '* 1-4 * * *', isConsumed: true },

@@ -107,7 +107,7 @@ t.test('errors identify nodes, networks, services and tasks by name', async (t) 
     [
       'node rm n3',
       `node ${node} is not down and can't be removed`,
-      `node n3 is not down and can't be removed\nRun "agent leave" on n3 and wait until the node is down, or add --force to remove it now.\n`,
+      `node n3 is not down and can't be removed\nRun "agent node exec n3 agent leave" and wait until the node is down, or add --force to remove it now.\n`,
     ],
     [
       'node rm n3',

@@ -36,6 +36,7 @@ t.test(
           addressNotes: { formerAddress: 'former:2377', contacts: ['contact:2377'] },
         }) as unknown as NodeIdentity,
       machine: () => undefined,
+      domainAddresses: () => [],
       trust: { managers: () => [{ id: nodeIdOf(2), managerAddress: 'recorded:2377' }] },
       peers: {
         peer: () => undefined,

@@ -42,6 +42,7 @@ function open(saved?: ManagerAddresses) {
     dropConnections: (isStale) => {
       world.connections = world.connections.filter((ends) => !isStale(ends))
     },
+    https: { tunnels: [], isUsed: false, noteDialed: () => undefined },
     saved,
     onChange: () => void world.changes++,
   })

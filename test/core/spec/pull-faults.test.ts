@@ -66,7 +66,7 @@ const rows: readonly (readonly [said: string, want: string])[] = [
   ],
   [
     'write /var/lib/docker/tmp/GetImageBlob7: no space left on device',
-    'the node has no disk space left for reg.example/web:1: free up space on that node or enlarge its disk; if its images can be pulled or imported again, "agent image prune --all" there deletes all unused images',
+    'the node has no disk space left for reg.example/web:1: free up space on that node or enlarge its disk; if its images can be pulled or imported again, "agent node exec NODE agent image prune --all" deletes all unused images',
   ],
   [
     'no matching manifest for linux/amd64 in the manifest list entries: there is linux/riscv64',

@@ -125,7 +125,8 @@ t.test('a changed node label is reported until the task is replaced', async (t) 
   t.same(fleet.label('a', { site: 'ulm' }), [])
   t.match(fleet.label('a', {}), [/site was removed.*--label-add site=VALUE a$/])
   const [{ id }] = fleet.tasksOn('a')
-  const text = `Service shop_web on a still has SHOP="ulm", although the node label site is now "bern". To replace its tasks on that node only, run there: agent container stop shop_web.a.${id}`
+  const text =
+    'Service shop_web on a still has SHOP="ulm", although the node label site is now "bern". To replace its tasks on that node only, run: agent stack restart --node a -p shop shop_web'
   t.same(fleet.label('a', { site: 'bern' }), [text])
   t.same(fleet.run(30).notes(), [text])
   fleet.cut('a').run(120).cluster.restart('a', { isReboot: true })
@@ -139,13 +140,13 @@ t.test('a changed node label is reported until the task is replaced', async (t) 
   t.same(fleet.run(30).env(), ['SHOP=bern', 'SHOP=graz'], 'a drain also replaces the task')
 })
 
-t.test('old values on many nodes share a note, which never stops a task for good', async (t) => {
+t.test('old values on many nodes share a note', async (t) => {
   const site = { site: 'old' }
   const fleet = new LabelledFleet({ a: site, b: site, c: site, d: site })
   fleet.settle({ web: { ...web, task: { ...web.task, restart: { condition: 'none' } } } })
   for (const box of fleet.boxes) fleet.label(box, { site: box })
   t.match(
     fleet.notes().join('\n'),
-    /^.*on 3 other nodes.*run: agent stack restart -p shop shop_web$/,
+    /^.*on 3 other nodes.*run: agent stack restart --node a -p shop shop_web$/,
   )
 })

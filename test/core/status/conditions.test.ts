@@ -78,7 +78,7 @@ const table: readonly {
       '! iot_collector.1 has failed 6 times: out of memory, limit 128 MiB.',
       '  $ agent service update --limit-memory 256M iot_collector',
       '- edge-4 is running out of disk space: the disk is 93% full, with 1.9 GB free.',
-      '  $ agent --host ssh://root@edge-4 image ls',
+      '  $ agent node exec edge-4 agent image ls',
     ],
   },
   {
@@ -98,10 +98,11 @@ const table: readonly {
   {
     name: 'a manager without its engine still votes',
     given: [
+      cluster(),
       ...three,
       manager('n3', { status: { state: 'down', message: 'no engine' }, updatedAtMs: nowMs }),
     ],
-    want: ['! n3 has been down since 03:12: no engine.', '  $ agent --host ssh://root@n3 info'],
+    want: ['! n3 has been down since 03:12: no engine.', '  $ ssh root@n3 agent info'],
   },
   {
     name: 'a drained manager that is down still reduces fault tolerance',
@@ -281,10 +282,13 @@ const table: readonly {
   },
   {
     name: 'a host name with shell metacharacters is not used in a command',
-    given: [worker('a', { says: { hostname: 'a; ls', fullDisk: { percent: 100, freeBytes: 0 } } })],
+    given: [
+      cluster(),
+      worker('a', { says: { hostname: 'a; ls', fullDisk: { percent: 100, freeBytes: 0 } } }),
+    ],
     want: [
       '- a; ls is running out of disk space: the disk is 100% full, with 0 kB free.',
-      '  $ agent --host ssh://root@10.0.0.9 image ls',
+      '  $ ssh root@10.0.0.9 agent image ls',
     ],
   },
   {

@@ -69,6 +69,11 @@ export function manager(name: string, plan: NodePlan = {}): Node {
   return worker(name, { ...plan, memberId: name, spec: { role: 'manager', ...plan.spec } })
 }
 
+/** The description of a node whose agent serves `agent node exec`. */
+export const withHostAccess: Partial<NodeDescription> = {
+  engine: { version: '1', labels: {}, plugins: [{ type: 'Feature', name: 'host-access' }] },
+}
+
 export function downFor(minutes: number, message = 'heartbeat failure'): Pick<Node, 'status'> {
   return { status: { state: 'down', message, downAtMs: minutesAgo(minutes) } }
 }
@@ -154,7 +159,7 @@ export function berlin(): readonly ClusterObject[] {
     cluster({ spec: { ...defaultClusterSpec, labels: { 'skep.name': 'berlin' } } }),
     ...[manager('edge-1'), manager('edge-2')],
     manager('edge-3', { ...downFor(14), spec: { labels: { printer: 'yes' } } }),
-    worker('edge-4', { says: { fullDisk: { percent: 93, freeBytes: 1.9e9 } } }),
+    worker('edge-4', { says: { ...withHostAccess, fullDisk: { percent: 93, freeBytes: 1.9e9 } } }),
     ...[report, task(report, { state: 'pending', error: waits })],
     ...[collector, task(collector, { state: 'failed', error })],
     task(

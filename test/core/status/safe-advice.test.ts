@@ -13,11 +13,21 @@ import type { StatusContext } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { Store } from '../../../core/store/store.ts'
 import { fc } from '../../support/fast-check.ts'
-import { cluster, downFor, manager, nowMs, service, task, viewOf, worker } from './objects.ts'
+import {
+  cluster,
+  downFor,
+  manager,
+  nowMs,
+  service,
+  task,
+  viewOf,
+  withHostAccess,
+  worker,
+} from './objects.ts'
 
 /** The commands that may be suggested without a warning. A new suggestion must be added here. */
 const safeCommand =
-  /^agent (--host \S+ )?(info|status|unlock|image ls|reconnect|recover --dry-run|backup cluster-[\d-]+\.backup|service (logs|ps|rollback|update)|node update|volume mv(?! --force))( |$)/
+  /^(agent node exec \S+ |ssh \S+ )?(du |agent (--host \S+ )?)(-xh|info|status|unlock|image ls|reconnect|recover --dry-run|backup cluster-[\d-]+\.backup|service (logs|ps|rollback|update)|node update|volume mv(?! --force))( |$)/
 
 /** A node chooses its own name. */
 const oddName = 'x;id'
@@ -28,8 +38,8 @@ function checkQuotes(command = ''): void {
 
 /** Requires safe advice, then a precondition, then the loss in capitals, before any other command. */
 function checkText(text: string): number {
-  for (const [, command] of text.matchAll(/"(agent [^"]*)"/g)) checkQuotes(command)
-  const unsafe = [...text.matchAll(/"(agent [^"]*)"/g)].filter(
+  for (const [, command] of text.matchAll(/"((?:agent|ssh) [^"]*)"/g)) checkQuotes(command)
+  const unsafe = [...text.matchAll(/"((?:agent|ssh) [^"]*)"/g)].filter(
     ([, command = '']) => !safeCommand.test(command) && !/^agent (init|join)\b/.test(command),
   )
   for (const { index } of unsafe) {
@@ -66,6 +76,7 @@ const plan = fc.constantFrom(
   { status: { state: 'down', message: 'no engine' } } as const,
   { spec: { availability: 'drain' } } as const,
   { says: { fullDisk: { percent: 99, freeBytes: 1 } } },
+  { says: { ...withHostAccess, fullDisk: { percent: 99, freeBytes: 1 } } },
 )
 const places = fc.shuffledSubarray(['n1', 'n2', 'n3', 'removed'], { minLength: 1, maxLength: 2 })
 const scenario = fc.record({

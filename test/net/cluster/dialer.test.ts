@@ -19,7 +19,7 @@ function dialAll(...hosts: readonly string[]) {
   const disposed: string[] = []
   const giveUp = new AbortController()
   const first = dialFirst(
-    hosts.map((host) => ({ host, port: 1 })),
+    hosts.map((host) => ({ host, port: 1, ...(host === 'tunnel' && { tunnel: () => undefined }) })),
     {
       timers: clock,
       signal: giveUp.signal,
@@ -80,4 +80,22 @@ t.test('a canceled dial starts no further attempts', async (t) => {
   attempts[0]?.fail(silent)
   await t.rejects(first, { code: 'timeout' })
   t.same(await pass(1_000), ['a'])
+})
+
+t.test('a tunnel waits until the other addresses are silent or have failed', async (t) => {
+  const waiting = dialAll('a', 'tunnel')
+  t.same(await waiting.pass(3_000), ['a'])
+  t.same(await waiting.pass(300), ['a', 'tunnel'])
+  const refused = dialAll('a', 'tunnel')
+  await refused.pass(0)
+  refused.attempts[0]?.fail(new CodedError('unavailable', 'connection refused'))
+  t.same(await refused.pass(0), ['a', 'tunnel'])
+})
+
+t.test('no tunnel is opened to a node that has responded', async (t) => {
+  const { first, attempts, pass } = dialAll('a', 'tunnel')
+  await pass(0)
+  attempts[0]?.fail(new CodedError('permission-denied', 'another cluster'))
+  t.same(await pass(5_000), ['a'])
+  await t.rejects(first, { code: 'permission-denied' })
 })

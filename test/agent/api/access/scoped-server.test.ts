@@ -164,6 +164,7 @@ const forDeploy = [
     `DELETE /${kind}/{id}`,
   ]),
   ...['POST /networks/create', 'DELETE /networks/{id}', 'POST /skep/services/{id}/rebalance'],
+  'POST /skep/services/{id}/restart',
   ...['POST /skep/services/check', 'GET /skep/services/{id}/preview'],
   ...['POST /skep/stacks/{name}/deploy', 'POST /skep/stacks/{name}/rollback'],
   'POST /skep/stacks/{name}/promote',

@@ -46,9 +46,9 @@ iot_collector.1 has failed 6 times: out of memory, limit 128 MiB.
   agent service update --limit-memory 256M iot_collector
 
 edge-4 is running out of disk space: the disk is 93% full, with 1.9 GB free.
-  - Free up space on edge-4, or enlarge its disk. "du -xh / | sort -h | tail -20" shows what uses the space.
-  - If you can get its images again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
-  agent --host ssh://root@edge-4 image ls
+  - Free up space on edge-4, or enlarge its disk. "agent node exec edge-4 du -xh / | sort -h | tail -20" shows what uses the space.
+  - If you can get its images again, you can DELETE ALL UNUSED IMAGES there with "agent node exec edge-4 agent image prune --all".
+  agent node exec edge-4 agent image ls
 `,
   })
   t.same(await agent('status', '-q'), { exitCode: 1, out: '', err: '' })
@@ -85,7 +85,7 @@ t.test(
     t.same(await agent('status'), {
       exitCode: 0,
       err: '',
-      out: 'Cluster n1: no problems\n\nThere are warnings on n1, n2 [2J. Run "agent doctor" there to see them.\n',
+      out: 'Cluster n1: no problems\n\nThere are warnings on n1, n2 [2J. To see them, run "agent node exec NODE agent doctor".\n',
     })
   },
 )

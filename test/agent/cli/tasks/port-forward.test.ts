@@ -14,6 +14,7 @@ async function start(t: Test, check: Answer, State = 'running') {
     'GET /services/': () => ({ body: { ID: 's', Spec: { Name: 'db' } } }),
     'GET /services': () => ({ body: [{ ID: 's', Spec: { Name: 'db' } }] }),
     'GET /nodes/n': () => ({ body: { Description: { Hostname: 'n2' } } }),
+    'GET /nodes': () => ({ body: [{ Description: { Hostname: 'n2' } }] }),
     'POST /skep/containers/c1/dial': () => check,
   })
   t.teardown(server.close)
@@ -63,7 +64,7 @@ t.test('the command fails immediately if the task cannot be reached', async (t) 
   }
 })
 
-t.test('the shell completes services and slots', async (t) => {
+t.test('the shell completes services, slots and nodes', async (t) => {
   const cli = await start(t, { status: 204 })
-  t.equal((await cli('__complete', '--', 'port-forward', '')).out, 'db\ndb.1\n')
+  t.equal((await cli('__complete', '--', 'port-forward', '')).out, 'db\ndb.1\nn2\n')
 })

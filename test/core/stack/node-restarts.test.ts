@@ -1,0 +1,35 @@
+// Tests `stack restart --node`, which replaces the tasks of one box and keeps their version.
+
+import t from 'tap'
+import { asId, type NodeId } from '../../../core/base/id.ts'
+import { shop } from './support/shops.ts'
+import { TimedShops } from './support/windows.ts'
+
+function restart(fleet: TimedShops, box: string, key = 'web'): TimedShops {
+  const { id } = fleet.cluster.view.named('service', `shop_${key}`)
+  fleet.cluster.submit({ type: 'service.restart', id, nodeId: asId<NodeId>(box) })
+  return fleet
+}
+
+t.test('a box restarts the version that it has, even while it is held', async (t) => {
+  const fleet = new TimedShops().settle(shop(1))
+  fleet.open('* 1 * * *', 'c')
+  fleet.set('b', 'pause').settle(shop(2)).run(60).takeStarts()
+  const starts = [...'abc'].map((box) => restart(fleet, box).run(60).takeStarts())
+  t.same(starts, [['a web 2'], ['b web 1'], ['c web 1']])
+  t.equal(fleet.set('b', 'active').until(1.1).versions(), '2 2 2')
+})
+
+t.test('repeated restarts are no crashes, and so cause no fallback', async (t) => {
+  const fleet = new TimedShops().settle(shop(1)).settle(shop(2), { isGuarded: true })
+  for (let count = 0; count < 6; count++) restart(fleet, 'a').run(8)
+  t.same([fleet.run(120).versions(), fleet.problems()], ['2 2 2', []])
+})
+
+t.test('a restart that cannot happen is refused with its reason', async (t) => {
+  const fleet = new TimedShops().settle(shop(1)).cut('c').run(60)
+  t.throws(() => restart(fleet, 'c'), /that node is down/)
+  const restore = fleet.cluster.backUpState()
+  restore()
+  t.throws(() => restart(fleet.run(60), 'a'), /since the restore/)
+})
