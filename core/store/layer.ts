@@ -25,6 +25,9 @@ type IdSets = Map<string, Set<string>>
 /** The task indexes: by service, node, network and short container ID, and waiting tasks by service. */
 export type TaskIndex = 'service' | 'node' | 'network' | 'container' | 'pending' | 'dependency'
 
+/** The lists that a layer keeps: all objects of a kind, and the tasks of a service or node. */
+type ListIndex = 'kind' | 'service' | 'node'
+
 /** No node has this ID. */
 const spreadKey = '*'
 const noMark: Mark = { index: 0, object: undefined }
@@ -44,6 +47,8 @@ export class Layer {
    * the node's tasks.
    */
   readonly #turns = new Map<string, object>()
+  /** The results of `list`. A list is dropped when an object enters or leaves it. */
+  readonly #lists = new Map<ListIndex, Map<string, readonly ClusterObject[]>>()
   #servicesWithHosts: Set<string> | undefined
   /**
    * A cache token. It is replaced whenever this layer changes a service that has host name labels.
@@ -71,6 +76,20 @@ export class Layer {
 
   taskIds(of: TaskIndex, id: string): ReadonlySet<string> | undefined {
     return this.#tasks.get(of)?.get(id)
+  }
+
+  /** Returns this layer's own objects. The array stays the same until one of them changes. */
+  list(of: ListIndex, key: string): readonly ClusterObject[] {
+    const known = this.#lists.get(of)?.get(key)
+    if (known !== undefined) return known
+    const marks = this.marks(of === 'kind' ? (key as ObjectKind) : 'task')
+    const list: ClusterObject[] = []
+    for (const id of of === 'kind' ? marks.keys() : (this.taskIds(of, key) ?? [])) {
+      const { object } = marks.get(id) ?? noMark
+      if (object !== undefined) list.push(object)
+    }
+    if (list.length > 0) tableIn(this.#lists, of).set(key, list)
+    return list
   }
 
   taskGroups(of: TaskIndex): Iterable<readonly [string, ReadonlySet<string>]> {
@@ -150,8 +169,13 @@ export class Layer {
   }
 
   #turn(object: ClusterObject | undefined): void {
-    if (object?.kind === 'task' && object.nodeId !== undefined) this.#turns.set(object.nodeId, {})
+    if (object === undefined) return
     if (mayHaveHosts(object)) this.#turnOfHosts = {}
+    this.#lists.get('kind')?.delete(object.kind)
+    if (object.kind !== 'task') return
+    this.#lists.get('service')?.delete(object.serviceId)
+    this.#lists.get('node')?.delete(object.nodeId ?? '')
+    if (object.nodeId !== undefined) this.#turns.set(object.nodeId, {})
   }
 
   #index(of: TaskIndex): IdSets {
@@ -184,12 +208,10 @@ export class Layer {
  * listed from top to bottom.
  */
 export function viewOf(layers: readonly Layer[]): View {
-  /**
-   * Returns the visible objects with the given IDs, or all objects of the kind if `ids` is absent.
-   */
+  /** Returns the visible objects with the given IDs. */
   const objectsOf = (
     kind: ObjectKind,
-    ids?: (layer: Layer) => Iterable<string>,
+    ids: (layer: Layer) => Iterable<string>,
   ): ClusterObject[] => {
     const found: ClusterObject[] = []
     const above: ReadonlyMap<string, Mark>[] = []
@@ -197,15 +219,26 @@ export function viewOf(layers: readonly Layer[]): View {
     for (const layer of layers) {
       const marks = layer.marks(kind)
       if (marks.size === 0) continue
-      const take = ({ object }: Mark, id: string): void => {
+      for (const id of ids(layer)) {
+        const { object } = marks.get(id) ?? noMark
         if (object !== undefined && (above.length === 0 || !isHidden(id))) found.push(object)
       }
-      if (ids === undefined) marks.forEach(take)
-      else for (const id of ids(layer)) take(marks.get(id) ?? noMark, id)
       above.push(marks)
     }
     return found
   }
+  /** Returns a layer's own array if no other layer changes it, so that results can be memoized for it. */
+  const listOf = (kind: ObjectKind, of: ListIndex, key: string): readonly ClusterObject[] =>
+    layers.reduceRight<readonly ClusterObject[]>((below, layer) => {
+      const marks = layer.marks(kind)
+      if (marks.size === 0) return below
+      const own = layer.list(of, key)
+      if (below.length === 0) return own
+      const isVisible = ({ id }: ClusterObject): boolean => !marks.has(id)
+      return own.length === 0 && below.every(isVisible)
+        ? below
+        : own.concat(below.filter(isVisible))
+    }, [])
   const get = (kind: ObjectKind, id: string): ClusterObject | undefined => {
     for (const layer of layers) {
       const mark = layer.mark(kind, id)
@@ -233,7 +266,7 @@ export function viewOf(layers: readonly Layer[]): View {
   const tasksOfService = (id: ServiceId): readonly Task[] => {
     const writes = layers.reduce((sum, layer) => sum + layer.taskWrites, 0)
     if (last?.id !== id || last.writes !== writes)
-      last = { id, writes, tasks: tasks('service', id) }
+      last = { id, writes, tasks: listOf('task', 'service', id) as readonly Task[] }
     return last.tasks
   }
   const keyed = <Kind extends ObjectKind>(kind: Kind, key: string): readonly ObjectOf<Kind>[] =>
@@ -241,7 +274,8 @@ export function viewOf(layers: readonly Layer[]): View {
   return {
     get: <Kind extends ObjectKind>(kind: Kind, id: string) =>
       get(kind, id) as ObjectOf<Kind> | undefined,
-    all: <Kind extends ObjectKind>(kind: Kind) => objectsOf(kind) as ObjectOf<Kind>[],
+    all: <Kind extends ObjectKind>(kind: Kind) =>
+      listOf(kind, 'kind', kind) as readonly ObjectOf<Kind>[],
     named: <Kind extends NamedKind>(kind: Kind, name: string) => {
       for (const layer of layers) {
         const id = layer.idNamed(kind, name)
@@ -254,7 +288,7 @@ export function viewOf(layers: readonly Layer[]): View {
     },
     tasksOfService,
     tasksOfNetwork: (id) => tasks('network', id),
-    tasksOfNode: (id) => tasks('node', id),
+    tasksOfNode: (id) => listOf('task', 'node', id) as readonly Task[],
     turnOfNode: (id) => layers.map((layer) => layer.turnOfNode(id)),
     tasksOfContainer: (id) => tasks('container', shortId({ id })),
     pendingTasks: () =>
