@@ -45,8 +45,11 @@ export interface AlertRunnerOptions {
  * The minimum interval between the alert checks that are triggered by changes to the cluster state.
  */
 const lookMsMin = 1_000
-/** A check reads the tasks of all nodes, so that interval is longer in a large fleet. */
-const lookMsPerNode = 10
+/**
+ * A check reads the tasks of all nodes, so that interval is longer in a large fleet. From 250 nodes
+ * on, only the periodic checks remain.
+ */
+const lookMsPerNode = 40
 /**
  * The intervals between periodic alert checks. An idle cluster uses the longer interval. Periodic
  * checks are needed because an alert can begin or end when time passes, without any change to the
