@@ -7,6 +7,7 @@ import { changedKeys } from '../../base/maps.ts'
 import { supports } from '../../object/agent-capability.ts'
 import { hasLeft, type Node } from '../../object/node.ts'
 import type { ClusterObject } from '../../object/object.ts'
+import type { Service } from '../../object/service.ts'
 import { placesByNode, staysWithData } from '../../object/volume/volume.ts'
 import { isTrusted } from '../../spec/constraint.ts'
 
@@ -29,8 +30,15 @@ export function storageScopeOf(
     const [was, is] = [placesByNode(before), placesByNode(after)]
     return changedKeys(was, is).filter((id) => !equal(was.get(id), is.get(id)))
   }
+  if (before?.kind === 'service' && after?.kind === 'service')
+    return equal(withoutProgress(before), withoutProgress(after)) ? [] : 'all'
   const kinds = ['volume-group', 'volume', 'service', 'node', 'cluster', 'secret', 'login']
   return kinds.includes(object?.kind ?? '') ? 'all' : []
+}
+
+/** Each wave of a fleet's release rewrites the services, in fields that no group depends on. */
+function withoutProgress(service: Service): object {
+  return { ...service, hold: undefined, updateStatus: undefined, version: 0, updatedAtMs: 0 }
 }
 
 /** Returns what the orders of other nodes depend on, because any node may hold their backup target. */
