@@ -225,12 +225,17 @@ export class LeaderClient {
     const { leader, host } = this.#options
     const { nowMs: clusterMs, wallMs: nowMs, timeline } = host.time()
     const { type } = leader()
-    const wrong = type === 'self' ? host.wrongClocks() : type === 'other' ? this.#wrongClocks : []
-    const wrongClocks = wrong.map((each) => ({
-      ...each,
-      sinceMs: timeOfDay(timeline, each.sinceMs),
-    }))
-    return { nowMs, clusterMs, timeline, wrongClocks }
+    const reported = type === 'other' ? this.#wrongClocks : []
+    return {
+      nowMs,
+      clusterMs,
+      timeline,
+      // The leader compares the clocks of all nodes, and most callers need only the time.
+      get wrongClocks() {
+        const wrong = type === 'self' ? host.wrongClocks() : reported
+        return wrong.map((each) => ({ ...each, sinceMs: timeOfDay(timeline, each.sinceMs) }))
+      },
+    }
   }
 
   /** Must be called when a new leader is elected or the leader is lost. */
