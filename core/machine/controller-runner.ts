@@ -7,6 +7,7 @@ import type { ServiceId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
 import { estimateSize } from '../base/size.ts'
 import type { ControlContext } from '../control/controller.ts'
+import { downloadsIdOf } from '../control/fleet/downloads.ts'
 import { runControllers } from '../control/pipeline.ts'
 import { holdsNodes } from '../control/version/node-version.ts'
 import { isEnded } from '../object/task.ts'
@@ -136,7 +137,8 @@ export class ControllerRunner {
       : changes.every((change) => isOfJoining(newest, change))
     const isProgress = isReport && !changes.some(leavesGap)
     for (const id of dirtyServices(newest, changes)) {
-      const isRelease = isProgress && holdsNodes(newest.get('service', id) ?? {})
+      const service = newest.get('service', id) ?? newest.get('service', downloadsIdOf(id))
+      const isRelease = isProgress && holdsNodes(service ?? {})
       const paceMs = isRelease ? this.#context.pace.progressMs : mayWait ? this.#paceMs(id) : 0
       this.#wake(id, nowMs + paceMs)
     }
