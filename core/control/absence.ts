@@ -71,7 +71,7 @@ export function nodesOfAny(view: View, specs: readonly ServiceSpec[]): readonly 
 
 /** Reports whether any node, in whatever state, satisfies the constraints of a global service or job. */
 export function hasNodes(view: View, service: Attended): boolean {
-  return Object.values(attendanceOf(view, service)).some((count) => count > 0)
+  return nodesOfAny(view, [service.spec]).some(({ id }) => !isOutsidePilot(view, service, id))
 }
 
 /**

@@ -140,9 +140,9 @@ function needsRoomOf(
   { name, labels }: Service['spec'],
   node: Node | undefined,
 ): boolean {
-  if (!isOnEachNode(labels)) return false
-  const service = node && view.named('service', dependency.service)
-  const slot = node && service && currentSlotOn(view, service, node.id)
+  if (!isOnEachNode(labels) || !node || !view.tasksOfNode(node.id).some(isRefused)) return false
+  const service = view.named('service', dependency.service)
+  const slot = service && currentSlotOn(view, service, node.id)
   const task = slot?.active.at(-1)
   const obstacle = slot && task && isRefused(task) ? obstacleFinder(view)(task, slot) : undefined
   const isAwaiting = ({ service: { spec } }: AwaitedSlot): boolean =>

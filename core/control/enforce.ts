@@ -12,7 +12,7 @@ import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
 import { isOneOff } from '../object/one-off.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, isUp, isWaitingVersion, isWanted, type Task } from '../object/task.ts'
+import { isUp, isWaitingVersion, isWanted, type Task } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
 import { hasBetterNodeForGuests } from '../schedule/guests.ts'
 import { isAtHome } from '../schedule/home.ts'
@@ -25,7 +25,7 @@ import { groupOn } from '../store/volume-groups.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { keptUntilMs } from './dropouts.ts'
 import { putTask } from './new-tasks.ts'
-import { isUnschedulable, putShutdown, slotsOf, type TaskSlot } from './slots.ts'
+import { isUnschedulable, putShutdown, slotsOf, type TaskSlot, unendedOf } from './slots.ts'
 import { groupsOfStack } from './stack-home.ts'
 import { nextStateOf, retryAtMs } from './update-settings.ts'
 import { servingOf } from './version/trial.ts'
@@ -110,9 +110,8 @@ function isNewer({ tasks }: TaskSlot, task: Task, other: Task | undefined): bool
 /** Marks the tasks of down or removed nodes as orphaned, which counts as a terminal state. */
 export function orphanLost(pass: ControlPass, serviceId: ServiceId): void {
   const service = pass.draft.get('service', serviceId)
-  for (const task of pass.draft.tasksOfService(serviceId)) {
-    if (task.nodeId === undefined || isEnded(task.status.state)) continue
-    if (task.status.state === 'pending') continue
+  for (const task of unendedOf(pass.draft.tasksOfService(serviceId))) {
+    if (task.nodeId === undefined || task.status.state === 'pending') continue
     const node = pass.draft.get('node', task.nodeId)
     if (node !== undefined && node.status.state !== 'down') continue
     const keptMs =

@@ -18,6 +18,7 @@
 
 import { displacedTasks, sharesAddress } from '../allocate/slot-addresses.ts'
 import { defined } from '../base/defined.ts'
+import { memoized } from '../base/maps.ts'
 import type { Service } from '../object/service.ts'
 import {
   isEnded,
@@ -25,6 +26,7 @@ import {
   isStarted,
   isWaitingVersion,
   isWanted,
+  mayRun,
   type Task,
 } from '../object/task.ts'
 import { lanWait } from '../schedule/lan.ts'
@@ -46,6 +48,7 @@ import {
   slotsOf,
   type TaskSlot,
   takenSlots,
+  wakeAfterScheduling,
 } from './slots.ts'
 import { isRolledBack } from './source-deployment.ts'
 import { isDirty } from './task-change.ts'
@@ -77,8 +80,8 @@ export function handOver(pass: ControlPass, service: Service): void {
   const summary = createSlotSummary(pass, slots)
   for (const slot of slots) {
     const newest = slot.active.at(-1)
-    if (dropDisplaced(pass, slot)) continue
-    if (newest === undefined || dropOutdated(pass, slot, newest)) continue
+    if (newest === undefined || isSettled(slot)) continue
+    if (dropDisplaced(pass, slot) || dropOutdated(pass, slot, newest)) continue
     if (!isWaitingVersion(newest) && dropUnschedulable(pass, slot, newest)) continue
     if (dropNeedless(pass, slot, newest) || dropIntermediate(pass, { service, slot, newest }))
       continue
@@ -101,6 +104,12 @@ export function handOver(pass: ControlPass, service: Service): void {
     }
   }
 }
+
+/** Reports whether the slot has no task to start and none to stop, which is true for most slots. */
+const isSettled = memoized(({ tasks }: TaskSlot): boolean => {
+  const wanted = tasks.filter(isWanted)
+  return wanted.length === 1 && wanted.every(mayRun)
+})
 
 /**
  * Reports whether the task is running or about to start. While this is false, the previous task in
@@ -189,7 +198,7 @@ function awaitsDependencies(
     else if (isHeldBack === true) pass.draft.put<Task>(due)
     return true
   }
-  pass.wake(pass.draft.nowMs)
+  wakeAfterScheduling(pass, task)
   if (hold.next !== 'ready' && slot.active.length > 1) {
     // The task should run alongside its predecessor. However, the scheduler placed it on the
     // assumption that the predecessor stops first, so the task must be scheduled again.

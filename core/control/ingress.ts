@@ -5,14 +5,14 @@ import { equal } from '../base/equal.ts'
 import { isHostMode, listenerKey, type PortConfig, type Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
-import { isActive } from './slots.ts'
+import { isActive, unendedOf } from './slots.ts'
 import { hostPorts } from './task-change.ts'
 
 /** Copies the service's current ingress ports to its active tasks. */
 export function followIngress(pass: ControlPass, service: Service): void {
   const ingress = service.endpoint.ports.filter((port) => !isHostMode(port))
-  for (const task of pass.draft.tasksOfService(service.id)) {
-    if (!isActive(task)) continue
+  for (const task of unendedOf(pass.draft.tasksOfService(service.id))) {
+    if (!isActive(task) || equal(task.ports, service.endpoint.ports)) continue
     const ports = [...hostPorts(task.ports), ...ingress]
     if (!samePorts(ports, task.ports)) {
       pass.draft.put<Task>({ ...task, ports })

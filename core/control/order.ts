@@ -14,7 +14,7 @@ import { attendanceOf } from './absence.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
 import { findWait, type Wait } from './dependencies.ts'
-import { hasEverStarted, isActive } from './slots.ts'
+import { hasEverStarted, isActive, unendedOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { pauseUpdate, stopUpdate } from './update-failure.ts'
 import { isUnderWay } from './update-settings.ts'
@@ -30,7 +30,7 @@ export function haltOnFailedDependency(pass: ControlPass, service: Service): voi
   // An older version has no update to halt.
   if (service !== pass.draft.get('service', service.id)) return
   const { updateStatus: status, ...rest } = service
-  const tasks = tasksIn(pass, service).filter(isActive)
+  const tasks = unendedOf(tasksIn(pass, service)).filter(isActive)
   const hasOlderTasks = (): boolean =>
     service.job === undefined && tasks.some((task) => isDirty(service, task))
   const waiting = tasks.filter((task) => isWaitingVersion(task) && !isDirty(service, task))

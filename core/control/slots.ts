@@ -3,11 +3,13 @@
 // task and a few finished tasks. During a restart or an update, it has two active tasks.
 
 import { present } from '../base/assert.ts'
+import type { NodeId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
 import type { Service } from '../object/service.ts'
 import { compareInSlot, isEnded, isWanted, slotKey, type Task } from '../object/task.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
 import { taskCountOf, workloadShareOf } from '../spec/workload.ts'
+import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 
 export interface TaskSlot {
@@ -33,21 +35,47 @@ export interface TaskSlot {
 export const slotsOf = memoized((tasks: readonly Task[]): readonly TaskSlot[] => {
   const kept = tasks.filter(({ desiredState }) => desiredState !== 'remove')
   // Building the key of a slot for each of its tasks would take most of the time.
-  return [...Map.groupBy(kept, ({ slot, nodeId = '' }) => slot || nodeId)]
-    .sort(([a], [b]) => ((typeof a === typeof b ? a < b : typeof a === 'string') ? -1 : 1))
-    .map(([, list]) => {
-      const first = present(list.sort(compareInSlot)[0], 'a task of the slot')
-      return { key: slotKey(first), number: first.slot, tasks: list, active: list.filter(isActive) }
-    })
+  return Array.from(
+    Map.groupBy(kept, ({ slot, nodeId = '' }) => slot || nodeId).values(),
+    slotOf,
+  ).sort((a, b) => a.number - b.number || (a.key < b.key ? -1 : 1))
 })
+
+/** Maps each task to the slot in which it was last seen, because a pass changes few of the slots. */
+const lastSlots = new WeakMap<Task, TaskSlot>()
+
+function slotOf(tasks: Task[]): TaskSlot {
+  const one = present(tasks[0], 'a task of the slot')
+  const last = lastSlots.get(one)
+  if (last?.tasks.length === tasks.length && tasks.every((task) => lastSlots.get(task) === last))
+    return last
+  tasks.sort(compareInSlot)
+  const slot = { key: slotKey(one), number: one.slot, tasks, active: tasks.filter(isActive) }
+  for (const task of tasks) lastSlots.set(task, slot)
+  return slot
+}
+
+/** Returns the tasks that have not finished. Most of a service's tasks are its history. */
+export const unendedOf = memoized((tasks: readonly Task[]): readonly Task[] =>
+  tasks.filter(({ status }) => !isEnded(status.state)),
+)
+
+const tasksByService = memoized((tasks: readonly Task[]) =>
+  Map.groupBy(tasks, ({ serviceId }) => serviceId),
+)
+
+/** Returns a service's tasks on a node. The list stays the same until a task of that node changes. */
+export function tasksOn(view: View, { id }: Service, nodeId: NodeId): readonly Task[] {
+  return tasksByService(view.tasksOfNode(nodeId)).get(id) ?? []
+}
 
 /**
  * Returns the keys of the slots that still have a task on a node. Tasks that are being removed
  * count too.
  */
 export function takenSlots(tasks: readonly Task[]): ReadonlySet<string> {
-  const isThere = ({ status: { state } }: Task): boolean => state !== 'pending' && !isEnded(state)
-  return new Set(tasks.filter(isThere).map(slotKey))
+  const isThere = ({ status }: Task): boolean => status.state !== 'pending'
+  return new Set(unendedOf(tasks).filter(isThere).map(slotKey))
 }
 
 /** Reports whether the task has not finished and is not supposed to stop. */

@@ -31,6 +31,7 @@ import {
   isPlaced,
   putShutdown,
   slotsOf,
+  unendedOf,
   wakeAfterScheduling,
 } from './slots.ts'
 import { stateOnOtherNode } from './slow-downloads.ts'
@@ -266,7 +267,7 @@ function keepWellPlaced(pass: ControlPass, service: Service): boolean {
   const { draft } = pass
   const { task: spec } = service.spec
   const constraints = spec.placement?.constraints ?? []
-  const kept = tasksIn(pass, service).filter((task) => {
+  const kept = unendedOf(tasksIn(pass, service)).filter((task) => {
     if (!isUp(task) || task.nodeId === undefined || !isDirty(service, task)) return false
     const placement = { ...task.spec.placement, constraints }
     if (isDirty(service, { ...task, spec: { ...task.spec, placement } })) return false

@@ -157,8 +157,13 @@ export function matchesNode(constraints: readonly Constraint[], node: Constraine
 
 /** Reports whether the node passes a filter that places nothing on it, such as the constraints of a pilot. */
 export function satisfiesAll(constraints: readonly Constraint[], node: ConstrainedNode): boolean {
-  return constraints.every((constraint) => holds(constraint, node))
+  return constraints.length === 0 || testOf(constraints)(node)
 }
+
+/** Each pass over a global service asks about each node several times. */
+const testOf = memoized((constraints: readonly Constraint[]) =>
+  memoized((node: ConstrainedNode) => constraints.every((constraint) => holds(constraint, node))),
+)
 
 /** A manager has the whole cluster state, so it is always trusted. */
 export function isTrusted(node: ConstrainedNode): boolean {

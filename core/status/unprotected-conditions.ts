@@ -2,7 +2,7 @@
 
 import { hourMs } from '../base/time.ts'
 import { nodesOfAny } from '../control/absence.ts'
-import { tasksOn } from '../control/fleet/running.ts'
+import { tasksOn } from '../control/slots.ts'
 import { isFrozenOn } from '../control/version/node-version.ts'
 import { listNodes } from '../object/node.ts'
 import type { Service } from '../object/service.ts'

@@ -14,6 +14,7 @@
 
 import { type Cidr, firstIp, formatCidr, formatIp, lastIp, overlaps } from '../base/address.ts'
 import type { NodeId } from '../base/id.ts'
+import { memoized } from '../base/maps.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
 import type { Network } from '../object/network.ts'
 import { hasLeft, type Node, nodeName } from '../object/node.ts'
@@ -115,11 +116,19 @@ export function cutOffFault(view: View, node: Node, network: Network): string | 
 
 /** Returns a reason if the network overlaps a main route that is narrow enough to be a site's network. */
 export function routeFault(node: Node, network: Network): string | undefined {
-  const route = routesOf(node).find(
-    ({ subnet }) => !isWideRoute(subnet) && subnetsOf(network).some((own) => overlaps(own, subnet)),
-  )
+  const [route] = narrowRoutesIn(network)(node)
   return route && overlapText(node, network, route)
 }
+
+/** Each controller pass asks this for every task. */
+const narrowRoutesIn = memoized((network: Network) =>
+  memoized((node: Node) =>
+    routesOf(node).filter(
+      ({ subnet }) =>
+        !isWideRoute(subnet) && subnetsOf(network).some((own) => overlaps(own, subnet)),
+    ),
+  ),
+)
 
 function overlapText(node: Node, { spec }: Network, route: OccupiedSubnet): string {
   return `network ${spec.name} overlaps ${route.text} of node ${nodeName(node)}`

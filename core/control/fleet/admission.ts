@@ -18,7 +18,7 @@ import { windowOf } from '../../object/window.ts'
 import { historyOf, putHistory } from '../../store/stack-history.ts'
 import { isPresent, nodesOfAny } from '../absence.ts'
 import type { ControlPass } from '../controller.ts'
-import { isActive } from '../slots.ts'
+import { isActive, tasksOn } from '../slots.ts'
 import { pauseUpdate, stopUpdate } from '../update-failure.ts'
 import { placeMsMax } from '../update-progress.ts'
 import { hasUnprovedTry } from '../version/failure.ts'
@@ -36,7 +36,6 @@ import {
   isMissing,
 } from './downloads.ts'
 import { fleetServicesOf, withAdmitted } from './records.ts'
-import { tasksOn } from './running.ts'
 import { isTroubled, parallelismOf, type Wave, waveOf } from './waves.ts'
 
 /** While many boxes are on trial, the next ones are admitted in groups, because each admission rewrites the services. */

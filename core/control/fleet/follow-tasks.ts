@@ -6,13 +6,21 @@ import { supports } from '../../object/agent-capability.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
 import { scheduleLabel } from '../../object/schedule.ts'
 import type { Service } from '../../object/service.ts'
-import { isUp, isWanted } from '../../object/task.ts'
+import { isUp, isWanted, type Task } from '../../object/task.ts'
 import type { Draft } from '../../store/draft.ts'
+import { tasksOn } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
 import { lostPartOf } from '../version/last-good.ts'
 import { fallbackOn, holdsNodes, serviceOn, targetOn } from '../version/node-version.ts'
 import { holdBoxes } from './holds.ts'
-import { fleetServicesOf, isLackingOn, keptVersionsOf, putKept, withLacking } from './records.ts'
+import {
+  fleetServicesOf,
+  isLackingOn,
+  type Kept,
+  keptVersionsOf,
+  putKept,
+  withLacking,
+} from './records.ts'
 import { freezeKeepers, keptStacksOn } from './restore.ts'
 import { hasRun, runningTaskOf, versionOf } from './running.ts'
 
@@ -33,29 +41,40 @@ export function followTasks(draft: Draft, stack: string): void {
 
 /** Corrects the records of the boxes that are gone, or have moved on to another version. */
 function followBoxes(draft: Draft, service: Service): void {
-  const records = keptVersionsOf(service)
-  if (records.size === 0) return
-  const kept = new Map(records)
-  for (const id of records.keys()) {
-    const good = draft.get('task', fallbackOn(draft, service, id)?.goodTaskId ?? '')
-    // A box may have fallen back to the version that it is waiting for.
-    const isThere = good !== undefined && !isDirty(targetOn(draft, service, id), good)
-    if (isThere || draft.get('node', id) === undefined) kept.delete(id)
+  /** The new records. A box with the value undefined needs none. */
+  const corrected = new Map<NodeId, Kept>()
+  for (const { nodeIds, version } of service.hold?.versions ?? []) {
+    for (const id of nodeIds) {
+      const target = targetOn(draft, service, id)
+      const good = draft.get('task', fallbackOn(draft, service, id)?.goodTaskId ?? '')
+      // A box may have fallen back to the version that it is waiting for.
+      const isThere = good !== undefined && !isDirty(target, good)
+      const task = newerTaskOn(draft, service, id, version)
+      if (isThere || draft.get('node', id) === undefined) corrected.set(id, undefined)
+      else if (task) corrected.set(id, isDirty(target, task) ? versionOf(task) : undefined)
+    }
   }
-  for (const task of service.spec.labels[scheduleLabel] ? [] : draft.tasksOfService(service.id)) {
-    const { nodeId, specVersion } = task
-    if (nodeId === undefined || !kept.has(nodeId) || !hasRun(task) || !isWanted(task)) continue
-    if (specVersion <= (records.get(nodeId)?.specVersion ?? 0) || isLackingOn(service, nodeId))
-      continue
-    const target = targetOn(draft, service, nodeId)
-    if (!isDirty(serviceOn(draft, service, nodeId), task)) continue
-    if (runningTaskOf(draft, target, nodeId) !== task || fallbackOn(draft, service, nodeId))
-      continue
-    if (isDirty(target, task)) kept.set(nodeId, versionOf(task))
-    else kept.delete(nodeId)
+  if (corrected.size === 0) return
+  const kept = keptVersionsOf(service)
+  for (const [id, version] of corrected) {
+    if (version === undefined) kept.delete(id)
+    else kept.set(id, version)
   }
-  if ([...records].some(([id, each]) => !kept.has(id) || kept.get(id) !== each))
-    putKept(draft, service, kept)
+  putKept(draft, service, kept)
+}
+
+/** Returns the task with which a box has moved on from its recorded version. */
+function newerTaskOn(draft: Draft, service: Service, id: NodeId, kept: Kept): Task | undefined {
+  if (service.spec.labels[scheduleLabel] || isLackingOn(service, id)) return undefined
+  return tasksOn(draft, service, id).find(
+    (task) =>
+      task.specVersion > (kept?.specVersion ?? 0) &&
+      hasRun(task) &&
+      isWanted(task) &&
+      isDirty(serviceOn(draft, service, id), task) &&
+      runningTaskOf(draft, targetOn(draft, service, id), id) === task &&
+      !fallbackOn(draft, service, id),
+  )
 }
 
 /** A released agent takes the restored tasks anyway, so the controllers must look after them. */

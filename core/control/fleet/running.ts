@@ -6,7 +6,7 @@ import { namespaceLabel } from '../../object/name-scope.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
 import { isStarted, isWaitingVersion, isWanted, type Task } from '../../object/task.ts'
 import type { View } from '../../store/view.ts'
-import { hasCompleted, hasEverStarted, isPlaced, slotsOf } from '../slots.ts'
+import { hasCompleted, hasEverStarted, isPlaced, slotsOf, tasksOn } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
 import { servingOf } from '../version/trial.ts'
 import type { Kept } from './records.ts'
@@ -38,10 +38,6 @@ export function hasBegun(view: View, { labels }: ServiceSpec, nodeId: NodeId): b
     .tasksOfNode(nodeId)
     .filter((task) => view.get('service', task.serviceId) !== undefined)
     .some((task) => task.serviceLabels[namespaceLabel] === labels[namespaceLabel] && hasRun(task))
-}
-
-export function tasksOn(view: View, { id }: Service, nodeId: NodeId): readonly Task[] {
-  return view.tasksOfNode(nodeId).filter(({ serviceId }) => serviceId === id)
 }
 
 export function hasRunOn(view: View, service: Service, nodeId: NodeId): boolean {

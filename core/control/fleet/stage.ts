@@ -4,12 +4,13 @@ import type { NodeId } from '../../base/id.ts'
 import { scheduleLabel } from '../../object/schedule.ts'
 import type { Service } from '../../object/service.ts'
 import type { View } from '../../store/view.ts'
+import { tasksOn } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
 import { isHalted } from '../update-settings.ts'
 import { hasCrashed } from '../version/failure.ts'
 import { hasLeftRevision } from '../version/node-states.ts'
 import { fallbackOn, isDueOn, offeredOn } from '../version/node-version.ts'
-import { hasRun, runningTaskOf, tasksOn } from './running.ts'
+import { hasRun, runningTaskOf } from './running.ts'
 
 /**
  * - `complete`: the box runs all versions that it is offered.

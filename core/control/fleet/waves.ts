@@ -12,7 +12,7 @@ import { isEnded } from '../../object/task.ts'
 import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import type { ControlPass } from '../controller.ts'
-import { hasEverStarted } from '../slots.ts'
+import { hasEverStarted, tasksOn } from '../slots.ts'
 import { placeMsMax } from '../update-progress.ts'
 import { forwardConfigOf, isHalted } from '../update-settings.ts'
 import { hasCrashed } from '../version/failure.ts'
@@ -20,7 +20,7 @@ import { blamedTaskOf, judgeVersion } from '../version/judge.ts'
 import { isHeldOn } from '../version/node-version.ts'
 import { isExcusedSlot, type SlotState, slotStatesOf } from '../version/slot-state.ts'
 import { trialMsOf } from '../version/trial.ts'
-import { hasRunOn, tasksOn } from './running.ts'
+import { hasRunOn } from './running.ts'
 
 /** Each box that has proved the version lets this many others try it. */
 const waveFactor = 4

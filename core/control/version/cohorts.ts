@@ -3,6 +3,9 @@
 // only its nodes and tasks.
 
 import { assert, present } from '../../base/assert.ts'
+import type { Node } from '../../object/node.ts'
+import type { Service } from '../../object/service.ts'
+import type { View } from '../../store/view.ts'
 import type { Controller } from '../controller.ts'
 import { holdsNodes, isFrozenOn, serviceOn } from './node-version.ts'
 
@@ -11,10 +14,7 @@ export function inCohorts(...controllers: readonly Controller[]): Controller {
   return (pass, service) => {
     const { draft } = pass
     const isUniform = !holdsNodes(service) && service.fallbacks === undefined
-    const cohorts = Map.groupBy(
-      (isUniform ? [] : draft.all('node')).filter(({ id }) => !isFrozenOn(service, id)),
-      ({ id }) => serviceOn(draft, service, id),
-    )
+    const cohorts = isUniform ? noCohorts : cohortsOf(draft, service)
     for (const [version, nodes] of cohorts) {
       if (version === service) continue
       const part = { ...pass, cohort: nodes }
@@ -25,4 +25,26 @@ export function inCohorts(...controllers: readonly Controller[]): Controller {
     for (const controller of controllers)
       controller(newest, present(draft.get('service', service.id), 'the service'))
   }
+}
+
+type Cohorts = ReadonlyMap<Service, readonly Node[]>
+
+const noCohorts: Cohorts = new Map()
+const lastCohorts = new WeakMap<
+  Service,
+  { readonly nodes: readonly Node[]; readonly cohorts: Cohorts }
+>()
+
+/** Returns the same lists while it can, so that `tasksIn` and `slotsOf` can reuse their results. */
+function cohortsOf(view: View, service: Service): Cohorts {
+  const nodes = view.all('node')
+  const last = lastCohorts.get(service)
+  // Only a fallback depends on more than the service and the nodes.
+  if (last?.nodes === nodes && service.fallbacks === undefined) return last.cohorts
+  const cohorts = Map.groupBy(
+    nodes.filter(({ id }) => !isFrozenOn(service, id)),
+    ({ id }) => serviceOn(view, service, id),
+  )
+  lastCohorts.set(service, { nodes, cohorts })
+  return cohorts
 }

@@ -19,7 +19,7 @@ import { forTask, type NodeUsage, usageOf, withTasks } from '../../schedule/node
 import { isEligible } from '../../schedule/ranking.ts'
 import { isSamePorts } from '../../spec/same-task.ts'
 import type { View } from '../../store/view.ts'
-import { isPlaced, slotsOf, type TaskSlot } from '../slots.ts'
+import { isPlaced, slotsOf, type TaskSlot, tasksOn } from '../slots.ts'
 import { hostPorts, isDirty } from '../task-change.ts'
 import { isHalted } from '../update-settings.ts'
 import { offeredOn, serviceOn } from './node-version.ts'
@@ -195,9 +195,10 @@ function localDependencies(
 
 /** Returns a node's slot of a global service, or of the run of a job that the node is offered. */
 export function currentSlotOn(view: View, service: Service, nodeId: NodeId): TaskSlot | undefined {
-  const { id, job } = offeredOn(view, service, nodeId)
-  const tasks = view.tasksOfNode(nodeId)
-  return slotsOf(
-    tasks.filter((task) => task.serviceId === id && task.jobIteration === job?.iteration),
-  )[0]
+  const { job } = offeredOn(view, service, nodeId)
+  return slotsOf(tasksByRun(tasksOn(view, service, nodeId)).get(job?.iteration) ?? [])[0]
 }
+
+const tasksByRun = memoized((tasks: readonly Task[]) =>
+  Map.groupBy(tasks, ({ jobIteration }) => jobIteration),
+)
