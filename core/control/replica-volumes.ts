@@ -3,6 +3,7 @@
 // every version treat them like any other named volume.
 
 import { defined } from '../base/defined.ts'
+import { memoized } from '../base/maps.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { mayRun, type Task } from '../object/task.ts'
 import {
@@ -25,7 +26,7 @@ import type { View } from '../store/view.ts'
 import { groupOn } from '../store/volume-groups.ts'
 import type { ControlPass } from './controller.ts'
 import { withKept } from './fleet/records.ts'
-import { isActive, isPlaced, putShutdown, slotsOf } from './slots.ts'
+import { isActive, isPlaced, putShutdown, slotsOf, type TaskSlot } from './slots.ts'
 import { currentFirst, hasRun } from './volume/volume-adoption.ts'
 import { trackVolumes } from './volume/volumes.ts'
 
@@ -137,8 +138,10 @@ function claim(draft: Draft, task: Task, paths: readonly string[]): Task {
 
 /** Returns the task of each slot that has the slot's current data. */
 export function currentTasks(view: View, { id }: Pick<Service, 'id'>): readonly Task[] {
-  return slotsOf(view.tasksOfService(id)).flatMap(({ tasks }) => currentOf(tasks) ?? [])
+  return slotsOf(view.tasksOfService(id)).flatMap(currentIn)
 }
+
+const currentIn = memoized(({ tasks }: TaskSlot) => currentOf(tasks) ?? [])
 
 function currentOf(tasks: readonly Task[]): Task | undefined {
   return tasks.filter(hasRun).sort(currentFirst)[0]
