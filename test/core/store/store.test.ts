@@ -238,3 +238,23 @@ t.test('a draft sets versions and timestamps, and shows its own writes', async (
   t.same(second.changes(), [{ type: 'remove', kind: 'service', id: 'a' }])
   t.ok(store.newest.get('service', 'a'), 'a draft that is not proposed changes nothing')
 })
+
+t.test('a list is the same array until one of its objects changes', async (t) => {
+  const store = new Store()
+  const [n1, n2] = [asId<NodeId>('n1'), asId<NodeId>('n2')]
+  const objects = [service('a', 'a'), task('t', 'a', n1), task('u', 'a', n2)]
+  store.restore(1, objects)
+  const [services, onFirst] = [store.committed.all('service'), store.committed.tasksOfNode(n1)]
+  const draft = store.draft({ index: 2, nowMs: 0 })
+  draft.put<Task>(task('v', 'a', n2))
+  t.equal(draft.all('service'), services)
+  t.equal(draft.tasksOfNode(n1), onFirst, 'another node has a new task')
+  const moveAndFail = (): void => {
+    draft.put<Task>(task('t', 'a', n2))
+    t.same([draft.tasksOfNode(n1), sameIds(draft.tasksOfNode(n2))], [[], ['t', 'u', 'v']])
+    throw new Error('a fault of the test')
+  }
+  t.throws(() => draft.atomically(moveAndFail), /a fault of the test/)
+  t.equal(draft.tasksOfNode(n1), onFirst, 'the move is undone')
+  t.same(sameIds(draft.tasksOfNode(n2)), ['u', 'v'])
+})

@@ -4,6 +4,7 @@ import t from 'tap'
 import { fatalBugs } from '../../../../core/base/bugs.ts'
 import { GroupRunner } from '../../../../core/machine/volume/group-runner.ts'
 import { backupOrderOf, OrderFeed } from '../../../../core/machine/volume/order-feed.ts'
+import { storageScopeOf } from '../../../../core/machine/volume/storage-scope.ts'
 import { objectKinds } from '../../../../core/object/object.ts'
 import { conditionsOf } from '../../../../core/status/conditions.ts'
 import { Store } from '../../../../core/store/store.ts'
@@ -33,6 +34,13 @@ t.test('an event on one box reads no task or group of another box', async (t) =>
     feed.take([{ before: object, after: object }])
     t.same(visits.take(), ['b'], object.kind)
   }
+})
+
+t.test('an admission to a release affects no group, and a new spec affects all', async (t) => {
+  const service = new Shops(['a']).view.named('service', 'db')
+  const admitted = { ...service, version: 999, updatedAtMs: 1, hold: { versions: [] } }
+  t.same(storageScopeOf(service, admitted), [])
+  t.equal(storageScopeOf(service, { ...admitted, spec: { ...service.spec, labels: {} } }), 'all')
 })
 
 t.test('a box is sent no orders while other boxes come and go', async (t) => {
