@@ -3,13 +3,14 @@
 
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { openCluster } from '../e2e/support/cluster.ts'
 import { waitFor } from '../support/wait.ts'
 import { switchAddress } from '../support/web/pebble.ts'
 
 const agents = () => ({ env: { NO_PROXY: switchAddress } })
-const cluster = await openCluster(t, { managers: 3, workers: 1, agents })
+const cluster = await openCluster(t, { managers: 3, workers: 1, spares: 1, agents })
 const { directory } = cluster.lab.host(3)
 const disk = join(directory, 'backups')
 const wait = { timeoutMs: 200_000, everyMs: 500 }
@@ -43,14 +44,34 @@ t.test('a failed backup raises an alert, and is a problem until a backup succeed
   t.notMatch((await cluster.cli(2, 'status')).stdout, /The last backup/)
 })
 
-t.test('a deployment causes a backup before the schedule does', async (t) => {
-  const file = join(directory, 'compose.yaml')
-  writeFileSync(file, 'services: {web: {image: "skep/shell:1", pull_policy: never}}')
-  const known = new Set(snapshots())
-  await cluster.must(0, 'stack', 'deploy', '--detach', '-c', file, 'shop')
-  const isStored = () => snapshots().some((name) => !known.has(name))
-  await t.resolves(waitFor({ ...wait, timeoutMs: 120_000, what: 'backup' }, isStored))
-})
+t.test(
+  'a deployment, a join and a removal each cause a backup before the schedule does',
+  async (t) => {
+    const file = join(directory, 'compose.yaml')
+    writeFileSync(file, 'services: {web: {image: "skep/shell:1", pull_policy: never}}')
+    const token = await cluster.must(0, 'token', 'worker', '-q')
+    const events = {
+      deployment: () => cluster.must(0, 'stack', 'deploy', '--detach', '-c', file, 'shop'),
+      join: () => cluster.must(4, 'join', token),
+      removal: () => cluster.must(0, 'node', 'rm', '--force', 'n5'),
+    }
+    for (const [name, cause] of Object.entries(events)) {
+      const known = new Set(snapshots())
+      await cause()
+      const isStored = () => snapshots().some((each) => !known.has(each))
+      const what = `backup after the ${name}`
+      await t.resolves(waitFor({ ...wait, timeoutMs: 120_000, what }, isStored), what)
+    }
+    // Without this check, a backup in every minute would pass too.
+    const known = new Set(snapshots())
+    await sleep(75_000)
+    t.same(
+      snapshots().filter((each) => !known.has(each)),
+      [],
+      'no backup follows without an event',
+    )
+  },
+)
 
 t.test('a new leader continues the schedule', async (t) => {
   const changed = await cluster.must(0, 'backup', '--schedule', '* * * * *', '--keep', '100')
