@@ -6,7 +6,7 @@
 //   node test/bench/scale/fleet-leader.bench.ts [BOXES...]    default: 250 500 1000
 //
 // For a shorter run, SKIP=history, SKIP=update or SKIP=windows omits that phase. MONITOR=10s sets the length of the trials,
-// which is needed to compare versions whose defaults differ.
+// which is needed to compare versions whose defaults differ. Exactly 5s counts as unset, so use MONITOR=5001ms.
 
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
