@@ -1,10 +1,13 @@
 // Upgrades a fleet of the last release while one stack is in its first wave, one has a pilot, and one has a
-// box that has fallen back.
+// box that has fallen back. Also lets a manager of version 0.4.0 lead for a part of a fleet's release.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { onEachBox, openReleaseSite, Project, serve } from '../e2e/support/release-site.ts'
+import { startAgent } from '../support/agent.ts'
 import { builtAgent, startInstalled } from '../support/executables.ts'
 import { lastRelease, releasedExecutable, releasedSkipReason } from '../support/released.ts'
+import { waitFor } from '../support/wait.ts'
 
 const skip = (await releasedSkipReason(lastRelease)) ?? false
 
@@ -53,4 +56,59 @@ t.test('an upgrade restarts no task and loses no verdict', { skip }, async (t) =
 
   t.equal((await pilot.project.stack('promote')).code, 0)
   await pilot.serves('v2 v2 v2')
+})
+
+t.test('a leader of 0.4.0 restarts no box that waits for its turn', { skip }, async (t) => {
+  // Version 0.4.0 is the last one that ignores the records of held boxes.
+  const command = [await releasedExecutable('805e6899')]
+  const cluster = await openReleaseSite(
+    t,
+    (host, options) => startAgent(host, host.name === 'n5' ? { command } : options),
+    1,
+  )
+  await cluster.must(4, 'join', await cluster.must(0, 'token', 'manager', '-q'))
+  const moveLeader = async (from: string, to: string): Promise<void> => {
+    await cluster.must(0, 'node', 'update', '--availability', 'active', to)
+    await cluster.must(0, 'node', 'update', '--availability', 'drain', from)
+    await cluster.awaitNodes((lines) =>
+      lines.some(({ hostname, manager }) => hostname === to && manager === 'Leader'),
+    )
+  }
+  const shop = new Project(cluster, 'shop')
+  const fileOf = (version: string) => ({
+    ...onEachBox,
+    services: {
+      migrate: shop.program(`migration-${version}`, 'true', { restart: 'no' }),
+      // The first box keeps its turn until the test lets the version become healthy.
+      pos: shop.program(version, serve, {
+        ports: ['8080:80'],
+        depends_on: { migrate: { condition: 'service_completed_successfully' } },
+        healthcheck: { test: `test -e /log/${version}`, interval: '1s', start_period: '10m' },
+        deploy: { update_config: { monitor: '3s' } },
+      }),
+    },
+  })
+  shop.touch('v1')
+  await shop.mustDeploy(fileOf('v1'))
+  await shop.mustDeploy(fileOf('v2'), '--detach --rollback-on-failure')
+  await waitFor({ what: 'the first box', timeoutMs: 120_000 }, () => shop.boxesOf('v2').length > 0)
+  const first = shop.boxesOf('v2')
+  const startsOf = (version: string) => shop.starts.filter((line) => line.endsWith(` ${version}`))
+  t.same(shop.boxesOf('migration-v2'), first, 'only the admitted box has migrated')
+
+  // That leader has waves only for services, and so runs the migration on all boxes together.
+  await moveLeader('n1', 'n5')
+  await sleep(20_000)
+  t.same([startsOf('v1').length, startsOf('v2').length], [3, 1], 'the other boxes keep their tasks')
+
+  await moveLeader('n5', 'n1')
+  shop.touch('v2')
+  await shop.awaitOutput('history', /^2 +good \(current\)/m)
+  await shop.awaitServing(8080, 'v2 v2 v2')
+  const programs = ['migration-v1', 'migration-v2', 'v1', 'v2']
+  t.same(
+    shop.starts.toSorted(),
+    ['n2', 'n3', 'n4'].flatMap((box) => programs.map((each) => `${box} ${each}`)),
+    'each program has started once on each box',
+  )
 })

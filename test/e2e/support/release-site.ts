@@ -22,11 +22,13 @@ export function crashAfter(seconds: number): string {
   return `httpd -p 80 -h /www; sleep ${seconds} & wait; exit 3`
 }
 
+/** The agents of the spare hosts n5 and above do not join. */
 export async function openReleaseSite(
   t: Test,
   start: (host: Host, options: AgentOptions) => Promise<Agent> = startAgent,
+  spares = 0,
 ): Promise<Cluster> {
-  const lab = await openLab({ hosts: 4 })
+  const lab = await openLab({ hosts: 4 + spares })
   t.teardown(() => lab.close())
   const agents = await Promise.all(
     lab.hosts.map(async (host, at) =>
@@ -124,7 +126,7 @@ export class Project {
     await waitFor({ what: `${versions} on port ${port}`, timeoutMs, describe }, async () => {
       const answers = await Promise.all(
         this.#cluster.lab.hosts
-          .slice(1)
+          .slice(1, 4)
           .map((host) => host.run(['curl', '-sm2', '--noproxy', '*', `127.0.0.1:${port}`])),
       )
       const found = answers.map(({ stdout }) => stdout.trim() || '-').join(' ')
