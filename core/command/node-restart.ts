@@ -9,6 +9,7 @@ import { slotsOf } from '../control/slots.ts'
 import { isFrozenOn, serviceOn } from '../control/version/node-version.ts'
 import { nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
+import { scheduleTasks } from '../schedule/scheduler.ts'
 import type { Draft } from '../store/draft.ts'
 import { findNode, findService } from '../store/query.ts'
 import type { Command, CommandAnswer } from './command.ts'
@@ -42,6 +43,8 @@ export function restartOnNode(
       `a new task would not fit there${outdated ? `. ${outdated.help} ${outdated.command}` : ''}`,
     )
   }
+  // To the controllers, a pending task of an earlier change is one that the scheduler has refused.
+  scheduleTasks(draft, undefined, stored.id)
   // The access check allows changes to tasks only together with their service.
   draft.put<Service>(present(draft.get('service', stored.id), 'the service'))
   return { id: stored.id, warnings: [] }

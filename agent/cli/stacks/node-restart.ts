@@ -29,8 +29,6 @@ export async function restartOnNode(
     const before = await list()
     const slots = before.filter(({ NodeID }) => NodeID === node).map(({ Slot }) => Slot)
     if (slots.length === 0) continue
-    count++
-    writeLine(io.stdout, `Restarting service ${spec.name} on ${given}`)
     await attempt(`failed to restart service ${spec.name}`, () =>
       explainOldAgent(
         api.post(`/skep/services/${service.ID}/restart`, { query: { node } }),
@@ -39,6 +37,10 @@ export async function restartOnNode(
     )
     const isNew = ({ ID, Slot, NodeID }: TaskJson): boolean =>
       (Slot ? slots.includes(Slot) : NodeID === node) && before.every((old) => old.ID !== ID)
+    // The node may have only the history of a task that has moved or has been removed.
+    if (!(await list()).some(isNew)) continue
+    count++
+    writeLine(io.stdout, `Restarting service ${spec.name} on ${given}`)
     const ending = await pollWithinLimit(context, async (signal) =>
       areReady(spec.name, (await list(signal)).filter(isNew)),
     )
@@ -54,6 +56,8 @@ export async function restartOnNode(
 
 /** Throws if one of the new tasks has failed. */
 function areReady(name: string, tasks: readonly TaskJson[]): boolean {
+  if (tasks.length === 0)
+    throw exitError(`the new task of ${name} was withdrawn: see "agent status"`, 1)
   const failed = tasks.find((task) => hasEnded(task) && task.Status?.State !== 'complete')?.Status
   if (failed)
     throw exitError(`the new task of ${name} has failed: ${failed.Err ?? failed.State}`, 1)

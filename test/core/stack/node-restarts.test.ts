@@ -22,8 +22,9 @@ t.test('a box restarts the version that it has, even while it is held', async (t
 
 t.test('repeated restarts are no crashes, and so cause no fallback', async (t) => {
   const fleet = new TimedShops().settle(shop(1)).settle(shop(2), { isGuarded: true })
+  fleet.takeStarts()
   for (let count = 0; count < 6; count++) restart(fleet, 'a').run(8)
-  t.same([fleet.run(120).versions(), fleet.problems()], ['2 2 2', []])
+  t.same([fleet.run(120).takeStarts(), fleet.problems()], [Array(6).fill('a web 2'), []])
 })
 
 t.test('a restart that cannot happen is refused with its reason', async (t) => {
