@@ -12,7 +12,7 @@ import { isEligible } from '../schedule/ranking.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { putTask } from './new-tasks.ts'
-import { isActive } from './slots.ts'
+import { hasEverStarted, isActive } from './slots.ts'
 import { downloadMsMax } from './version/slot-state.ts'
 
 /** A download that needs longer than this is given up if another node can be tried. */
@@ -26,10 +26,12 @@ export function leaveSlowNodes(pass: ControlPass, service: Service): void {
     const { slot, status } = task
     if (slot === 0 || !isActive(task) || status.download === undefined || !isSlow(status.download))
       continue
-    // The nodes on which the program has crashed have the image, so the replica can always return to those.
+    // The nodes on which the program has run have the image, so the replica can always return to those.
     const { failures = 0, failedOn = [] } = task.restarts ?? {}
-    if (isOneOff(task.serviceLabels) || (failures === 0 && failedOn.length >= slowNodesMax))
-      continue
+    const isEarlierRun = (other: Task): boolean =>
+      other.slot === slot && other.specVersion === task.specVersion && hasEverStarted(other)
+    const hasRun = failures > 0 || draft.tasksOfService(service.id).some(isEarlierRun)
+    if (isOneOff(task.serviceLabels) || (!hasRun && failedOn.length >= slowNodesMax)) continue
     const dueMs = status.atMs + downloadMsMax
     if (dueMs > draft.nowMs) {
       pass.wake(dueMs)

@@ -1282,4 +1282,27 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['api', 'web'] },
     ],
   },
+  'a replica that has run leaves a third slow node': {
+    isFleet: false,
+    hasSwarmRules: true,
+    parts: [
+      {
+        key: 'cache',
+        kind: 'server',
+        needs: {},
+        replicas: 3,
+        hasHostPort: true,
+        isStartFirst: true,
+      },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: { a: 'hung', z: 'hung' },
+    steps: [
+      { do: 'release', keys: ['cache'] },
+      { do: 'calm' },
+      { do: 'drain', node: 'n1', forS: 90 },
+      { do: 'calm' },
+      { do: 'off', node: 'n1', forS: 20 },
+    ],
+  },
 }
