@@ -155,11 +155,9 @@ function checkDomainChange(view: View, spec: ClusterSpec): void {
   const [before, after] = [nodeDomainOf(view.cluster()?.spec), nodeDomainOf(spec)]
   const nodes = view.all('node').filter((node) => node.description?.isTunneled && !hasLeft(node))
   if (before === undefined || before === after || nodes.length === 0) return
-  const effect =
-    after === undefined
-      ? 'would lose its connection'
-      : `that is offline now, or cannot reach ${after}, would lose its connection`
-  const text = `${before} is in use by ${listNodes(nodes)}, and a node ${effect} until you set that name again: to go on anyway, add --force`
+  const which =
+    after === undefined ? 'Such a node' : `A node that is offline now, or cannot reach ${after},`
+  const text = `${before} is in use by ${listNodes(nodes)}. ${which} would lose its connection until you set that name again. To go on anyway, add --force`
   throw new CodedError('failed-precondition', text)
 }
 

@@ -19,7 +19,7 @@ import type { AddressResult, Reconnection } from './requests.ts'
 export interface ReconnectParts {
   readonly identity: () => NodeIdentity
   readonly changeIdentity: (change: (identity: NodeIdentity) => NodeIdentity) => Promise<void>
-  readonly https: Pick<HttpsPath, 'proxy' | 'setProxy'>
+  readonly https: Pick<HttpsPath, 'proxy' | 'setProxy' | 'contacts'>
   readonly search: Pick<ManagerSearch, 'visit'>
   readonly trust: Pick<Trust, 'managers'>
   readonly isConnected: () => boolean
@@ -42,7 +42,8 @@ export async function reconnect(
   parts: ReconnectParts,
 ): Promise<Reconnection> {
   const { isConnected, clock } = parts
-  const addresses = parseTargets(targets, defaultPort(parts))
+  const known = proxy === undefined ? [] : parts.https.contacts.map(formatAddress)
+  const addresses = parseTargets(targets.length > 0 ? targets : known, defaultPort(parts))
   const tunnels = httpsAddressesOf(addresses, proxy ?? parts.https.proxy, { isRequired: !!proxy })
   const examineAll = async (): Promise<readonly AddressResult[]> => {
     // A new proxy must show that it works, because it replaces one that may.

@@ -1,6 +1,6 @@
 // Repairs the boxes of a fleet from its manager. The box n2 uses Docker, and the others use the built-in runtime.
 
-import { existsSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { onEachBox, openReleaseSite, Project } from '../e2e/support/release-site.ts'
@@ -45,9 +45,7 @@ await t.test('a restart of one box applies its label, and leaves the others alon
 await t.test('an offline box keeps the log of a crash, and has rewritten its files', async (t) => {
   const boxes = [1, 2].map((at) => cluster.agent(at))
   const paths = boxes.flatMap(({ stateDirectory }) =>
-    readdirSync(join(stateDirectory, 'worker'), { withFileTypes: true })
-      .filter((entry) => entry.isFile())
-      .map(({ parentPath, name }) => join(parentPath, name)),
+    ['assignments', 'files', 'overlay'].map((name) => join(stateDirectory, 'worker', name)),
   )
   for (const path of paths) rmSync(path)
   await until(`the files ${paths}`, () => paths.every(existsSync))

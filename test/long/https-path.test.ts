@@ -123,8 +123,7 @@ await t.test('the boxes take an upgrade, and keep their tasks', async (t) => {
   const file = join(lab.directory, 'next')
   const [next, { length }] = [writeVariant(file), shop.starts]
   await must('upgrade --monitor 0s', file)
-  for (const box of boxes)
-    t.match(await must(`node exec ${nameOf(box)} ${agents[box].installedPath} version`), next)
+  for (const box of boxes) t.match(await must(`node exec ${nameOf(box)} agent version`), next)
   t.equal(shop.starts.length, length)
 })
 
@@ -146,13 +145,13 @@ await t.test('a box is repaired after a full disk and a power cut', async (t) =>
 
 await t.test('the path is not closed by mistake', async (t) => {
   const closed = await manager.cli('swarm', 'update', '--node-domain', 'off')
-  t.match(closed, { code: 1, stderr: /n2, n3 and n4.*--force/s })
+  t.match(closed, { code: 1, stderr: /n2, n3, n4.*--force/s })
 })
 
 await t.test('a box takes another proxy from the manager', async (t) => {
   await lab.host(n2).run(['nft', 'flush chain inet shop in; flush chain inet shop out'])
   const proxy = proxyUrl(proxyPorts.inspecting)
-  await manager.cli('node', 'exec', 'n2', agents[n2].installedPath, 'reconnect', '--proxy', proxy)
+  await must('node exec n2 agent reconnect --proxy', proxy)
   await lab.host(n2).run(['nft', 'delete table inet shop'])
   await allowOnly(lab.host(n2), proxyPorts.inspecting)
   await until('the return of n2', async () => (await must('node exec n2 hostname')) === 'n2')

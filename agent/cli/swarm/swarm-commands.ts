@@ -202,9 +202,9 @@ export const clusterCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'reconnect',
-    usage: '(HOST[:PORT] | TOKEN)...',
+    usage: '[OPTIONS] [HOST[:PORT] | TOKEN]...',
     short: 'Tell this node the new addresses of its managers',
-    arguments: atLeast(1),
+    arguments: atLeast(0),
     flags: [{ ...proxyFlag, help: `${proxyFlag.help}, or "" for none` }],
     run: async (context) => (await import('./reconnect.ts')).reconnectNode(context),
   },
