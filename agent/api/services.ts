@@ -296,7 +296,7 @@ export async function rebalanceService(call: ClusterRequestContext): Promise<voi
   sendNothing(call)
 }
 
-/** POST /skep/services/{id}/restart?node=NODE replaces the service's tasks on that node. */
+/** POST /skep/services/{id}/restart?node=NODE replaces the service's task on that node. A replica needs slot=N. */
 export async function restartService(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const view = await backend.read()
@@ -304,7 +304,15 @@ export async function restartService(call: ClusterRequestContext): Promise<void>
     findService(view, param(call)),
     findNode(view, call.query.get('node') ?? ''),
   ]
-  await backend.submit({ type: 'service.restart', id: service.id, nodeId: node.id })
+  const slot = call.query.get('slot') ?? '0'
+  if (!/^\d{1,9}$/.test(slot))
+    throw new CodedError('bad-request', "invalid slot: use the replica's number, such as 1")
+  await backend.submit({
+    type: 'service.restart',
+    id: service.id,
+    nodeId: node.id,
+    slot: Number(slot),
+  })
   sendNothing(call)
 }
 

@@ -13,7 +13,7 @@ import { hourMs } from '../../core/base/time.ts'
 import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { type Address, connectTimeoutMs } from '../../net/cluster/tcp.ts'
+import type { Address } from '../../net/cluster/tcp.ts'
 import { joinPort } from '../../net/secure/join-token.ts'
 import { field, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
@@ -23,11 +23,13 @@ import type { Trust } from '../keys/trust.ts'
 import type { NodeStreams } from '../peers/node-streams.ts'
 import { asDuplex } from '../peers/stream-duplex.ts'
 import { httpsAddress, httpsKinds } from './https-address.ts'
+import type { ManagerSearch } from './manager-search.ts'
 
 export interface HttpsPathOptions {
   readonly ownId: NodeId
   readonly trust: Pick<Trust, 'managers'>
-  readonly peers: Pick<Peers, 'adopt' | 'openStream' | 'probe' | 'redial'>
+  readonly peers: Pick<Peers, 'adopt' | 'openStream' | 'redial'>
+  readonly search: () => Pick<ManagerSearch, 'visit'>
   readonly streams: () => Pick<NodeStreams, 'open'>
   readonly saved: AddressNotes | undefined
   readonly adoptOverlay: (socket: Socket) => void
@@ -154,12 +156,12 @@ export class HttpsPath {
 
   /** The cluster port is faster, so the node returns to it when a firewall has opened it. */
   #probeLater(): void {
-    const { peers, clock, signal } = this.#options
+    const { peers, search, clock, signal } = this.#options
     if (signal.aborted) return
     this.#cancelProbe = clock.after(hourMs, () => {
       this.#probeLater()
       const addresses = [...this.#managerAddresses(), ...this.contacts]
-      Promise.any(addresses.map((address) => peers.probe(address, connectTimeoutMs))).then(
+      Promise.any(addresses.map((address) => search().visit(address))).then(
         () => peers.redial(),
         () => undefined,
       )

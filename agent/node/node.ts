@@ -186,6 +186,7 @@ export class ClusterNode {
       trust,
       peers: this.#peers,
       streams: () => this.#services.streams,
+      search: () => this.#search,
       saved: identity.addressNotes,
       adoptOverlay: (socket) => this.#worker.networks.adoptTcp(socket, new Uint8Array(0)),
       onChange: () => {

@@ -84,7 +84,11 @@ export class TrustRepair implements TrustListener {
     for (const [each, gap] of this.#nodes) if (this.#isExpired(gap)) this.#nodes.delete(each)
     const known = this.#nodes.get(id)
     if (known === undefined && this.#nodes.size >= limits.nodesMax) return
-    this.#nodes.set(id, { ...known, ...this.#seen(known), ...(applicant && { applicant }) })
+    // An old copy of the node's disk may connect too, with a key that the node has replaced.
+    const rotationOf = (each: Applicant | undefined): number => each?.certificate.rotation ?? 0
+    const isLatest =
+      applicant !== undefined && rotationOf(applicant) >= rotationOf(known?.applicant)
+    this.#nodes.set(id, { ...known, ...this.#seen(known), ...(isLatest && { applicant }) })
   }
 
   rotatedKey(node: Node, certificate: Certificate): void {

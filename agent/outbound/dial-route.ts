@@ -9,7 +9,7 @@ import { once } from 'node:events'
 import type { Socket } from 'node:net'
 import { isIP } from 'node:net'
 import { reasonOf } from '../../core/base/error.ts'
-import { dialHost } from '../../net/linux/sockets/host-dial.ts'
+import { dialHost, type HostDialOptions } from '../../net/linux/sockets/host-dial.ts'
 import { ignoreErrors } from '../../net/linux/sockets/tcp-socket.ts'
 import { systemClock as clock } from '../base/clock.ts'
 import { hostAndPortOf } from './proxy-rules.ts'
@@ -42,10 +42,10 @@ export function isSocksProxy(proxy: URL | undefined): boolean {
  */
 export async function dialRoute(
   { url, proxy }: RequestRoute,
-  options: { readonly addresses: readonly string[] | undefined; readonly signal: AbortSignal },
+  options: Pick<HostDialOptions, 'addresses' | 'avoided'> & { readonly signal: AbortSignal },
 ): Promise<Socket> {
-  const { addresses, signal } = options
-  if (proxy === undefined) return await dialHost(addressOf(url), { clock, signal, addresses })
+  const { signal } = options
+  if (proxy === undefined) return await dialHost(addressOf(url), { clock, ...options })
   const plain = await dialHost(addressOf(proxy), { clock, signal })
   let socket = plain
   const giveUp = (): void => void socket.destroy(signal.reason)

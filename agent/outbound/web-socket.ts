@@ -21,14 +21,20 @@ const settings = { perMessageDeflate: false, maxPayload: 256 * 1024 }
 /** Without a list of CAs, Node would load its 140 root certificates. */
 let context: SecureContext | undefined
 
+/** The addresses that have accepted a connection but no WebSocket, as a manager without its agent does. */
+let avoided: readonly string[] = []
+const avoidedMax = 16
+
 /** Throws `unavailable`. `socket` is the TCP connection beneath, which leads to the proxy if there is one. */
 export async function dialWebSocket(
   url: URL,
   { proxy, signal }: { readonly proxy: URL | undefined; readonly signal: AbortSignal },
 ): Promise<{ readonly link: Duplex; readonly socket: Socket }> {
   let socket: Socket | undefined
+  let address: string | undefined
   try {
-    socket = await dialRoute({ url, proxy }, { addresses: undefined, signal })
+    socket = await dialRoute({ url, proxy }, { avoided, signal })
+    address = socket.remoteAddress
     context ??= createSecureContext({ ca: [] })
     const names = { servername: url.hostname, ALPNProtocols: ['http/1.1'] }
     const secure = ignoreErrors(
@@ -41,6 +47,8 @@ export async function dialWebSocket(
     return { link, socket }
   } catch (error) {
     socket?.destroy()
+    if (address)
+      avoided = [...avoided.filter((each) => each !== address), address].slice(-avoidedMax)
     const by = proxy === undefined ? '' : ` through the proxy ${proxy.host}`
     const text = `cannot connect to ${url.origin}${by}: ${explain(error, proxy)}`
     throw new CodedError('unavailable', text, { cause: error })

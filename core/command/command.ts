@@ -224,7 +224,13 @@ export type Command =
   /** Spreads the service's tasks evenly over the nodes, once. */
   | { readonly type: 'service.rebalance'; readonly id: ServiceId }
   /** Replaces the service's tasks on one node. */
-  | { readonly type: 'service.restart'; readonly id: ServiceId; readonly nodeId: NodeId }
+  /** The slot of a global service is 0. */
+  | {
+      readonly type: 'service.restart'
+      readonly id: ServiceId
+      readonly nodeId: NodeId
+      readonly slot: number
+    }
   /** Ends the wait of an imported service, because Docker Swarm has removed its services. */
   | { readonly type: 'service.release'; readonly id: ServiceId }
   | { readonly type: 'secret.create'; readonly spec: SecretSpec }

@@ -9,16 +9,17 @@ import { slotsOf } from '../control/slots.ts'
 import { isFrozenOn, serviceOn } from '../control/version/node-version.ts'
 import { nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
+import type { Task } from '../object/task.ts'
 import { scheduleTasks } from '../schedule/scheduler.ts'
 import type { Draft } from '../store/draft.ts'
 import { findNode, findService } from '../store/query.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 
-/** Throws `not-found` or `failed-precondition`. A service that has no task on the node is left alone. */
+/** Throws `not-found` or `failed-precondition`. A slot that has no task on the node is left alone. */
 export function restartOnNode(
   draft: Draft,
-  { id, nodeId }: Extract<Command, { type: 'service.restart' }>,
+  { id, nodeId, slot: number }: Extract<Command, { type: 'service.restart' }>,
   { random }: CommandContext,
 ): CommandAnswer {
   const [stored, node] = [findService(draft, id), findNode(draft, nodeId)]
@@ -34,10 +35,16 @@ export function restartOnNode(
   // The controllers run after this command, and set their own timers.
   const pass = { draft, random, wake: () => undefined, isHeard: () => true, leadingSinceMs: 0 }
   for (const slot of slotsOf(draft.tasksOfService(stored.id))) {
+    if (slot.number !== number) continue
     if (slot.active.length > 1 && slot.active.some((task) => task.nodeId === node.id))
       refuse('its task there is being replaced already: wait until that has ended')
     const task = replaceableTaskOf(service, slot)
-    if (task?.nodeId !== node.id || replaceOnNode(pass, service, task, node)) continue
+    if (task?.nodeId !== node.id) continue
+    const next = replaceOnNode(pass, service, task, node)
+    if (next !== undefined) {
+      draft.put<Task>({ ...next, nodeId: node.id })
+      continue
+    }
     const outdated = findOutdatedEnv(draft, node).find(({ serviceId }) => serviceId === stored.id)
     refuse(
       `a new task would not fit there${outdated ? `. ${outdated.help} ${outdated.command}` : ''}`,

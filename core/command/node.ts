@@ -15,6 +15,7 @@ import { releaseNodeVolumes } from '../control/volume/volumes.ts'
 import { asToken, isJoiningWith } from '../object/access/credential.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { trustedNodesOf } from '../object/cluster.ts'
+import { nodeDomainOf } from '../object/domains/node-domain.ts'
 import {
   type Dropouts,
   dropoutNoteMs,
@@ -145,6 +146,7 @@ export function updateNode(
   const ofTrust = lostTrustWarnings(draft, node)
   detachUntrusted(draft)
   const domain = draft.cluster()?.webUi?.domain
+  const nodeDomain = nodeDomainOf(draft.cluster()?.spec)
   const outdated = equal(node.spec.labels, command.spec.labels)
     ? []
     : findOutdatedEnv(draft, nodeOf(draft, node.id))
@@ -156,6 +158,11 @@ export function updateNode(
       ...ofTrust,
       ...outdated.map((each) => `${each.message} ${each.help} ${each.command}`),
       ...(command.spec.role === node.spec.role ? [] : managerWarnings(draft)),
+      ...(isDemoted && nodeDomain !== undefined
+        ? [
+            `${nodeName(node)} no longer accepts workers on port 443: make sure that the DNS records of ${nodeDomain} lead only to the other managers`,
+          ]
+        : []),
       ...(isDemoted && domain !== undefined
         ? [
             `${nodeName(node)} no longer serves the web UI: remove its address from the DNS records of ${domain}`,

@@ -14,6 +14,7 @@ import { CodedError } from '../base/error.ts'
 import type { CredentialId, NodeId } from '../base/id.ts'
 import type { Cluster } from '../object/cluster.ts'
 import { type NodeAvailability, type NodeRole, nodeName } from '../object/node.ts'
+import { isTrusted } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import { isManager, type KeyClaim, originOf, succeedsKey } from '../store/key-order.ts'
 import type { View } from '../store/view.ts'
@@ -86,5 +87,15 @@ export function readmitNode(
   const member = { id, role: 'worker', keys: { worker: key }, availability: 'active' } as const
   joinNode(draft, { type: 'node.join', ...member, address: '', rotation })
   const { version, spec } = present(draft.get('node', id), 'the node')
-  return updateNode(draft, { type: 'node.update', id, version, spec: { ...spec, labels } }, context)
+  const update = { type: 'node.update', id, version, spec: { ...spec, labels } } as const
+  const { warnings } = updateNode(draft, update, context)
+  const node = present(draft.get('node', id), 'the node')
+  if (node.trustedNodes === undefined || !isTrusted(node)) return { id, warnings }
+  const text = `node ${id} satisfies --trusted-nodes, so it can receive any service with its secrets`
+  if (Object.keys(labels).length > 0)
+    return { id, warnings: [...warnings, `With these labels, ${text}.`] }
+  throw new CodedError(
+    'failed-precondition',
+    `without labels, ${text}: give each of its labels with --label KEY=VALUE`,
+  )
 }

@@ -21,13 +21,13 @@ export function replaceableTaskOf(service: Service, { active, tasks }: TaskSlot)
   return hasFailed && !isDirty(service, last) ? last : undefined
 }
 
-/** Returns false if the node would refuse the successor, which the handover would then drop. */
+/** Returns undefined if the node would refuse the successor, which the handover would then drop. */
 export function replaceOnNode(
   pass: ControlPass,
   service: Service,
   task: Task,
   node: Node,
-): boolean {
+): Task | undefined {
   const { draft } = pass
   const { restarts: _history, ...fresh } = task
   // A paused node takes only restarts.
@@ -37,7 +37,7 @@ export function replaceOnNode(
     return isEligible(draft, forTask(usageOf(draft, node), successor), successor)
   }
   const desiredState = [nextStateOf(service), 'ready' as const].find(fits)
-  if (desiredState !== undefined)
-    putTask(pass, service, { slot: task, desiredState, from: task, ...history })
-  return desiredState !== undefined
+  return (
+    desiredState && putTask(pass, service, { slot: task, desiredState, from: task, ...history })
+  )
 }

@@ -33,7 +33,7 @@ export function findClockConditions(
       isUrgent: false,
       follows: [],
       help: isUndecided
-        ? `Run "date -u" on ${name} and on ${otherName}, and enable time synchronization (NTP) on the machine whose clock is wrong.`
+        ? `Compare "${commandOnNode(view, node, 'date -u')}" with the time of ${otherName}, and enable time synchronization (NTP) on the machine whose clock is wrong.`
         : `Set the clock of ${name}, and enable time synchronization (NTP) there, for example with "${commandOnNode(view, node, 'timedatectl set-ntp true')}".`,
     }
   })

@@ -8,6 +8,7 @@ import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import { routesOf } from '../object/node-routes.ts'
 import { lacksTap } from '../object/node-scope.ts'
 import { canSplit, hostsOfNetwork, tapCauseOf } from '../store/network-splits.ts'
+import { commandOnNode } from '../store/node-commands.ts'
 import { outsideAddressesOf } from '../store/outside-addresses.ts'
 import type { View } from '../store/view.ts'
 import { formatChoices } from './choices.ts'
@@ -68,7 +69,7 @@ function unreachableNodes(view: View): readonly FoundCondition[] {
     2 * (missed.get(node)?.size ?? 0) + (node.managerAddress === undefined ? 1 : 0)
   for (const node of [...missed.keys()].sort((a, b) => rank(b) - rank(a) || byName(a, b))) {
     const others = [...(missed.get(node) ?? [])].sort(byName)
-    if (others.length > 0) found.push(unreachable(node, others))
+    if (others.length > 0) found.push(unreachable(view, node, others))
     for (const other of others) missed.get(other)?.delete(node)
   }
   return found
@@ -78,7 +79,7 @@ function isExpected(node: Node): boolean {
   return node.status.state === 'ready' && !isRestarting(node)
 }
 
-function unreachable(node: Node, others: readonly Node[]): FoundCondition {
+function unreachable(view: View, node: Node, others: readonly Node[]): FoundCondition {
   const name = nodeName(node)
   const times = [node, ...others].flatMap(
     ({ troublesSinceMs }) => troublesSinceMs?.[troubleKeyOf.overlay()] ?? [],
@@ -92,7 +93,7 @@ function unreachable(node: Node, others: readonly Node[]): FoundCondition {
     message: `${name} is Ready, but its containers cannot reach those on ${formatNames(others.map(nodeName))}, directly or through a manager.`,
     help: formatChoices([
       'Check that all of these nodes can connect to one manager, and that no firewall blocks its TCP port.',
-      `If ${name} needs a manager's public address, run "agent reconnect ADDRESS" on ${name}.`,
+      `If ${name} needs a manager's public address, run "${commandOnNode(view, node, 'agent reconnect ADDRESS')}".`,
       'Upgrade managers before version 0.4.0, which relay only for networks on which they run a task.',
     ]),
     follows: [],
@@ -134,7 +135,7 @@ function unknownManagers(view: View): readonly FoundCondition[] {
       subject: names,
       title: `${names} may be unreachable through NAT`,
       message: `Some nodes reach ${nodeName(first)} through NAT, but know only the private address of ${names}, so they cannot switch to another manager.`,
-      help: `On one of those nodes, run "agent reconnect ADDRESS" with the public address of ${names}.`,
+      help: `For one of those nodes, run "agent node exec NODE agent reconnect ADDRESS" with the public address of ${names}.`,
       follows: [],
       sinceMs: first.updatedAtMs,
       isUrgent: false,

@@ -12,8 +12,10 @@ import { labelsOfNodeDomain, nodeDomainId, nodeDomainOf } from '../object/domain
 import { isReservedByWebUi, labelsOfWebUi, type WebUi, webUiId } from '../object/domains/web-ui.ts'
 import { isAgentRoute, nodeDomainName, webUiName } from '../object/domains/web-ui-name.ts'
 import { type IngressScope, parseScope } from '../object/ingress-scope.ts'
+import type { Node } from '../object/node.ts'
 import { offlineLabel, offlineSecretsLabel, type Secret, versionLabel } from '../object/secret.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
+import { parseConstraints, satisfiesAll } from '../spec/constraint.ts'
 import { scopeOf } from '../spec/serving-nodes.ts'
 import { foreignReadings } from './foreign-hosts.ts'
 import type { View } from './view.ts'
@@ -191,6 +193,19 @@ function compare(a: string, b: string): number {
  */
 export function nodesOfHost({ routes }: Host): readonly string[] {
   return routes.at(-1)?.route.nodes ?? []
+}
+
+/** Returns the label with which a route keeps workers from reaching the managers at its domain. */
+export function blockingLabelOf(
+  view: View,
+  { name, https, nodes = [] }: Pick<HostRoute, 'name' | 'https' | 'nodes'>,
+): 'skep.host.https' | 'skep.host.nodes' | undefined {
+  if (name !== nodeDomainOf(view.cluster()?.spec)) return undefined
+  const constraints = parseConstraints(nodes)
+  const isLeftOut = (node: Node): boolean =>
+    node.spec.role === 'manager' && !satisfiesAll(constraints, node)
+  if (view.all('node').some(isLeftOut)) return 'skep.host.nodes'
+  return https.type === 'off' ? 'skep.host.https' : undefined
 }
 
 /** Returns the scope of each service to which the route leads. */

@@ -3,12 +3,18 @@
 import { shellWord } from '../base/shell-word.ts'
 import { supports } from '../object/agent-capability.ts'
 import type { Node } from '../object/node.ts'
+import { isTrusted } from '../spec/constraint.ts'
+import { resemblesOtherId } from './query.ts'
 import type { View } from './view.ts'
 
-/** Names a node in a command. A node chooses its own host name, and boxes from one disk image share it. */
-export function nodeWord(view: View, { id, description }: Node): string {
-  const name = description?.hostname ?? ''
-  return /^\w/.test(name) && view.nodesNamed(name).length === 1 ? shellWord(name) : id
+/**
+ * Names a node in a command. A node chooses its own host name, so that name may be shared by the boxes of one
+ * disk image, or may be meant to direct the command to another machine.
+ */
+export function nodeWord(view: View, node: Node): string {
+  const name = node.description?.hostname ?? ''
+  const isUnique = /^(?!self$)\w/.test(name) && view.nodesNamed(name).length === 1
+  return isUnique && !resemblesOtherId(view.all('node'), node, name) ? shellWord(name) : node.id
 }
 
 /** Reports whether `agent node exec` reaches the node. One that is down without `downAtMs` has only reported a fault. */
@@ -25,7 +31,7 @@ export function commandOnNode(view: View, node: Node, command = ''): string {
     /^\w[\w.-]*$/.test(each),
   )
   const way =
-    isHostReachable(view, node) || host === undefined
+    isHostReachable(view, node) || host === undefined || !isTrusted(node)
       ? `agent node exec ${nodeWord(view, node)}`
       : `ssh root@${host}`
   return `${way} ${command}`.trimEnd()

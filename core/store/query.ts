@@ -254,13 +254,15 @@ export function findNode(view: View, reference: string): Node {
   const isThere = nodes.some((node) => hostnameOf(node) === reference && !hasLeft(node))
   const meant = isThere ? nodes.filter((node) => !hasLeft(node)) : nodes
   const found = find({ kind: 'node', reference }, meant, hostnameOf)
-  // A node could impersonate another node by setting its own hostname to a prefix of the other
-  // node's ID. A reference is therefore rejected as ambiguous if it is both one node's hostname and
-  // a prefix of another node's ID.
-  const isMeant = ({ id }: Node): boolean => id !== found.id && id.startsWith(reference)
-  if (reference.length < typedCharactersMin || !nodes.some(isMeant)) return found
+  if (!resemblesOtherId(nodes, found, reference)) return found
   const text = `node ${reference} is ambiguous: it is both a hostname and a prefix of another node's ID`
   throw new CodedError('bad-request', text)
+}
+
+/** A node could impersonate another node by setting its own hostname to a prefix of that node's ID. */
+export function resemblesOtherId(nodes: readonly Node[], node: Node, name: string): boolean {
+  const isMeant = ({ id }: Node): boolean => id !== node.id && id.startsWith(name)
+  return name.length >= typedCharactersMin && nodes.some(isMeant)
 }
 
 /**

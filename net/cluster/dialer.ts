@@ -77,6 +77,7 @@ export async function dialFirst<T>(
   const done = new AbortController()
   const signal = AbortSignal.any([options.signal, done.signal])
   const errors: CodedError[] = []
+  let tunneled: CodedError | undefined
   let directCount = addresses.filter(({ tunnel }) => tunnel === undefined).length
   const exhausted = Promise.withResolvers<void>()
   if (directCount === 0) exhausted.resolve()
@@ -85,8 +86,9 @@ export async function dialFirst<T>(
     const pauseMs = index * staggerMs + (isLastResort ? connectTimeoutMs : 0)
     const turn = pauseMs === 0 ? undefined : pause(pauseMs, { timers, signal })
     if (turn) await (address.tunnel ? Promise.race([turn, exhausted.promise]) : turn)
-    // A node that has responded would give the same answer through the tunnel.
-    if (address.tunnel !== undefined && errors.some(isAnswer)) throw dialAborted()
+    // A member that has refused would do so through the tunnel too. Any other answer may be a firewall's.
+    if (address.tunnel !== undefined && errors.some(({ detail }) => 'refusedBy' in detail))
+      throw dialAborted()
     try {
       const value = await attempt(address, signal)
       if (!hasWon) {
@@ -97,6 +99,7 @@ export async function dialFirst<T>(
       throw dialAborted()
     } catch (error) {
       if (error instanceof CodedError) errors.push(error)
+      if (error instanceof CodedError && address.tunnel && isAnswer(error)) tunneled = error
       if (address.tunnel === undefined && --directCount === 0) exhausted.resolve()
       throw error
     }
@@ -107,7 +110,7 @@ export async function dialFirst<T>(
     const bug = error instanceof AggregateError ? error.errors.find(isNotCoded) : error
     if (bug !== undefined) throw bug
     // An error that a node sent is more informative than a timeout on another address.
-    const answer = errors.find(isAnswer)
+    const answer = tunneled ?? errors.find(isAnswer)
     throw answer ?? (options.signal.aborted ? errors[0] : joinFailures(errors)) ?? dialAborted()
   } finally {
     done.abort(reasonUnread)

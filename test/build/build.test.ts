@@ -87,6 +87,8 @@ t.test('the daemon and the commands are separate programs behind a small entry',
   t.notOk(atStart.includes('function listServices('), 'API handlers are loaded on first use')
   t.notOk(atStart.includes('function scheduleTasks('), 'a worker does not load the scheduler')
   t.notOk(atStart.includes('function readForeignRoutes('), 'nor the parsers of proxy labels')
+  for (const name of ['dialWebSocket', 'serveHttpsClient', 'openBridge', 'runHostCommand'])
+    t.notOk(atStart.includes(`function ${name}(`), `${name} is loaded on first use`)
   t.ok(atStart.length < 2_000_000, `every daemon loads ${atStart.length} bytes of code`)
 })
 

@@ -87,8 +87,9 @@ await t.test('a box that joined after the backup is re-admitted with its contain
   await manager.start()
   await importImage(manager, shellImage('localhost/app'))
   await must('restore --key-file', key, backup)
-  const [, id] = await until('the applicant', async () =>
-    /n4 box=late.*agent node readmit (\w+)/.exec(await status()),
+  const id = await until(
+    'the applicant',
+    async () => /n4 box=late.*agent node readmit (\w+)/.exec(await status())?.[1],
   )
   t.match(await manager.cli('node', 'readmit', id.slice(0, 12)), { code: 1, stderr: /full ID/ })
   await must('node readmit --label site=rome', id)

@@ -12,7 +12,7 @@ import { hasEnded } from '../tasks/stop-wait.ts'
 import { pollWithinLimit } from '../wait-limit.ts'
 import type { StackMember } from './stack-members.ts'
 
-/** Restarts each group after the one before it is ready. */
+/** Restarts each task after the one before it is ready. */
 export async function restartOnNode(
   context: CommandContext,
   groups: readonly (readonly StackMember[])[],
@@ -23,29 +23,27 @@ export async function restartOnNode(
   const { ID: node } = await api.get<NodeJson>(`/nodes/${reference}`)
   let count = 0
   for (const { service, spec } of groups.flat().filter((each) => !isJob(each.spec.mode))) {
-    const query = { filters: formatFilters({ service: [service.ID] }) }
+    const query = { filters: formatFilters({ service: [service.ID], node: [node] }) }
     const list = (signal?: AbortSignal): Promise<readonly TaskJson[]> =>
       api.get('/tasks', { query, ...(signal && { signal }) })
     const before = await list()
-    const slots = before.filter(({ NodeID }) => NodeID === node).map(({ Slot }) => Slot)
-    if (slots.length === 0) continue
-    await attempt(`failed to restart service ${spec.name}`, () =>
-      explainOldAgent(
-        api.post(`/skep/services/${service.ID}/restart`, { query: { node } }),
-        '--node',
-      ),
-    )
-    const isNew = ({ ID, Slot, NodeID }: TaskJson): boolean =>
-      (Slot ? slots.includes(Slot) : NodeID === node) && before.every((old) => old.ID !== ID)
-    // The node may have only the history of a task that has moved or has been removed.
-    if (!(await list()).some(isNew)) continue
-    count++
-    writeLine(io.stdout, `Restarting service ${spec.name} on ${given}`)
-    const ending = await pollWithinLimit(context, async (signal) =>
-      areReady(spec.name, (await list(signal)).filter(isNew)),
-    )
-    if (ending !== 'finished') {
-      const text = `${spec.name} is still starting on ${given}, and the services after it were not restarted`
+    for (const slot of new Set(before.map(({ Slot = 0 }) => Slot))) {
+      const name = slot === 0 ? spec.name : `${spec.name}.${slot}`
+      const path = `/skep/services/${service.ID}/restart`
+      await attempt(`failed to restart ${name}`, () =>
+        explainOldAgent(api.post(path, { query: { node, slot: `${slot}` } }), '--node'),
+      )
+      const isNew = ({ ID, Slot = 0 }: TaskJson): boolean =>
+        Slot === slot && before.every((old) => old.ID !== ID)
+      // The node may have only the history of a task that has moved or has been removed.
+      if (!(await list()).some(isNew)) continue
+      count++
+      writeLine(io.stdout, `Restarting ${name} on ${given}`)
+      const ending = await pollWithinLimit(context, async (signal) =>
+        areReady(name, (await list(signal)).filter(isNew)),
+      )
+      if (ending === 'finished') continue
+      const text = `${name} is still starting on ${given}, and the tasks after it were not restarted`
       throw exitError(text, ending === 'timeout' ? 1 : 130)
     }
   }

@@ -321,7 +321,7 @@ export async function describeFailure(
   const lack = errno === 'ENOENT' && step.startsWith('exec ') ? await explain?.() : undefined
   if (lack !== undefined) return `${step}: ${words[errno]}: ${lack}`
   if (step === imageMountStep && errno === 'EINVAL') {
-    return `${step}: the kernel refuses it, usually because of the file system of the node's state directory; run "agent doctor" on that node`
+    return `${step}: the kernel refuses it, usually because of the file system of the node's state directory; run "agent node exec NODE agent doctor"`
   }
   const isByPath = step.startsWith('exec ') && !step.includes('/')
   if (errno === 'ENOENT' && isByPath) return `${step}: executable file not found in $PATH`

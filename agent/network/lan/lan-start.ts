@@ -172,7 +172,7 @@ async function settingsOf(
     )
   if (config === undefined)
     throw refusal(
-      `which this node lacks: run "agent network create --config-only --subnet CIDR --opt parent=INTERFACE ${shellWord(source.configFrom)}" there`,
+      `which this node lacks: run "agent node exec NODE agent network create --config-only --subnet CIDR --opt parent=INTERFACE ${shellWord(source.configFrom)}"`,
     )
   try {
     const { IPAM, Options, EnableIPv6 } = config

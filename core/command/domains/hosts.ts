@@ -22,6 +22,7 @@ import { sharedRouteAdvice } from '../../spec/serving-nodes.ts'
 import type { Draft } from '../../store/draft.ts'
 import {
   agentOwners,
+  blockingLabelOf,
   findTakenRoute,
   hostSecret,
   hostsOf,
@@ -74,6 +75,12 @@ function checkUnreserved(
 ): void {
   const webUi = view.cluster()?.webUi
   const had = hostRoutesOf((id && view.get('service', id)?.spec.labels) || {})
+  for (const route of routes) {
+    const label = blockingLabelOf(view, route)
+    if (label === undefined || had.some((each) => blockingLabelOf(view, each) === label)) continue
+    const text = `host ${route.name} is the domain through which workers reach the managers, and the label ${label} would disconnect them: remove that label, or use another name`
+    throw new CodedError('invalid-argument', text)
+  }
   const claimed = routes.find(
     ({ name }) => isReservedByWebUi(webUi, name) && had.every((route) => route.name !== name),
   )

@@ -1,8 +1,7 @@
 // Finds a service whose settings keep the managers from accepting nodes at the domain that it shares with them.
 
 import { nodeDomainOf } from '../../object/domains/node-domain.ts'
-import { parseConstraints, satisfiesAll } from '../../spec/constraint.ts'
-import { hostsOf, nodesOfHost } from '../../store/hosts.ts'
+import { blockingLabelOf, hostsOf, nodesOfHost } from '../../store/hosts.ts'
 import type { View } from '../../store/view.ts'
 import type { FoundCondition } from '../condition.ts'
 
@@ -10,11 +9,8 @@ export function findNodeDomainConditions(view: View): readonly FoundCondition[] 
   const host = hostsOf(view).get(nodeDomainOf(view.cluster()?.spec) ?? '')
   const service = host?.routes.at(-1)?.service
   if (host === undefined || service === undefined) return []
-  const constraints = parseConstraints(nodesOfHost(host))
-  const isServed = view
-    .all('node')
-    .every((node) => node.spec.role !== 'manager' || satisfiesAll(constraints, node))
-  if (isServed && host.https.type !== 'off') return []
+  const label = blockingLabelOf(view, { ...host, nodes: nodesOfHost(host) })
+  if (label === undefined) return []
   const { name } = service.spec
   return [
     {
@@ -26,8 +22,8 @@ export function findNodeDomainConditions(view: View): readonly FoundCondition[] 
       sinceMs: service.updatedAtMs,
       follows: [],
       title: `Nodes cannot connect through ${host.name}`,
-      message: `nodes cannot connect through https://${host.name}, because ${name} ${isServed ? 'turns HTTPS off for that domain' : 'keeps that domain off managers'}`,
-      help: `Remove the label ${isServed ? 'skep.host.https' : 'skep.host.nodes'} from ${name}, or give that service another domain.`,
+      message: `nodes cannot connect through https://${host.name}, because ${name} sets ${label} for that domain`,
+      help: `Remove that label from ${name}, or give that service another domain.`,
     },
   ]
 }

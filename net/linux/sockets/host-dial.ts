@@ -13,6 +13,8 @@ import type { SocketAddress } from './socket-address.ts'
 import { dialTcp } from './tcp-socket.ts'
 
 export interface HostDialOptions {
+  /** These addresses are tried last, in this order. */
+  readonly avoided?: readonly string[]
   readonly clock: Pick<Timers, 'after'>
   /** Ends the attempts. It has no effect on the socket that is returned. */
   readonly signal?: AbortSignal | undefined
@@ -32,8 +34,9 @@ export async function dialHost(
   { host, port }: SocketAddress,
   options: HostDialOptions,
 ): Promise<Socket> {
-  const { clock, signal } = options
-  const addresses = options.addresses ?? (isIP(host) === 0 ? await resolve(host, signal) : [host])
+  const { clock, signal, avoided = [] } = options
+  const all = options.addresses ?? (isIP(host) === 0 ? await resolve(host, signal) : [host])
+  const addresses = all.toSorted((a, b) => avoided.indexOf(a) - avoided.indexOf(b))
   const attempt = (address: string, cancelled: AbortSignal): Promise<Socket> =>
     new Promise((resolve, reject) => {
       const socket = dialTcp({ host: address, port }, options.socket)

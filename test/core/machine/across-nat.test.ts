@@ -152,7 +152,7 @@ t.test('a note names a manager whose public address the nodes behind NAT lack', 
   t.same(notesWith('192.168.0.2:2377'), [], 'no node is behind NAT')
   reportAddress(cluster, 'n3', '203.0.113.7:2377')
   t.same(notesWith('192.168.0.2:2377'), [
-    'Some nodes reach n1 through NAT, but know only the private address of n2, so they cannot switch to another manager. On one of those nodes, run "agent reconnect ADDRESS" with the public address of n2.',
+    'Some nodes reach n1 through NAT, but know only the private address of n2, so they cannot switch to another manager. For one of those nodes, run "agent node exec NODE agent reconnect ADDRESS" with the public address of n2.',
   ])
   t.same(notesWith('203.0.113.8:2377'), [])
   t.same(notesWith('10.77.0.52:2377'), [], "the address is that of the manager's router")
@@ -205,10 +205,7 @@ t.test('a node that has missed the change of all managers is not expected to ret
   const { view, nowMs } = cluster
   t.match(statusOf(cluster).conditions[0]?.help, /^n2 rejoins automatically/)
   const nodes = view.all('node').map((it) => (it.id === n1 ? { ...it, createdAtMs: nowMs } : it))
-  t.match(
-    statusOf(cluster, withNodes(view, nodes)).conditions[0]?.help,
-    /"agent reconnect ADDRESS"/,
-  )
+  t.match(statusOf(cluster, withNodes(view, nodes)).conditions[0]?.help, /agent reconnect ADDRESS"/)
 })
 
 t.test("a VPN's wide route neither stops a task nor prevents its restart", async (t) => {

@@ -5,9 +5,9 @@ import { asId, type NodeId } from '../../../core/base/id.ts'
 import { shop } from './support/shops.ts'
 import { TimedShops } from './support/windows.ts'
 
-function restart(fleet: TimedShops, box: string, key = 'web'): TimedShops {
-  const { id } = fleet.cluster.view.named('service', `shop_${key}`)
-  fleet.cluster.submit({ type: 'service.restart', id, nodeId: asId<NodeId>(box) })
+function restart(fleet: TimedShops, box: string, slot = 0): TimedShops {
+  const { id } = fleet.cluster.view.named('service', 'shop_web')
+  fleet.cluster.submit({ type: 'service.restart', id, nodeId: asId<NodeId>(box), slot })
   return fleet
 }
 
@@ -33,4 +33,15 @@ t.test('a restart that cannot happen is refused with its reason', async (t) => {
   const restore = fleet.cluster.backUpState()
   restore()
   t.throws(() => restart(fleet.run(60), 'a'), /since the restore/)
+})
+
+t.test('a replica stays on its node, and the other replicas keep running', async (t) => {
+  for (const order of ['stop-first', 'start-first']) {
+    const task = { placement: { constraints: ['node.role==worker'] } }
+    const rest = { mode: { type: 'replicated', replicas: 3 }, update: { order } }
+    const fleet = new TimedShops('a').settle({ web: { image: 'good:0_1', task, rest } })
+    fleet.join('b').run(30).takeStarts()
+    t.same(restart(fleet, 'a', 2).run(60).takeStarts(), ['a web 1'], order)
+    t.equal(fleet.tasksOn('a').length, 3)
+  }
 })

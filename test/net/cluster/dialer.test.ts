@@ -92,10 +92,19 @@ t.test('a tunnel waits until the other addresses are silent or have failed', asy
   t.same(await refused.pass(0), ['a', 'tunnel'])
 })
 
-t.test('no tunnel is opened to a node that has responded', async (t) => {
+t.test("a firewall's block page neither prevents the tunnel nor hides its answer", async (t) => {
   const { first, attempts, pass } = dialAll('a', 'tunnel')
   await pass(0)
-  attempts[0]?.fail(new CodedError('permission-denied', 'another cluster'))
+  attempts[0]?.fail(new CodedError('bad-request', 'the peer announces 18516 bytes'))
+  t.same(await pass(0), ['a', 'tunnel'])
+  attempts[1]?.fail(new CodedError('not-a-member', 'removed'))
+  await t.rejects(first, { code: 'not-a-member' })
+})
+
+t.test('no tunnel is opened to a member that has refused', async (t) => {
+  const { first, attempts, pass } = dialAll('a', 'tunnel')
+  await pass(0)
+  attempts[0]?.fail(new CodedError('permission-denied', 'refused', { detail: { refusedBy: 'm' } }))
   t.same(await pass(5_000), ['a'])
   await t.rejects(first, { code: 'permission-denied' })
 })
