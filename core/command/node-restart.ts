@@ -3,14 +3,12 @@
 
 import { present } from '../base/assert.ts'
 import { CodedError } from '../base/error.ts'
-import { replaceableTaskOf, replaceOnNode } from '../control/node-restart.ts'
+import { replaceableTaskOf, restartInPlace } from '../control/node-restart.ts'
 import { findOutdatedEnv } from '../control/outdated-env.ts'
 import { slotsOf } from '../control/slots.ts'
 import { isFrozenOn, serviceOn } from '../control/version/node-version.ts'
 import { nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
-import type { Task } from '../object/task.ts'
-import { scheduleTasks } from '../schedule/scheduler.ts'
 import type { Draft } from '../store/draft.ts'
 import { findNode, findService } from '../store/query.ts'
 import type { Command, CommandAnswer } from './command.ts'
@@ -40,18 +38,12 @@ export function restartOnNode(
       refuse('its task there is being replaced already: wait until that has ended')
     const task = replaceableTaskOf(service, slot)
     if (task?.nodeId !== node.id) continue
-    const next = replaceOnNode(pass, service, task, node)
-    if (next !== undefined) {
-      draft.put<Task>({ ...next, nodeId: node.id })
-      continue
-    }
+    if (restartInPlace(pass, service, task, node)) continue
     const outdated = findOutdatedEnv(draft, node).find(({ serviceId }) => serviceId === stored.id)
     refuse(
       `a new task would not fit there${outdated ? `. ${outdated.help} ${outdated.command}` : ''}`,
     )
   }
-  // To the controllers, a pending task of an earlier change is one that the scheduler has refused.
-  scheduleTasks(draft, undefined, stored.id)
   // The access check allows changes to tasks only together with their service.
   draft.put<Service>(present(draft.get('service', stored.id), 'the service'))
   return { id: stored.id, warnings: [] }

@@ -7,20 +7,14 @@
 //   - The token is the manager token, whose holder could read all secrets anyway. A named token is
 //     never such a proof, because its holder could then take over more nodes than it has uses.
 
-import { present } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { CredentialId, NodeId } from '../base/id.ts'
-import type { Cluster } from '../object/cluster.ts'
 import { type NodeAvailability, type NodeRole, nodeName } from '../object/node.ts'
-import { isTrusted } from '../spec/constraint.ts'
-import type { Draft } from '../store/draft.ts'
 import { isManager, type KeyClaim, originOf, succeedsKey } from '../store/key-order.ts'
 import type { View } from '../store/view.ts'
-import type { Command, CommandAnswer } from './command.ts'
-import type { CommandContext } from './context.ts'
-import { joinNode, updateNode } from './node.ts'
+import type { Command } from './command.ts'
 
 export interface Readmission {
   readonly id: NodeId
@@ -69,33 +63,5 @@ export function readmitCommand(view: View, request: Readmission): Command {
   throw new CodedError(
     'permission-denied',
     `this machine cannot prove that it is node ${nodeName(node)}, because the cluster cannot verify its key; if it is that node, confirm this with the manager token: run "agent token manager -q" on a manager, and "agent join --readmit TOKEN" here; the node stays a worker`,
-  )
-}
-
-/** Adds the node with the administrator's labels. The caller has checked its certificate with `isUndecided`. */
-export function readmitNode(
-  draft: Draft,
-  { id, key, rotation, labels }: Extract<Command, { type: 'node.readmit' }>,
-  context: CommandContext,
-): CommandAnswer {
-  const cluster = present(draft.cluster(), 'the cluster')
-  const { restored } = cluster
-  if (restored === undefined || draft.get('node', id) !== undefined)
-    throw new CodedError('conflict', `node ${id} needs no re-admission: see "agent node ls"`)
-  // The node keeps its certificate, which must no longer count as undecided if the node is removed.
-  draft.put<Cluster>({ ...cluster, restored: { ...restored, nodeIds: [...restored.nodeIds, id] } })
-  const member = { id, role: 'worker', keys: { worker: key }, availability: 'active' } as const
-  joinNode(draft, { type: 'node.join', ...member, address: '', rotation })
-  const { version, spec } = present(draft.get('node', id), 'the node')
-  const update = { type: 'node.update', id, version, spec: { ...spec, labels } } as const
-  const { warnings } = updateNode(draft, update, context)
-  const node = present(draft.get('node', id), 'the node')
-  if (node.trustedNodes === undefined || !isTrusted(node)) return { id, warnings }
-  const text = `node ${id} satisfies --trusted-nodes, so it can receive any service with its secrets`
-  if (Object.keys(labels).length > 0)
-    return { id, warnings: [...warnings, `With these labels, ${text}.`] }
-  throw new CodedError(
-    'failed-precondition',
-    `without labels, ${text}: give each of its labels with --label KEY=VALUE`,
   )
 }

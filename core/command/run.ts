@@ -61,6 +61,7 @@ import {
   setNodeState,
   updateNode,
 } from './node.ts'
+import { readmitNode } from './node-readmit.ts'
 import { advanceReplacement, cancelReplacement, finishReplacement } from './node-replacement.ts'
 import { restartOnNode } from './node-restart.ts'
 import {
@@ -71,7 +72,6 @@ import {
   updateConfig,
   updateSecret,
 } from './objects.ts'
-import { readmitNode } from './readmit.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
 import { applyRevision, inheritVerdict, uploadPart } from './stack/apply.ts'
 import { promotePilot } from './stack/pilot.ts'

@@ -7,6 +7,7 @@ import type { Service } from '../object/service.ts'
 import type { DesiredState, Task } from '../object/task.ts'
 import { forTask, usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
+import { scheduleTasks } from '../schedule/scheduler.ts'
 import type { ControlPass } from './controller.ts'
 import { putTask } from './new-tasks.ts'
 import type { TaskSlot } from './slots.ts'
@@ -40,4 +41,19 @@ export function replaceOnNode(
   return (
     desiredState && putTask(pass, service, { slot: task, desiredState, from: task, ...history })
   )
+}
+
+/** Like `replaceOnNode`, but for a command, and even a replica stays on the node. */
+export function restartInPlace(
+  pass: ControlPass,
+  service: Service,
+  task: Task,
+  node: Node,
+): boolean {
+  const next = replaceOnNode(pass, service, task, node)
+  if (next === undefined) return false
+  pass.draft.put<Task>({ ...next, nodeId: node.id })
+  // To the controllers, a pending task of an earlier change is one that the scheduler has refused.
+  scheduleTasks(pass.draft, undefined, service.id)
+  return true
 }

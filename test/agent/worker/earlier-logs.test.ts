@@ -1,9 +1,11 @@
 // Tests the logs that a worker keeps of the containers which it has replaced within one task.
 
+import { writeFileSync } from 'node:fs'
 import t from 'tap'
 import { realDisk } from '../../../agent/storage/disk.ts'
 import { EarlierLogs } from '../../../agent/worker/earlier-logs.ts'
 import { decodeText, encodeText } from '../../../core/base/text.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 function open(directory: string) {
   let [current, count] = [[], 0]
@@ -25,7 +27,7 @@ function open(directory: string) {
 }
 
 t.test('the last five runs precede the log of the container', async (t) => {
-  const { logs, write, read } = open(`${t.testdir()}/logs`)
+  const { logs, write, read } = open(`${scratchDirectory(t)}/logs`)
   for (const run of '1234567') {
     write(`${run}a`, `${run}b`)
     await logs.save('t')
@@ -41,7 +43,7 @@ t.test('the last five runs precede the log of the container', async (t) => {
 })
 
 t.test('a run keeps only the end of a long log', async (t) => {
-  const { logs, write, read } = open(t.testdir())
+  const { logs, write, read } = open(scratchDirectory(t))
   write(...Array.from({ length: 900 }, () => 'x'.repeat(1_000)), 'panic')
   await logs.save('t')
   write()
@@ -50,7 +52,8 @@ t.test('a run keeps only the end of a long log', async (t) => {
 })
 
 t.test('a damaged file or an unusable directory hides no current log', async (t) => {
-  const directory = t.testdir({ t: 'garbage', file: '' })
+  const directory = scratchDirectory(t)
+  for (const name of ['t', 'file']) writeFileSync(`${directory}/${name}`, 'garbage')
   for (const { logs, write, read } of [open(directory), open(`${directory}/file/logs`)]) {
     write('now')
     t.equal(await read(), 'now')
