@@ -302,6 +302,8 @@ export interface OwnNode {
    * reachable, or if this node is not in a cluster.
    */
   readonly cutOffMs: number | undefined
+  /** The ways to the managers through HTTPS, in words. */
+  readonly httpsRoutes?: readonly string[]
 }
 
 export interface TrustRootFacts {

@@ -83,10 +83,12 @@ export async function readmitNode(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const { labels } = schema.parseAs(readmissionJson, await readJson(call))
   const [view, given] = [await backend.read(), param(call)]
+  if (view.get('node', given) !== undefined)
+    throw new CodedError('conflict', `node ${given} is already a member of the cluster`)
   const certificate = backend.untrustedNodes().find(({ id }) => id === given)
     ?.applicant?.certificate
   if (certificate === undefined || !isUndecided(view, certificate)) {
-    const text = `no node with the ID ${sanitizeText(given, 80)} is waiting for its re-admission at this manager: use the full ID from "agent status", which lists such a node while it is online`
+    const text = `no node with the ID ${sanitizeText(given, 80)} is waiting for its re-admission at this manager: use the full ID from "agent status", which lists such a node within a minute of its coming online`
     throw new CodedError('not-found', text)
   }
   const { nodeId: id, key, rotation = 0 } = certificate

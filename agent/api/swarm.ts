@@ -157,7 +157,7 @@ function checkDomainChange(view: View, spec: ClusterSpec): void {
   if (before === undefined || before === after || nodes.length === 0) return
   const which =
     after === undefined ? 'Such a node' : `A node that is offline now, or cannot reach ${after},`
-  const text = `${before} is in use by ${listNodes(nodes)}. ${which} would lose its connection until you set that name again. To go on anyway, add --force`
+  const text = `${before} is in use by ${listNodes(nodes)}. ${which} would lose its connection until you set ${before} again. To go on anyway, add --force`
   throw new CodedError('failed-precondition', text)
 }
 

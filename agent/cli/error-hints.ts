@@ -38,9 +38,28 @@ const hints: readonly Hint[] = [
   },
   {
     commands: joinCommands,
-    pattern: /^(?=.*(?:within [\d.]+ s|timed? ?out|no route to host))(?:.*[\w\]]:(\d+)\b)?/i,
+    pattern:
+      /^(?!.*through the proxy)(?=.*(?:within [\d.]+ s|timed? ?out|no route to host))(?:.*[\w\]]:(\d+)\b)?/i,
     text: (port = '2377') =>
       `Check that the manager is running, and that no firewall blocks TCP port ${port} between this machine and the manager.`,
+  },
+  {
+    commands: joinCommands,
+    pattern: /through the proxy/,
+    text: () =>
+      'Check the value of --proxy, and that the proxy allows connections to port 443 of that domain.',
+  },
+  {
+    commands: ['node exec', 'port-forward', 'stack restart'],
+    pattern: /node \S+ is ambiguous/,
+    text: () =>
+      'Use an ID from "agent node ls". "agent node inspect --pretty ID" shows the address and the hardware of a node.',
+  },
+  {
+    commands: ['port-forward'],
+    pattern: /no such task or slot/,
+    text: () =>
+      'To reach a node or its LAN, add the address, as in "agent port-forward NODE 8080:127.0.0.1:80".',
   },
   {
     commands: joinCommands,

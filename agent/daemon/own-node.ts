@@ -10,7 +10,14 @@ export function ownNode(
   state: LocalState,
   known: Partial<ReturnType<ClusterNode['own']>> & { readonly found: MachineState },
 ): OwnNode {
-  const { description = undescribed(state), fault, tasks = [], cutOffMs, found } = known
+  const {
+    description = undescribed(state),
+    fault,
+    tasks = [],
+    cutOffMs,
+    httpsRoutes = [],
+    found,
+  } = known
   const isManager = state.isManager || state.state === 'locked'
   return {
     node: {
@@ -30,6 +37,7 @@ export function ownNode(
     },
     tasks,
     cutOffMs,
+    httpsRoutes,
   }
 }
 

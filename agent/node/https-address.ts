@@ -4,7 +4,6 @@
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { encodeText } from '../../core/base/text.ts'
-import { withoutCredentials } from '../../core/base/url-credentials.ts'
 import { isNodeDomain, nodeDomainPath } from '../../core/object/domains/node-domain.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import { type Address, tune } from '../../net/cluster/tcp.ts'
@@ -58,7 +57,9 @@ export function aliasOf(nodeId: NodeId): string {
 function readProxy(text: string | undefined): URL | undefined {
   if (!text) return undefined
   const proxy = text.length > proxyCharactersMax ? undefined : parseProxy(text)
-  if (proxy !== undefined) return proxy
-  const problem = `invalid proxy ${withoutCredentials(text).slice(0, 200)}: use http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, with at most ${proxyCharactersMax} characters`
+  // A password with an unescaped slash makes the rest of the text a path.
+  if (proxy?.protocol === 'http:' && /^[^/]*\/\/[^/]*\/$/.test(proxy.href)) return proxy
+  const shown = text.replace(/^(\w+:\/\/)?.*@/s, '$1').slice(0, 200)
+  const problem = `invalid proxy ${shown}: use http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, with at most ${proxyCharactersMax} characters`
   throw new CodedError('bad-request', problem + proxyHelpFor(text))
 }

@@ -20,6 +20,7 @@ import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import type { AddressNotes } from '../keys/address-notes.ts'
 import type { Trust } from '../keys/trust.ts'
+import { parseProxy } from '../outbound/proxy-rules.ts'
 import type { NodeStreams } from '../peers/node-streams.ts'
 import { asDuplex } from '../peers/stream-duplex.ts'
 import { httpsAddress, httpsKinds } from './https-address.ts'
@@ -90,6 +91,13 @@ export class HttpsPath {
     const { ownId, trust } = this.#options
     if (this.#domains.length === 0 || trust.managers().some(({ id }) => id === ownId)) return []
     return this.#domains.map((domain) => httpsAddress(domain, this.#proxy))
+  }
+
+  /** Describes the tunnels for a user, without the proxy's password. */
+  get routes(): readonly string[] {
+    const proxy = parseProxy(this.#proxy ?? '')
+    const by = proxy === undefined ? '' : ` through the proxy ${proxy.host}`
+    return this.tunnels.map(({ host }) => `https://${host}${by}`)
   }
 
   /** The cluster port at the domains, which a search for the managers tries. */

@@ -298,7 +298,7 @@ function withNatAdvice(
 ): CodedError {
   const isPrivateDefault = ({ host }: JoinAddress): boolean =>
     isPrivateName(host) && token.addresses.some((each) => each.host === host)
-  if (!addresses.every(isPrivateDefault)) return error
+  if (error.detail['isOfProxy'] === true || !addresses.every(isPrivateDefault)) return error
   const text = `${error.message}; this is a private address, so if the manager is in a cloud or behind NAT, specify its public address: "agent join TOKEN PUBLIC-ADDRESS"`
   return new CodedError(error.code, text, { cause: error })
 }

@@ -465,9 +465,11 @@ export class ClusterNode {
   own(): Partial<Described> & {
     readonly tasks: readonly Task[]
     readonly cutOffMs: number | undefined
+    readonly httpsRoutes: readonly string[]
   } {
     const { description, host } = this.#worker
-    return { ...description.peek(), tasks: host.tasks(), cutOffMs: this.#session.cutOffMs }
+    const [{ cutOffMs }, httpsRoutes] = [this.#session, this.#https.routes]
+    return { ...description.peek(), tasks: host.tasks(), cutOffMs, httpsRoutes }
   }
 
   /** Streams the logs of tasks on any node. Throws an error with the code `locked` or `not-a-manager`. */

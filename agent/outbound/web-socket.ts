@@ -51,7 +51,10 @@ export async function dialWebSocket(
       avoided = [...avoided.filter((each) => each !== address), address].slice(-avoidedMax)
     const by = proxy === undefined ? '' : ` through the proxy ${proxy.host}`
     const text = `cannot connect to ${url.origin}${by}: ${explain(error, proxy)}`
-    throw new CodedError('unavailable', text, { cause: error })
+    throw new CodedError('unavailable', text, {
+      cause: error,
+      detail: { isOfProxy: proxy !== undefined },
+    })
   }
 }
 

@@ -9,7 +9,7 @@ import { routesOf } from '../object/node-routes.ts'
 import { lacksTap } from '../object/node-scope.ts'
 import { canSplit, hostsOfNetwork, tapCauseOf } from '../store/network-splits.ts'
 import { commandOnNode } from '../store/node-commands.ts'
-import { outsideAddressesOf } from '../store/outside-addresses.ts'
+import { announcedDomainOf, outsideAddressesOf } from '../store/outside-addresses.ts'
 import type { View } from '../store/view.ts'
 import { formatChoices } from './choices.ts'
 import type { FoundCondition } from './condition.ts'
@@ -107,6 +107,8 @@ function unreachable(view: View, node: Node, others: readonly Node[]): FoundCond
  * This is only a note, because a route to their private addresses may exist.
  */
 function unknownManagers(view: View): readonly FoundCondition[] {
+  // The domain for nodes leads to all managers.
+  if (announcedDomainOf(view)) return []
   const known = outsideAddressesOf(view)
   const behindNat = known.flatMap(({ id, address }) => {
     const manager = view.get('node', id)

@@ -87,8 +87,7 @@ export async function dialFirst<T>(
     const turn = pauseMs === 0 ? undefined : pause(pauseMs, { timers, signal })
     if (turn) await (address.tunnel ? Promise.race([turn, exhausted.promise]) : turn)
     // A member that has refused would do so through the tunnel too. Any other answer may be a firewall's.
-    if (address.tunnel !== undefined && errors.some(({ detail }) => 'refusedBy' in detail))
-      throw dialAborted()
+    if (address.tunnel !== undefined && errors.some(isRefusal)) throw dialAborted()
     try {
       const value = await attempt(address, signal)
       if (!hasWon) {
@@ -110,7 +109,9 @@ export async function dialFirst<T>(
     const bug = error instanceof AggregateError ? error.errors.find(isNotCoded) : error
     if (bug !== undefined) throw bug
     // An error that a node sent is more informative than a timeout on another address.
-    const answer = tunneled ?? errors.find(isAnswer)
+    // Where a proxy is required, the other addresses are expected to fail.
+    const ofProxy = errors.find(({ detail }) => detail['isOfProxy'] === true)
+    const answer = tunneled ?? errors.find(isRefusal) ?? ofProxy ?? errors.find(isAnswer)
     throw answer ?? (options.signal.aborted ? errors[0] : joinFailures(errors)) ?? dialAborted()
   } finally {
     done.abort(reasonUnread)
@@ -166,8 +167,8 @@ export async function identifyMember(
   const initiator = { type: 'member', identity, trust, lane: 'control', isAnyMember: true } as const
   const { stream } = await dialStream(address, initiator, options).catch((error: unknown) => {
     // `roleOf` is called only after the responder's certificate and key have been verified.
-    const isRefusal = error instanceof CodedError && refusedBy !== undefined
-    if (!isRefusal || !hasCode(error, 'not-a-member', 'permission-denied')) throw error
+    const isRefused = error instanceof CodedError && refusedBy !== undefined
+    if (!isRefused || !hasCode(error, 'not-a-member', 'permission-denied')) throw error
     const detail = { ...error.detail, refusedBy }
     throw new CodedError(error.code, error.message, { detail, cause: error })
   })
@@ -191,6 +192,10 @@ function pause(ms: number, { timers, signal }: DialOptions): Promise<void> {
     if (signal.aborted) abort()
     else signal.addEventListener('abort', abort, { once: true })
   })
+}
+
+function isRefusal({ detail }: CodedError): boolean {
+  return 'refusedBy' in detail
 }
 
 function isAnswer({ code }: CodedError): boolean {

@@ -71,7 +71,17 @@ await t.test('each box joins at its first attempt', async (t) => {
     ...['join', '--proxy', proxyUrl(proxyPorts.plain, 'wrong'), await must('token worker -q')],
   )
   t.match(refused, { code: 1, stderr: /rejected the user name or password/ })
-  t.notMatch(refused.stderr, /wrong/)
+  t.notMatch(refused.stderr, /wrong|2377|public address/)
+  for (const proxy of ['http://shop:123/secret@proxy:3128', 'socks5://shop:secret@proxy']) {
+    const { stderr } = await cluster.cli(
+      n2,
+      'join',
+      '--proxy',
+      proxy,
+      await must('token worker -q'),
+    )
+    t.same([/invalid proxy/.test(stderr), /shop|secret/.test(stderr)], [true, false])
+  }
   for (const [at, box] of boxes.entries()) {
     const token = await must(`token create -q ${nameOf(box)} --uses 1 --label box=${nameOf(box)}`)
     await cluster.must(box, 'join', ...(proxies[at] ? ['--proxy', proxies[at]] : []), token)

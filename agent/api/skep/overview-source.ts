@@ -263,6 +263,6 @@ function isolationOf(
   if (state === 'locked') return { type: 'locked', sinceMs: since(state, nowMs) }
   if (state === 'error') return { type: 'failed', sinceMs: since(state, nowMs), reason }
   if (own.cutOffMs === undefined) return { type: 'worker' }
-  const addresses = remoteManagers.map(({ address }) => address)
+  const addresses = [...remoteManagers.map(({ address }) => address), ...(own.httpsRoutes ?? [])]
   return { type: 'cut-off', sinceMs: since('cut-off', nowMs - own.cutOffMs), addresses }
 }

@@ -46,7 +46,7 @@ export function formatStatus(
       ? changing
       : [`There ${Transitions.length === 1 ? 'is' : 'are'} also ${changes}:`, ...changing],
     noteLines(overview, hasAllNotes).flatMap((line) => wrapLine(line, columns)),
-    warningLines(Nodes),
+    warningLines(Nodes, Cluster.Scope === 'node' ? '' : 'agent node exec NODE '),
     Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [Cluster.Notice] : [],
   ]
   return asLines(blocks.flatMap((lines) => (lines.length === 0 ? [] : ['', ...lines])).slice(1))
@@ -95,7 +95,7 @@ function hanging(lines: readonly string[]): readonly string[] {
  * Summarizes the warnings from `agent doctor` in one line. One line is enough, because these
  * warnings do not count as problems and rarely change. Blocked ports have their own note.
  */
-function warningLines(nodes: readonly NodeRow[]): readonly string[] {
+function warningLines(nodes: readonly NodeRow[], way: string): readonly string[] {
   const names = nodes
     .filter(
       ({ State, Limits = [] }) =>
@@ -107,5 +107,5 @@ function warningLines(nodes: readonly NodeRow[]): readonly string[] {
     names.length > 4
       ? `${names.slice(0, 3).join(', ')} and ${formatCount(names.length - 3, 'other')}`
       : names.join(', ')
-  return [`There are warnings on ${shown}. To see them, run "agent node exec NODE agent doctor".`]
+  return [`There are warnings on ${shown}. To see them, run "${way}agent doctor".`]
 }

@@ -4,7 +4,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { nsPerMs, parseDuration } from '../../../core/base/time.ts'
 import { nameLabel, trustedNodesLabel } from '../../../core/object/cluster.ts'
-import { nodeDomainLabel } from '../../../core/object/domains/node-domain.ts'
+import { nodeDomainFault, nodeDomainLabel } from '../../../core/object/domains/node-domain.ts'
 import { offlineSecretsLabel } from '../../../core/object/secret.ts'
 import {
   heartbeatMsOf,
@@ -76,7 +76,7 @@ export async function clusterSpec(
       ? { [offlineSecretsLabel]: String(flags.isOn('offline-secrets')) }
       : {}),
     ...(link === undefined ? {} : { [trafficProfileLabel]: link }),
-    ...set('node-domain', nodeDomainLabel, (text) => text || 'off'),
+    ...set('node-domain', nodeDomainLabel, readNodeDomain),
     ...set('trusted-nodes', trustedNodesLabel, readTrustedNodes),
   }
   return {
@@ -150,4 +150,11 @@ export async function readPem(io: CliIo, path: string): Promise<string> {
   const text = decodeTextFile(await readSmallFile(io, path))
   if (/-----BEGIN [^-]+-----[\s\S]*-----END [^-]+-----/.test(text)) return text
   throw invalid('file contents must be in PEM format')
+}
+
+function readNodeDomain(text: string): string {
+  const fault = nodeDomainFault(text)
+  if (fault !== undefined)
+    throw exitError(`invalid --node-domain ${JSON.stringify(text)}: it ${fault}`, 1)
+  return text
 }

@@ -182,7 +182,7 @@ export const apiSamples: Readonly<Record<string, Sample | readonly Sample[]>> = 
   'POST /skep/nodes/{id}/readmit': {
     ...node,
     body: { Labels: { kind: 'shop' } },
-    refusal: /waiting for its re-admission/,
+    refusal: /already a member/,
   },
   'GET /skep/nodes/{id}/drain': node,
   'GET /skep/nodes/{id}/logs': { ...node, query: period, isStream: true },
