@@ -82,6 +82,8 @@ await t.test('each box joins at its first attempt', async (t) => {
     )
     t.same([/invalid proxy/.test(stderr), /shop|secret/.test(stderr)], [true, false])
   }
+  const asManager = await cluster.cli(n4, 'join', await must('token manager -q'))
+  t.match(asManager, { code: 1, stderr: /only workers can connect through HTTPS/ })
   for (const [at, box] of boxes.entries()) {
     const token = await must(`token create -q ${nameOf(box)} --uses 1 --label box=${nameOf(box)}`)
     await cluster.must(box, 'join', ...(proxies[at] ? ['--proxy', proxies[at]] : []), token)
@@ -94,7 +96,7 @@ await t.test('each box joins at its first attempt', async (t) => {
   )
 })
 
-await t.test('the route admits no manager', async (t) => {
+await t.test('a box on this path cannot be promoted', async (t) => {
   t.match(await manager.cli('node', 'promote', 'n4'), { code: 1, stderr: /HTTPS/ })
 })
 
