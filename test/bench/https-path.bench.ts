@@ -1,5 +1,5 @@
 // Measures the traffic and the memory of an idle worker on port 2377, on port 443, and behind a Squid that
-// inspects TLS. The cluster is metered, and each worker runs a task on an overlay network. It takes eleven minutes.
+// inspects TLS. The cluster is metered, and each worker runs a task, as a box of a fleet does. It takes seven minutes.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
@@ -22,8 +22,7 @@ import { memoryOf } from './support/process-usage.ts'
 
 /** After this time, the connections that the deployment has opened are closed. */
 const settleMs = 75_000
-/** The period includes one renewal of the overlay's keys. */
-const idleMs = 540_000
+const idleMs = 300_000
 const paths = ['port 2377', 'port 443', 'Squid with inspection']
 
 /** Returns the bytes of all Ethernet frames on a host's link. */
@@ -46,8 +45,7 @@ const measurements = await withLab(4, async (lab): Promise<readonly Measurement[
   const flags = [[], [], ['--proxy', proxyUrl(proxyPorts.inspecting)]]
   await Promise.all(workers.map((each, at) => each.mustCli('join', ...(flags[at] ?? []), token)))
   await importImage(manager, shellImage())
-  await manager.mustCli('network', 'create', '--driver=overlay', 'net')
-  await createService(manager, { name: 'idle', count: 4 }, '--network=net', 'skep/shell:1')
+  await createService(manager, { name: 'idle', count: 4 }, 'skep/shell:1')
   await sleep(settleMs)
   const before = await Promise.all(workers.map(bytesOf))
   await sleep(idleMs)
