@@ -233,8 +233,9 @@ export class PeerDialer {
     const all = [...this.#recorded, ...this.#found]
     const next = new Map(all.map((address) => [formatAddress(address), address]))
     const before = this.#addresses.map(formatAddress)
-    if (before.join() === [...next.keys()].join()) return
+    // The same address may have another tunnel, as after a change of the proxy.
     this.#addresses = [...next.values()]
+    if (before.join() === [...next.keys()].join()) return
     if (this.#dials.size > 0 && [...next.keys()].some((key) => !before.includes(key))) {
       this.#outdated.abort()
       this.#outdated = new AbortController()
