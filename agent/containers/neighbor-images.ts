@@ -104,6 +104,21 @@ export interface LocalImages {
   ) => Promise<ExportedImage | undefined>
   /** Adds the image with this configuration, which the caller has verified, as the requested image. */
   readonly assemble: (source: Uint8Array, options: Assembly) => Promise<void>
+  /** Only the built-in runtime has this. */
+  readonly unpacked?: UnpackedLayers
+}
+
+/** The access to single files of layers, which deltas need (agent/containers/images/delta). */
+export interface UnpackedLayers {
+  readonly partialDirectory: string
+  /** Returns the IDs of all images. Those that containers use come first, and then the recently used ones. */
+  readonly recentImages: () => readonly string[]
+  /** Returns an image's configuration and its layers. */
+  readonly describe: (
+    id: string,
+  ) => Promise<{ readonly source: Uint8Array; readonly diffIds: readonly string[] } | undefined>
+  /** Throws `not-found`. */
+  readonly directoryOf: (diffId: string) => string
 }
 
 export interface ExportedImage {

@@ -6,6 +6,7 @@ import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { supports } from '../../core/object/agent-capability.ts'
 import { isWanted } from '../../core/object/task.ts'
+import { trafficProfileOf } from '../../core/object/traffic-profile.ts'
 import type { View } from '../../core/store/view.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
@@ -104,6 +105,10 @@ export class PeerServices {
       permits: this.#permits,
       isConnected: (nodeId) => peers.peer(nodeId) !== undefined,
       images: options.images,
+      trafficProfile: () => {
+        const view = leaderClient()?.stale().view
+        return view && trafficProfileOf(view.cluster())
+      },
       listenPort: options.listenPort,
       members: () => trust.table()?.rows ?? [],
       clock,

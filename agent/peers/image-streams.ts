@@ -5,13 +5,14 @@ import { constants, createZstdCompress, createZstdDecompress } from 'node:zlib'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { noteFileChunk } from '../../net/native/gc-pressure.ts'
-import { count, flag, id, optional, type Reader, struct, text } from '../../net/wire/check.ts'
+import { count, flag, id, list, optional, type Reader, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
+import { digestOf } from '../base/sha256.ts'
 
 export const imageKind = 'image.fetch'
 /** The first byte of a response. */
-export const answers = { data: 1, layers: 2, referral: 3, manifests: 4 } as const
+export const answers = { data: 1, layers: 2, referral: 3, manifests: 4, delta: 5 } as const
 
 export interface ImageHeader {
   readonly image: string
@@ -28,6 +29,23 @@ export interface ImageHeader {
   readonly follower?: NodeId
   /** The port on which the follower accepts other nodes. */
   readonly port?: number
+  /** The images from whose layers the requester can apply a delta. */
+  readonly held?: readonly HeldImage[]
+}
+
+export interface HeldImage {
+  readonly id: string
+  /** The result of `proofOf`. */
+  readonly proof: string
+}
+
+export const heldImagesMax = 16
+/** The length of a digest such as "sha256:HEX". */
+export const digestBytes = 71
+
+/** Returns a value that only a node with an image's configuration can compute. Unlike the ID, it is sent only to managers. */
+export function proofOf(config: Uint8Array): string {
+  return digestOf(Buffer.concat([Buffer.from('skep delta '), config])).slice(-32)
 }
 
 /** A node that has the image, and the stream on which it has responded. */
@@ -74,6 +92,7 @@ export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
   offset: optional(count()),
   follower: optional(id<NodeId>),
   port: optional(count(1, 65_535)),
+  held: optional(list(struct('image', { id: text(digestBytes), proof: text(32) }), heldImagesMax)),
 })
 
 /** Compresses the content and writes it to the stream. */

@@ -7,15 +7,17 @@
 
 import { rm } from 'node:fs/promises'
 import { parseNodeAddress } from '../../core/base/address.ts'
+import { present } from '../../core/base/assert.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
+import type { Log } from '../../core/base/log-record.ts'
 import { parseJson } from '../../core/base/loose-json.ts'
 import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import type { Address } from '../../net/cluster/tcp.ts'
-import { count, flag, list, struct, text, withDefault } from '../../net/wire/check.ts'
+import { count, flag, list, optional, struct, text, withDefault } from '../../net/wire/check.ts'
 import type { Clock } from '../base/clock.ts'
 import { digestOf } from '../base/sha256.ts'
 import { isDiskFull } from '../containers/disk-reclaimer.ts'
@@ -31,6 +33,7 @@ import {
   contentOf,
   decompressed,
   descriptionBytesMax,
+  type HeldImage,
   type ImageOffer,
   imageKind,
   type Patience,
@@ -43,11 +46,12 @@ export interface LayerReceiverOptions {
   readonly ownId: NodeId
   readonly streams: Pick<NodeStreams, 'open'>
   readonly members: () => readonly { readonly id: NodeId }[]
-  readonly images: Pick<LocalImages, 'assemble' | 'checksManifests' | 'manifests'>
+  readonly images: Pick<LocalImages, 'assemble' | 'checksManifests' | 'manifests' | 'unpacked'>
   /** Copies the image's manifests from any node into `images.manifests`. */
   readonly bringManifests: () => Promise<unknown>
   readonly listenPort: () => number | undefined
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
+  readonly log: Log
   /** The layers that this node is receiving, by the image's name and the layer's digest. */
   readonly arriving: Map<string, PartialLayer>
   readonly image: ImageReference
@@ -75,12 +79,21 @@ const turnsMs = { first: 4_000, growth: 4, max: 64_000 }
 const trialMs = 1_000
 /** A trial slows down the whole chain, so it is omitted if the relay will finish within this time. */
 const trialWorthMs = 15_000
+/** The request for a delta has about 2 kB, so a smaller layer is fetched whole. */
+const deltaBytesMin = 32 * 1024
+/**
+ * A delta takes time to compute. Unless the cluster is metered, a layer is therefore fetched whole while
+ * it arrives at 40 Mbit/s, or will be complete within a few seconds.
+ */
+const fastLink = { checkMs: 2_000, bytesPerMs: 5_000, remainingMs: 3_000 }
 
 const readDescription = struct('description', {
   config: text(descriptionBytesMax),
   sizes: list(count(), 1_000),
   hasManifest: flag,
   manifests: withDefault(manifestList, []),
+  /** The cluster's traffic profile, if the node sends deltas. */
+  deltas: optional(text(32)),
 })
 
 /** Performs one download. */
@@ -123,7 +136,7 @@ export class LayerReceiver {
           for (const diffId of missing) this.#register(place, { diffId, sizeBytes: sizeOf(diffId) })
           const layers = [...this.#layers.values()]
           for (const layer of layers) await layer.open()
-          for (const layer of layers) await this.#download(layer, place)
+          for (const layer of layers) await this.#download(layer, place, description.deltas)
           return new Map(
             layers.map(({ diffId, path, sizeBytes }) => [
               diffId,
@@ -190,44 +203,98 @@ export class LayerReceiver {
     if (!arriving.has(key)) arriving.set(key, partial)
   }
 
-  async #download(layer: PartialLayer, place: LayerPlace): Promise<void> {
-    const { offer, signal } = this.#options
+  async #download(layer: PartialLayer, place: LayerPlace, profile?: string): Promise<void> {
+    const { offer, images, signal } = this.#options
     const origin = { nodeId: offer.nodeId }
-    const complete = async (): Promise<void> => {
-      if (layer.missingBytes > 0) await this.#request(layer, { place, from: origin, signal })
+    const complete = async (until = signal): Promise<void> => {
+      if (layer.missingBytes > 0) await this.#request(layer, { place, from: origin, signal: until })
     }
     const check = (): Promise<number> => checkFreeSpace(place.directory, layer.missingBytes)
     await (place.reclaimer?.withRoom(layer.missingBytes, check) ?? check())
     let isMixed = layer.storedBytes > 0
-    if (
-      layer.missingBytes >= relayedBytesMin &&
-      this.#options.mayUseRelays &&
-      this.#canDialRelays
-    ) {
-      const relay = await this.#request(layer, { place, from: origin, signal, mayFollow: true })
-      isMixed ||= relay !== undefined
-      if (relay !== undefined) await this.#follow(layer, { place, relay })
+    const fetchWhole = async (until: AbortSignal): Promise<void> => {
+      const { mayUseRelays } = this.#options
+      if (layer.missingBytes >= relayedBytesMin && mayUseRelays && this.#canDialRelays) {
+        const request = { place, from: origin, signal: until, mayFollow: true }
+        const relay = await this.#request(layer, request)
+        isMixed ||= relay !== undefined
+        if (relay !== undefined) await this.#follow(layer, { place, relay, until })
+      }
+      await complete(until)
     }
-    await complete()
+    const hasDeltas = profile !== undefined && offer.role === 'manager'
+    const hasOlder = (images.unpacked?.recentImages().length ?? 0) > 0
+    if (hasDeltas && hasOlder && layer.missingBytes >= deltaBytesMin) {
+      if (profile !== 'metered') await this.#whileFast(layer, fetchWhole)
+      isMixed ||= layer.missingBytes > 0
+      if (layer.missingBytes > 0) await this.#requestDelta(layer, place)
+    }
+    await fetchWhole(signal)
     if (await layer.verify()) return
-    // The origin is not to blame for the data of a relay or of an earlier transfer.
+    // The origin is not to blame for the data of a relay, of an earlier transfer or of a delta's base.
     if (isMixed) await complete()
     if (isMixed && (await layer.verify())) return
     const text = `the data that node ${origin.nodeId} sent does not match the digest of layer ${layer.diffId}`
     throw new CodedError('damaged-data', text)
   }
 
+  /** Runs a download, and ends it early if the link is slow. */
+  async #whileFast(
+    layer: PartialLayer,
+    download: (until: AbortSignal) => Promise<void>,
+  ): Promise<void> {
+    const { clock, signal } = this.#options
+    const slow = new AbortController()
+    const checkLater = (startBytes: number): (() => void) =>
+      clock.after(fastLink.checkMs, () => {
+        const rate = (layer.storedBytes - startBytes) / fastLink.checkMs
+        const isFast =
+          rate >= fastLink.bytesPerMs || layer.missingBytes <= rate * fastLink.remainingMs
+        if (isFast) cancel = checkLater(layer.storedBytes)
+        else slow.abort(new CodedError('timeout', 'the link is slow'))
+      })
+    let cancel = checkLater(layer.storedBytes)
+    try {
+      await download(AbortSignal.any([signal, slow.signal]))
+    } catch (error) {
+      if (!slow.signal.aborted || signal.aborted) throw error
+    } finally {
+      cancel()
+    }
+  }
+
+  /**
+   * Leaves the layer incomplete if there is no usable delta. A lost connection is thrown instead, so that
+   * the next attempt resumes the delta.
+   */
+  async #requestDelta(layer: PartialLayer, place: LayerPlace): Promise<void> {
+    const { offer, images, signal, log } = this.#options
+    const { findHeldImages } = await import('./delta-receiver.ts')
+    const held = await findHeldImages(present(images.unpacked, 'the unpacked layers'))
+    await this.#request(layer, { place, from: { nodeId: offer.nodeId }, signal, held }).catch(
+      (error: unknown) => {
+        if (hasCode(error, 'not-found')) return
+        if (!hasCode(error, 'damaged-data')) throw error
+        log('warn', 'image.delta-unused', { layer: layer.diffId, reason: error.message })
+      },
+    )
+  }
+
   /** Downloads from a relay until the layer is complete, the relay fails or the origin is faster. */
   async #follow(
     layer: PartialLayer,
-    { place, relay }: { readonly place: LayerPlace; readonly relay: Source },
+    {
+      place,
+      relay,
+      until,
+    }: { readonly place: LayerPlace; readonly relay: Source; readonly until: AbortSignal },
   ): Promise<void> {
     const { offer, clock } = this.#options
     /** Returns the bytes per millisecond, or undefined if the request ended before the time was up. */
     const measure = (from: Source, timeoutMs: number): Promise<number | undefined> =>
       withDeadline({ clock, timeoutMs }, async (deadline) => {
         const startBytes = layer.storedBytes
-        const signal = AbortSignal.any([this.#options.signal, deadline])
+        const signal = AbortSignal.any([until, deadline])
         // A failure that is not the relay's occurs again in the request to the origin that follows.
         await this.#request(layer, { place, from, signal }).catch(() => undefined)
         const isGoingOn = deadline.aborted && layer.missingBytes > 0
@@ -250,16 +317,17 @@ export class LayerReceiver {
       readonly from: Source
       readonly signal: AbortSignal
       readonly mayFollow?: boolean
+      readonly held?: readonly HeldImage[]
     },
   ): Promise<Source | undefined> {
-    const { ownId, streams, members, listenPort, offer } = this.#options
-    const { place, signal, mayFollow } = request
+    const { ownId, streams, members, listenPort, offer, images } = this.#options
+    const { place, signal, mayFollow, held } = request
     const { nodeId: from, address: directAddress } = request.from
     const wanted = { image: this.#name, layer: layer.diffId, offset: layer.storedBytes }
     const header =
       mayFollow === true
         ? { ...wanted, follower: ownId, ...defined({ port: listenPort() }) }
-        : wanted
+        : { ...wanted, ...defined({ held }) }
     const stream = await streams
       .open(from, { kind: imageKind, header, signal, ...defined({ directAddress }) })
       .catch((error: unknown) => {
@@ -281,8 +349,12 @@ export class LayerReceiver {
         const address = parseNodeAddress(hostPort)
         return nodeId === undefined || address === undefined ? undefined : { nodeId, address }
       }
-      if (first?.[0] === answers.data) {
-        const data = withSpaceCheck(decompressed(rest), place.directory, place.reclaimer)
+      const unpacked = held && first?.[0] === answers.delta ? images.unpacked : undefined
+      if (first?.[0] === answers.data || unpacked !== undefined) {
+        const archive = unpacked
+          ? (await import('./delta-receiver.ts')).applyResponse(unpacked, rest, wanted.offset)
+          : decompressed(rest)
+        const data = withSpaceCheck(archive, place.directory, place.reclaimer)
         this.#report(from)
         await layer.append(data, () => this.#report(from))
       }

@@ -7,6 +7,8 @@
 //   node with the image --> first requester --> second requester --> ...
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import type { TrafficProfile } from '../../core/object/traffic-profile.ts'
 import type { ImageReference } from '../../core/spec/image.ts'
 import type { MemberPeer } from '../../net/cluster/connection.ts'
 import { formatAddress } from '../../net/cluster/tcp.ts'
@@ -14,12 +16,16 @@ import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { isDiskFull } from '../containers/disk-reclaimer.ts'
 import type { PartialLayer } from '../containers/images/partial-layer.ts'
 import type { ExportedImage, LocalImages } from '../containers/neighbor-images.ts'
+import type { DeltaSender } from './delta-sender.ts'
 import { answers, descriptionBytesMax, type ImageHeader, send } from './image-streams.ts'
 import { encodeManifests } from './node-manifests.ts'
 import type { Transfer } from './transfer-queue.ts'
 
 export interface LayerSenderOptions {
-  readonly images: Pick<LocalImages, 'has' | 'export'>
+  readonly images: Pick<LocalImages, 'has' | 'export' | 'unpacked'>
+  /** Returns undefined on a worker, which sends no deltas. */
+  readonly trafficProfile: () => TrafficProfile | undefined
+  readonly log: Log
   /** The layers that this node is receiving, by the image's name and the layer's digest. */
   readonly arriving: ReadonlyMap<string, PartialLayer>
   /** Runs a transfer as soon as the limits on concurrent transfers allow it. */
@@ -37,6 +43,7 @@ export class LayerSender {
   readonly #options: LayerSenderOptions
   /** The ID and address of the last node of each chain whose first node this node is serving. */
   readonly #chains = new Map<string, string>()
+  #deltas: DeltaSender | undefined
 
   constructor(options: LayerSenderOptions) {
     this.#options = options
@@ -52,10 +59,11 @@ export class LayerSender {
       const config = Buffer.from(source).toString('base64')
       const sizes = layers.map(({ archiveBytes }) => archiveBytes)
       const manifests = encodeManifests(exported.manifests ?? [])
-      const whole = JSON.stringify({ config, sizes, hasManifest, manifests })
+      const deltas = this.#options.images.unpacked && this.#options.trafficProfile()
+      const whole = JSON.stringify({ config, sizes, hasManifest, manifests, deltas })
       // The requester asks separately for manifests that do not fit.
       const isFitting = whole.length <= descriptionBytesMax
-      const json = isFitting ? whole : JSON.stringify({ config, sizes, hasManifest })
+      const json = isFitting ? whole : JSON.stringify({ config, sizes, hasManifest, deltas })
       await stream.write(Buffer.from(json))
       stream.end()
       // The export stays open for the requests for layers, until the requester closes this stream.
@@ -80,7 +88,8 @@ export class LayerSender {
     await stream.write(Buffer.concat([Uint8Array.of(answers.referral), Buffer.from(last)]))
   }
 
-  async #send({ peer, stream, header, image }: LayerRequest, key: string): Promise<void> {
+  async #send(request: LayerRequest, key: string): Promise<void> {
+    const { peer, stream, header, image } = request
     const { arriving, enqueue } = this.#options
     const { signal } = stream
     const { offset = 0 } = header
@@ -95,7 +104,25 @@ export class LayerSender {
     await this.#withExport(image, signal, async ({ layers }) => {
       // The requester's permit covers only the layers of this image.
       const layer = layers.find(({ diffId }) => diffId === header.layer)
-      if (layer !== undefined) await sendContent(skipped(layer.content(), offset, signal))
+      if (layer === undefined) return
+      if (header.held !== undefined) return await this.#sendDelta(request, layer.diffId)
+      await sendContent(skipped(layer.content(), offset, signal))
+    })
+  }
+
+  /** Sends nothing if the requester has no similar layer, because a relay may then be its better source. */
+  async #sendDelta({ peer, stream, header }: LayerRequest, diffId: string): Promise<void> {
+    const { images, trafficProfile, enqueue, log } = this.#options
+    const [{ held = [], offset = 0 }, { signal }] = [header, stream]
+    if (images.unpacked === undefined || trafficProfile() === undefined) return
+    const { DeltaSender } = await import('./delta-sender.ts')
+    this.#deltas ??= new DeltaSender(images.unpacked, log)
+    const base = await this.#deltas.chooseBase(diffId, held, signal)
+    if (base === undefined) return
+    const delta = this.#deltas.read({ diffId, base }, { offset, signal })
+    await enqueue(peer, stream, async (sink) => {
+      await sink.write(Buffer.concat([Uint8Array.of(answers.delta), Buffer.from(base)]))
+      for await (const bytes of delta) await sink.write(bytes)
     })
   }
 

@@ -11,6 +11,9 @@
 //   requester -- image, layer, offset -------> node
 //             <-- 1 | zstd-compressed data ---      or: 3 | ID and address of a relay
 //
+//   requester -- image, layer, offset, held -> manager
+//             <-- 5 | base | delta -----------      or nothing (delta-sender.ts)
+//
 //   requester -- image, manifestsFor --------> node
 //             <-- 4 | manifests --------------      (node-manifests.ts)
 //
@@ -38,6 +41,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { pullPolicyOf } from '../../core/object/pull-policy.ts'
 import type { Task } from '../../core/object/task.ts'
+import type { TrafficProfile } from '../../core/object/traffic-profile.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { parseRegistryAuth } from '../../core/spec/registry-login.ts'
 import { untilAborted, withDeadline } from '../../net/base/abort.ts'
@@ -89,6 +93,8 @@ export interface NodeImagesOptions {
   readonly images: LocalImages
   readonly listenPort: () => number | undefined
   readonly permits: Pick<ImagePermits, 'mayHave'>
+  /** Returns the cluster's setting on a manager, and undefined on a worker. */
+  readonly trafficProfile?: () => TrafficProfile | undefined
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
 }
@@ -453,7 +459,7 @@ class ImageSender {
   }
 
   async answer(peer: MemberPeer, stream: MuxStream): Promise<void> {
-    const { ownId, images } = this.#options
+    const { ownId, images, log, trafficProfile = () => undefined } = this.#options
     await this.check(peer, stream.header)
     const header = readHeader(stream.header)
     const image = parseImage(header.image)
@@ -468,7 +474,13 @@ class ImageSender {
       if (header.isByLayer === true || header.layer !== undefined) {
         const { LayerSender } = await import('./layer-sender.ts')
         const enqueue = this.#enqueue.bind(this)
-        this.#layers ??= new LayerSender({ images, arriving: this.#arriving, enqueue })
+        this.#layers ??= new LayerSender({
+          images,
+          arriving: this.#arriving,
+          enqueue,
+          trafficProfile,
+          log,
+        })
         const request = { peer, stream, header, image }
         if (header.layer === undefined) await this.#layers.describe(request)
         else await this.#layers.sendLayer(request)

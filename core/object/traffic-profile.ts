@@ -41,5 +41,9 @@ const timings: Readonly<Record<TrafficProfile, ProfileTiming>> = {
 
 /** Returns the timing of the cluster's profile, or the `lan` timing if there is no cluster yet. */
 export function timingOf(cluster: Pick<Cluster, 'spec'> | undefined): ProfileTiming {
-  return timings[cluster?.spec.labels[trafficProfileLabel] === 'metered' ? 'metered' : 'lan']
+  return timings[trafficProfileOf(cluster)]
+}
+
+export function trafficProfileOf(cluster: Pick<Cluster, 'spec'> | undefined): TrafficProfile {
+  return cluster?.spec.labels[trafficProfileLabel] === 'metered' ? 'metered' : 'lan'
 }

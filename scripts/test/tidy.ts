@@ -519,6 +519,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['agent/containers/images/spool.ts', 'agent/containers/images/unpack.worker.ts'],
       // A partial layer is verified against its digest before it is used.
       'agent/containers/images/partial-layer.ts',
+      // So is the layer that results from a delta.
+      'agent/containers/images/delta/delta-cache.ts',
       // A cached file is verified against its hash before it is used.
       'agent/volume/restic/file-cache.ts',
       // The initial files of a volume are synced before the volume is marked as populated.

@@ -10,6 +10,7 @@
 //   reserve             space for rewriting the index, so that images can be removed from a full disk
 //   partial/HEX         a partial blob, whose download can resume even after a restart
 //   partial/HEX.node    a partial layer from other nodes (partial-layer.ts)
+//   partial/*.delta     a delta that this manager has computed (delta/delta-cache.ts)
 //
 // The index is written last and read first. Files that the index does not list are removed at
 // startup. If the index is unreadable, index.copy is used, and layers that the copy does not list

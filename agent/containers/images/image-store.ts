@@ -28,7 +28,7 @@ import {
   type SpaceSource,
   spaceAt,
 } from '../disk-reclaimer.ts'
-import type { Assembly, ExportedImage } from '../neighbor-images.ts'
+import type { Assembly, ExportedImage, UnpackedLayers } from '../neighbor-images.ts'
 import { readArchive } from './image-archive.ts'
 import { ImageCollector } from './image-collector.ts'
 import { type ImageConfig, type ImageDocument, parseImageDocument } from './image-config.ts'
@@ -311,6 +311,27 @@ export class ImageStore {
     const row = this.#presentRow(id)
     const close = this.#layers.pin(row.document.diffIds)
     return { source, layers: this.#savedLayers(row), hasManifest: false, close }
+  }
+
+  unpacked(): UnpackedLayers {
+    const index = this.#index
+    const isUsed = ({ id }: ImageRow): number => Number(index.holders(id).length > 0)
+    return {
+      partialDirectory: `${this.#options.directory}/partial`,
+      recentImages: () =>
+        [...index.images.values()]
+          .sort((a, b) => isUsed(b) - isUsed(a) || b.usedAtMs - a.usedAtMs)
+          .map(({ id }) => id),
+      describe: async (id) => {
+        const { diffIds } = index.images.get(id)?.document ?? {}
+        return diffIds && { source: await index.source(id), diffIds }
+      },
+      directoryOf: (diffId) => {
+        const layer = index.layers.get(diffId)
+        if (layer !== undefined) return this.#layers.pathOf(layer)
+        throw new CodedError('not-found', 'the layer has been removed')
+      },
+    }
   }
 
   /** Creates a single-layer image from a tar archive of files. Throws the same errors as `load`. */

@@ -36,6 +36,7 @@ export function storeImages(images: ImageStore): LocalImages {
       })
     },
     checksManifests: false,
+    unpacked: images.unpacked(),
     export: async (image) => {
       const { documents } = await manifests.follow(image.digest ?? '')
       const exported = await images.export(formatImage(image))

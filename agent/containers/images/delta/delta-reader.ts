@@ -1,0 +1,94 @@
+// Rebuilds a layer's archive from a delta and its base (delta-format.ts). The caller must verify the result.
+
+import { zstdDecompressSync } from 'node:zlib'
+import { reasonOf } from '../../../../core/base/error.ts'
+import {
+  type DeltaBase,
+  decodeHead,
+  decodePlan,
+  fileOf,
+  headBytes,
+  invalidDelta,
+  readDictionary,
+  readRange,
+  type SegmentHead,
+  segmentLimits,
+} from './delta-format.ts'
+
+/** Small files are passed on together, because each chunk costs the caller a write. */
+const chunkBytesMin = 256 * 1024
+
+/**
+ * Yields the archive from `offset` on. The first segment must begin at or before that offset. Throws
+ * `damaged-data` for any fault of the delta or the base, and passes on the errors of `delta`.
+ */
+export async function* readDelta(
+  base: DeltaBase,
+  delta: AsyncIterable<Uint8Array>,
+  offset: number,
+): AsyncGenerator<Uint8Array> {
+  let nextOffset = offset
+  for await (const [head, body] of segmentsOf(delta)) {
+    if (head.start > nextOffset) throw invalidDelta('a segment is missing')
+    let [at, parts, partBytes] = [head.start, [] as Buffer[], 0]
+    for await (const bytes of decodeSegment(base, head, body)) {
+      const part = bytes.subarray(Math.max(0, nextOffset - at))
+      at += bytes.length
+      nextOffset += part.length
+      partBytes += part.length
+      if (part.length > 0) parts.push(part)
+      if (partBytes < chunkBytesMin) continue
+      yield Buffer.concat(parts.splice(0))
+      partBytes = 0
+    }
+    if (partBytes > 0) yield Buffer.concat(parts)
+  }
+}
+
+/** Ignores an incomplete last segment, which leaves the archive incomplete. */
+async function* segmentsOf(
+  delta: AsyncIterable<Uint8Array>,
+): AsyncGenerator<readonly [SegmentHead, Buffer]> {
+  let [buffer, filled] = [Buffer.alloc(headBytes), 0]
+  let head: SegmentHead | undefined
+  for await (const bytes of delta) {
+    for (let at = 0; at < bytes.length; ) {
+      const part = bytes.subarray(at, at + buffer.length - filled)
+      buffer.set(part, filled)
+      at += part.length
+      filled += part.length
+      if (filled < buffer.length) continue
+      if (head !== undefined) yield [head, buffer]
+      head = head === undefined ? decodeHead(buffer) : undefined
+      buffer = Buffer.allocUnsafe(head ? head.planBytes + head.literalBytes : headBytes)
+      filled = 0
+    }
+  }
+}
+
+async function* decodeSegment(
+  base: DeltaBase,
+  { planBytes }: SegmentHead,
+  body: Buffer,
+): AsyncGenerator<Buffer> {
+  try {
+    const plan = zstdDecompressSync(body.subarray(0, planBytes), {
+      maxOutputLength: segmentLimits.planBytes,
+    })
+    const steps = decodePlan(base, plan.toString())
+    const literals = zstdDecompressSync(body.subarray(planBytes), {
+      dictionary: await readDictionary(base, steps),
+      maxOutputLength: segmentLimits.literalBytes,
+    })
+    let at = 0
+    for (const { literalBytes, isCopy, file, offset, length } of steps) {
+      yield literals.subarray(at, at + literalBytes)
+      at += literalBytes
+      const range = { ...fileOf(base, file), offset }
+      if (isCopy) yield await readRange(base.directory, range, Buffer.allocUnsafe(length))
+    }
+    yield literals.subarray(at)
+  } catch (error) {
+    throw invalidDelta(`it does not fit the old layer (${reasonOf(error)})`)
+  }
+}
