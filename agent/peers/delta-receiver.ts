@@ -2,6 +2,7 @@
 // copy any file of this node's images into a layer, which this node may then pass on.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { collectEagerly } from '../../net/native/gc-pressure.ts'
 import { readBase } from '../containers/images/delta/delta-format.ts'
 import { readDelta } from '../containers/images/delta/delta-reader.ts'
 import type { UnpackedLayers } from '../containers/neighbor-images.ts'
@@ -31,7 +32,12 @@ export async function* applyResponse(
     yield head.subarray(digestBytes)
     yield* response
   }
-  yield* readDelta(base, delta(), offset)
+  const stopCollecting = collectEagerly()
+  try {
+    yield* readDelta(base, delta(), offset)
+  } finally {
+    stopCollecting()
+  }
 }
 
 /** Returns the images from which this node could rebuild a layer. */

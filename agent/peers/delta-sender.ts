@@ -6,6 +6,7 @@
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
+import { collectEagerly } from '../../net/native/gc-pressure.ts'
 import { exists } from '../base/async-files.ts'
 import { DeltaCache } from '../containers/images/delta/delta-cache.ts'
 import { type LayerFile, readBase } from '../containers/images/delta/delta-format.ts'
@@ -79,9 +80,14 @@ export class DeltaSender {
   async *#compute(diffId: string, base: string): AsyncGenerator<Uint8Array> {
     const old = await readBase(this.#layers.directoryOf(base))
     let sizeBytes = 0
-    for await (const segment of writeDelta(old, this.#layers.directoryOf(diffId))) {
-      sizeBytes += segment.length
-      yield segment
+    const stopCollecting = collectEagerly()
+    try {
+      for await (const segment of writeDelta(old, this.#layers.directoryOf(diffId))) {
+        sizeBytes += segment.length
+        yield segment
+      }
+    } finally {
+      stopCollecting()
     }
     this.#log('info', 'image.delta-made', { layer: diffId, base, bytes: sizeBytes })
   }

@@ -22,7 +22,7 @@ const chunkBytes = 128 * 1024
 export class DeltaCache {
   readonly #directory: string
   readonly #growing = new Map<string, Growing>()
-  /** A writer needs about 50 MB. */
+  /** A writer needs about 25 MB. */
   readonly #writers = createSemaphore(1)
 
   constructor(directory: string) {

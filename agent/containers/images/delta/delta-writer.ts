@@ -22,7 +22,7 @@ const compress = promisify(zstdCompress)
 const params = {
   [constants.ZSTD_c_compressionLevel]: 9,
   [constants.ZSTD_c_windowLog]: 24,
-  [constants.ZSTD_c_hashLog]: 22,
+  [constants.ZSTD_c_hashLog]: 20,
   [constants.ZSTD_c_checksumFlag]: 1,
 }
 
