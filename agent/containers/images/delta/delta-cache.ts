@@ -1,7 +1,7 @@
 // Computes each delta once, and serves it to any number of nodes while it is still being written. The files
-// are among the partial layers, which are removed after a day without use, or earlier if the disk runs low.
+// are among the partial layers, which are removed after a day, or earlier if the disk runs low.
 
-import { type FileHandle, open, rename, rm, utimes } from 'node:fs/promises'
+import { type FileHandle, open, rename, rm } from 'node:fs/promises'
 import { untilAborted } from '../../../../net/base/abort.ts'
 import { createSemaphore } from '../../../../net/base/semaphore.ts'
 import { exists, ignoreAbsent } from '../../../base/async-files.ts'
@@ -92,10 +92,9 @@ export class DeltaCache {
       }
       await rename(`${path}.new`, path)
     }
-    const now = new Date()
     exists(path)
       .then((isCached) =>
-        isCached ? utimes(path, now, now) : this.#writers.run(write, new AbortController().signal),
+        isCached ? undefined : this.#writers.run(write, new AbortController().signal),
       )
       .catch(async (error: unknown) => {
         onFailure(error)
