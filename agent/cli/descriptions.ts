@@ -72,7 +72,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'node readmit':
     'After a restore of the cluster state, "agent status" lists the nodes that joined after the backup while they try to connect. Give the full ID of such a node, and all its labels. Skep never takes labels from the node. A box keeps the containers of its fleets until its next release.',
   'node rm':
-    'Removes a node that is down. Run "agent leave" on the node first, and demote a manager before that. --force also removes a worker that is still running. Volume data on the node is not moved to another node.',
+    'Removes a node that is down. Run "agent node exec NODE agent leave" first, and demote a manager before that. --force also removes a worker that is still running. Volume data on the node is not moved to another node.',
   'node replace':
     'Skep drains NEW, and restores the latest backups that OLD has made of the volumes of its global services. It then gives NEW the labels of OLD, removes OLD, and starts the tasks. The changes since those backups are lost. If the command is interrupted, run it again.',
   'node update':

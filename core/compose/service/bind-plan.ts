@@ -383,7 +383,7 @@ function withCreation(
   if (isLost) {
     const remedy = isProtected
       ? 'Mount its disk, or run "agent status" to see how to use its copy or backup'
-      : `Restore it or mount its disk. To start WITHOUT THE EXISTING DATA, run "mkdir -p ${shellWord(source)}" on ${home.name}`
+      : `Restore it or mount its disk. To start WITHOUT THE EXISTING DATA, run "agent node exec NODE mkdir -p ${shellWord(source)}" for ${home.name}`
     const text = `Tasks have used ${source} on ${home.name}, but it is gone, so new tasks stay pending. ${remedy}.`
     notes.warnings.push(finding(key, use.index, text))
   }

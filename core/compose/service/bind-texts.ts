@@ -282,7 +282,7 @@ function sentWarnings(placed: Placed, around: TextContext): string[] {
   const removed = (deployed.get(use.key)?.fileTargets ?? [])
     .filter((each) => source !== undefined && isWithin(each, target) && !current.has(each))
     .map((each) => shellWord(`${source}${each.slice(target.length)}`))
-  const leftovers = `Files that are no longer sent leave empty files behind. After the update, run "rm ${removed.join(' ')}" on ${node}.`
+  const leftovers = `Files that are no longer sent leave empty files behind. After the update, run "agent node exec NODE rm ${removed.join(' ')}" for ${node}.`
   return [sentences.join(' '), ...(removed.length === 0 ? [] : [leftovers])]
 }
 

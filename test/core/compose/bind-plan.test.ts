@@ -208,7 +208,10 @@ t.test('the last mount of a target wins', async (t) => {
 t.test('a directory that tasks have used is not created again', async (t) => {
   const lost = plan({ app: ['./d:/d'] }, { n1: { recorded: new Set(['/p/shop/d']) } })
   t.equal(shown(lost), 'n1 /p/shop/d')
-  t.match(lost.warnings[0]?.message, /WITHOUT THE EXISTING DATA, run "mkdir -p \/p\/shop\/d" on n1/)
+  t.match(
+    lost.warnings[0]?.message,
+    /WITHOUT THE EXISTING DATA, run "agent node exec NODE mkdir -p \/p\/shop\/d" for n1/,
+  )
 })
 
 t.test('files of the project are mounted, sent or rejected, but never replaced', async (t) => {
