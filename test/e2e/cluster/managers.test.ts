@@ -90,7 +90,7 @@ t.test(
     const precondition = 'Error response from daemon: rpc error: code = FailedPrecondition desc ='
     t.equal(
       await text('node', 'rm', 'n4'),
-      `${precondition} node n4 is not down and can't be removed\nRun "agent leave" on n4 and wait until the node is down, or add --force to remove it now.`,
+      `${precondition} node n4 is not down and can't be removed\nRun "agent node exec n4 agent leave" and wait until the node is down, or add --force to remove it now.`,
     )
     for (const force of [[], ['--force']]) {
       t.equal(
