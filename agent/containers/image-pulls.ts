@@ -15,7 +15,7 @@ import { parseArchitecture } from '../../core/object/architecture.ts'
 import type { DownloadCount } from '../../core/object/image-download.ts'
 import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { pullPolicyLabel, pullPolicyOf } from '../../core/object/pull-policy.ts'
-import type { Task } from '../../core/object/task.ts'
+import { isFirstAttempt, type Task } from '../../core/object/task.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { explainPull } from '../../core/spec/pull-faults.ts'
 import { parseRegistryAuth, type RegistryLogin } from '../../core/spec/registry-login.ts'
@@ -24,7 +24,7 @@ import { Backoff } from '../../net/base/backoff.ts'
 import type { Clock } from '../base/clock.ts'
 import { digestInIndex } from './images/manifest-chain.ts'
 import { type ImagePlatform, platformOfTask } from './images/platform.ts'
-import type { Neighbors } from './neighbor-images.ts'
+import type { BringOptions, Neighbors } from './neighbor-images.ts'
 import type { FoundImage, PullResult, PullSource } from './pull-source.ts'
 import { RegistryPulls } from './registry-pulls.ts'
 import { imageOf } from './task-container.ts'
@@ -45,6 +45,12 @@ export interface ImagePulls {
  */
 export interface Ensured extends PullResult {
   readonly name?: string
+}
+
+interface Search extends Pick<BringOptions, 'isPulled'> {
+  readonly task: Task
+  readonly signal: AbortSignal
+  readonly obstacles: CodedError[]
 }
 
 const backoffLimits = { firstMs: 1_000, maxMs: 15_000 }
@@ -74,13 +80,9 @@ export function createImagePulls(options: {
    */
   const findOrFetch = async (
     image: ImageReference,
-    {
-      task,
-      signal,
-      obstacles,
-    }: { readonly task: Task; readonly signal: AbortSignal; readonly obstacles: CodedError[] },
+    { task, signal, obstacles, isPulled = false }: Search,
   ): Promise<FoundImage | undefined> => {
-    const key = JSON.stringify(image)
+    const key = keyOf(image, isPulled)
     for (let other = searches.get(key); other !== undefined; other = searches.get(key)) {
       // If this caller was waiting for another caller's image search and that search was aborted,
       // this caller must search again.
@@ -93,7 +95,7 @@ export function createImagePulls(options: {
     }
     // The search is registered before any await, so that concurrent callers find it.
     const search = (async (): Promise<boolean | CodedError> => {
-      if ((await source.find(image, signal)) !== undefined) return true
+      if (!isPulled && (await source.find(image, signal)) !== undefined) return true
       let failure: CodedError | undefined
       const onFailure = (reason: string): void => {
         failure ??= new CodedError('failed-precondition', reason)
@@ -106,6 +108,7 @@ export function createImagePulls(options: {
           onDownload,
           onFailure,
           isFromManagers,
+          isPulled,
         })
         return isBrought === true || (failure ?? false)
       } catch (error) {
@@ -146,9 +149,9 @@ export function createImagePulls(options: {
   ): Promise<Ensured> => {
     const platform = platformOfTask(task)
     const obstacles: CodedError[] = []
-    const fetch = (other: ImageReference): Promise<FoundImage | undefined> => {
-      waiting.set(task.id, () => transfers.get(JSON.stringify(other)))
-      return findOrFetch(other, { task, signal, obstacles })
+    const fetch = (other: ImageReference, isPulled = false): Promise<FoundImage | undefined> => {
+      waiting.set(task.id, () => transfers.get(keyOf(other, isPulled)))
+      return findOrFetch(other, { task, signal, obstacles, isPulled })
     }
     const found = ifForPlatform(await source.find(image, signal), platform)
     // No registry has confirmed that the tag belongs to a pinned digest. A copy with the tag would
@@ -165,6 +168,13 @@ export function createImagePulls(options: {
     }
     const policy = pullPolicyOf(task.serviceLabels)
     const isAsking = policy === 'always' || (policy === 'missing' && found === undefined)
+    // The restart of a task that has an image does not wait for a manager.
+    if (isAsking && (found === undefined || isFirstAttempt(task))) {
+      const pulled = await fetch(image.digest === undefined ? image : untagged, true)
+      // The registry still decides what a tag means, but its pull now finds the layers present.
+      const present = image.digest === undefined ? undefined : ifForPlatform(pulled, platform)
+      if (present !== undefined) return { name: present.name }
+    }
     const wanted = { image, auth: task.registryAuth, ...defined({ platform }) }
     const byId =
       image.digest === undefined && task.imageId !== undefined
@@ -172,7 +182,7 @@ export function createImagePulls(options: {
         : undefined
     const obtainCopy = async (signal: AbortSignal): Promise<boolean> =>
       (found ?? (byId && (await findOrFetch(byId, { task, signal, obstacles })))) !== undefined
-    waiting.set(task.id, () => registries.countOf(wanted) ?? transfers.get(JSON.stringify(byId)))
+    waiting.set(task.id, () => registries.countOf(wanted) ?? (byId && transfers.get(keyOf(byId))))
     const result = isAsking
       ? await registries.pull(wanted, { obtainCopy, signal })
       : resultWithoutPull(task, found)
@@ -222,6 +232,10 @@ function needsOwnBuild(
   if (!isOnEachNode(task.serviceLabels) || image.digest !== undefined) return false
   const canWait = task.desiredState !== 'running' && findObstacle(task, obstacles) !== undefined
   return canWait || obstacles.length === 0 || isPushed(task, image)
+}
+
+function keyOf(image: ImageReference, isPulled = false): string {
+  return JSON.stringify([image, isPulled])
 }
 
 function ifForPlatform(

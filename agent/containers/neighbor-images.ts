@@ -10,6 +10,7 @@ import type { SavedLayer } from './images/image-save.ts'
 import type { ManifestStore } from './images/manifest-store.ts'
 import type { RegistryClient } from './images/registry/registry-client.ts'
 import type { FileRange } from './images/unpack.ts'
+import type { PullSource } from './pull-source.ts'
 
 /** The other nodes of the cluster, as a source of images. */
 export interface Neighbors {
@@ -40,6 +41,8 @@ export interface BringOptions {
   readonly onFailure?: (reason: string) => void
   /** If true, this node neither asks a worker nor passes the arriving layers on to one. */
   readonly isFromManagers?: boolean
+  /** If true, the only source is a manager that pulls the image from its registry for this node. */
+  readonly isPulled?: boolean
 }
 
 /** The other nodes of the cluster, as a source of manifests. */
@@ -106,6 +109,8 @@ export interface LocalImages {
   readonly assemble: (source: Uint8Array, options: Assembly) => Promise<void>
   /** Only the built-in runtime has this. */
   readonly unpacked?: UnpackedLayers
+  /** Pulls images of any platform for other nodes. Only the built-in runtime has this. */
+  readonly cache?: PullSource
 }
 
 /** The access to single files of layers, which deltas need (agent/containers/images/delta). */

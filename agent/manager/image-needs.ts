@@ -23,7 +23,7 @@ export function needsImage(view: View, nodeId: NodeId, asked: ImageReference): b
   )
 }
 
-function isMadeOf({ spec, imageId }: Task, asked: ImageReference): boolean {
+export function isMadeOf({ spec, imageId }: Task, asked: ImageReference): boolean {
   const image = parseImage(spec.container.image)
   if (image?.domain !== asked.domain || image.path !== asked.path) return false
   const { tag = 'latest', digest } = asked

@@ -109,6 +109,12 @@ export class PeerServices {
         const view = leaderClient()?.stale().view
         return view && trafficProfileOf(view.cluster())
       },
+      planPull: async (nodeId, image) => {
+        const client = leaderClient()
+        if (client === undefined) return undefined
+        const { planPull } = await import('./pull-plan.ts')
+        return planPull(client.stale().view, nodeId, image)
+      },
       listenPort: options.listenPort,
       members: () => trust.table()?.rows ?? [],
       clock,

@@ -76,10 +76,15 @@ export function hostAndPortOf(url: URL): { readonly host: string; readonly port:
   return { host, port: url.port || (ports[url.protocol] ?? '') }
 }
 
+export function isLocalHost(host: string): boolean {
+  const ip = parseIp(host)
+  return host === 'localhost' || (ip !== undefined && isLoopback(ip))
+}
+
 function isDirect(url: URL, list: string): boolean {
   const { host, port } = hostAndPortOf(url)
   const ip = parseIp(host)
-  if (host === 'localhost' || (ip !== undefined && isLoopback(ip))) return true
+  if (isLocalHost(host)) return true
   return list.split(',').some((entry) => matches(entry.trim().toLowerCase(), { host, port, ip }))
 }
 

@@ -12,7 +12,7 @@ import { digestOf } from '../base/sha256.ts'
 
 export const imageKind = 'image.fetch'
 /** The first byte of a response. */
-export const answers = { data: 1, layers: 2, referral: 3, manifests: 4, delta: 5 } as const
+export const answers = { data: 1, layers: 2, referral: 3, manifests: 4, delta: 5, pull: 6 } as const
 
 export interface ImageHeader {
   readonly image: string
@@ -22,6 +22,8 @@ export interface ImageHeader {
   readonly isByLayer?: boolean
   /** Asks only for the image's manifests for this architecture. */
   readonly manifestsFor?: string
+  /** Asks a manager to pull the image from its registry. */
+  readonly isPull?: boolean
   /** The digest of the requested layer, and the first requested byte of its uncompressed archive. */
   readonly layer?: string
   readonly offset?: number
@@ -53,7 +55,8 @@ export interface ImageOffer {
   readonly nodeId: NodeId
   readonly role: 'manager' | 'worker'
   readonly stream: MuxStream
-  readonly isByLayer: boolean
+  /** The stream's first byte, which is one of `answers`. */
+  readonly answer: number
   /** The data that arrived together with the stream's first byte. */
   readonly head: Uint8Array
 }
@@ -88,6 +91,7 @@ export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
   layers: layersIn,
   isByLayer: optional(flag),
   manifestsFor: optional(text(nameTextMax)),
+  isPull: optional(flag),
   layer: optional(text(nameTextMax)),
   offset: optional(count()),
   follower: optional(id<NodeId>),

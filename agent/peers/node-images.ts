@@ -17,6 +17,9 @@
 //   requester -- image, manifestsFor --------> node
 //             <-- 4 | manifests --------------      (node-manifests.ts)
 //
+//   requester -- image, isPull --------------> manager
+//             <-- 6 | progress | digest ------      or nothing (registry-cache.ts)
+//
 // Agents of 0.3.0 send no manifests. Earlier agents neither send nor read `isByLayer`. They transfer a `docker save` archive without
 // the layers that the requester already has:
 //
@@ -71,6 +74,7 @@ import {
 } from './image-streams.ts'
 import type { LayerSender } from './layer-sender.ts'
 import type { NodeStreams, RelayRow } from './node-streams.ts'
+import type { CachePlan, RegistryCache } from './registry-cache.ts'
 import { type Transfer, TransferQueue } from './transfer-queue.ts'
 
 export interface ImagePermits {
@@ -95,7 +99,9 @@ export interface NodeImagesOptions {
   readonly permits: Pick<ImagePermits, 'mayHave'>
   /** Returns the cluster's setting on a manager, and undefined on a worker. */
   readonly trafficProfile?: () => TrafficProfile | undefined
-  readonly clock: Pick<Clock, 'after' | 'steadyMs'>
+  /** Returns undefined unless this node is a manager that should pull the image for the node. */
+  readonly planPull?: (nodeId: NodeId, image: ImageReference) => Promise<CachePlan | undefined>
+  readonly clock: Clock
   readonly log: Log
 }
 
@@ -127,7 +133,10 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
   const fetcher = new ImageFetcher(options, arriving)
   const sender = new ImageSender(options, arriving)
   return {
-    bring: (image, signal, request) => fetcher.bring(image, { ...request, signal }),
+    bring: (image, signal, request) =>
+      request?.isPulled === true
+        ? fetcher.bringPulled(image, { ...request, signal })
+        : fetcher.bring(image, { ...request, signal }),
     bringManifests: (image, request) => fetcher.bringManifests(image, request),
     findManifest: (...request) => fetcher.findManifest(...request),
     check: (peer, header) => sender.check(peer, header),
@@ -240,6 +249,40 @@ class ImageFetcher {
     return false
   }
 
+  /**
+   * Lets a manager pull the image, and copies it from there. The managers are asked in a fixed order, so
+   * that only one of them pulls and keeps each version.
+   */
+  async bringPulled(
+    image: ImageReference,
+    request: Pick<ImageSearch, 'signal' | keyof BringOptions>,
+  ): Promise<boolean> {
+    const { images, members, isConnected, trafficProfile } = this.#options
+    const { signal, onDownload } = request
+    // Only deltas make the detour worthwhile, and a manager pulls its own images.
+    if (images.unpacked === undefined || trafficProfile?.() !== undefined) return false
+    const managers = members().filter(({ id, role }) => role === 'manager' && isConnected(id))
+    // With `isByLayer`, an agent that ignores `isPull` at most offers the image.
+    const header = { image: formatImage(image), isByLayer: true, isPull: true }
+    for (const manager of managers.sort((a, b) => a.id.localeCompare(b.id))) {
+      const offer = await this.#ask(manager, { header, signal }).catch(() => undefined)
+      signal.throwIfAborted()
+      if (offer === undefined) continue
+      const { awaitPull } = await import('./registry-cache.ts')
+      const exact = await awaitPull(offer, { image, onDownload, signal })
+      if (exact === undefined) continue
+      const search = { ...request, isFromManagers: true }
+      if (!(await images.has(exact, signal)) && !(await this.bring(exact, search))) continue
+      const copy = await images.export(exact, signal)
+      if (copy === undefined) continue
+      // This only adds the name under which the task looks for the image.
+      const download = async () => new Map()
+      await images.assemble(copy.source, { image, download, signal }).finally(copy.close)
+      return true
+    }
+    return false
+  }
+
   /** The error has the detail `isBusy` if a manager has not answered although it is connected. */
   #explainLoss({ silentManagers, lostManagers }: ImageSearch): CodedError | undefined {
     const busy = [...silentManagers].find((id) => this.#options.isConnected(id))
@@ -346,9 +389,9 @@ class ImageFetcher {
       either.addEventListener('abort', giveUp, { once: true })
       const first = await stream.read()
       either.removeEventListener('abort', giveUp)
-      const isByLayer = first?.[0] === answers.layers
-      if (first !== undefined && (isByLayer || first[0] === answers.data)) {
-        return { nodeId, role, stream, isByLayer, head: first.subarray(1) }
+      const answer = [answers.layers, answers.data, answers.pull].find((is) => is === first?.[0])
+      if (first !== undefined && answer !== undefined) {
+        return { nodeId, role, stream, answer, head: first.subarray(1) }
       }
       stream.reset()
       throw new CodedError('not-found', `node ${nodeId} has no such image`)
@@ -365,7 +408,7 @@ class ImageFetcher {
       if (!(await this.#receive(offer, search))) {
         const header = { image: name, layers: this.#options.images.layers().slice(0, layersMax) }
         const archive = await this.#ask({ id: nodeId, role }, { header, signal })
-        await this.#receive({ ...archive, isByLayer: false }, search)
+        await this.#receive({ ...archive, answer: answers.data }, search)
       }
       this.#downloadCount += 1
       this.#failedSenders.delete(nodeId)
@@ -397,7 +440,7 @@ class ImageFetcher {
     const giveUp = (): void => stream.reset()
     signal.addEventListener('abort', giveUp, { once: true })
     try {
-      if (offer.isByLayer) {
+      if (offer.answer === answers.layers) {
         const { LayerReceiver } = await import('./layer-receiver.ts')
         const download = { arriving: this.#arriving, image, offer, patience, onDownload, signal }
         const bringManifests = (): Promise<boolean> =>
@@ -444,6 +487,7 @@ class ImageSender {
   readonly #sendingTo = new Map<NodeId, Semaphore>()
   readonly #arriving: ReadonlyMap<string, PartialLayer>
   #layers: LayerSender | undefined
+  #cache: RegistryCache | undefined
 
   constructor(options: NodeImagesOptions, arriving: ReadonlyMap<string, PartialLayer>) {
     this.#sending = new TransferQueue(options.clock)
@@ -453,7 +497,9 @@ class ImageSender {
 
   async check({ nodeId, role }: MemberPeer, header: unknown): Promise<void> {
     const { image } = readHeader(header)
-    if (role === 'manager' || (await this.#options.permits.mayHave(nodeId, image))) return
+    if (role === 'manager') return
+    for (const name of [...(this.#cache?.namesOf(image) ?? []), image])
+      if (await this.#options.permits.mayHave(nodeId, name)) return
     const text = `node ${nodeId} has no task that needs image ${image}`
     throw new CodedError('permission-denied', text)
   }
@@ -469,6 +515,14 @@ class ImageSender {
       if (header.manifestsFor !== undefined) {
         const { sendManifests } = await import('./node-manifests.ts')
         await sendManifests(stream, images.manifests, { image, architecture: header.manifestsFor })
+        return stream.end()
+      }
+      if (header.isPull === true) {
+        const plan = await this.#options.planPull?.(peer.nodeId, image)
+        if (plan === undefined || images.cache === undefined) return stream.end()
+        const { RegistryCache } = await import('./registry-cache.ts')
+        this.#cache ??= new RegistryCache({ ...this.#options, source: images.cache })
+        await this.#cache.answer(stream, image, plan)
         return stream.end()
       }
       if (header.isByLayer === true || header.layer !== undefined) {

@@ -61,6 +61,8 @@ export interface ImageRow {
   isNamed: boolean
   /** Whether a user pushed the image to this node and no service has used it yet. */
   isPushed?: boolean
+  /** Whether this manager has pulled the image for other nodes (agent/peers/registry-cache.ts). */
+  isCached?: boolean
   usedAtMs: number
 }
 
@@ -219,11 +221,12 @@ export class ImageIndex {
       const missing = document.diffIds.find((diffId) => !this.layers.has(diffId))
       diffIds = [...document.diffIds]
       if (missing !== undefined) throw new Error(`its layer ${missing} is missing`)
-      const { isKept, isNamed, isPushed, usedAtMs } = row
+      const { isKept, isNamed, isPushed, isCached, usedAtMs } = row
       const rest = {
         isKept: isKept === true,
         isNamed: isNamed === true,
         ...(typeof isPushed === 'boolean' ? { isPushed } : {}),
+        ...(isCached === true && { isCached }),
         usedAtMs: number(usedAtMs),
       }
       this.images.set(id, { id, document, references, ...rest })
@@ -275,6 +278,7 @@ export class ImageIndex {
       row.isKept ||= known?.isKept === true || lost?.row['isKept'] === true
       row.isNamed ||= known?.isNamed === true
       if (known?.isPushed === true) row.isPushed = true
+      if (known?.isCached === true) row.isCached = true
       this.images.set(row.id, row)
       await this.#write()
       await this.#keepReserve()

@@ -26,6 +26,11 @@ const orphanMsMax = 24 * 3_600_000
  * until usage falls below `to`.
  */
 const fullShare = { from: 0.85, to: 0.8 }
+/**
+ * The fraction of the disk that cached images may take. They do not expire, because the delta for the next
+ * release needs them, however late it comes.
+ */
+const cacheShareMax = 0.25
 
 /**
  * Removes one of an image's names, and removes the image if that was its last name. If the image is
@@ -144,8 +149,17 @@ export function imagesToCollect(
   const { totalBytes, freeBytes } = space
   const used = (totalBytes - freeBytes) / totalBytes
   let toFree = used < fullShare.from ? 0 : (used - fullShare.to) * totalBytes
-  return removableImages(index, nowMs).filter((row) => {
-    if (toFree <= 0) return nowMs - row.usedAtMs > unusedMsMax
+  const removable = removableImages(index, nowMs)
+  const cachedLayers = new Set<LayerRow>()
+  const cached = removable.toReversed().filter((row) => {
+    if (row.isCached !== true) return false
+    for (const layer of index.layersOf(row)) cachedLayers.add(layer)
+    const sizeBytes = [...cachedLayers].reduce((sum, layer) => sum + layer.sizeBytes, 0)
+    return sizeBytes <= totalBytes * cacheShareMax
+  })
+  return removable.filter((row) => {
+    if (toFree <= 0)
+      return row.isCached ? !cached.includes(row) : nowMs - row.usedAtMs > unusedMsMax
     toFree -= index.layersOf(row).reduce((sum, layer) => sum + layer.sizeBytes, 0)
     return true
   })

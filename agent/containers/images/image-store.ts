@@ -188,6 +188,8 @@ export class ImageStore {
     options: ProgressOptions & {
       readonly auth?: string
       readonly isKept?: boolean
+      /** Whether the image is for other nodes, and may therefore have any platform. */
+      readonly isCached?: boolean
       /** The platform to pull. The default is this machine's platform. */
       readonly platform?: ImagePlatform
     },
@@ -198,6 +200,12 @@ export class ImageStore {
       image.digest === undefined
         ? await this.#findIfTagUnchanged(image, options)
         : this.#findRow(reference)
+    const { isKept = false, isCached = false } = options
+    if (known !== undefined && isCached) {
+      known.isCached = true
+      known.usedAtMs = this.#options.clock.nowMs()
+      return this.#describe(known)
+    }
     if (known !== undefined) {
       // The platform of the local image must be checked too. The variants of a multi-platform image
       // share one digest, so an image with the right digest can be for another platform.
@@ -210,7 +218,7 @@ export class ImageStore {
     const partial = `${this.#options.directory}/partial`
     return await this.#withDiskCleanup(async () => {
       const found = await findInRegistry(this.registry, { ...options, image, partial })
-      return await this.#add({ ...found, isKept: options.isKept === true }, options)
+      return await this.#add({ ...found, isKept, isCached }, options)
     })
   }
 
@@ -592,6 +600,7 @@ export class ImageStore {
       isKept: incoming.isKept,
       isNamed: false,
       isPushed: incoming.isPushed === true,
+      ...(incoming.isCached === true && { isCached: true }),
       usedAtMs: this.#options.clock.nowMs(),
     }
     // A task is about to use a fetched image, and a push is about to build on an unnamed part.

@@ -14,6 +14,8 @@ export interface IncomingImage {
    * Whether a user pushed the image to this node in advance, for a service that will use it later.
    */
   readonly isPushed?: boolean
+  /** Whether this manager pulls the image for other nodes. */
+  readonly isCached?: boolean
 }
 
 export interface LayerSource {

@@ -6,6 +6,7 @@ import { digestOf } from '../../base/sha256.ts'
 import { type LocalImages, namesFor } from '../neighbor-images.ts'
 import type { ImageStore } from './image-store.ts'
 import { isProofOf } from './manifest-chain.ts'
+import { storePulls } from './store-pulls.ts'
 
 export function storeImages(images: ImageStore): LocalImages {
   // If this node already uses a name for another image, that image keeps the name.
@@ -37,6 +38,7 @@ export function storeImages(images: ImageStore): LocalImages {
     },
     checksManifests: false,
     unpacked: images.unpacked(),
+    cache: storePulls(images, { isCached: true }),
     export: async (image) => {
       const { documents } = await manifests.follow(image.digest ?? '')
       const exported = await images.export(formatImage(image))

@@ -7,7 +7,7 @@ import { formatImage } from '../../../core/spec/image.ts'
 import type { PullSource } from '../pull-source.ts'
 import type { ImageStore } from './image-store.ts'
 
-export function storePulls(images: ImageStore): PullSource {
+export function storePulls(images: ImageStore, { isCached = false } = {}): PullSource {
   return {
     find: async (image) => {
       const found = images.find(formatImage(image))
@@ -18,7 +18,7 @@ export function storePulls(images: ImageStore): PullSource {
     pull: async ({ image, auth, platform }, { signal, onAnswer }) => {
       try {
         const given = defined({ auth, platform })
-        await images.pull(formatImage(image), { ...given, signal, onProgress: onAnswer })
+        await images.pull(formatImage(image), { ...given, isCached, signal, onProgress: onAnswer })
         return {}
       } catch (error) {
         signal.throwIfAborted()
