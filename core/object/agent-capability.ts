@@ -109,6 +109,8 @@ export const agentCapabilities = {
   'host-access': plugin,
   /** The node keeps its own tasks of the stacks that a restored leader names. */
   'kept-stacks': plugin,
+  /** The node sends and receives only the changes of a rebuilt layer. */
+  'layer-deltas': plugin,
   links: plugin,
   /** The node keeps the traffic of local networks and ports to itself. */
   'local-traffic': plugin,

@@ -180,6 +180,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'layer-deltas',
+    label: 'deltas of layers',
+    key: 'image',
+    // Any other node can run the task, and receives whole layers.
+    isUsed: () => false,
+    runtimes: ['embedded'],
+    released: [],
+  },
+  {
     name: 'port-checks',
     label: 'checks of the ports on which a task listens',
     key: 'ports',

@@ -1,13 +1,16 @@
 // Checks a plan for a stack that runs on each node (core/compose/each-node.ts), or is about to.
 
 import { hasNodes, nodesOfAny } from '../control/absence.ts'
+import { supports } from '../object/agent-capability.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { eachNodeKey, isOnEachNode } from '../object/node-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { RevisionService, StackContent } from '../object/stack-revision.ts'
+import { trafficProfileOf } from '../object/traffic-profile.ts'
 import { constraintsOf } from '../spec/project-home.ts'
 import { isDistrusted, selectAdvice } from '../spec/trusted-nodes.ts'
 import { eachNodeChangeText } from '../spec/validate-service.ts'
+import { isManager } from '../store/key-order.ts'
 import type { View } from '../store/view.ts'
 import type { StackState } from './state.ts'
 import type { PlanRefusal, StackPlan } from './steps.ts'
@@ -36,6 +39,32 @@ export function unmatchedWarnings(view: View, specs: readonly ServiceSpec[]): re
       ? []
       : `No node matches ${constraints} yet. ${eachNodeKey} starts the services on a node as soon as it matches; "agent node update --label-add KEY=VALUE NODE" sets a label.`,
   )
+}
+
+/** Says why the nodes of a metered fleet cannot receive a new image as deltas. */
+export function wholeLayerWarnings(view: View, { steps }: StackPlan): readonly string[] {
+  if (trafficProfileOf(view.cluster()) !== 'metered') return []
+  const specs = steps.flatMap((step) => {
+    if (step.type !== 'service' || step.before === undefined) return []
+    const { spec } = step.wanted
+    const isNew =
+      step.hasNewImage || spec.task.container.image !== step.before.spec.task.container.image
+    return isNew && isOnEachNode(spec.labels) ? [spec] : []
+  })
+  const boxes = nodesOfAny(view, specs).filter((node) => !isManager(node))
+  if (boxes.length === 0) return []
+  const managers = view.all('node').filter(isManager)
+  const lacks = (node: Node): boolean => !supports(node, 'layer-deltas')
+  const lacking = managers.every(lacks) ? managers : boxes.filter(lacks)
+  const byRuntime = Map.groupBy(lacking, ({ description }) => description?.runtime === 'docker')
+  return [...byRuntime].map(([isDocker, nodes]) => {
+    const [cause, remedy] = isDocker
+      ? ['Docker', 'Only the built-in runtime transfers just the changes.']
+      : ['an older agent', 'After "agent upgrade", only the changes are transferred.']
+    return lacking === managers
+      ? `The boxes download each changed layer whole, because the manager runs ${cause}. ${remedy}`
+      : `Boxes with ${cause} download each changed layer whole (${describe(nodes)}). ${remedy}`
+  })
 }
 
 /** Names the nodes that lose the whole stack. If a service keeps no node, its constraints have a mistake. */

@@ -31,7 +31,7 @@ import {
   planDeployment,
   type StackRequest,
 } from './deployment.ts'
-import { checkLostNodes, unmatchedWarnings } from './each-node.ts'
+import { checkLostNodes, unmatchedWarnings, wholeLayerWarnings } from './each-node.ts'
 import { plannedExposureWarnings } from './exposures.ts'
 import { familyOf } from './files.ts'
 import { lanRefusals } from './networks.ts'
@@ -195,6 +195,7 @@ export function proposeDeployment(
       warnings: [
         ...plan.warnings,
         ...ofJobs,
+        ...wholeLayerWarnings(view, plan),
         ...(plan.refusals.length > 0 ? [] : unmatchedWarnings(view, specs)),
       ],
     },

@@ -3,7 +3,9 @@
 import t from 'tap'
 import { serviceNeeds } from '../../../core/command/access/needs.ts'
 import { formatInitialTarget } from '../../../core/object/initial-files.ts'
+import { trafficProfileLabel } from '../../../core/object/traffic-profile.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { isManager } from '../../../core/store/key-order.ts'
 import { networkSpec } from '../command/access/support.ts'
 import { everywhere, Fleet } from './support/fleet.ts'
 import { type Entry, specOf } from './support/site.ts'
@@ -142,6 +144,30 @@ t.test('constraints that would stop the stack on all its nodes are refused', asy
   const db = on('node.role==worker').web
   t.throws(() => fleet.deploy({ db, ...on('node.labels.kind==shops') }), /shop_web would stop/)
   t.match(fleet.deploy(on('node.hostname==a')).join(), 'Stack shop stops on b,')
+})
+
+t.test('a new image for a metered fleet names the reason for whole layers', async (t) => {
+  const fleet = openFleet('a', 'b').settle({ web: onEachNode('good:1') })
+  const { cluster } = fleet
+  const warningsOf = (entry: Entry): string => fleet.propose({ web: entry }).plan.warnings.join()
+  const setRuntime = (name: string, runtime: 'docker' | 'embedded', isNew = true): void => {
+    const node = cluster.view.all('node').find((each) => each.description.hostname === name)
+    const plugins = isNew ? reportedFeatures(runtime) : []
+    Object.assign(node.description, { runtime, engine: { ...node.description.engine, plugins } })
+  }
+  const next = onEachNode('good:2')
+  t.notMatch(warningsOf(next), /whole/)
+  cluster.view.cluster().spec.labels[trafficProfileLabel] = 'metered'
+  const manager = cluster.view.all('node').find(isManager).description.hostname
+  setRuntime(manager, 'docker')
+  t.match(warningsOf(next), /whole, because the manager runs Docker/)
+  t.notMatch(warningsOf(onEachNode('good:1')), /whole/)
+  setRuntime(manager, 'embedded')
+  setRuntime('a', 'docker')
+  setRuntime('b', 'embedded', false)
+  t.match(warningsOf(next), /with Docker download .* \(a\).*with an older agent download .* \(b\)/)
+  for (const box of ['a', 'b']) setRuntime(box, 'embedded')
+  t.notMatch(warningsOf(next), /whole/)
 })
 
 t.test('a box with an older agent gets no task, and does not undo the deployment', async (t) => {
