@@ -65,24 +65,30 @@ export class DeltaSender {
   /** Yields the delta for the archive from `offset` on. It ends early if the delta cannot be computed. */
   read(
     pair: { readonly diffId: string; readonly base: string },
-    { offset, signal }: { readonly offset: number; readonly signal: AbortSignal },
+    {
+      offset,
+      isThorough,
+      signal,
+    }: { readonly offset: number; readonly isThorough: boolean; readonly signal: AbortSignal },
   ): AsyncIterable<Uint8Array> {
     const { diffId, base } = pair
     const onFailure = (error: unknown): void => {
       this.#ratings.set(`${diffId} ${base}`, 0)
       this.#log('warn', 'image.delta-failed', { layer: diffId, base, reason: reasonOf(error) })
     }
-    const compute = (): AsyncIterable<Uint8Array> => this.#compute(diffId, base)
+    const compute = (): AsyncIterable<Uint8Array> => this.#compute(diffId, base, isThorough)
     const name = `${diffId.slice(7)}-${base.slice(7)}`
     return this.#cache.read(name, { offset, compute, onFailure, signal })
   }
 
-  async *#compute(diffId: string, base: string): AsyncGenerator<Uint8Array> {
+  async *#compute(diffId: string, base: string, isThorough: boolean): AsyncGenerator<Uint8Array> {
     const old = await readBase(this.#layers.directoryOf(base))
     let sizeBytes = 0
     const stopCollecting = collectEagerly()
     try {
-      for await (const segment of writeDelta(old, this.#layers.directoryOf(diffId))) {
+      for await (const segment of writeDelta(old, this.#layers.directoryOf(diffId), {
+        isThorough,
+      })) {
         sizeBytes += segment.length
         yield segment
       }

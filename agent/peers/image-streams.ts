@@ -4,6 +4,7 @@ import { Readable, type Transform } from 'node:stream'
 import { constants, createZstdCompress, createZstdDecompress } from 'node:zlib'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
+import type { TrafficProfile } from '../../core/object/traffic-profile.ts'
 import { noteFileChunk } from '../../net/native/gc-pressure.ts'
 import { count, flag, id, list, optional, type Reader, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
@@ -80,10 +81,10 @@ export const descriptionBytesMax = 6 * 1024 * 1024
 export const layersMax = 2_000
 const digestPattern = /^sha256:[a-f0-9]{64}$/
 /**
- * Use the fastest compression level, because slower compression often could not keep up with the
- * network between nodes.
+ * On a LAN, slower compression often could not keep up with the network. On a metered link, a layer must
+ * not be larger than the registry's gzip file, which level 1 can be.
  */
-const compression = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
+const compressionLevels = { lan: 1, metered: 3 }
 const chunkSize = 128 * 1024
 
 export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
@@ -103,8 +104,10 @@ export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
 export async function send(
   content: AsyncIterable<Uint8Array>,
   stream: Pick<MuxStream, 'write'>,
+  profile: TrafficProfile = 'lan',
 ): Promise<void> {
-  const packer = createZstdCompress({ ...compression, chunkSize })
+  const params = { [constants.ZSTD_c_compressionLevel]: compressionLevels[profile] }
+  const packer = createZstdCompress({ params, chunkSize })
   for await (const bytes of through(noted(content), packer)) await stream.write(bytes)
 }
 

@@ -90,14 +90,14 @@ export class LayerSender {
 
   async #send(request: LayerRequest, key: string): Promise<void> {
     const { peer, stream, header, image } = request
-    const { arriving, enqueue } = this.#options
+    const { arriving, enqueue, trafficProfile } = this.#options
     const { signal } = stream
     const { offset = 0 } = header
     // The response begins only in its turn, so that the requester does not report a stalled download.
     const sendContent = (content: AsyncIterable<Uint8Array>): Promise<void> =>
       enqueue(peer, stream, async (sink) => {
         await sink.write(Uint8Array.of(answers.data))
-        await send(content, sink)
+        await send(content, sink, trafficProfile())
       })
     const partial = arriving.get(key)
     if (partial !== undefined) return await sendContent(partial.follow(offset, signal))
@@ -119,7 +119,9 @@ export class LayerSender {
     this.#deltas ??= new DeltaSender(images.unpacked, log)
     const base = await this.#deltas.chooseBase(diffId, held, signal)
     if (base === undefined) return
-    const delta = this.#deltas.read({ diffId, base }, { offset, signal })
+    // On any other link, the time of the computation could exceed the time that it saves.
+    const isThorough = trafficProfile() === 'metered'
+    const delta = this.#deltas.read({ diffId, base }, { offset, isThorough, signal })
     await enqueue(peer, stream, async (sink) => {
       await sink.write(Buffer.concat([Uint8Array.of(answers.delta), Buffer.from(base)]))
       for await (const bytes of delta) await sink.write(bytes)

@@ -1,7 +1,7 @@
 // Compares the delta of a rebuilt layer with the layer in gzip, which `docker pull` downloads, and with the
 // compressed delta of rdiff, whose algorithm balena's engine uses. All files of the new layer have new timestamps.
 //
-//   node test/bench/layer-deltas.bench.ts [node-red] [debian] [python] [java] [go]      default: all
+//   node test/bench/layer-deltas.bench.ts [node-red] [debian] [slim] [python] [java] [go]      default: all
 
 import { createHash } from 'node:crypto'
 import { createReadStream, existsSync, mkdirSync } from 'node:fs'
@@ -14,6 +14,13 @@ import { run } from '../../scripts/process.ts'
 import { inPieces, makeStore } from '../support/images/image-store.ts'
 import { type Measurement, printMeasurements } from './support/measurements.ts'
 
+const debian = `for name in libc6 libc-bin libssl3 openssl; do
+       version=$(apt-cache madison $name | awk "$1"' {print $3; exit}')
+       apt-get download -qq $name=$version
+     done
+     apt-get download -qq bash coreutils perl-base util-linux libstdc++6 dpkg apt tzdata
+     for each in *.deb; do dpkg-deb -x $each files; done`
+
 /** Each script fills the directory `files` for the version $1. Debian's versions are those without and with security updates. */
 const pairs: Readonly<Record<string, readonly [script: string, old: string, next: string]>> = {
   'node-red': [
@@ -21,16 +28,9 @@ const pairs: Readonly<Record<string, readonly [script: string, old: string, next
     '4.1.14',
     '4.1.15',
   ],
-  debian: [
-    `for name in libc6 libc-bin libssl3 openssl; do
-       version=$(apt-cache madison $name | awk "$1"' {print $3; exit}')
-       apt-get download -qq $name=$version
-     done
-     apt-get download -qq bash coreutils perl-base util-linux libstdc++6 dpkg apt tzdata
-     for each in *.deb; do dpkg-deb -x $each files; done`,
-    '!/security|updates/',
-    '/security/',
-  ],
+  debian: [debian, '!/security|updates/', '/security/'],
+  // The slim images of Debian omit the manuals, whose compression hides their similarity.
+  slim: [`${debian}; rm -r files/usr/share/{doc,man}`, '!/security|updates/', '/security/'],
   python: [
     'micromamba create -qy -p $PWD/files -c conda-forge python=$1 flask gunicorn',
     '3.12.8',

@@ -7,7 +7,7 @@ import { createSemaphore } from '../../../../net/base/semaphore.ts'
 import { exists, ignoreAbsent } from '../../../base/async-files.ts'
 import { holdPartial } from '../partial-layer.ts'
 import { withSpaceCheck } from '../spool.ts'
-import { decodeHead, headBytes } from './delta-format.ts'
+import { bodyBytesOf, decodeHead, headBytes } from './delta-format.ts'
 
 /** A delta that is being written. */
 interface Growing {
@@ -58,8 +58,8 @@ export class DeltaCache {
         await reach(at)
         const head = await readAt(file, at, headBytes)
         if (head.length < headBytes) return
-        const { start, outputBytes, planBytes, literalBytes } = decodeHead(head)
-        const end = at + headBytes + planBytes + literalBytes
+        const { start, outputBytes, partBytes } = decodeHead(head)
+        const end = at + headBytes + bodyBytesOf({ partBytes })
         for (; at < end && start + outputBytes > offset; at += chunkBytes)
           yield await readAt(file, at, Math.min(chunkBytes, end - at))
         at = end

@@ -1,10 +1,11 @@
 // Defines a delta, from which a node rebuilds a layer's archive with the files of an older layer, the base.
 // A delta is a series of segments. Each can be decoded alone, which bounds memory and lets a transfer resume.
 //
-//   segment: start, 6 | output bytes, 6 | plan bytes, 4 | literal bytes, 4 | zstd of the plan | zstd of the literals
+//   segment: start, 6 | output bytes, 6 | sizes of the five parts, 4 each | plan | rest | matches | gaps | differences
 //
-// The plan is a JSON list of steps. The literals are the parts of the archive that no step copies: tar headers
-// and changed files. They are compressed with a dictionary of the old files' names and of their changed parts.
+// Each part is compressed with zstd. The plan is a JSON list of steps. The other parts encode the literals
+// (near-matches.ts), which are the bytes of the archive that no step copies: tar headers and changed files.
+// Their dictionary consists of the old files' names and of their changed parts.
 
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -37,11 +38,10 @@ export interface SegmentHead {
   /** The offset of the segment's output in the archive. */
   readonly start: number
   readonly outputBytes: number
-  readonly planBytes: number
-  readonly literalBytes: number
+  readonly partBytes: readonly number[]
 }
 
-export const headBytes = 20
+export const headBytes = 32
 /** A file is compared and compressed in slices of this size. */
 export const sliceBytes = 1024 * 1024
 /** The writer ends a segment at half of each limit, and one more slice always fits. */
@@ -138,23 +138,27 @@ export function decodePlan(base: DeltaBase, text: string): readonly Step[] {
   })
 }
 
-export function encodeHead({ start, outputBytes, planBytes, literalBytes }: SegmentHead): Buffer {
+export function encodeHead({ start, outputBytes, partBytes }: SegmentHead): Buffer {
   const head = Buffer.alloc(headBytes)
   head.writeUIntLE(start, 0, 6)
   head.writeUIntLE(outputBytes, 6, 6)
-  head.writeUInt32LE(planBytes, 12)
-  head.writeUInt32LE(literalBytes, 16)
+  for (const [at, bytes] of partBytes.entries()) head.writeUInt32LE(bytes, 12 + 4 * at)
   return head
 }
 
 /** Throws `damaged-data`. */
 export function decodeHead(head: Buffer): SegmentHead {
   const [start, outputBytes] = [head.readUIntLE(0, 6), head.readUIntLE(6, 6)]
-  const [planBytes, literalBytes] = [head.readUInt32LE(12), head.readUInt32LE(16)]
+  const partBytes = [12, 16, 20, 24, 28].map((at) => head.readUInt32LE(at))
   // zstd adds less than a percent to data that it cannot compress.
-  const isTooLarge = planBytes + literalBytes > segmentLimits.literalBytes + segmentLimits.planBytes
+  const isTooLarge =
+    bodyBytesOf({ partBytes }) > segmentLimits.literalBytes + segmentLimits.planBytes
   if (outputBytes === 0 || isTooLarge) throw invalidDelta('a segment has an impossible size')
-  return { start, outputBytes, planBytes, literalBytes }
+  return { start, outputBytes, partBytes }
+}
+
+export function bodyBytesOf({ partBytes }: Pick<SegmentHead, 'partBytes'>): number {
+  return partBytes.reduce((sum, bytes) => sum + bytes, 0)
 }
 
 export function invalidDelta(reason: string): CodedError {

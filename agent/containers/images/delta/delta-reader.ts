@@ -1,8 +1,9 @@
 // Rebuilds a layer's archive from a delta and its base (delta-format.ts). The caller must verify the result.
 
-import { zstdDecompressSync } from 'node:zlib'
+import { type ZstdOptions, zstdDecompressSync } from 'node:zlib'
 import { reasonOf } from '../../../../core/base/error.ts'
 import {
+  bodyBytesOf,
   type DeltaBase,
   decodeHead,
   decodePlan,
@@ -14,6 +15,7 @@ import {
   type SegmentHead,
   segmentLimits,
 } from './delta-format.ts'
+import { applyNearMatches } from './near-matches.ts'
 
 /** Small files are passed on together, because each chunk costs the caller a write. */
 const chunkBytesMin = 256 * 1024
@@ -30,7 +32,7 @@ export async function* readDelta(
   let nextOffset = offset
   for await (const [head, body] of segmentsOf(delta)) {
     if (head.start > nextOffset) throw invalidDelta('a segment is missing')
-    let [at, parts, partBytes] = [head.start, [] as Buffer[], 0]
+    let [at, parts, partBytes] = [head.start, [] as Uint8Array[], 0]
     for await (const bytes of decodeSegment(base, head, body)) {
       const part = bytes.subarray(Math.max(0, nextOffset - at))
       at += bytes.length
@@ -60,7 +62,7 @@ async function* segmentsOf(
       if (filled < buffer.length) continue
       if (head !== undefined) yield [head, buffer]
       head = head === undefined ? decodeHead(buffer) : undefined
-      buffer = Buffer.allocUnsafe(head ? head.planBytes + head.literalBytes : headBytes)
+      buffer = Buffer.allocUnsafe(head ? bodyBytesOf(head) : headBytes)
       filled = 0
     }
   }
@@ -68,18 +70,26 @@ async function* segmentsOf(
 
 async function* decodeSegment(
   base: DeltaBase,
-  { planBytes }: SegmentHead,
+  { partBytes }: SegmentHead,
   body: Buffer,
-): AsyncGenerator<Buffer> {
+): AsyncGenerator<Uint8Array> {
   try {
-    const plan = zstdDecompressSync(body.subarray(0, planBytes), {
-      maxOutputLength: segmentLimits.planBytes,
-    })
+    const readPart = (index: number, options: ZstdOptions = {}): Buffer => {
+      const start = bodyBytesOf({ partBytes: partBytes.slice(0, index) })
+      const part = body.subarray(start, start + (partBytes[index] ?? 0))
+      const maxOutputLength = segmentLimits.literalBytes
+      return part.length === 0 ? part : zstdDecompressSync(part, { maxOutputLength, ...options })
+    }
+    const plan = readPart(0, { maxOutputLength: segmentLimits.planBytes })
     const steps = decodePlan(base, plan.toString())
-    const literals = zstdDecompressSync(body.subarray(planBytes), {
-      dictionary: await readDictionary(base, steps),
-      maxOutputLength: segmentLimits.literalBytes,
-    })
+    const dictionary = await readDictionary(base, steps)
+    const near = {
+      rest: readPart(1, { dictionary }),
+      matches: readPart(2),
+      gaps: readPart(3),
+      differences: readPart(4),
+    }
+    const literals = applyNearMatches(near, dictionary, segmentLimits.literalBytes)
     let at = 0
     for (const { literalBytes, isCopy, file, offset, length } of steps) {
       yield literals.subarray(at, at + literalBytes)

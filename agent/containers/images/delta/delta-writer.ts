@@ -16,6 +16,7 @@ import {
   segmentLimits,
   sliceBytes,
 } from './delta-format.ts'
+import { findNearMatches } from './near-matches.ts'
 
 const compress = promisify(zstdCompress)
 /** The window covers the dictionary and the literals. The checksum reveals a damaged file in the dictionary. */
@@ -45,8 +46,15 @@ function predecessorFinder({
   return ({ path }) => byPath.get(path) ?? byStem.get(stemOf(path))
 }
 
-/** Yields the segments of the delta to the layer in `directory`. Throws `damaged-data` or a system error. */
-export async function* writeDelta(base: DeltaBase, directory: string): AsyncGenerator<Buffer> {
+/**
+ * Yields the segments of the delta to the layer in `directory`. A thorough delta of a program has about half
+ * the size, and takes three times as long. Throws `damaged-data` or a system error.
+ */
+export async function* writeDelta(
+  base: DeltaBase,
+  directory: string,
+  { isThorough = true } = {},
+): AsyncGenerator<Buffer> {
   const find = predecessorFinder(base)
   const segment = new Segment(base)
   for await (const row of readLayerRecord(`${directory}/${layerParts.record}`)) {
@@ -58,10 +66,10 @@ export async function* writeDelta(base: DeltaBase, directory: string): AsyncGene
         await readRange(directory, { ...row, offset }, slice)
         await segment.addSlice(slice, { file: find(row), offset, sizeBytes })
       }
-      if (segment.isFull) yield await segment.finish()
+      if (segment.isFull) yield await segment.finish(isThorough)
     }
   }
-  if (!segment.isEmpty) yield await segment.finish()
+  if (!segment.isEmpty) yield await segment.finish(isThorough)
 }
 
 class Segment {
@@ -124,15 +132,34 @@ class Segment {
   }
 
   /** Returns the encoded segment, and begins the next one. */
-  async finish(): Promise<Buffer> {
+  async finish(isThorough: boolean): Promise<Buffer> {
     const [start, { output: outputBytes, literal }] = [this.#start, this.#bytes]
     const dictionary = await readDictionary(this.#base, this.#steps)
-    const literals = await compress(this.#literals.subarray(0, literal), { params, dictionary })
+    const data = this.#literals.subarray(0, literal)
+    const plain = await compress(data, { params, dictionary })
+    // The search is not worth its time for a delta that is already tiny.
+    const near =
+      isThorough && plain.length > literal / 100 ? await encodeNear(data, dictionary) : undefined
+    const literals = near && Buffer.concat(near).length < plain.length ? near : [plain]
     const plan = await compress(encodePlan(this.#base, this.#steps), { params })
     this.#start += outputBytes
     this.#steps = []
     this.#bytes = { output: 0, literal: 0, planned: 0, dictionary: 0 }
-    const head = { start, outputBytes, planBytes: plan.length, literalBytes: literals.length }
-    return Buffer.concat([encodeHead(head), plan, literals])
+    const parts = [plan, ...literals]
+    const head = { start, outputBytes, partBytes: parts.map(({ length }) => length) }
+    return Buffer.concat([encodeHead(head), ...parts])
   }
+}
+
+/** Returns the parts of a segment after its plan, or undefined if the literals have few near matches. */
+async function encodeNear(
+  literals: Buffer,
+  dictionary: Buffer,
+): Promise<readonly Buffer[] | undefined> {
+  const { rest, matches, gaps, differences } = await findNearMatches(literals, dictionary)
+  if (rest.length > literals.length * 0.9) return undefined
+  const parts = [await compress(rest, { params, dictionary })]
+  const strong = { params: { [constants.ZSTD_c_compressionLevel]: 16 } }
+  for (const part of [matches, gaps, differences]) parts.push(await compress(part, strong))
+  return parts
 }
