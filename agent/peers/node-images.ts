@@ -264,7 +264,7 @@ class ImageFetcher {
     const managers = members().filter(({ id, role }) => role === 'manager' && isConnected(id))
     // With `isByLayer`, an agent that ignores `isPull` at most offers the image.
     const header = { image: formatImage(image), isByLayer: true, isPull: true }
-    for (const manager of managers.sort((a, b) => a.id.localeCompare(b.id))) {
+    for (const manager of managers.sort((a, b) => (a.id < b.id ? -1 : 1))) {
       const offer = await this.#ask(manager, { header, signal }).catch(() => undefined)
       signal.throwIfAborted()
       if (offer === undefined) continue
