@@ -1,5 +1,6 @@
 // Decides whether the program of a slot fails, and whether its version is to blame.
 
+import { minuteMs } from '../../base/time.ts'
 import { knownDependencies } from '../../object/dependency.ts'
 import { isGlobal, type Service } from '../../object/service.ts'
 import { hasUnknownEnd, isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
@@ -21,6 +22,8 @@ import { hasPassedCheck, trialStartMs } from './trial.ts'
 const slackMs = 5_000
 /** Within this time, a leader marks a silent node as down. */
 export const noticeMsMax = 15_000
+/** A dependency that has served for this long no longer excuses a task that is still unhealthy. */
+export const recoveryMsMax = 5 * minuteMs
 
 export interface Failure {
   /**
@@ -70,7 +73,8 @@ export function isBlamed(view: View, task: Task, nowMs: number): boolean {
   if (status.state === 'orphaned' || isExcused(status)) return false
   if (status.state === 'rejected') return true
   const endMs = isEnded(status.state) ? status.atMs : nowMs
-  const startMs = status.runningSinceMs ?? endMs
+  const sinceMs = status.runningSinceMs ?? endMs
+  const startMs = isEnded(status.state) ? sinceMs : Math.max(sinceMs, nowMs - recoveryMsMax)
   // The node of a dependency may have died, and the leader notices that only after some seconds.
   const isKnown = ({ nodeId }: Task): boolean =>
     nodeId === task.nodeId || !isEnded(status.state) || nowMs >= task.updatedAtMs + noticeMsMax

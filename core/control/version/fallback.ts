@@ -27,7 +27,7 @@ import { putTask } from '../new-tasks.ts'
 import { hasEverStarted, isActive, putShutdown, slotsOf, type TaskSlot } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
 import { isUnderWay, mayFallBack } from '../update-settings.ts'
-import { hasCrashed } from './failure.ts'
+import { hasCrashed, recoveryMsMax } from './failure.ts'
 import { lastGoodTask, lostPartOf, newMsMax } from './last-good.ts'
 import { findMigration, latestMigrationsOf } from './migrations.ts'
 import { fallbackOn, isFrozenOn, offeredOn, serviceOn } from './node-version.ts'
@@ -51,6 +51,9 @@ export function fallBackNodes(pass: ControlPass, stored: Service): void {
       continue
     const offered = offeredOn(draft, service, node.id)
     const state = slotStateOf(draft, service, slot, draft.nowMs)
+    // No event marks the time at which a dependency stops excusing an unhealthy task.
+    if (state.type === 'failed' && !state.isBlamed && !state.hasProved && !state.wasFailing)
+      pass.wake(draft.nowMs + recoveryMsMax)
     const plan = planFallback(draft, offered, state, draft.nowMs)
     if (plan?.type !== 'possible' || !mayStayOnNode(pass, service, plan.failed)) continue
     if (!isDue(offered, state)) continue

@@ -137,7 +137,16 @@ export class Oracle {
         !isFlawed(run.version) &&
         !this.#world.serving(run.version.part.key, run.node).includes(run),
     )
-    return claims.isWatching || this.#isRestless() || isLacking || isHidden || isWarmingUp
+    // A node that need not run the version may still be getting it.
+    const isDownloading = claims.status.includes('(downloading ')
+    return (
+      claims.isWatching ||
+      this.#isRestless() ||
+      isLacking ||
+      isHidden ||
+      isWarmingUp ||
+      isDownloading
+    )
   }
 
   /** Checks the statements that hold once the cluster has had time to settle. */

@@ -1305,4 +1305,21 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'off', node: 'n1', forS: 20 },
     ],
   },
+  'one crash of the database does not excuse an unhealthy client for ever': {
+    isFleet: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { db: 'healthy', migrate: 'completed' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'sick' },
+      { do: 'calm' },
+      { do: 'repeat' },
+      { do: 'leader', thenS: 10 },
+      { do: 'crash', key: 'db', node: 'b' },
+    ],
+  },
 }
