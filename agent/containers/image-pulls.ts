@@ -15,7 +15,7 @@ import { parseArchitecture } from '../../core/object/architecture.ts'
 import type { DownloadCount } from '../../core/object/image-download.ts'
 import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { pullPolicyLabel, pullPolicyOf } from '../../core/object/pull-policy.ts'
-import { isFirstAttempt, type Task } from '../../core/object/task.ts'
+import type { Task } from '../../core/object/task.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { explainPull } from '../../core/spec/pull-faults.ts'
 import { parseRegistryAuth, type RegistryLogin } from '../../core/spec/registry-login.ts'
@@ -23,7 +23,12 @@ import { untilAborted } from '../../net/base/abort.ts'
 import { Backoff } from '../../net/base/backoff.ts'
 import type { Clock } from '../base/clock.ts'
 import { digestInIndex } from './images/manifest-chain.ts'
-import { type ImagePlatform, platformOfTask } from './images/platform.ts'
+import {
+  architectureName,
+  formatPlatform,
+  type ImagePlatform,
+  platformOfTask,
+} from './images/platform.ts'
 import type { BringOptions, Neighbors } from './neighbor-images.ts'
 import type { FoundImage, PullResult, PullSource } from './pull-source.ts'
 import { RegistryPulls } from './registry-pulls.ts'
@@ -47,7 +52,7 @@ export interface Ensured extends PullResult {
   readonly name?: string
 }
 
-interface Search extends Pick<BringOptions, 'isPulled'> {
+interface Search extends Pick<BringOptions, 'pullFor'> {
   readonly task: Task
   readonly signal: AbortSignal
   readonly obstacles: CodedError[]
@@ -80,9 +85,9 @@ export function createImagePulls(options: {
    */
   const findOrFetch = async (
     image: ImageReference,
-    { task, signal, obstacles, isPulled = false }: Search,
+    { task, signal, obstacles, pullFor }: Search,
   ): Promise<FoundImage | undefined> => {
-    const key = keyOf(image, isPulled)
+    const key = keyOf(image, pullFor)
     for (let other = searches.get(key); other !== undefined; other = searches.get(key)) {
       // If this caller was waiting for another caller's image search and that search was aborted,
       // this caller must search again.
@@ -95,7 +100,7 @@ export function createImagePulls(options: {
     }
     // The search is registered before any await, so that concurrent callers find it.
     const search = (async (): Promise<boolean | CodedError> => {
-      if (!isPulled && (await source.find(image, signal)) !== undefined) return true
+      if (pullFor === undefined && (await source.find(image, signal)) !== undefined) return true
       let failure: CodedError | undefined
       const onFailure = (reason: string): void => {
         failure ??= new CodedError('failed-precondition', reason)
@@ -108,7 +113,7 @@ export function createImagePulls(options: {
           onDownload,
           onFailure,
           isFromManagers,
-          isPulled,
+          pullFor,
         })
         return isBrought === true || (failure ?? false)
       } catch (error) {
@@ -149,16 +154,20 @@ export function createImagePulls(options: {
   ): Promise<Ensured> => {
     const platform = platformOfTask(task)
     const obstacles: CodedError[] = []
-    const fetch = (other: ImageReference, isPulled = false): Promise<FoundImage | undefined> => {
-      waiting.set(task.id, () => transfers.get(keyOf(other, isPulled)))
-      return findOrFetch(other, { task, signal, obstacles, isPulled })
+    const fetch = (other: ImageReference, pullFor?: string): Promise<FoundImage | undefined> => {
+      waiting.set(task.id, () => transfers.get(keyOf(other, pullFor)))
+      return findOrFetch(other, { task, signal, obstacles, pullFor })
     }
     const found = ifForPlatform(await source.find(image, signal), platform)
     // No registry has confirmed that the tag belongs to a pinned digest. A copy with the tag would
     // let one service choose the image that others later run under that name.
     const { tag: _, ...untagged } = image
+    const policy = pullPolicyOf(task.serviceLabels)
+    const pullFor = platform === undefined ? architectureName() : formatPlatform(platform)
     if (image.digest !== undefined) {
-      const present = found ?? ifForPlatform(await fetch(untagged), platform)
+      // A manager that pulls the image comes first, because a worker would send whole layers.
+      const pulled = found ?? (policy === 'never' ? undefined : await fetch(untagged, pullFor))
+      const present = ifForPlatform(pulled ?? (await fetch(untagged)), platform)
       if (present !== undefined) return { name: present.name }
     }
     if (isPushed(task, image)) {
@@ -166,23 +175,32 @@ export function createImagePulls(options: {
       const present = await fetch({ ...image, digest: task.imageId })
       if (present !== undefined) return { name: present.name }
     }
-    const policy = pullPolicyOf(task.serviceLabels)
     const isAsking = policy === 'always' || (policy === 'missing' && found === undefined)
-    // The restart of a task that has an image does not wait for a manager.
-    if (isAsking && (found === undefined || isFirstAttempt(task))) {
-      const pulled = await fetch(image.digest === undefined ? image : untagged, true)
-      // The registry still decides what a tag means, but its pull now finds the layers present.
-      const present = image.digest === undefined ? undefined : ifForPlatform(pulled, platform)
-      if (present !== undefined) return { name: present.name }
+    // The registry decides what a tag means, and a manager may supply the layers. A node that has an
+    // image does not wait for a manager unless the tag has moved.
+    const isTag = image.digest === undefined
+    if (isAsking && isTag && found === undefined) await fetch(image, pullFor)
+    const bringLayers = (signal: AbortSignal): Promise<unknown> =>
+      findOrFetch(image, { task, signal, obstacles: [], pullFor })
+    const wanted = {
+      image,
+      auth: task.registryAuth,
+      ...defined({ platform }),
+      ...(isTag && found && { bringLayers }),
     }
-    const wanted = { image, auth: task.registryAuth, ...defined({ platform }) }
     const byId =
       image.digest === undefined && task.imageId !== undefined
         ? { ...image, digest: task.imageId }
         : undefined
     const obtainCopy = async (signal: AbortSignal): Promise<boolean> =>
       (found ?? (byId && (await findOrFetch(byId, { task, signal, obstacles })))) !== undefined
-    waiting.set(task.id, () => registries.countOf(wanted) ?? (byId && transfers.get(keyOf(byId))))
+    waiting.set(
+      task.id,
+      () =>
+        registries.countOf(wanted) ??
+        transfers.get(keyOf(image, pullFor)) ??
+        (byId && transfers.get(keyOf(byId))),
+    )
     const result = isAsking
       ? await registries.pull(wanted, { obtainCopy, signal })
       : resultWithoutPull(task, found)
@@ -234,8 +252,8 @@ function needsOwnBuild(
   return canWait || obstacles.length === 0 || isPushed(task, image)
 }
 
-function keyOf(image: ImageReference, isPulled = false): string {
-  return JSON.stringify([image, isPulled])
+function keyOf(image: ImageReference, pullFor?: string): string {
+  return JSON.stringify([image, pullFor])
 }
 
 function ifForPlatform(

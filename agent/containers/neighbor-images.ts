@@ -41,8 +41,11 @@ export interface BringOptions {
   readonly onFailure?: (reason: string) => void
   /** If true, this node neither asks a worker nor passes the arriving layers on to one. */
   readonly isFromManagers?: boolean
-  /** If true, the only source is a manager that pulls the image from its registry for this node. */
-  readonly isPulled?: boolean
+  /**
+   * If set, the only source is a manager that pulls the image from its registry for this node. The value is
+   * this node's architecture, or a 32-bit platform such as "linux/arm/v7".
+   */
+  readonly pullFor?: string | undefined
 }
 
 /** The other nodes of the cluster, as a source of manifests. */

@@ -26,6 +26,8 @@ export interface WantedImage {
   readonly auth: string | undefined
   /** The default is the best platform for this machine. */
   readonly platform?: ImagePlatform
+  /** The built-in runtime calls this before it downloads layers, and then downloads only those that it still lacks. */
+  readonly bringLayers?: (signal: AbortSignal) => Promise<unknown>
 }
 
 export interface PullSource {

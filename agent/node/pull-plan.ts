@@ -7,7 +7,6 @@ import type { Task } from '../../core/object/task.ts'
 import { trafficProfileOf } from '../../core/object/traffic-profile.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
 import type { View } from '../../core/store/view.ts'
-import { platformOf, platformOfTask } from '../containers/images/platform.ts'
 import { isMadeOf } from '../manager/image-needs.ts'
 import { hostAndPortOf, isLocalHost } from '../outbound/proxy-rules.ts'
 import type { CachePlan } from '../peers/registry-cache.ts'
@@ -22,10 +21,8 @@ export function planPull(view: View, nodeId: NodeId, asked: ImageReference): Cac
     .tasksOfNode(nodeId)
     .filter((task) => imageOf(task)?.domain === asked.domain && imageOf(task)?.path === asked.path)
     .sort((a, b) => b.createdAtMs - a.createdAtMs)
-  const own = platformOf({ platform: view.get('node', nodeId)?.description?.platform }).architecture
   // A task with a 32-bit platform asks for the digest of that platform's manifest.
-  const task =
-    tasks.find((each) => isMadeOf(each, asked)) ?? tasks.find((each) => platformOfTask(each, own))
+  const task = tasks.find((each) => isMadeOf(each, asked)) ?? tasks[0]
   if (task === undefined || pullPolicyOf(task.serviceLabels) === 'never') return undefined
   const before = tasks.find(
     (each) =>
@@ -36,7 +33,6 @@ export function planPull(view: View, nodeId: NodeId, asked: ImageReference): Cac
   return {
     version: `${task.serviceId} ${task.specVersion}`,
     auth: withLogin(view, task).registryAuth,
-    platform: platformOfTask(task, own) ?? own,
     earlier: earlier?.digest === undefined ? undefined : earlier,
   }
 }

@@ -4,7 +4,7 @@
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { collectEagerly } from '../../net/native/gc-pressure.ts'
 import { readBase } from '../containers/images/delta/delta-format.ts'
-import { readDelta } from '../containers/images/delta/delta-reader.ts'
+import { type Arrival, readDelta } from '../containers/images/delta/delta-reader.ts'
 import type { UnpackedLayers } from '../containers/neighbor-images.ts'
 import { digestBytes, type HeldImage, heldImagesMax, proofOf } from './image-streams.ts'
 
@@ -15,7 +15,11 @@ import { digestBytes, type HeldImage, heldImagesMax, proofOf } from './image-str
 export async function* applyResponse(
   layers: UnpackedLayers,
   response: AsyncGenerator<Uint8Array, undefined>,
-  offset: number,
+  {
+    offset,
+    arrival,
+    onBytes,
+  }: { readonly offset: number; readonly arrival: Arrival; readonly onBytes: () => void },
 ): AsyncGenerator<Uint8Array> {
   let head = Buffer.alloc(0)
   while (head.length < digestBytes) {
@@ -30,11 +34,14 @@ export async function* applyResponse(
   })
   async function* delta(): AsyncGenerator<Uint8Array> {
     yield head.subarray(digestBytes)
-    yield* response
+    for await (const bytes of response) {
+      yield bytes
+      onBytes()
+    }
   }
   const stopCollecting = collectEagerly()
   try {
-    yield* readDelta(base, delta(), offset)
+    yield* readDelta(base, delta(), offset, arrival)
   } finally {
     stopCollecting()
   }

@@ -3,7 +3,7 @@
 // A delta reveals what its base has in common with the layer. A node must therefore prove that it has the
 // configuration of the base's image, which it can only have got with the right to fetch that whole image.
 
-import { reasonOf } from '../../core/base/error.ts'
+import { hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import { collectEagerly } from '../../net/native/gc-pressure.ts'
@@ -66,19 +66,24 @@ export class DeltaSender {
   read(
     pair: { readonly diffId: string; readonly base: string },
     {
-      offset,
       isThorough,
-      signal,
-    }: { readonly offset: number; readonly isThorough: boolean; readonly signal: AbortSignal },
+      ...request
+    }: {
+      readonly offset: number
+      readonly skip: number
+      readonly isThorough: boolean
+      readonly signal: AbortSignal
+    },
   ): AsyncIterable<Uint8Array> {
     const { diffId, base } = pair
     const onFailure = (error: unknown): void => {
-      this.#ratings.set(`${diffId} ${base}`, 0)
+      // Any other failure, such as a full disk, may be over when the next node asks.
+      if (hasCode(error, 'damaged-data')) this.#ratings.set(`${diffId} ${base}`, 0)
       this.#log('warn', 'image.delta-failed', { layer: diffId, base, reason: reasonOf(error) })
     }
     const compute = (): AsyncIterable<Uint8Array> => this.#compute(diffId, base, isThorough)
     const name = `${diffId.slice(7)}-${base.slice(7)}`
-    return this.#cache.read(name, { offset, compute, onFailure, signal })
+    return this.#cache.read(name, { ...request, compute, onFailure })
   }
 
   async *#compute(diffId: string, base: string, isThorough: boolean): AsyncGenerator<Uint8Array> {

@@ -2,7 +2,7 @@
 
 import { Readable, type Transform } from 'node:stream'
 import { constants, createZstdCompress, createZstdDecompress } from 'node:zlib'
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { TrafficProfile } from '../../core/object/traffic-profile.ts'
 import { noteFileChunk } from '../../net/native/gc-pressure.ts'
@@ -23,8 +23,8 @@ export interface ImageHeader {
   readonly isByLayer?: boolean
   /** Asks only for the image's manifests for this architecture. */
   readonly manifestsFor?: string
-  /** Asks a manager to pull the image from its registry. */
-  readonly isPull?: boolean
+  /** Asks a manager to pull the image from its registry, for this architecture or platform. */
+  readonly pullFor?: string
   /** The digest of the requested layer, and the first requested byte of its uncompressed archive. */
   readonly layer?: string
   readonly offset?: number
@@ -34,6 +34,8 @@ export interface ImageHeader {
   readonly port?: number
   /** The images from whose layers the requester can apply a delta. */
   readonly held?: readonly HeldImage[]
+  /** The bytes after the head of the delta's first segment that the requester has received earlier. */
+  readonly skip?: number
 }
 
 export interface HeldImage {
@@ -92,9 +94,10 @@ export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
   layers: layersIn,
   isByLayer: optional(flag),
   manifestsFor: optional(text(nameTextMax)),
-  isPull: optional(flag),
+  pullFor: optional(text(32)),
   layer: optional(text(nameTextMax)),
   offset: optional(count()),
+  skip: optional(count()),
   follower: optional(id<NodeId>),
   port: optional(count(1, 65_535)),
   held: optional(list(struct('image', { id: text(digestBytes), proof: text(32) }), heldImagesMax)),
@@ -171,4 +174,18 @@ export async function readText(content: AsyncIterable<Uint8Array>): Promise<stri
 function layersIn(value: unknown): readonly string[] {
   if (!Array.isArray(value) || value.length > layersMax) return []
   return value.filter((each) => typeof each === 'string' && digestPattern.test(each))
+}
+
+/** Reports whether a request has failed because a manager could not be reached. */
+export function isLostManager({ role }: Pick<ImageOffer, 'role'>, error: unknown): boolean {
+  const isAnswered = hasCode(
+    error,
+    'not-found',
+    'permission-denied',
+    'invalid-argument',
+    'not-supported',
+    'too-large',
+    'engine',
+  )
+  return role === 'manager' && !isAnswered
 }

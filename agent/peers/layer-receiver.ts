@@ -21,6 +21,7 @@ import { count, flag, list, optional, struct, text, withDefault } from '../../ne
 import type { Clock } from '../base/clock.ts'
 import { digestOf } from '../base/sha256.ts'
 import { isDiskFull } from '../containers/disk-reclaimer.ts'
+import type { Arrival } from '../containers/images/delta/delta-reader.ts'
 import { parseImageDocument } from '../containers/images/image-config.ts'
 import { isProofOf } from '../containers/images/manifest-chain.ts'
 import { PartialLayer } from '../containers/images/partial-layer.ts'
@@ -54,6 +55,8 @@ export interface LayerReceiverOptions {
   readonly log: Log
   /** The layers that this node is receiving, by the image's name and the layer's digest. */
   readonly arriving: Map<string, PartialLayer>
+  /** The incomplete segment of the last delta, by the layer's digest. */
+  readonly arrivals: Map<string, Arrival>
   readonly image: ImageReference
   readonly offer: ImageOffer
   readonly mayUseRelays: boolean
@@ -268,7 +271,9 @@ export class LayerReceiver {
    * the next attempt resumes the delta.
    */
   async #requestDelta(layer: PartialLayer, place: LayerPlace): Promise<void> {
-    const { offer, images, signal, log } = this.#options
+    const { offer, images, arrivals, signal, log } = this.#options
+    for (const diffId of arrivals.keys()) if (diffId !== layer.diffId) arrivals.delete(diffId)
+    arrivals.set(layer.diffId, arrivals.get(layer.diffId) ?? {})
     const { findHeldImages } = await import('./delta-receiver.ts')
     const held = await findHeldImages(present(images.unpacked, 'the unpacked layers'))
     await this.#request(layer, { place, from: { nodeId: offer.nodeId }, signal, held }).catch(
@@ -278,6 +283,7 @@ export class LayerReceiver {
         log('warn', 'image.delta-unused', { layer: layer.diffId, reason: error.message })
       },
     )
+    arrivals.clear()
   }
 
   /** Downloads from a relay until the layer is complete, the relay fails or the origin is faster. */
@@ -323,11 +329,12 @@ export class LayerReceiver {
     const { ownId, streams, members, listenPort, offer, images } = this.#options
     const { place, signal, mayFollow, held } = request
     const { nodeId: from, address: directAddress } = request.from
+    const arrival = (held && this.#options.arrivals.get(layer.diffId)) ?? {}
     const wanted = { image: this.#name, layer: layer.diffId, offset: layer.storedBytes }
     const header =
       mayFollow === true
         ? { ...wanted, follower: ownId, ...defined({ port: listenPort() }) }
-        : { ...wanted, ...defined({ held }) }
+        : { ...wanted, ...defined({ held, skip: arrival.segment?.filled }) }
     const stream = await streams
       .open(from, { kind: imageKind, header, signal, ...defined({ directAddress }) })
       .catch((error: unknown) => {
@@ -352,7 +359,11 @@ export class LayerReceiver {
       const unpacked = held && first?.[0] === answers.delta ? images.unpacked : undefined
       if (first?.[0] === answers.data || unpacked !== undefined) {
         const archive = unpacked
-          ? (await import('./delta-receiver.ts')).applyResponse(unpacked, rest, wanted.offset)
+          ? (await import('./delta-receiver.ts')).applyResponse(unpacked, rest, {
+              offset: wanted.offset,
+              arrival,
+              onBytes: () => this.#report(from),
+            })
           : decompressed(rest)
         const data = withSpaceCheck(archive, place.directory, place.reclaimer)
         this.#report(from)
@@ -368,8 +379,9 @@ export class LayerReceiver {
 
   #report(source: NodeId): void {
     let [doneBytes, totalBytes] = [0, 0]
-    for (const { storedBytes, sizeBytes } of this.#layers.values()) {
-      doneBytes += Math.min(storedBytes, sizeBytes)
+    for (const { diffId, storedBytes, sizeBytes } of this.#layers.values()) {
+      const arrivedBytes = this.#options.arrivals.get(diffId)?.segment?.filled ?? 0
+      doneBytes += Math.min(storedBytes + arrivedBytes, sizeBytes)
       totalBytes += sizeBytes
     }
     this.#options.onDownload?.({ source, sourceType: 'node', doneBytes, totalBytes })

@@ -113,7 +113,7 @@ export class LayerSender {
   /** Sends nothing if the requester has no similar layer, because a relay may then be its better source. */
   async #sendDelta({ peer, stream, header }: LayerRequest, diffId: string): Promise<void> {
     const { images, trafficProfile, enqueue, log } = this.#options
-    const [{ held = [], offset = 0 }, { signal }] = [header, stream]
+    const [{ held = [], offset = 0, skip = 0 }, { signal }] = [header, stream]
     if (images.unpacked === undefined || trafficProfile() === undefined) return
     const { DeltaSender } = await import('./delta-sender.ts')
     this.#deltas ??= new DeltaSender(images.unpacked, log)
@@ -121,7 +121,7 @@ export class LayerSender {
     if (base === undefined) return
     // On any other link, the time of the computation could exceed the time that it saves.
     const isThorough = trafficProfile() === 'metered'
-    const delta = this.#deltas.read({ diffId, base }, { offset, isThorough, signal })
+    const delta = this.#deltas.read({ diffId, base }, { offset, skip, isThorough, signal })
     await enqueue(peer, stream, async (sink) => {
       await sink.write(Buffer.concat([Uint8Array.of(answers.delta), Buffer.from(base)]))
       for await (const bytes of delta) await sink.write(bytes)

@@ -17,8 +17,10 @@
 //   requester -- image, manifestsFor --------> node
 //             <-- 4 | manifests --------------      (node-manifests.ts)
 //
-//   requester -- image, isPull --------------> manager
-//             <-- 6 | progress | digest ------      or nothing (registry-cache.ts)
+//   requester -- image, pullFor -------------> manager
+//             <-- 6 --------------------------      or nothing (registry-cache.ts)
+//             -- 6 -------------------------->      (accepts the offer)
+//             <-- progress, digest -----------
 //
 // Agents of 0.3.0 send no manifests. Earlier agents neither send nor read `isByLayer`. They transfer a `docker save` archive without
 // the layers that the requester already has:
@@ -38,9 +40,10 @@
 // that node is asked last in later searches. In addition, each worker receives only one image at a
 // time.
 
-import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
+import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { OnDownload } from '../../core/object/image-download.ts'
 import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { pullPolicyOf } from '../../core/object/pull-policy.ts'
 import type { Task } from '../../core/object/task.ts'
@@ -54,6 +57,7 @@ import type { MemberPeer, PeerHandlers, StreamHandler } from '../../net/cluster/
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
+import type { Arrival } from '../containers/images/delta/delta-reader.ts'
 import type { PartialLayer } from '../containers/images/partial-layer.ts'
 import { architectureName } from '../containers/images/platform.ts'
 import type {
@@ -67,6 +71,7 @@ import {
   contentOf,
   type ImageOffer,
   imageKind,
+  isLostManager,
   layersMax,
   readHeader,
   send,
@@ -134,7 +139,7 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
   const sender = new ImageSender(options, arriving)
   return {
     bring: (image, signal, request) =>
-      request?.isPulled === true
+      request?.pullFor !== undefined
         ? fetcher.bringPulled(image, { ...request, signal })
         : fetcher.bring(image, { ...request, signal }),
     bringManifests: (image, request) => fetcher.bringManifests(image, request),
@@ -181,6 +186,7 @@ class ImageFetcher {
    */
   readonly #downloads = new Map<ImageOffer['role'], Promise<unknown>>()
   #downloadCount = 0
+  readonly #arrivals = new Map<string, Arrival>()
   readonly #managerTimeouts = new Map<NodeId, AdaptiveTimeout>()
   readonly #arriving: Map<string, PartialLayer>
 
@@ -249,38 +255,29 @@ class ImageFetcher {
     return false
   }
 
-  /**
-   * Lets a manager pull the image, and copies it from there. The managers are asked in a fixed order, so
-   * that only one of them pulls and keeps each version.
-   */
+  /** Lets a manager pull the image, and copies it from there. */
   async bringPulled(
     image: ImageReference,
     request: Pick<ImageSearch, 'signal' | keyof BringOptions>,
   ): Promise<boolean> {
-    const { images, members, isConnected, trafficProfile } = this.#options
-    const { signal, onDownload } = request
+    const { images, members, isConnected, trafficProfile, clock } = this.#options
+    const { signal, pullFor } = request
     // Only deltas make the detour worthwhile, and a manager pulls its own images.
     if (images.unpacked === undefined || trafficProfile?.() !== undefined) return false
-    const managers = members().filter(({ id, role }) => role === 'manager' && isConnected(id))
-    // With `isByLayer`, an agent that ignores `isPull` at most offers the image.
-    const header = { image: formatImage(image), isByLayer: true, isPull: true }
-    for (const manager of managers.sort((a, b) => (a.id < b.id ? -1 : 1))) {
-      const offer = await this.#ask(manager, { header, signal }).catch(() => undefined)
-      signal.throwIfAborted()
-      if (offer === undefined) continue
-      const { awaitPull } = await import('./registry-cache.ts')
-      const exact = await awaitPull(offer, { image, onDownload, signal })
-      if (exact === undefined) continue
-      const search = { ...request, isFromManagers: true }
-      if (!(await images.has(exact, signal)) && !(await this.bring(exact, search))) continue
-      const copy = await images.export(exact, signal)
-      if (copy === undefined) continue
-      // This only adds the name under which the task looks for the image.
-      const download = async () => new Map()
-      await images.assemble(copy.source, { image, download, signal }).finally(copy.close)
-      return true
-    }
-    return false
+    const managers = members().filter(({ role }) => role === 'manager')
+    // With `isByLayer`, an agent that ignores `pullFor` at most offers the image.
+    const header = { image: formatImage(image), isByLayer: true, pullFor }
+    const ask = (manager: Member): Promise<ImageOffer> => this.#ask(manager, { header, signal })
+    // A connected manager says whether the cluster is metered, so that no other cluster waits for an absent one.
+    const gateway = managers.find(({ id }) => isConnected(id))
+    const offer = gateway && (await ask(gateway).catch(() => undefined))
+    offer?.stream.reset()
+    signal.throwIfAborted()
+    if (offer?.answer !== answers.pull) return false
+    const { copyPulled } = await import('./pulled-copy.ts')
+    const bring = (exact: ImageReference, onDownload: OnDownload): Promise<boolean> =>
+      this.bring(exact, { ...request, onDownload, isFromManagers: true })
+    return await copyPulled(image, { ...request, managers, ask, bring, images, clock })
   }
 
   /** The error has the detail `isBusy` if a manager has not answered although it is connected. */
@@ -420,7 +417,7 @@ class ImageFetcher {
       // A worker could send endless data, so other nodes are still asked after its attempt.
       if (isDiskFull(error)) search.diskFull = nodeDiskFull(error)
       if (isDiskFull(error) && role === 'manager') throw search.diskFull
-      if (isLostManager({ id: nodeId, role }, error)) search.lostManagers.add(nodeId)
+      if (isLostManager(offer, error)) search.lostManagers.add(nodeId)
       this.#failedSenders.add(nodeId)
       search.onFailure?.(`the copy from node ${nodeId} failed: ${reasonOf(error)}`)
       log('warn', 'image.not-from-node', { image: name, node: nodeId, reason: reasonOf(error) })
@@ -448,6 +445,7 @@ class ImageFetcher {
         return await new LayerReceiver({
           ...this.#options,
           ...download,
+          arrivals: this.#arrivals,
           bringManifests,
           mayUseRelays: !isFromManagers,
         }).receive()
@@ -463,24 +461,12 @@ class ImageFetcher {
   }
 }
 
-/** Reports whether a request has failed because a manager could not be reached. */
-function isLostManager({ role }: Member, error: unknown): boolean {
-  const isAnswered = hasCode(
-    error,
-    'not-found',
-    'permission-denied',
-    'invalid-argument',
-    'not-supported',
-    'too-large',
-    'engine',
-  )
-  return role === 'manager' && !isAnswered
-}
-
 /** Sends images to other nodes. */
 class ImageSender {
   readonly #options: NodeImagesOptions
   readonly #sending: TransferQueue
+  /** A delta may wait for its computation, which must not delay whole layers. */
+  readonly #sendingDeltas: TransferQueue
   /**
    * Limits each worker to one transfer at a time, regardless of how many of its tasks need images.
    */
@@ -491,6 +477,7 @@ class ImageSender {
 
   constructor(options: NodeImagesOptions, arriving: ReadonlyMap<string, PartialLayer>) {
     this.#sending = new TransferQueue(options.clock)
+    this.#sendingDeltas = new TransferQueue(options.clock)
     this.#arriving = arriving
     this.#options = options
   }
@@ -517,12 +504,14 @@ class ImageSender {
         await sendManifests(stream, images.manifests, { image, architecture: header.manifestsFor })
         return stream.end()
       }
-      if (header.isPull === true) {
+      if (header.pullFor !== undefined) {
         const plan = await this.#options.planPull?.(peer.nodeId, image)
-        if (plan === undefined || images.cache === undefined) return stream.end()
+        if (plan === undefined) return stream.end()
+        await stream.write(Uint8Array.of(answers.pull))
+        if ((await stream.read()) === undefined || images.cache === undefined) return stream.end()
         const { RegistryCache } = await import('./registry-cache.ts')
         this.#cache ??= new RegistryCache({ ...this.#options, source: images.cache })
-        await this.#cache.answer(stream, image, plan)
+        await this.#cache.answer(stream, image, { ...plan, platform: header.pullFor })
         return stream.end()
       }
       if (header.isByLayer === true || header.layer !== undefined) {
@@ -552,7 +541,8 @@ class ImageSender {
   }
 
   #enqueue(peer: MemberPeer, stream: MuxStream, transfer: Transfer): Promise<void> {
-    const run = (): Promise<void> => this.#sending.run(peer.nodeId, stream, transfer)
+    const queue = readHeader(stream.header).held ? this.#sendingDeltas : this.#sending
+    const run = (): Promise<void> => queue.run(peer.nodeId, stream, transfer)
     // Managers may download several images concurrently.
     return peer.role === 'manager' ? run() : this.#semaphoreOf(peer.nodeId).run(run, stream.signal)
   }

@@ -3,30 +3,27 @@
 // worker's platform, so it can hold one image for each architecture, and its own tags stay as they are.
 //
 // The response has the lines "DONE TOTAL" with the bytes of the pull, and ends with that digest. Without a
-// digest, the worker asks the next manager, and finally the registry.
+// digest, the worker asks the next manager, and finally the registry (pulled-copy.ts).
 
-import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
-import type { OnDownload } from '../../core/object/image-download.ts'
-import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
+import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 import { parseRegistryAuth } from '../../core/spec/registry-login.ts'
 import { untilAborted, withDeadline, within } from '../../net/base/abort.ts'
-import { readLines } from '../../net/base/streams.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
-import { choosePlatform, type ImagePlatform, isIndex } from '../containers/images/platform.ts'
+import { choosePlatform, isIndex, parsePlatform } from '../containers/images/platform.ts'
 import type { LocalImages } from '../containers/neighbor-images.ts'
 import { RegistryPulls, type RegistryPullsOptions } from '../containers/registry-pulls.ts'
-import { answers, contentOf, type ImageOffer } from './image-streams.ts'
 
 export interface CachePlan {
   /** Identifies the version of the task. A tag is looked up again for another version. */
   readonly version: string
   readonly auth: string | undefined
-  /** The 32-bit platform that the task needs, or else the worker's architecture. */
-  readonly platform: ImagePlatform | string
   /** The pinned image that the task replaces, which the delta needs as its base. */
   readonly earlier: ImageReference | undefined
 }
+
+/** `platform` is the worker's architecture, or the 32-bit platform that its task needs. */
+type Request = CachePlan & { readonly platform: string }
 
 interface RegistryCacheOptions extends RegistryPullsOptions {
   readonly images: Pick<LocalImages, 'registry'>
@@ -59,8 +56,7 @@ export class RegistryCache {
     return this.#names.get(exact) ?? []
   }
 
-  async answer(stream: MuxStream, image: ImageReference, plan: CachePlan): Promise<void> {
-    await stream.write(Uint8Array.of(answers.pull))
+  async answer(stream: MuxStream, image: ImageReference, plan: Request): Promise<void> {
     // The base comes first, because other workers may copy the image as soon as it is here.
     const lookup = this.#lookUp(image, plan)
     if ((await untilAborted(lookup, stream.signal)) === undefined) return
@@ -76,7 +72,7 @@ export class RegistryCache {
   async #pull(
     stream: MuxStream,
     image: ImageReference,
-    plan: CachePlan,
+    plan: Request,
   ): Promise<ImageReference | undefined> {
     const { clock } = this.#options
     const { signal } = stream
@@ -99,7 +95,7 @@ export class RegistryCache {
     }
   }
 
-  #lookUp(image: ImageReference, plan: CachePlan): Promise<ImageReference | undefined> {
+  #lookUp(image: ImageReference, plan: Request): Promise<ImageReference | undefined> {
     const { images, clock, log } = this.#options
     for (const [key, { atMs }] of this.#lookups)
       if (clock.steadyMs() - atMs > rememberedMs) this.#lookups.delete(key)
@@ -108,6 +104,7 @@ export class RegistryCache {
     const reason = new CodedError('timeout', `${image.domain} did not respond`)
     const result = withDeadline({ clock, timeoutMs: lookupMsMax, reason }, async (signal) => {
       const { domain, path, tag = 'latest' } = image
+      const platform = plan.platform.includes('/') ? parsePlatform(plan.platform) : plan.platform
       const registry = await images.registry(signal)
       const access = { credentials: parseRegistryAuth(plan.auth), signal }
       const { json, digest } = await (image.digest === undefined
@@ -116,7 +113,7 @@ export class RegistryCache {
       return {
         domain,
         path,
-        digest: isIndex(json) ? choosePlatform(json, plan.platform).digest : digest,
+        digest: isIndex(json) ? choosePlatform(json, platform).digest : digest,
       }
     }).catch((error: unknown) => {
       log('info', 'image.pull-failed', { ...image, reason: reasonOf(error) })
@@ -127,38 +124,6 @@ export class RegistryCache {
   }
 }
 
-function keyOf(image: ImageReference, { version, auth, platform }: CachePlan): string {
+function keyOf(image: ImageReference, { version, auth, platform }: Request): string {
   return JSON.stringify([image, version, auth, platform])
-}
-
-/** Reads a manager's response. Returns the name under which the manager has the image, if it has it. */
-export async function awaitPull(
-  offer: ImageOffer,
-  request: {
-    readonly image: ImageReference
-    readonly onDownload: OnDownload | undefined
-    readonly signal: AbortSignal
-  },
-): Promise<ImageReference | undefined> {
-  const { image, onDownload, signal } = request
-  const { domain, path } = image
-  const read = async (): Promise<ImageReference | undefined> => {
-    for await (const line of readLines(contentOf(offer, undefined))) {
-      if (line.startsWith('sha256:')) return parseImage(formatImage({ domain, path, digest: line }))
-      const [doneBytes = 0, totalBytes] = line.split(' ').map(Number)
-      // The download is incomplete until the image has reached this node.
-      const count = { doneBytes, ...defined({ totalBytes }), isTotalPartial: true }
-      onDownload?.({ source: domain, sourceType: 'registry', ...count })
-    }
-    return undefined
-  }
-  try {
-    if (offer.answer !== answers.pull) return undefined
-    return await untilAborted(
-      read().catch(() => undefined),
-      signal,
-    )
-  } finally {
-    offer.stream.reset()
-  }
 }

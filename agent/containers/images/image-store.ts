@@ -29,6 +29,7 @@ import {
   spaceAt,
 } from '../disk-reclaimer.ts'
 import type { Assembly, ExportedImage, UnpackedLayers } from '../neighbor-images.ts'
+import type { WantedImage } from '../pull-source.ts'
 import { readArchive } from './image-archive.ts'
 import { ImageCollector } from './image-collector.ts'
 import { type ImageConfig, type ImageDocument, parseImageDocument } from './image-config.ts'
@@ -192,7 +193,7 @@ export class ImageStore {
       readonly isCached?: boolean
       /** The platform to pull. The default is this machine's platform. */
       readonly platform?: ImagePlatform
-    },
+    } & Pick<WantedImage, 'bringLayers'>,
   ): Promise<StoredImage> {
     const image = parseImage(reference)
     if (image === undefined) throw badReference(reference)
@@ -218,6 +219,11 @@ export class ImageStore {
     const partial = `${this.#options.directory}/partial`
     return await this.#withDiskCleanup(async () => {
       const found = await findInRegistry(this.registry, { ...options, image, partial })
+      const { diffIds } = parseImageDocument(Buffer.from(found.source).toString('utf8'))
+      if (options.bringLayers && diffIds.some((diffId) => !this.#index.layers.has(diffId))) {
+        options.onProgress?.({ status: 'Asking the managers' })
+        await options.bringLayers(options.signal)
+      }
       return await this.#add({ ...found, isKept, isCached }, options)
     })
   }

@@ -15,9 +15,9 @@ export function storePulls(images: ImageStore, { isCached = false } = {}): PullS
         ? undefined
         : { name: found.id, id: found.id, architecture: found.document.architecture }
     },
-    pull: async ({ image, auth, platform }, { signal, onAnswer }) => {
+    pull: async ({ image, auth, platform, bringLayers }, { signal, onAnswer }) => {
       try {
-        const given = defined({ auth, platform })
+        const given = defined({ auth, platform, bringLayers })
         await images.pull(formatImage(image), { ...given, isCached, signal, onProgress: onAnswer })
         return {}
       } catch (error) {

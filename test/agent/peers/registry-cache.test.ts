@@ -11,6 +11,7 @@ import { storePulls } from '../../../agent/containers/images/store-pulls.ts'
 import { needsImage } from '../../../agent/manager/image-needs.ts'
 import { planPull } from '../../../agent/node/pull-plan.ts'
 import { createNodeImages, imageKind } from '../../../agent/peers/node-images.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { dayMs } from '../../../core/base/time.ts'
 import { trafficProfileLabel } from '../../../core/object/traffic-profile.ts'
 import { formatImage, parseImage } from '../../../core/spec/image.ts'
@@ -18,6 +19,7 @@ import { nodeIdOf } from '../../support/cluster-keys.ts'
 import { makeStore } from '../../support/images/image-store.ts'
 import { startRegistry } from '../../support/images/local-registry.ts'
 import { tarOf } from '../../support/images/tar.ts'
+import { waitFor } from '../../support/wait.ts'
 import { makeTask } from '../containers/task.ts'
 import { connect, serve } from './image-links.ts'
 
@@ -26,7 +28,14 @@ const managerId = nodeIdOf(1)
 const log = (): void => {}
 
 async function openFleet(t: Test, profile = 'metered') {
-  const state = { sentBytes: 0, isConnected: true, refused: '', tasks: [], machines: new Map() }
+  const state = {
+    sentBytes: 0,
+    isConnected: true,
+    refused: '',
+    tasks: [],
+    boxes: 0,
+    beforeWrite: async (_header, _bytes) => {},
+  }
   const registry = await startRegistry(t, ({ url }, response) => {
     if (state.refused === '' || !url.includes(state.refused)) return false
     state.refused = ''
@@ -35,7 +44,6 @@ async function openFleet(t: Test, profile = 'metered') {
   const view = {
     cluster: () => ({ spec: { labels: { [trafficProfileLabel]: profile } } }),
     tasksOfNode: (id) => state.tasks.filter(({ nodeId }) => nodeId === id),
-    get: (_kind, id) => ({ description: { platform: { architecture: state.machines.get(id) } } }),
     all: () => [],
     count: () => 0,
   }
@@ -58,19 +66,33 @@ async function openFleet(t: Test, profile = 'metered') {
       )
     },
   })
-  const addBox = async (machine = 'x86_64') => {
-    const nodeId = nodeIdOf(2 + state.machines.size)
-    state.machines.set(nodeId, machine)
+  const addBox = async (pullFor?: string) => {
+    const nodeId = nodeIdOf(2 + state.boxes++)
     const mux = await connect(nodeId, (peer, stream) => {
       const write = stream.write.bind(stream)
-      stream.write = (bytes) => {
+      stream.write = async (bytes) => {
+        await state.beforeWrite(stream.header, bytes)
         state.sentBytes += bytes.length
         return write(bytes)
       }
       return serve(manager)(peer, stream)
     })
     const { store } = await makeStore(t)
-    const streams = { open: async (_to, { header }) => mux.openStream(imageKind, header) }
+    let readBytes = 0
+    const open = async (_to, { header }) => {
+      const stream = mux.openStream(
+        imageKind,
+        header.pullFor && pullFor ? { ...header, pullFor } : header,
+      )
+      const read = stream.read.bind(stream)
+      stream.read = async () => {
+        const bytes = await read()
+        readBytes += bytes?.length ?? 0
+        return bytes
+      }
+      return stream
+    }
+    const streams = { open }
     const images = storeImages(store)
     const neighbors = createNodeImages({ ...shared, ownId: nodeId, members, images, streams })
     const pulls = createImagePulls({ source: storePulls(store), neighbors, clock, log })
@@ -84,12 +106,12 @@ async function openFleet(t: Test, profile = 'metered') {
       const { name = image } = await pulls.ensure(task, signal)
       return store.find(name)?.document
     }
-    return { run, store, neighbors }
+    return { run, store, neighbors, readBytes: () => readBytes }
   }
   /** Pushes a version for two architectures under the tag `latest`, and returns its pinned name. */
-  const release = (version: number): string => {
+  const release = (version: number, outputLength = 500_000): string => {
     const push = (architecture: string): string => {
-      const program = createHash('shake256', { outputLength: 500_000 }).update(architecture)
+      const program = createHash('shake256', { outputLength }).update(architecture)
       const content = Buffer.concat([Buffer.from(`v${version}`), program.digest()])
       const plain = tarOf([{ path: 'app', content, mtime: version }])
       return registry.push('app', 'part', [{ plain, packed: gzipSync(plain) }], architecture)
@@ -112,7 +134,7 @@ async function openFleet(t: Test, profile = 'metered') {
 
 t.test('the manager pulls once for each architecture, and then sends deltas', async (t) => {
   const { addBox, release, costOf, cache } = await openFleet(t)
-  const boxes = [await addBox(), await addBox(), await addBox('aarch64')]
+  const boxes = [await addBox(), await addBox(), await addBox('arm64')]
   const deploy = (image: string) => Promise.all(boxes.map((box) => box.run(image)))
   t.same(await costOf(() => deploy(release(1))), { kB: 1_500, blobs: 4 })
   const second = release(2)
@@ -144,6 +166,46 @@ t.test('a box uses the registry after a failure of the manager', async (t) => {
   }
 })
 
+t.test('a box stays with the manager through dropouts, and receives nothing twice', async (t) => {
+  const { state, addBox, release, costOf } = await openFleet(t)
+  const box = await addBox()
+  await box.run(release(1))
+  let [sentBytes, dropouts] = [0, 0]
+  state.beforeWrite = async ({ held }, { length }) => {
+    sentBytes += length
+    // The first dropout interrupts the wait for the pull. The others are within one segment.
+    if (dropouts === 0 ? length < 70 : !held || sentBytes < 500_000) return
+    await waitFor(
+      { what: 'the data', timeoutMs: 30_000 },
+      () => box.readBytes() === state.sentBytes,
+    )
+    sentBytes = 0
+    dropouts += 1
+    throw new CodedError('unavailable', 'the link is down')
+  }
+  const cost = await costOf(() => box.run(release(2, 1_500_000)))
+  t.ok(cost.blobs === 2 && cost.kB < 1_200 && dropouts === 3, `${JSON.stringify(cost)} ${dropouts}`)
+})
+
+t.test('a box whose tag has not moved does not make the manager pull', async (t) => {
+  const { state, addBox, release, costOf, tag } = await openFleet(t)
+  const box = await addBox()
+  release(1)
+  state.isConnected = false
+  await box.run(tag)
+  state.isConnected = true
+  t.same(await costOf(() => box.run(tag)), { kB: 0, blobs: 0 })
+})
+
+t.test('a worker that has the image is asked only after the managers', async (t) => {
+  const requests = []
+  const neighbors = { bring: async (_image, _signal, { pullFor }) => requests.push(pullFor) < 0 }
+  const source = { find: async () => undefined, pull: async () => ({}) }
+  const task = makeTask({ image: `app@sha256:${'a'.repeat(64)}` })
+  await createImagePulls({ source, neighbors, clock, log }).ensure(task, signal)
+  t.same(requests.map(Boolean), [true, false])
+})
+
 t.test('a moved tag arrives as a delta, and names the new image on the box', async (t) => {
   const { addBox, release, costOf, cache, tag } = await openFleet(t)
   const box = await addBox()
@@ -163,7 +225,7 @@ t.test('the manager pulls only what a task on a metered link may pull', async (t
   const [image, box, other] = [release(1), await addBox(), await addBox()]
   t.notOk(await box.run(image, { serviceLabels: { 'skep.pull': 'never' } }))
   for (const { neighbors } of [box, other])
-    t.notOk(await neighbors.bring(parseImage(image), signal, { isPulled: true }))
+    t.notOk(await neighbors.bring(parseImage(image), signal, { pullFor: 'amd64' }))
   t.same([...lan.cache.list(), ...cache.list()], [])
   await (await addBox()).run(image)
   const [{ references }] = cache.list()

@@ -37,6 +37,8 @@ export class DeltaCache {
     name: string,
     request: {
       readonly offset: number
+      /** The bytes to omit after the head of the first segment. */
+      readonly skip: number
       readonly compute: () => AsyncIterable<Uint8Array>
       readonly onFailure: (error: unknown) => void
       readonly signal: AbortSignal
@@ -54,12 +56,17 @@ export class DeltaCache {
       (await open(`${path}.new`).catch(ignoreAbsent)) ?? (await open(path).catch(ignoreAbsent))
     if (file === undefined) return
     try {
-      for (let at = 0; ; ) {
+      for (let [at, skip] = [0, request.skip]; ; ) {
         await reach(at)
         const head = await readAt(file, at, headBytes)
         if (head.length < headBytes) return
         const { start, outputBytes, partBytes } = decodeHead(head)
         const end = at + headBytes + bodyBytesOf({ partBytes })
+        if (skip > 0 && start + outputBytes > offset) {
+          yield head
+          at += headBytes + skip
+          skip = 0
+        }
         for (; at < end && start + outputBytes > offset; at += chunkBytes)
           yield await readAt(file, at, Math.min(chunkBytes, end - at))
         at = end

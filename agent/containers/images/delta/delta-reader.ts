@@ -1,6 +1,7 @@
 // Rebuilds a layer's archive from a delta and its base (delta-format.ts). The caller must verify the result.
 
 import { type ZstdOptions, zstdDecompressSync } from 'node:zlib'
+import { equal } from '../../../../core/base/equal.ts'
 import { reasonOf } from '../../../../core/base/error.ts'
 import {
   bodyBytesOf,
@@ -17,6 +18,11 @@ import {
 } from './delta-format.ts'
 import { applyNearMatches } from './near-matches.ts'
 
+/** The segment that is arriving. If the transfer is interrupted, the next one can omit its `filled` bytes. */
+export interface Arrival {
+  segment?: { readonly head: SegmentHead; readonly body: Buffer; filled: number } | undefined
+}
+
 /** Small files are passed on together, because each chunk costs the caller a write. */
 const chunkBytesMin = 256 * 1024
 
@@ -28,9 +34,10 @@ export async function* readDelta(
   base: DeltaBase,
   delta: AsyncIterable<Uint8Array>,
   offset: number,
+  arrival: Arrival = {},
 ): AsyncGenerator<Uint8Array> {
   let nextOffset = offset
-  for await (const [head, body] of segmentsOf(delta)) {
+  for await (const { head, body } of segmentsOf(delta, arrival)) {
     if (head.start > nextOffset) throw invalidDelta('a segment is missing')
     let [at, parts, partBytes] = [head.start, [] as Uint8Array[], 0]
     for await (const bytes of decodeSegment(base, head, body)) {
@@ -50,20 +57,27 @@ export async function* readDelta(
 /** Ignores an incomplete last segment, which leaves the archive incomplete. */
 async function* segmentsOf(
   delta: AsyncIterable<Uint8Array>,
-): AsyncGenerator<readonly [SegmentHead, Buffer]> {
-  let [buffer, filled] = [Buffer.alloc(headBytes), 0]
-  let head: SegmentHead | undefined
+  arrival: Arrival,
+): AsyncGenerator<NonNullable<Arrival['segment']>> {
+  const start = { body: Buffer.alloc(headBytes), filled: 0 }
   for await (const bytes of delta) {
     for (let at = 0; at < bytes.length; ) {
-      const part = bytes.subarray(at, at + buffer.length - filled)
-      buffer.set(part, filled)
+      const into = (start.filled === headBytes && arrival.segment) || start
+      const part = bytes.subarray(at, at + into.body.length - into.filled)
+      into.body.set(part, into.filled)
       at += part.length
-      filled += part.length
-      if (filled < buffer.length) continue
-      if (head !== undefined) yield [head, buffer]
-      head = head === undefined ? decodeHead(buffer) : undefined
-      buffer = Buffer.allocUnsafe(head ? bodyBytesOf(head) : headBytes)
-      filled = 0
+      into.filled += part.length
+      if (into.filled < into.body.length) continue
+      const head = decodeHead(start.body)
+      if (into === start) {
+        arrival.segment ??= { head, body: Buffer.allocUnsafe(bodyBytesOf(head)), filled: 0 }
+        if (!equal(arrival.segment.head, head))
+          throw invalidDelta('it has changed since its interruption')
+      } else {
+        arrival.segment = undefined
+        start.filled = 0
+        yield { ...into, head }
+      }
     }
   }
 }
