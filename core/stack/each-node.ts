@@ -4,6 +4,7 @@ import { hasNodes, nodesOfAny } from '../control/absence.ts'
 import { supports } from '../object/agent-capability.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { eachNodeKey, isOnEachNode } from '../object/node-scope.ts'
+import { pullPolicyOf } from '../object/pull-policy.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { RevisionService, StackContent } from '../object/stack-revision.ts'
 import { trafficProfileOf } from '../object/traffic-profile.ts'
@@ -44,20 +45,34 @@ export function unmatchedWarnings(view: View, specs: readonly ServiceSpec[]): re
 /** Says why the nodes of a metered fleet cannot receive a new image as deltas. */
 export function wholeLayerWarnings(view: View, { steps }: StackPlan): readonly string[] {
   if (trafficProfileOf(view.cluster()) !== 'metered') return []
-  const specs = steps.flatMap((step) => {
+  const changed = steps.flatMap((step) => {
     if (step.type !== 'service' || step.before === undefined) return []
     const { spec } = step.wanted
     const isNew =
       step.hasNewImage || spec.task.container.image !== step.before.spec.task.container.image
-    return isNew && isOnEachNode(spec.labels) ? [spec] : []
+    return isNew && isOnEachNode(spec.labels) ? [step.wanted] : []
   })
+  const specs = changed.map(({ spec }) => spec)
   const boxes = nodesOfAny(view, specs).filter((node) => !isManager(node))
   if (boxes.length === 0) return []
   const managers = view.all('node').filter(isManager)
   const lacks = (node: Node): boolean => !supports(node, 'layer-deltas')
   const lacking = managers.every(lacks) ? managers : boxes.filter(lacks)
   const byRuntime = Map.groupBy(lacking, ({ description }) => description?.runtime === 'docker')
-  return [...byRuntime].map(([isDocker, nodes]) => {
+  // A deployment pins an image unless the manager cannot reach its registry, or is told not to ask.
+  const [unknown] = changed.filter(
+    ({ spec, imageId }) =>
+      imageId === undefined &&
+      !spec.task.container.image.includes('@') &&
+      pullPolicyOf(spec.labels) === 'always',
+  )
+  const ofImage =
+    unknown && lacking !== managers
+      ? [
+          `The image ${unknown.spec.task.container.image} is neither pinned nor on the manager. Unless a manager can pull it or you run "agent image push", the boxes download each changed layer whole.`,
+        ]
+      : []
+  const ofNodes = [...byRuntime].map(([isDocker, nodes]) => {
     const [cause, remedy] = isDocker
       ? ['Docker', 'Only the built-in runtime transfers just the changes.']
       : ['an older agent', 'After "agent upgrade", only the changes are transferred.']
@@ -65,6 +80,7 @@ export function wholeLayerWarnings(view: View, { steps }: StackPlan): readonly s
       ? `The boxes download each changed layer whole, because the manager runs ${cause}. ${remedy}`
       : `Boxes with ${cause} download each changed layer whole (${describe(nodes)}). ${remedy}`
   })
+  return [...ofImage, ...ofNodes]
 }
 
 /** Names the nodes that lose the whole stack. If a service keeps no node, its constraints have a mistake. */

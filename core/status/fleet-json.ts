@@ -1,11 +1,13 @@
 // Summarizes a fleet in one line, and lists the nodes behind each of its numbers.
 
+import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { formatTime } from '../base/time.ts'
 import { type NodeRevision, nodeRevisionsOf } from '../control/version/node-revisions.ts'
 import type { FleetNode } from '../control/version/node-states.ts'
 import { fleetsOf, nodeStates, nodeStatesOf } from '../control/version/node-states.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { nodeName } from '../object/node.ts'
 import type { BoxWait } from '../object/service.ts'
 import { windowLabel } from '../object/window.ts'
@@ -13,6 +15,7 @@ import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { fleetPhrases } from './fleet-phrases.ts'
 import type { FleetRow } from './overview.ts'
+import { shownDownload } from './task-download.ts'
 
 export interface FleetNodeJson {
   readonly ID: string
@@ -51,7 +54,9 @@ export function formatFleet(view: View, stack: string, nowMs: number): FleetJson
   return {
     ...summarize(view, stack, nodes),
     Nodes: nodes
-      .map((each) => formatNode(each, revisions.get(each.node)))
+      .map((each) =>
+        formatNode(each, revisions.get(each.node), downloadOn(view, each.node.id, stack)),
+      )
       .sort((a, b) => (a.Name < b.Name ? -1 : 1)),
   }
 }
@@ -77,7 +82,11 @@ export function formatFleets(view: View, nowMs: number): readonly FleetSummaryJs
     .map((stack) => summarize(view, stack, nodeStatesOf(view, stack, nowMs)))
 }
 
-function formatNode(entry: FleetNode, revision: NodeRevision | undefined): FleetNodeJson {
+function formatNode(
+  entry: FleetNode,
+  revision: NodeRevision | undefined,
+  download = '',
+): FleetNodeJson {
   const { node, state, task, wait } = entry
   const mixture = revision?.isMixed && state === 'held' ? 'it runs parts of several revisions' : ''
   return {
@@ -85,7 +94,7 @@ function formatNode(entry: FleetNode, revision: NodeRevision | undefined): Fleet
     Name: nodeName(node),
     State: state,
     Revision: revision?.number ?? 0,
-    Message: [failureText(entry) || waitText(entry), mixture].filter(Boolean).join('; '),
+    Message: [failureText(entry) || waitText(entry), download, mixture].filter(Boolean).join('; '),
     ...(wait && { Wait: wait.failure === undefined ? wait.type : 'failure' }),
     ...(wait?.opensAtMs && { OpensAt: formatTime(wait.opensAtMs) }),
     TaskID: task?.id ?? '',
@@ -93,6 +102,14 @@ function formatNode(entry: FleetNode, revision: NodeRevision | undefined): Fleet
     ...(entry.hasOutage && { HasOutage: true }),
     ...(node.status.state === 'down' && { IsDown: true }),
   }
+}
+
+/** A box downloads the images of a release before it gets the release's tasks. */
+function downloadOn(view: View, nodeId: NodeId, stack: string): string | undefined {
+  return view
+    .tasksOfNode(nodeId)
+    .filter(({ serviceLabels }) => serviceLabels[namespaceLabel] === stack)
+    .flatMap((task) => shownDownload(view, task)?.message ?? [])[0]
 }
 
 /** Says when a held node will start. */

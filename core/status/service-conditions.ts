@@ -183,7 +183,7 @@ function updatePaused(
       subject: spec.name,
       serviceId: id,
       title: `${spec.name}: ${isBack ? 'rollback' : 'update'} paused`,
-      message: `${spec.name}: ${asSentence(oneLine(pauseCauseOf(status.message)))} The ${isBack ? 'rollback' : 'update'} is paused, and ${progress}${running}.`,
+      message: `${spec.name}: ${asSentence(oneLine(pauseCauseOf(status.message)))} The ${isBack ? 'rollback' : 'update'} is paused${slots.length === 0 ? '' : `, and ${progress}${running}`}.`,
       sinceMs: service.updatedAtMs,
       isUrgent: false,
       follows: [],

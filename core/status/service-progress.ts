@@ -4,6 +4,7 @@
 
 import { minuteMs, nsPerMs } from '../base/time.ts'
 import { attendanceOf, isAwaitingNodes } from '../control/absence.ts'
+import { downloadTasksOf } from '../control/fleet/downloads.ts'
 import { hasCompleted, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
 import { isUnderWay, updateConfigOf } from '../control/update-settings.ts'
@@ -196,6 +197,11 @@ function serviceDeviationOf({ view, service }: Subject, missingCount: number): s
     (presentCount + comingCount === 0 || waits.some(({ failure }) => failure))
   )
     return undefined
+  const fetching = downloadTasksOf(view, service.id).filter(
+    ({ status }) => status.state === 'preparing',
+  )
+  if (fetching.length > 0)
+    return `the new image is on its way to ${formatCount(fetching.length, 'node')}`
   return isAwaitingNodes(view, service)
     ? 'none of its nodes is available, so the new version has not been tried'
     : 'the new tasks are being monitored'

@@ -155,7 +155,7 @@ t.test('a new image for a metered fleet names the reason for whole layers', asyn
     const plugins = isNew ? reportedFeatures(runtime) : []
     Object.assign(node.description, { runtime, engine: { ...node.description.engine, plugins } })
   }
-  const next = onEachNode('good:2')
+  const next = onEachNode(`good:2@sha256:${'a'.repeat(64)}`)
   t.notMatch(warningsOf(next), /whole/)
   cluster.view.cluster().spec.labels[trafficProfileLabel] = 'metered'
   const manager = cluster.view.all('node').find(isManager).description.hostname
@@ -168,6 +168,7 @@ t.test('a new image for a metered fleet names the reason for whole layers', asyn
   t.match(warningsOf(next), /with Docker download .* \(a\).*with an older agent download .* \(b\)/)
   for (const box of ['a', 'b']) setRuntime(box, 'embedded')
   t.notMatch(warningsOf(next), /whole/)
+  t.match(warningsOf(onEachNode('good:2')), /good:2 is neither pinned nor on the manager/)
 })
 
 t.test('a box with an older agent gets no task, and does not undo the deployment', async (t) => {

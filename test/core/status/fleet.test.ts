@@ -212,3 +212,16 @@ t.test('boxes that keep going down do not postpone their alert forever', async (
   for (const boxes of ['abcd', ...'efghi']) fleet.cut(...boxes).run(40)
   t.equal(titles().length, 1)
 })
+
+t.test('the download of a box that waits for its turn is visible', async (t) => {
+  const shops = new Shops('ab').settle(shop(1))
+  shops.cluster.pullMsOf = (name) => (name === 'b' ? 100_000 : 0)
+  shops.deploy(shop(2))
+  const { Nodes } = shops.run(60).fleet
+  t.match(
+    Nodes.map(({ Message }) => Message),
+    [/^$/, /^downloading .* from registry/],
+  )
+  const { transitions } = conditionsOf(shops.cluster.view, { nowMs: shops.cluster.nowMs })
+  t.notMatch(transitions.map(({ message }) => message).join(), /being monitored/)
+})
