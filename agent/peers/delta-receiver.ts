@@ -3,6 +3,7 @@
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { collectEagerly } from '../../net/native/gc-pressure.ts'
+import { optimizeHotLoops } from '../base/small-machine.ts'
 import { readBase } from '../containers/images/delta/delta-format.ts'
 import { type Arrival, readDelta } from '../containers/images/delta/delta-reader.ts'
 import type { UnpackedLayers } from '../containers/neighbor-images.ts'
@@ -39,11 +40,12 @@ export async function* applyResponse(
       onBytes()
     }
   }
-  const stopCollecting = collectEagerly()
+  const [stopCollecting, stopOptimizing] = [collectEagerly(), optimizeHotLoops()]
   try {
     yield* readDelta(base, delta(), offset, arrival)
   } finally {
     stopCollecting()
+    stopOptimizing()
   }
 }
 

@@ -8,6 +8,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import { collectEagerly } from '../../net/native/gc-pressure.ts'
 import { exists } from '../base/async-files.ts'
+import { optimizeHotLoops } from '../base/small-machine.ts'
 import { DeltaCache } from '../containers/images/delta/delta-cache.ts'
 import { type LayerFile, readBase } from '../containers/images/delta/delta-format.ts'
 import { rateBase, writeDelta } from '../containers/images/delta/delta-writer.ts'
@@ -89,7 +90,7 @@ export class DeltaSender {
   async *#compute(diffId: string, base: string, isThorough: boolean): AsyncGenerator<Uint8Array> {
     const old = await readBase(this.#layers.directoryOf(base))
     let sizeBytes = 0
-    const stopCollecting = collectEagerly()
+    const [stopCollecting, stopOptimizing] = [collectEagerly(), optimizeHotLoops()]
     try {
       for await (const segment of writeDelta(old, this.#layers.directoryOf(diffId), {
         isThorough,
@@ -99,6 +100,7 @@ export class DeltaSender {
       }
     } finally {
       stopCollecting()
+      stopOptimizing()
     }
     this.#log('info', 'image.delta-made', { layer: diffId, base, bytes: sizeBytes })
   }
