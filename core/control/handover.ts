@@ -184,6 +184,11 @@ function awaitsDependencies(
   if (isWaitingVersion(task) && isRolledBack(service) && isDirty(service, task)) return true
   const wait = findWait(pass, service, task.hold.isAgain, task.nodeId)
   const { hold, status, ...rest } = task
+  if (wait?.isFailing && isWaitingVersion(task) && blocksFallback(pass, task)) {
+    pass.draft.put<Task>({ ...task, desiredState: 'remove' })
+    putTask(pass, service, { slot: task, desiredState: nextStateOf(service), from: task })
+    return true
+  }
   if (wait !== undefined) {
     // Until the task is ready, its status shows the task's own progress. The message that says what
     // the task is waiting for is shown only afterwards.
@@ -210,6 +215,22 @@ function awaitsDependencies(
   const isTold = status.state === 'ready'
   pass.draft.put<Task>({ ...rest, status: isTold ? plain : status, desiredState: hold.next })
   return true
+}
+
+/** Reports whether the waiting task may have the room that an old version needs on its node. Its successor queues behind that version. */
+function blocksFallback(pass: ControlPass, task: Task): boolean {
+  const { draft } = pass
+  const { nodeId, createdAtMs } = task
+  if (nodeId === undefined || !isPlaced(task)) return false
+  return draft
+    .tasksOfNode(nodeId)
+    .some(
+      (other) =>
+        isWanted(other) &&
+        other.createdAtMs > createdAtMs &&
+        draft.get('service', other.serviceId)?.fallbacks?.[nodeId] !== undefined &&
+        isUnschedulable(pass, other),
+    )
 }
 
 /**

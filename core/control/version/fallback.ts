@@ -54,7 +54,16 @@ export function fallBackNodes(pass: ControlPass, stored: Service): void {
     // No event marks the time at which a dependency stops excusing an unhealthy task.
     if (state.type === 'failed' && !state.isBlamed && !state.hasProved && !state.wasFailing)
       pass.wake(draft.nowMs + recoveryMsMax)
-    const plan = planFallback(draft, offered, state, draft.nowMs)
+    // The fallback of another service may have taken back the room in which this version has crashed.
+    const isDisplaced =
+      state.type === 'blocked' &&
+      state.obstacle.type === 'unfit' &&
+      !state.isCovered &&
+      draft
+        .tasksOfNode(node.id)
+        .some(({ serviceId }) => draft.get('service', serviceId)?.fallbacks?.[node.id])
+    const failedTries = isDisplaced ? state.tries.filter(hasCrashed) : state.failedTries
+    const plan = planFallback(draft, offered, { ...state, failedTries }, draft.nowMs)
     if (plan?.type !== 'possible' || !mayStayOnNode(pass, service, plan.failed)) continue
     if (!isDue(offered, state)) continue
     const fallback = {

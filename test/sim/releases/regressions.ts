@@ -1322,4 +1322,36 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'crash', key: 'db', node: 'b' },
     ],
   },
+  'a version that loses its room to a fallback falls back too': {
+    isFleet: true,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'api', kind: 'server', needs: { db: 'started' }, memoryGiB: 2 },
+      { key: 'web', kind: 'server', needs: { api: 'healthy' } },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: { z: 'faulty' },
+    steps: [
+      { do: 'release', keys: ['api', 'web'], isShifting: true, thenS: 1 },
+      { do: 'release', keys: ['db', 'api'], isShifting: true, thenS: 4 },
+      { do: 'agents' },
+    ],
+  },
+  'a waiting version leaves its room to the fallback of its dependency': {
+    isFleet: true,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, memoryGiB: 2 },
+      { key: 'api', kind: 'server', needs: { db: 'started' }, memoryGiB: 2 },
+      { key: 'web', kind: 'server', needs: { db: 'started', api: 'healthy' } },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: { z: 'faulty' },
+    steps: [
+      { do: 'release', keys: ['api', 'web'], isShifting: true, thenS: 1 },
+      { do: 'release', keys: ['db', 'api'], isShifting: true, thenS: 4 },
+      { do: 'agents' },
+    ],
+  },
 }
