@@ -2,7 +2,6 @@
 // predecessor in many addresses, which interrupt the exact matches that zstd finds, but differ by few
 // distinct amounts. Each kind of number has its own stream, because that compresses best.
 
-import { setImmediate } from 'node:timers/promises'
 import { invalidDelta } from './delta-format.ts'
 
 export interface NearMatches {
@@ -164,7 +163,7 @@ async function* alignments(
   for (let at = 0, pauseAt = 0; at + seedBytes <= data.length; ) {
     if (at >= pauseAt) {
       pauseAt = at + turnBytes
-      await setImmediate()
+      await new Promise(setImmediate)
     }
     if (data[at] === old[at + distance]) {
       at++
