@@ -114,6 +114,22 @@ t.test('boxes get only the changes, across a skipped release, from one computati
   t.same([count('image.delta-made'), count('image.delta-unused')], [1, 0])
 })
 
+t.test(
+  'a larger file with the same path in another image does not displace the base',
+  async (t) => {
+    const { manager, add } = await openFleet(t)
+    const layerWith = (...parts: Buffer[]) =>
+      tarOf([{ path: 'app', content: Buffer.concat(parts) }])
+    const [program, box] = [noise('program', 200_000), await add()]
+    const [old, next] = [layerWith(program), layerWith(program, noise('added', 1_000))]
+    const other = layerWith(noise('other', 400_000))
+    for (const layer of [old, other]) await Promise.all([manager.load(layer), box.load(layer)])
+    await manager.load(next)
+    const bytes = await box.bring(next)
+    t.ok(bytes < 20_000, `${bytes} bytes`)
+  },
+)
+
 t.test('an interrupted delta resumes', async (t) => {
   const { manager, add, link } = await openFleet(t)
   const [old, next] = [layerOf(1), layerOf(2, { addedBytes: 4_000_000 })]

@@ -27,12 +27,16 @@ const params = {
   [constants.ZSTD_c_checksumFlag]: 1,
 }
 
-/** Returns the bytes of the layer's files that have a predecessor in the base. Those of another size count half. */
+/**
+ * Returns the bytes of the layer's files that have a predecessor in the base. A file of another size counts
+ * at most half, and less the more the sizes differ, so that a larger unrelated file loses against the older version.
+ */
 export function rateBase(base: Pick<DeltaBase, 'files'>, files: readonly LayerFile[]): number {
   const find = predecessorFinder(base)
   return files.reduce((sum, file) => {
     const { size = 0 } = base.files[find(file) ?? -1] ?? {}
-    return sum + (size === file.size ? size : Math.min(size, file.size) / 2)
+    if (size === file.size) return sum + size
+    return sum + (file.size * Math.min(size, file.size)) / Math.max(size, file.size) / 2
   }, 0)
 }
 
