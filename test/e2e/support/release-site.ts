@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import type { Test } from 'tap'
 import type { ProcessResult } from '../../../scripts/process.ts'
 import { type Agent, type AgentOptions, agentCommand, startAgent } from '../../support/agent.ts'
-import { startEngine } from '../../support/engine.ts'
+import { type EngineOptions, startEngine } from '../../support/engine.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -27,12 +27,13 @@ export async function openReleaseSite(
   t: Test,
   start: (host: Host, options: AgentOptions) => Promise<Agent> = startAgent,
   spares = 0,
+  engineOptions: EngineOptions = {},
 ): Promise<Cluster> {
   const lab = await openLab({ hosts: 4 + spares })
   t.teardown(() => lab.close())
   const agents = await Promise.all(
     lab.hosts.map(async (host, at) =>
-      start(host, at === 1 ? { engine: await startEngine(host) } : {}),
+      start(host, at === 1 ? { engine: await startEngine(host, engineOptions) } : {}),
     ),
   )
   const cluster = new Cluster({ lab, agents, engines: [] })
