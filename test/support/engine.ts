@@ -17,6 +17,8 @@ export interface EngineOptions {
   readonly config?: object
   /** Another directory for the images, containers and volumes. */
   readonly dataRoot?: string
+  /** Changes the command line, for example to start the engine in a cgroup. */
+  readonly wrap?: (command: readonly string[]) => readonly string[]
 }
 
 /** Starts an engine on the host and waits until it responds. */
@@ -66,7 +68,7 @@ export class Engine {
     this.#bootOfStart = this.host.boots
     writeFileSync(path('docker.json'), JSON.stringify(this.#options.config ?? {}))
     const daemon = this.host.start('dockerd', [
-      'dockerd',
+      ...(this.#options.wrap?.(['dockerd']) ?? ['dockerd']),
       ...['--config-file', path('docker.json'), '--host', this.url],
       ...['--data-root', this.#options.dataRoot ?? path('data'), '--exec-root', path('exec')],
       ...['--pidfile', path('docker.pid')],

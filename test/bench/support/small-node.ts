@@ -2,7 +2,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { daemonEnvironment } from '../../../agent/daemon/service-unit.ts'
-import { type Agent, startAgent } from '../../support/agent.ts'
+import { type Agent, type AgentOptions, startAgent } from '../../support/agent.ts'
 import type { Host } from '../../support/lab.ts'
 import { builtAgent } from './contenders.ts'
 import type { MemoryCap } from './memory-cap.ts'
@@ -19,6 +19,7 @@ const sampleMs = 20
 export async function startSmallNode(
   host: Host,
   { cap, limitBytes, signal }: { cap: MemoryCap; limitBytes: number; signal: AbortSignal },
+  { flags = [], env }: Pick<AgentOptions, 'flags' | 'env'> = {},
 ): Promise<Agent> {
   const path = `${host.directory}/meminfo`
   const update = (flag: string): void => {
@@ -34,7 +35,8 @@ export async function startSmallNode(
   signal.addEventListener('abort', () => clearInterval(timer))
   const { code, stderr } = await host.run(['mount', '--bind', path, '/proc/meminfo'])
   if (code !== 0) throw new Error(stderr)
-  return await startAgent(host, { command: cap.wrap([builtAgent()]), env: daemonEnvironment })
+  const command = cap.wrap([builtAgent()])
+  return await startAgent(host, { command, flags, env: { ...daemonEnvironment, ...env } })
 }
 
 /** Returns the usage of each cgroup during `work`. */

@@ -9,6 +9,7 @@
 //   'scatter' makes each later operation on a container take a random, longer time
 //   'hurry'   undoes 'scatter'
 //   'cut'     silences every twentieth worker
+//   'request-images' makes each later task request its image from the manager (crowd-images.ts)
 //
 // The workers share one member table, because real workers would keep their copies on separate
 // machines.
@@ -37,9 +38,10 @@ import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { createPeers, type Peers } from '../../../net/cluster/peers.ts'
 import type { Identity } from '../../../net/secure/handshake.ts'
 import { parseJoinToken } from '../../../net/secure/join-token.ts'
+import { createImageRequester, type ReceivedDelta } from './crowd-images.ts'
 import { cpuMs, v8Threads } from './process-usage.ts'
 
-export type CrowdOrder = 'count' | 'begin' | 'join' | 'scatter' | 'hurry' | 'cut'
+export type CrowdOrder = 'count' | 'begin' | 'join' | 'scatter' | 'hurry' | 'cut' | 'request-images'
 
 /** The state of the crowd, as reported to the parent. */
 export interface CrowdState {
@@ -55,6 +57,8 @@ export interface CrowdState {
   readonly v8Ms: number
   /** When each worker's last session was opened, in ms since 1970. */
   readonly welcomedAtMs: readonly number[]
+  /** The deltas that the workers have received completely. */
+  readonly deltas: readonly ReceivedDelta[]
   /** The most recent error of a join or session. */
   readonly lastError: string
 }
@@ -82,6 +86,8 @@ let trust: Trust | undefined
 let lastError = ''
 let messages = 0
 let scatterMs = 0
+let isRequestingImages = false
+const deltas: ReceivedDelta[] = []
 
 const log = (): void => {}
 function fail(error: unknown): void {
@@ -90,7 +96,10 @@ function fail(error: unknown): void {
 }
 
 /** Returns an executor that pretends to run containers. */
-function makeExecutor(): Executor {
+function makeExecutor(peers: Peers): Executor {
+  const requestImage = createImageRequester((kind, header) =>
+    peers.openStream(present(trust?.managers()[0], 'a manager').id, kind, header),
+  )
   const pause = async (ms: number, signal: AbortSignal): Promise<void> =>
     clock.sleep(ms + Math.random() * scatterMs, signal)
   const openQueue = (): Readable => new Readable({ objectMode: true, read: () => {} })
@@ -106,6 +115,8 @@ function makeExecutor(): Executor {
     describe: () => Promise.reject(new CodedError('internal', 'the crowd describes itself')),
     prepare: async (task, signal) => {
       await pause(prepareMs, signal)
+      if (isRequestingImages)
+        await requestImage(task.spec.container.image).then((own) => deltas.push(...own), fail)
       for (const { name } of task.volumes ?? []) {
         if (volumes.has(name)) continue
         volumes.set(name, Date.now() + Math.random())
@@ -275,7 +286,7 @@ function openWorker(
   learn()
   const host = new WorkerHost({
     machine,
-    executor: makeExecutor(),
+    executor: makeExecutor(peers),
     ingress: { setTable: () => {}, setHosts: () => {}, drain: async () => {} },
     clock,
     log,
@@ -352,6 +363,7 @@ function state(): CrowdState {
     tasks: workers.reduce((sum, { machine }) => sum + machine.reports().length, 0),
     welcomedAtMs: workers.map(({ welcomedAtMs }) => welcomedAtMs),
     messages,
+    deltas,
     lastError,
   }
 }
@@ -381,6 +393,7 @@ process.on('message', (order: CrowdOrder) => {
   if (order === 'begin') joinAll(Number(countText), Number(firstText)).catch(fail)
   if (order === 'scatter') scatterMs = scatterMsMax
   if (order === 'hurry') scatterMs = 0
+  if (order === 'request-images') isRequestingImages = true
   if (order === 'cut')
     for (const [at, { client }] of workers.entries()) if (at % 20 === 0) client.close()
   // Late workers get negative numbers, so that their names differ from those of the initial
