@@ -5,6 +5,7 @@
 import { createHash } from 'node:crypto'
 import { digestOf } from '../../../agent/base/sha256.ts'
 import { parseImageDocument } from '../../../agent/containers/images/image-config.ts'
+import { architectureName } from '../../../agent/containers/images/platform.ts'
 import {
   answers,
   contentOf,
@@ -47,8 +48,9 @@ export function createImageRequester(
   }
   return async (name) => {
     const { tag: _, ...pinned } = present(parseImage(name), 'an image')
-    const request = { image: formatImage(pinned), isByLayer: true, isPull: true }
+    const request = { image: formatImage(pinned), isByLayer: true, pullFor: architectureName() }
     const pull = await ask(request, answers.pull)
+    await pull.stream.write(Uint8Array.of(answers.pull))
     const digest = present(/sha256:\w+/.exec(await readText(pull.content))?.[0], 'a digest')
     pull.stream.reset()
     const image = formatImage({ ...pinned, digest })
