@@ -53,6 +53,7 @@ import {
 import { isRolledBack } from './source-deployment.ts'
 import { isDirty } from './task-change.ts'
 import { nextStateOf, updateConfigOf } from './update-settings.ts'
+import { isFrozenOn, serviceOn } from './version/node-version.ts'
 import { needsHealth, servingOf, trialMsOf, trialStartMs } from './version/trial.ts'
 
 /**
@@ -103,6 +104,22 @@ export function handOver(pass: ControlPass, service: Service): void {
       startWhenAllowed(pass, { service, slot, task: before, summary })
     }
   }
+}
+
+/**
+ * Starts the prepared successor of a task that has stopped on a box, without examining the other boxes. A box
+ * without a manager does the same by itself (core/machine/task-handover.ts).
+ */
+export function handOverOn(pass: ControlPass, { serviceId, nodeId }: Task): void {
+  const { draft } = pass
+  const [stored, node] = [draft.get('service', serviceId), draft.get('node', nodeId ?? '')]
+  if (stored === undefined || node === undefined || isFrozenOn(stored, node.id)) return
+  const [own, service] = [{ ...pass, cohort: [node] }, serviceOn(draft, stored, node.id)]
+  const [task, ...others] = tasksIn(own, service).filter(({ status }) => !isEnded(status.state))
+  const isPrepared =
+    task?.status.state === 'ready' && task.hold === undefined && others.length === 0
+  if (isPrepared && !isDirty(service, task) && mayStayOnNode(own, service, task))
+    handOver(own, service)
 }
 
 /** Reports whether the slot has no task to start and none to stop, which is true for most slots. */

@@ -8,10 +8,12 @@ import type { Random } from '../base/random.ts'
 import { estimateSize } from '../base/size.ts'
 import type { ControlContext } from '../control/controller.ts'
 import { downloadsIdOf } from '../control/fleet/downloads.ts'
+import { handOverOn } from '../control/handover.ts'
 import { runControllers } from '../control/pipeline.ts'
 import { holdsNodes } from '../control/version/node-version.ts'
-import { isEnded } from '../object/task.ts'
+import { isEnded, type Task } from '../object/task.ts'
 import type { Change } from '../store/change.ts'
+import { tryWrite } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { CertificateRunner } from './certificate-runner.ts'
 import { dirtyServices } from './dirty.ts'
@@ -57,6 +59,9 @@ export class ControllerRunner {
   readonly #sizes = new Map<ServiceId, number>()
   /** The number of unfinished tasks of each global service. These run in rounds (fleet-pace.ts). */
   readonly #global = new Map<ServiceId, number>()
+  /** The tasks that have stopped for a fleet's release. Their successors start without a round. */
+  #replaced: Task[] = []
+  #isHandingOver = false
   readonly #groups = new GroupRunner()
   #leadingSinceMs = -Infinity
 
@@ -100,6 +105,7 @@ export class ControllerRunner {
 
   end(): void {
     this.#wakes.clear()
+    this.#replaced = []
     this.#groups.wakeAtMs = Infinity
     this.#options.certificates.end()
   }
@@ -135,13 +141,23 @@ export class ControllerRunner {
     const mayWait = isReport
       ? !changes.some(isOfEnded)
       : changes.every((change) => isOfJoining(newest, change))
-    const isProgress = isReport && !changes.some(leavesGap)
+    const gaps = isReport ? changes.flatMap(gapOf) : []
+    const isProgress =
+      this.#isHandingOver || (isReport && gaps.every((task) => this.#isReplaced(task)))
+    if (isProgress) this.#replaced.push(...gaps)
     for (const id of dirtyServices(newest, changes)) {
       const service = newest.get('service', id) ?? newest.get('service', downloadsIdOf(id))
       const isRelease = isProgress && holdsNodes(service ?? {})
       const paceMs = isRelease ? this.#context.pace.progressMs : mayWait ? this.#paceMs(id) : 0
       this.#wake(id, nowMs + paceMs)
     }
+  }
+
+  #isReplaced({ serviceId, desiredState, status }: Task): boolean {
+    const { store, pace } = this.#context
+    const isRelease =
+      pace.progressMs > 0 && holdsNodes(store.newest.get('service', serviceId) ?? {})
+    return isRelease && desiredState === 'shutdown' && status.state === 'shutdown'
   }
 
   /**
@@ -170,6 +186,7 @@ export class ControllerRunner {
   run(nowMs: number): void {
     const { store, raft, isReady, bugs } = this.#context
     const { certificates } = this.#options
+    if (this.#replaced.length > 0 && isReady()) this.#handOver(nowMs)
     for (let pass = 0; pass < passesMax && isReady(); pass++) {
       // The groups come first, so that a drain starts a move before it evicts the tasks.
       if (this.#groups.wakeAtMs <= nowMs) this.#runGroups(nowMs)
@@ -202,6 +219,29 @@ export class ControllerRunner {
       if (!isTaken) for (const id of due) this.#wake(id, nowMs + refusedMs)
       if (!isTaken && areCertificatesDue) certificates.retryAfter(refusedMs)
       for (const id of due) this.#measure(id)
+    }
+  }
+
+  /** If this fails or must wait, the round that the reports have requested does the same work. */
+  #handOver(nowMs: number): void {
+    const { store, raft, bugs } = this.#context
+    const { random, isHeard } = this.#options
+    const draft = store.draft({ index: raft.lastIndex + 1, nowMs })
+    const pass = {
+      draft,
+      random,
+      isHeard,
+      leadingSinceMs: this.#leadingSinceMs,
+      wake: () => undefined,
+    }
+    for (const task of this.#replaced.splice(0))
+      tryWrite({ draft, bugs }, `the handover of task ${task.id}`, () => handOverOn(pass, task))
+    const changes = draft.changes()
+    this.#isHandingOver = true
+    try {
+      if (changes.length > 0) this.#propose(changes, nowMs)
+    } finally {
+      this.#isHandingOver = false
     }
   }
 
@@ -293,10 +333,10 @@ function isOfEnded(change: Change): boolean {
   )
 }
 
-/** Reports whether a task has ended that may need a successor. A completed job and a download do not. */
-function leavesGap(change: Change): boolean {
-  if (change.type !== 'put' || change.object.kind !== 'task') return false
+/** Returns the task if it has ended and may need a successor. A completed job and a download do not. */
+function gapOf(change: Change): readonly Task[] {
+  if (change.type !== 'put' || change.object.kind !== 'task') return []
   const { status, jobIteration, downloadFor } = change.object
   const isDone = jobIteration !== undefined && status.state === 'complete'
-  return isEnded(status.state) && !isDone && downloadFor === undefined
+  return isEnded(status.state) && !isDone && downloadFor === undefined ? [change.object] : []
 }

@@ -21,7 +21,7 @@ export const recheckMs = 30_000
 /** How often the leader looks at a node that is silent, but not yet down. */
 export const silenceCheckMs = 500
 /** The trials of a large service end in groups, because each end costs a pass over all its tasks. */
-const grouping = { tasksPerMs: 1, msMax: 1_000 }
+const grouping = { tasksPerMs: 1, msMax: 2_000 }
 
 /** Returns the length of a trial. In an update, it is at least the delay, so that a failure between two steps counts. */
 export function trialMsOf(service: Service): number {

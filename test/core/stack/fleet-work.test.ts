@@ -149,6 +149,32 @@ t.test('each round of a rolling update examines the boxes only once', async (t) 
   t.equal(passes.size, new Set([...passes].map(({ nowMs }) => nowMs)).size)
 })
 
+t.test('a box whose old task has stopped starts the new one without a round', async (t) => {
+  const web = (image: string): Services => ({ web: onEachNode(everywhere(image)) })
+  const site = openFleet(20).settle(web('good:0_1'), { networks })
+  site.deploy(web('good:0_2'), { networks })
+  const desiredStates = (): string =>
+    site.cluster.view
+      .tasksOfService(site.service('web').id)
+      .filter(
+        ({ spec, desiredState }) =>
+          desiredState === 'shutdown' || spec.container.image === 'good:0_2',
+      )
+      .map(({ desiredState }) => desiredState)
+      .sort()
+      .join()
+  for (let ms = 0; ms < 60_000 && desiredStates() !== 'ready,shutdown'; ms++)
+    site.cluster.advance(1)
+  const { beginRound } = FleetPace.prototype
+  const rounds = t.capture(FleetPace.prototype, 'beginRound', beginRound)
+  let lastRounds = 0
+  for (let ms = 0; ms < 1_000 && desiredStates() === 'ready,shutdown'; ms++) {
+    site.cluster.advance(1)
+    lastRounds = rounds().length
+  }
+  t.same([desiredStates(), lastRounds], ['running,shutdown', 0])
+})
+
 t.test('the controllers of a cohort share one list of tasks until a task changes', async (t) => {
   const site = openFleet(3).settle({ web: everywhere('good:0') })
   const { view, nowMs } = site.cluster
