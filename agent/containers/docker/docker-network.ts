@@ -7,8 +7,8 @@
 //
 // Docker must never choose a container address, because Docker does not know which addresses other
 // nodes use. The network's allocation range therefore contains only the gateway. A helper network
-// has the overlay's name if that name is free. Each helper network has two labels, which the agent
-// uses to find the network and to hide it from listings.
+// has the overlay's name if that name is free and the engine is in no Swarm. Each helper network has
+// two labels, which the agent uses to find the network and to hide it from listings.
 
 import { derivedMac } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
@@ -375,14 +375,17 @@ export class HelperNetworks {
 
   /**
    * Creates the Docker network for an overlay, with the same name as the overlay. If that name is
-   * taken, part of the overlay's ID is appended.
+   * taken, part of the overlay's ID is appended. In a Swarm, every name counts as taken: a worker has
+   * Swarm's networks only while it runs their tasks, and later tasks would be attached to this network.
    */
   async #create(
     plan: Pick<NetworkPlan, 'id' | 'name'>,
     requestOf: (name: string) => JsonRecord,
     signal: AbortSignal,
   ): Promise<Pick<HelperNetwork, 'engineId' | 'name'>> {
-    const names = helperNames(plan)
+    const info = await this.#client.call({ method: 'GET', path: '/info' }, signal)
+    const state = text(record(record(info)['Swarm'])['LocalNodeState']) || 'inactive'
+    const names = helperNames(plan).slice(state === 'inactive' ? 0 : 1)
     for (const name of names) {
       const body = requestOf(name)
       try {
