@@ -3,6 +3,7 @@
 
 import { present } from '../base/assert.ts'
 import { equal } from '../base/equal.ts'
+import { endDelaysAround } from '../control/restart.ts'
 import type { Cluster } from '../object/cluster.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import {
@@ -83,7 +84,10 @@ export function releaseService(
   { id }: Extract<Command, { type: 'service.release' }>,
 ): CommandAnswer {
   const service = draft.get('service', id)
-  if (service !== undefined) release(draft, service)
+  if (service?.swarmHold !== undefined) {
+    release(draft, service)
+    endDelaysAround(draft, service)
+  }
   return { id, warnings: [] }
 }
 

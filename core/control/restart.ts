@@ -2,6 +2,7 @@
 // policy and its backoff are in schedule/restart-policy.ts.
 
 import { defined } from '../base/defined.ts'
+import { indexBy } from '../base/maps.ts'
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import type { Service } from '../object/service.ts'
 import {
@@ -23,6 +24,7 @@ import {
   stableMs,
   wasStable,
 } from '../schedule/restart-policy.ts'
+import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
@@ -80,6 +82,27 @@ export function endCrashSeries(pass: ControlPass, service: Service): void {
     const sinceMs = task.status.runningSinceMs ?? task.status.atMs
     if (isWitnessed(pass, task, { atMs: sinceMs + stableMs, periodMs: stableMs }))
       pass.draft.put<Task>({ ...task, restarts: { ...task.restarts, failures: 0 } })
+  }
+}
+
+/**
+ * Ends the restart delays and the crash series of all services that networks connect to this one, also
+ * through other services. Many programs exit while their database or backend is unreachable.
+ */
+export function endDelaysAround(draft: Draft, service: Service): void {
+  const networksOf = ({ spec }: Service) => spec.task.networks.map(({ target }) => target)
+  const users = indexBy(draft.all('service'), networksOf)
+  // The loop also visits the networks that it adds.
+  const networks = new Set(networksOf(service))
+  for (const network of networks) {
+    for (const user of users.get(network) ?? []) {
+      for (const each of networksOf(user)) networks.add(each)
+      for (const task of draft.tasksOfService(user.id)) {
+        if (!isWanted(task) || !task.restarts?.failures) continue
+        const due = task.startAtMs !== undefined && { startAtMs: draft.nowMs }
+        draft.put<Task>({ ...task, ...due, restarts: { ...task.restarts, failures: 0 } })
+      }
+    }
   }
 }
 

@@ -1,9 +1,10 @@
 // Tests in virtual time that an imported service has no task until its wait for Docker Swarm ends.
 
 import t from 'tap'
-import type { ServiceId } from '../../../core/base/id.ts'
+import { asId, type NetworkId, type ServiceId } from '../../../core/base/id.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { Site } from '../stack/support/site.ts'
+import { networkSpec } from './support/network-story.ts'
 import { create, open, places, service, spec, update } from './support/one-service.ts'
 
 const awaiting = (value: string, image = 'good'): ServiceSpec =>
@@ -94,3 +95,30 @@ t.test(
     t.equal(cluster.view.cluster()?.heldData, undefined)
   },
 )
+
+t.test('a release ends the restart delays of the services that networks connect', async (t) => {
+  const cluster = open()
+  const [back, front, apart] = ['back', 'front', 'apart'].map((name) => ({
+    target: asId<NetworkId>(cluster.submit({ type: 'network.create', spec: networkSpec(name) }).id),
+  }))
+  const on = (...all: (typeof back)[]) => ({ networks: all.flatMap((each) => each ?? []) })
+  const db = create(cluster, spec('good', on(back), { labels: awaiting('s,db=a').labels }))
+  const crashing = [
+    spec('crash:100', on(back, front), { name: 'app' }),
+    spec('crash:100', on(front), { name: 'proxy', mode: { type: 'global' } }),
+    spec('crash:100', on(apart), { name: 'other' }),
+  ].map((each) => create(cluster, each))
+  cluster.advance(65 * 60_000)
+  const restarts = (): readonly number[] =>
+    crashing.map((id) =>
+      Math.max(...cluster.view.tasksOfService(id).map((task) => task.restarts?.count ?? 0)),
+    )
+  const before = restarts()
+  cluster.submit({ type: 'service.release', id: db })
+  cluster.advance(8_000)
+  t.strictSame(
+    restarts().map((count, at) => count - (before[at] ?? 0)),
+    [3, 3, 0],
+    'they try at once, again at once, and again after 5 seconds',
+  )
+})
