@@ -47,6 +47,7 @@ import { followNetworks } from './vips.ts'
 import { recordBindOrigins } from './volume/bind-origins.ts'
 import { followFailoverLabel } from './volume/failover.ts'
 import { followPins } from './volume/pinned-directories.ts'
+import { spreadReplicas } from './volume/spread-replicas.ts'
 import { endOtherWriters, followVolumes } from './volume/volumes.ts'
 
 const controllers: readonly Controller[] = [
@@ -75,6 +76,7 @@ const controllers: readonly Controller[] = [
   endOtherWriters,
   claimReplicaVolumes,
   placeInheritingVolumes,
+  spreadReplicas,
   recordBindOrigins,
   followIngress,
   followNetworks,

@@ -126,7 +126,12 @@ function explainChoice(
     flags: `--constraint-add ${shellWord(constraint)}`,
     edit: `add ${constraint} to deploy.placement.constraints`,
   })
-  const reason = `${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, ${advice}.`
+  const { mode } = view.get('service', task.serviceId)?.spec ?? {}
+  const spread =
+    mode?.type === 'replicated' && mode.replicas > 1 && mode.replicas < names.length
+      ? ` To give each replica its own volume, exclude all but ${mode.replicas} of these nodes with node.hostname!=NODE.`
+      : ''
+  const reason = `${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, ${advice}.${spread}`
   return formatTaskWait({ type: 'choice', reason })
 }
 

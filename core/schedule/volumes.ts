@@ -5,7 +5,8 @@
 //      expresses the user's intent and can move the task, but a node failure cannot.
 //   2. Use another node with a volume of that name, preferably one in use, so that tasks sharing it run together.
 //   3. Use the node on which the user created the volume. If several nodes have such an unused volume, only the
-//      user knows which one holds the data, so the task waits for a constraint.
+//      user knows which one holds the data, so the task waits for a constraint, unless each of these nodes gets a
+//      replica (core/control/volume/spread-replicas.ts).
 //   4. If the volume exists but no location is allowed, the task waits. A new volume is created on any node.
 //
 // These rules do not apply to anonymous volumes, per-task volumes ({{.Task.ID}}), volumes of other

@@ -23,7 +23,12 @@ export function replicaSharingOf(view: View, { labels, task }: ServiceSpec): Rep
     if (!isDirectory && !isNodeVolume(mount)) return []
     const name = isDirectory ? cleanPath(source) : source
     const { isRemote = false, places = [] } = view.get('volume', name) ?? {}
-    const isSpread = places.filter(({ slots }) => slots.length > 0).length > 1
+    // Replicas prefer a volume that is written to, then one that was used, and then any other.
+    const ranks = places.map(({ slots, isUnclaimed }) =>
+      slots.length > 0 ? 0 : isUnclaimed ? 2 : 1,
+    )
+    const best = Math.min(...ranks)
+    const isSpread = ranks.filter((rank) => rank === best).length > 1
     const isPerTask = /\{\{[^}]*\.Task/.test(source)
     const isCommon = !isPerTask && !isSpread && !/\{\{[^}]*\.Node/.test(source)
     return isRemote ? [] : { name, isCommon, isContested: !isPerTask && !readOnly }
@@ -34,4 +39,20 @@ export function replicaSharingOf(view: View, { labels, task }: ServiceSpec): Rep
     contested: isSafe ? undefined : volumes.find(({ isContested }) => isContested)?.name,
     hasOwnData: volumes.some(({ isCommon }) => !isCommon),
   }
+}
+
+/**
+ * Reports whether each replicated service that mounts the volume has a replica for each of `count`
+ * nodes. Otherwise, some of these nodes may have outdated data, and only the user knows which.
+ */
+export function hasReplicasFor(
+  specs: readonly ServiceSpec[],
+  name: string,
+  count: number,
+): boolean {
+  return specs
+    .filter(({ task }) => task.container.mounts?.some(({ source }) => source === name))
+    .every(
+      ({ mode }) => mode.type !== 'replicated' || mode.replicas === 0 || mode.replicas >= count,
+    )
 }

@@ -1,0 +1,76 @@
+// Tests in virtual time that replicas keep the volumes that Docker Swarm has left on several nodes.
+
+import t from 'tap'
+import type { ServiceSpec } from '../../../../core/object/service.ts'
+import { replicaSharingOf } from '../../../../core/store/replica-sharing.ts'
+import { create, open, places, spec, update } from '../support/one-service.ts'
+import type { SmallCluster } from '../support/small-cluster.ts'
+
+const held = { 'skep.await-swarm': 'swarm1,web=abc' }
+
+function cache(replicas: number, more: Partial<ServiceSpec> = {}, readOnly = false): ServiceSpec {
+  const mounts = [{ type: 'volume', source: 'data', target: '/data', readOnly }] as const
+  const mode = { type: 'replicated', replicas } as const
+  return spec('good', { container: { image: 'good', mounts } }, { mode, ...more })
+}
+
+function makeVolume(cluster: SmallCluster, ...names: readonly string[]): void {
+  for (const name of names) {
+    cluster.worker(name).disk.make(['data'])
+    cluster.lookAtDisk(name)
+  }
+  cluster.advance(1_000)
+}
+
+for (const readOnly of [false, true]) {
+  const kind = readOnly ? 'read-only' : 'writable'
+  t.test(`each ${kind} volume gets a replica, also after an update`, async (t) => {
+    const cluster = open('n2', 'n3')
+    makeVolume(cluster, 'n2', 'n3')
+    const wanted = cache(2, {}, readOnly)
+    const id = create(cluster, wanted)
+    cluster.advance(5_000)
+    t.strictSame(places(cluster, id), ['good@n2', 'good@n3'])
+    update(cluster, id, { ...wanted, task: { ...wanted.task, forceUpdate: 1 } })
+    cluster.advance(60_000)
+    t.strictSame(places(cluster, id), ['good@n2', 'good@n3'])
+    t.equal(replicaSharingOf(cluster.view, wanted).common, undefined)
+  })
+}
+
+t.test('a volume that Swarm adds during the wait leaves the choice to the user', async (t) => {
+  const cluster = open('n2', 'n3')
+  makeVolume(cluster, 'n2', 'n3')
+  const id = create(cluster, cache(2, { labels: held }))
+  cluster.advance(5_000)
+  t.equal(replicaSharingOf(cluster.view, cache(2)).common, undefined)
+  makeVolume(cluster, 'n1')
+  cluster.submit({ type: 'service.release', id })
+  cluster.advance(5_000)
+  t.match(cluster.view.pendingTasks()[0]?.status.error, 'exclude all but 2 of these nodes')
+  const { task, ...rest } = cache(2)
+  const placement = { constraints: ['node.hostname!=n2'] }
+  update(cluster, id, { ...rest, task: { ...task, placement } })
+  cluster.advance(60_000)
+  t.strictSame(places(cluster, id), ['good@n1', 'good@n3'])
+})
+
+t.test('replicas do not take the choice from a database with the same volume', async (t) => {
+  const cluster = open('n2', 'n3')
+  makeVolume(cluster, 'n2', 'n3')
+  const db = create(cluster, cache(1, { name: 'db' }))
+  create(cluster, cache(2, {}, true))
+  cluster.advance(5_000)
+  t.strictSame(places(cluster, db), [])
+})
+
+t.test('a new replica shares the used volume instead of an outdated one', async (t) => {
+  const cluster = open('n2', 'n3')
+  makeVolume(cluster, 'n2')
+  const id = create(cluster, cache(1))
+  cluster.advance(5_000)
+  makeVolume(cluster, 'n3')
+  update(cluster, id, cache(3))
+  cluster.advance(5_000)
+  t.strictSame(places(cluster, id), ['good@n2', 'good@n2', 'good@n2'])
+})
