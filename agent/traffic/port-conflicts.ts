@@ -54,7 +54,7 @@ function overlaps({ ip, isIp6Only }: ListeningSocket, hostAddress: string | unde
   return isDualStack || addressesOverlap(formatIp(ip), hostAddress)
 }
 
-/** Returns undefined for a process that belongs neither to Skep nor to a container's port. */
+/** Returns undefined for a process that belongs neither to Skep nor to Docker. */
 function explainHolder(report: Report, { pid, name }: PortHolder): string | undefined {
   const port = `port ${withAddress(report.hostAddress, report.port)}/${report.protocol}`
   const other = report.isOfHosts === true ? '' : ', or publish another port'
@@ -62,6 +62,9 @@ function explainHolder(report: Report, { pid, name }: PortHolder): string | unde
     const remedy = `move the agent's --listen-addr or --metrics-addr if it has this port${other}`
     return `${port} is in use by Skep itself on this node (process ${pid}): ${remedy}; the agent retries every second`
   }
+  // Docker also holds the ports of containers itself, if its proxies are disabled.
+  if (name === 'dockerd')
+    return `${port} waits for Docker Swarm or a container to release it: remove the service or container that publishes it from Docker${other}; the agent retries every second`
   // The built-in runtime's launchers and Docker's proxies reserve the ports of containers.
   if (name !== 'launcher' && name !== 'docker-proxy') return undefined
   return `${port} is in use by a container on this node that publishes it directly (find it with "agent container ls"): remove that container's port${other}; the agent retries every second`
