@@ -22,6 +22,7 @@ import { homeOf, writtenConstraints } from '../spec/project-home.ts'
 import { changeAdvice } from '../spec/service-advice.ts'
 import { constraintFor, isDistrustedFor, selectAdvice } from '../spec/trusted-nodes.ts'
 import { heldData } from '../spec/writers.ts'
+import { canSpread } from '../store/replica-sharing.ts'
 import type { View } from '../store/view.ts'
 import {
   completeCopies,
@@ -117,7 +118,11 @@ function explainChoice(
   view: View,
   task: Task,
   { name, nodeIds }: { readonly name: string; readonly nodeIds: readonly NodeId[] },
-): string {
+): string | undefined {
+  const { spec, swarmHold } = view.get('service', task.serviceId) ?? {}
+  const allows = (count: number): boolean => canSpread(spec, view.all('service'), { name, count })
+  // The replicas get their volumes when the wait for Docker Swarm ends.
+  if (swarmHold !== undefined && allows(nodeIds.length)) return undefined
   const names = nodeIds.map((nodeId) => nameOfNode(view, nodeId))
   const shown = names.length > 3 ? [...names.slice(0, 3), `${names.length - 3} others`] : names
   const first = view.get('node', nodeIds[0] ?? '')
@@ -126,10 +131,10 @@ function explainChoice(
     flags: `--constraint-add ${shellWord(constraint)}`,
     edit: `add ${constraint} to deploy.placement.constraints`,
   })
-  const { mode } = view.get('service', task.serviceId)?.spec ?? {}
+  const count = spec?.mode.type === 'replicated' ? spec.mode.replicas : 0
   const spread =
-    mode?.type === 'replicated' && mode.replicas > 1 && mode.replicas < names.length
-      ? ` To give each replica its own volume, exclude all but ${mode.replicas} of these nodes with node.hostname!=NODE.`
+    count > 1 && count < names.length && allows(count)
+      ? ` To give each replica its own volume, exclude all but ${count} of these nodes with node.hostname!=NODE.`
       : ''
   const reason = `${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, ${advice}.${spread}`
   return formatTaskWait({ type: 'choice', reason })

@@ -42,17 +42,22 @@ export function replicaSharingOf(view: View, { labels, task }: ServiceSpec): Rep
 }
 
 /**
- * Reports whether each replicated service that mounts the volume has a replica for each of `count`
- * nodes. Otherwise, some of these nodes may have outdated data, and only the user knows which.
+ * Reports whether the service, and each other replicated service that mounts the volume, has a replica for each
+ * of `count` nodes. Otherwise, some of these nodes may have outdated data, and only the user knows which. The
+ * same is true if the name comes from a template, because the volume may then belong to one replica.
  */
-export function hasReplicasFor(
-  specs: readonly ServiceSpec[],
-  name: string,
-  count: number,
+export function canSpread(
+  own: ServiceSpec | undefined,
+  services: readonly { readonly spec: ServiceSpec }[],
+  { name, count }: { readonly name: string; readonly count: number },
 ): boolean {
-  return specs
-    .filter(({ task }) => task.container.mounts?.some(({ source }) => source === name))
-    .every(
-      ({ mode }) => mode.type !== 'replicated' || mode.replicas === 0 || mode.replicas >= count,
-    )
+  const isUser = ({ task }: ServiceSpec): boolean =>
+    task.container.mounts?.some(({ source }) => source === name) === true
+  const isShort = ({ mode }: ServiceSpec): boolean =>
+    mode.type === 'replicated' && mode.replicas > 0 && mode.replicas < count
+  return (
+    own?.mode.type === 'replicated' &&
+    isUser(own) &&
+    !services.some(({ spec }) => isUser(spec) && isShort(spec))
+  )
 }

@@ -7,12 +7,14 @@ import { copiesLabel } from '../../object/volume/storage-labels.ts'
 import {
   describeVolume,
   hasPins,
+  isDirectoryName,
   isSoleWriter,
   pinLabel,
   sharedVolumesLabel,
 } from '../../object/volume/volume.ts'
 import { writesDatabase } from '../../spec/databases.ts'
 import { owningStack } from '../../spec/service-advice.ts'
+import { isInUse } from '../../store/level.ts'
 import { replicaSharingOf } from '../../store/replica-sharing.ts'
 import type { View } from '../../store/view.ts'
 
@@ -58,8 +60,11 @@ function replicaWarnings(view: View, spec: ServiceSpec): readonly string[] {
     )
   }
   if (common !== undefined) {
+    // The nodes report their volumes only once the first service needs one.
+    const isKnown = isDirectoryName(common) || isInUse(view, 'volume-tracking')
+    const doubt = isKnown ? '' : ', unless several nodes already have that volume'
     warnings.push(
-      `All ${mode.replicas} replicas of service ${name} will run on one node, because they share ${describeVolume(common)}. They all stop if that node fails. To spread them, give each replica its own data with the source ${common}-{{.Task.Slot}}, or use a network file system.`,
+      `All ${mode.replicas} replicas of service ${name} will run on one node, because they share ${describeVolume(common)}${doubt}. They all stop if that node fails. To spread them, give each replica its own data with the source ${common}-{{.Task.Slot}}, or use a network file system.`,
     )
   }
   return warnings

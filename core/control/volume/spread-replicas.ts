@@ -6,7 +6,7 @@ import type { Service } from '../../object/service.ts'
 import { isWanted } from '../../object/task.ts'
 import { hasVolumes } from '../../object/volume/volume.ts'
 import { findAmbiguous, putPlace, slotOf, volumesOn } from '../../schedule/volumes.ts'
-import { hasReplicasFor } from '../../store/replica-sharing.ts'
+import { canSpread } from '../../store/replica-sharing.ts'
 import { placeOn } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 
@@ -20,7 +20,6 @@ export function spreadReplicas({ draft }: ControlPass, { id, spec, swarmHold }: 
   const anyNode = second && draft.all('node')[0]
   const found = first && anyNode && findAmbiguous(draft, anyNode, first)
   if (found === undefined || tasks.length < found.nodeIds.length) return
-  const specs = draft.all('service').map((each) => each.spec)
   const nodes = found.nodeIds.flatMap((nodeId) => draft.get('node', nodeId) ?? [])
   const claims = tasks.flatMap((task, at) => {
     const node = nodes[at % nodes.length]
@@ -33,6 +32,8 @@ export function spreadReplicas({ draft }: ControlPass, { id, spec, swarmHold }: 
             return { name, nodeId: node.id, slot, isMade: true }
           })
   })
-  if (claims.every(({ name }) => hasReplicasFor(specs, name, nodes.length)))
+  if (
+    claims.every(({ name }) => canSpread(spec, draft.all('service'), { name, count: nodes.length }))
+  )
     for (const claim of claims) putPlace(draft, claim)
 }

@@ -247,7 +247,7 @@ t.test('a deployment warns if all replicas must run on one node', async (t) => {
   })
   t.match(warningsOf(volume('site')), [
     /all write to volume site, and two writers can corrupt .*"agent service scale db=1"/,
-    /^All 3 replicas of service db will run on one node, because they share volume site\./,
+    /^All 3 replicas of service db will run on one node, because they share volume site\b/,
   ])
   t.match(warningsOf({ pin: 'true' }), [/two writers/, /they share directory \/srv\/db\./])
   t.match(warningsOf(volume('site', { readOnly: true })), [/^All 3/])

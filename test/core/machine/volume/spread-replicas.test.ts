@@ -1,9 +1,11 @@
 // Tests in virtual time that replicas keep the volumes that Docker Swarm has left on several nodes.
 
 import t from 'tap'
+import { present } from '../../../../core/base/assert.ts'
 import type { ServiceSpec } from '../../../../core/object/service.ts'
+import { explainVolumes } from '../../../../core/schedule/volume-waits.ts'
 import { replicaSharingOf } from '../../../../core/store/replica-sharing.ts'
-import { create, open, places, spec, update } from '../support/one-service.ts'
+import { create, open, places, running, spec, update } from '../support/one-service.ts'
 import type { SmallCluster } from '../support/small-cluster.ts'
 
 const held = { 'skep.await-swarm': 'swarm1,web=abc' }
@@ -43,8 +45,12 @@ t.test('a volume that Swarm adds during the wait leaves the choice to the user',
   makeVolume(cluster, 'n2', 'n3')
   const id = create(cluster, cache(2, { labels: held }))
   cluster.advance(5_000)
-  t.equal(replicaSharingOf(cluster.view, cache(2)).common, undefined)
+  const [node, waiting] = [cluster.view.all('node')[0], cluster.view.pendingTasks()[0]]
+  const explain = () =>
+    explainVolumes(cluster.view, present(node, 'node'), present(waiting, 'task'))
+  t.equal(explain(), undefined)
   makeVolume(cluster, 'n1')
+  t.match(explain(), /^waits for you to choose/, 'the status asks before the switch')
   cluster.submit({ type: 'service.release', id })
   cluster.advance(5_000)
   t.match(cluster.view.pendingTasks()[0]?.status.error, 'exclude all but 2 of these nodes')
@@ -73,4 +79,31 @@ t.test('a new replica shares the used volume instead of an outdated one', async 
   update(cluster, id, cache(3))
   cluster.advance(5_000)
   t.strictSame(places(cluster, id), ['good@n2', 'good@n2', 'good@n2'])
+})
+
+t.test('a warning does not announce one node for replicas that are spread', async (t) => {
+  const warningsOf = (isTracked: boolean): string => {
+    const cluster = open('n2', 'n3')
+    if (isTracked) cluster.submit({ type: 'volumes.track' })
+    makeVolume(cluster, 'n2', 'n3')
+    return cluster.submit({ type: 'service.create', spec: cache(2, {}, true) }).warnings.join()
+  }
+  t.equal(warningsOf(true), '')
+  t.match(warningsOf(false), 'unless several nodes already have that volume')
+})
+
+t.test("the volume of one replica is not chosen among several nodes' volumes", async (t) => {
+  const cluster = open('n2', 'n3')
+  for (const name of ['n2', 'n3']) cluster.worker(name).disk.make(['data1'])
+  makeVolume(cluster, 'n2', 'n3')
+  const mounts = [{ type: 'volume', source: 'data{{.Task.Slot}}', target: '/data' }] as const
+  const id = create(
+    cluster,
+    spec('good', { container: { image: 'good', mounts } }, { mode: cache(2).mode }),
+  )
+  cluster.advance(5_000)
+  t.strictSame(
+    running(cluster, id).map(({ slot }) => slot),
+    [2],
+  )
 })
