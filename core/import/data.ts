@@ -18,6 +18,7 @@ import {
 } from '../object/volume/volume.ts'
 import { heldData, writtenData } from '../spec/writers.ts'
 import { formatNames } from '../status/wording.ts'
+import { canSpread } from '../store/replica-sharing.ts'
 import { expandMounts } from '../template/expand.ts'
 import { hostnameOf, type PlanContext } from './context.ts'
 import { isRunning, type SeenNode, type SeenTask } from './snapshot.ts'
@@ -31,40 +32,56 @@ export interface Candidate {
   readonly allowed: readonly SeenNode[]
 }
 
-/** Returns the node to which the service must be constrained to find its data, if that is needed. */
-export function findHome(context: PlanContext, service: Candidate): SeenNode | undefined {
-  const { nodeOf, volumes, obstacles, notes } = context
+/** Returns the nodes to which the service must be constrained to find its data, if that is needed. */
+export function findHomes(
+  context: PlanContext,
+  service: Candidate,
+): readonly SeenNode[] | undefined {
+  const { swarm, cluster, nodeOf, volumes, obstacles, notes } = context
   const { spec, tasks, allowed } = service
   const mounts = tasks.flatMap((task) => checkedMounts(context, service, task))
-  const [task] = tasks
   const count = spec.mode.type === 'replicated' ? spec.mode.replicas : 0
   if (count === 0) return undefined
   const holders = (name: string): readonly SeenNode[] =>
     allowed.filter(({ id }) => volumes.some((each) => each.name === name && each.nodeId === id))
-  const names = (task === undefined ? (spec.task.container.mounts ?? []) : mounts)
+  const names = (tasks.length === 0 ? (spec.task.container.mounts ?? []) : mounts)
     .filter((mount) => isLocalVolume(context, mount))
     .map(({ source = '' }) => source)
   const spread = names.find((name) => holders(name).length > 1)
-  const home = count === 1 && task !== undefined ? nodeOf.get(task.nodeId) : undefined
-  if (home === undefined) {
-    if (spread === undefined) return undefined
-    const hosts = formatNames(holders(spread).map(({ hostname }) => hostname))
-    obstacles.push(
-      `The volume ${spread} of ${spec.name} exists on ${hosts}, and Skep cannot determine which copy each replica needs. Choose a node with "docker service update --constraint-add node.hostname==NODE ${spec.name}".`,
-    )
-    return undefined
+  const used = tasks.slice(0, count).map(({ nodeId }) => nodeOf.get(nodeId)?.id)
+  const homes = allowed.filter(({ id }) => used.includes(id))
+  const hostsOf = (nodes: readonly SeenNode[]): string =>
+    formatNames(nodes.map(({ hostname }) => hostname).sort())
+  if (spread !== undefined && homes.length !== 1) {
+    const isKept = (name: string): boolean =>
+      canSpread(spec, swarm.services, { name, count: homes.length })
+    const lead = `The volume ${spread} of ${spec.name} exists on ${hostsOf(holders(spread))}`
+    if (homes.length === 0 || !names.every(isKept)) {
+      obstacles.push(
+        `${lead}, and Skep cannot determine which copy each replica needs. Choose a node with "docker service update --constraint-add node.hostname==NODE ${spec.name}", or use the mode global.`,
+      )
+      return undefined
+    }
+    if (cluster.nodes.some((node) => node.spec.role === 'manager' && isBeforeSpreading(node)))
+      obstacles.push(`${lead}, which needs Skep 0.5.0 on all managers. Run "agent upgrade".`)
   }
-  const directory = allowed.length > 1 ? writtenData(spec.task).find(isDirectoryName) : undefined
+  const directory =
+    allowed.length > homes.length ? writtenData(spec.task).find(isDirectoryName) : undefined
   const data = spread ?? directory ?? names[0]
-  if (data === undefined) return undefined
-  const isBound = spread !== undefined || directory !== undefined
+  if (data === undefined || homes.length === 0) return undefined
+  const isBound = (spread ?? directory) !== undefined && allowed.length > homes.length
   const how = isBound
-    ? ` It gets a constraint for that node, which the next deployment removes.${spread === undefined ? ` Add the label ${pinLabel}=true to its file to keep it there.` : ''}`
+    ? ` It gets a constraint, which the next deployment removes.${spread === undefined ? ` Add the label ${pinLabel}=true to its file to keep it there.` : ''}`
     : ''
   notes.push(
-    `${spec.name} will run on ${home.hostname}, where Swarm last used its ${describeVolume(data)}.${how}`,
+    `${spec.name} will run on ${hostsOf(homes)}, where Swarm last used its ${describeVolume(data)}.${how}`,
   )
-  return isBound ? home : undefined
+  return isBound ? homes : undefined
+}
+
+/** An older leader would leave the replicas pending, after Swarm has stopped its own. */
+function isBeforeSpreading({ agentVersion }: SeenNode): boolean {
+  return /^0\.[1-4]\./.test(agentVersion)
 }
 
 /** Returns the mounts of a Swarm task, and checks that Skep can run the task where its data is. */

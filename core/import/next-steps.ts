@@ -3,16 +3,31 @@
 import { shellWord } from '../base/shell-word.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import { usedObjects } from './objects.ts'
+import type { Snapshot } from './snapshot.ts'
 
 /** `docker` is the command that reaches the Swarm. */
-export function nextSteps(specs: readonly ServiceSpec[], docker: string): readonly string[] {
-  const names = (all: readonly ServiceSpec[]): string => all.map(({ name }) => name).join(' ')
-  const groups = [...Map.groupBy(specs, ({ labels }) => labels[namespaceLabel])]
-  const stacks = groups.flatMap(([stack]) => (stack === undefined ? [] : shellWord(stack)))
-  const separate = groups.flatMap(([stack, all]) => (stack === undefined ? all : []))
+export function nextSteps(
+  specs: readonly ServiceSpec[],
+  swarm: Snapshot,
+  docker: string,
+): readonly string[] {
+  const owners = new Map(
+    (['network', 'config', 'secret'] as const).flatMap((kind) =>
+      swarm[`${kind}s`].map(({ spec }) => [`${kind} ${spec.name}`, spec.labels[namespaceLabel]]),
+    ),
+  )
+  // `docker stack rm` fails while a service outside the stack uses one of the stack's objects.
+  const first = specs.filter((spec) => {
+    const stack = spec.labels[namespaceLabel]
+    return !stack || usedObjects(spec).some((each) => (owners.get(each) ?? stack) !== stack)
+  })
+  const stacks = [...new Set(specs.flatMap(({ labels }) => labels[namespaceLabel] || []))]
   return [
-    ...(stacks.length > 0 ? [`${docker} stack rm ${stacks.join(' ')}`] : []),
-    ...(separate.length > 0 ? [`${docker} service rm ${names(separate)}`] : []),
+    ...(first.length > 0
+      ? [`${docker} service rm ${first.map(({ name }) => name).join(' ')}`]
+      : []),
+    ...(stacks.length > 0 ? [`${docker} stack rm ${stacks.map(shellWord).join(' ')}`] : []),
     'agent status',
   ]
 }

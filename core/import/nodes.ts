@@ -49,6 +49,11 @@ export function planNodes(
         `${name} takes no tasks in Swarm, but is active in Skep. To change that, run "agent node update --availability ${availability} ${shellWord(name)}".`,
       )
     }
+    if (old.spec.role === 'manager' && node.spec.role !== 'manager') {
+      warnings.push(
+        `${name} is a manager in Swarm, but a worker in Skep. To change that, run "agent node promote ${shellWord(name)}".`,
+      )
+    }
     if (labels.length > 0) steps.push({ node, labels: Object.fromEntries(labels) })
     const spec = { ...node.spec, labels: { ...node.spec.labels, ...old.spec.labels } }
     for (const { id } of entries) nodeOf.set(id, { ...node, spec })

@@ -25,13 +25,7 @@ export interface ObjectSteps {
 
 export function planObjects(context: PlanContext, services: readonly ServiceSpec[]): ObjectSteps {
   const { swarm, names } = context
-  const used = new Set(
-    services.flatMap(({ task: { networks, container } }) => [
-      ...networks.map(({ target }) => `network ${target}`),
-      ...(container.configs ?? []).map(({ configName }) => `config ${configName}`),
-      ...(container.secrets ?? []).map(({ secretName }) => `secret ${secretName}`),
-    ]),
-  )
+  const used = new Set(services.flatMap(usedObjects))
   /** The problems of an object that no service uses only keep that object from being copied. */
   const planEach = <Item extends Seen<Annotations>, Spec>(
     kind: string,
@@ -61,6 +55,15 @@ export function planObjects(context: PlanContext, services: readonly ServiceSpec
     ),
     secretFiles,
   }
+}
+
+/** Lists the objects that a service uses, such as "network shop_back". */
+export function usedObjects({ task: { networks, container } }: ServiceSpec): readonly string[] {
+  return [
+    ...networks.map(({ target }) => `network ${target}`),
+    ...(container.configs ?? []).map(({ configName }) => `config ${configName}`),
+    ...(container.secrets ?? []).map(({ secretName }) => `secret ${secretName}`),
+  ]
 }
 
 function planNetwork(context: PlanContext, { spec }: SeenNetwork): NetworkSpec | undefined {

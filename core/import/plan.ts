@@ -5,6 +5,7 @@ import { defined } from '../base/defined.ts'
 import { shellWord } from '../base/shell-word.ts'
 import { isHostMode, isJob, portsConflict, type ServiceSpec } from '../object/service.ts'
 import type { SwarmHold } from '../object/swarm-hold.ts'
+import { isPeriodic } from '../schedule/restart-policy.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isSameService, writtenSpec } from '../spec/same-service.ts'
@@ -19,11 +20,12 @@ import {
   type ImportInput,
   type PlanContext,
 } from './context.ts'
-import { type Candidate, checkData, exclusiveResources, findHome } from './data.ts'
+import { type Candidate, checkData, exclusiveResources, findHomes } from './data.ts'
 import { type LabelStep, planNodes } from './nodes.ts'
 import { type ObjectSteps, planObjects } from './objects.ts'
 import { selectServices } from './selection.ts'
-import { isRunning, type SeenService } from './snapshot.ts'
+import { checkSettings } from './settings.ts'
+import { isRunning, type SeenNode, type SeenService } from './snapshot.ts'
 
 export interface ImportPlan extends ObjectSteps, Findings {
   readonly labels: readonly LabelStep[]
@@ -44,6 +46,7 @@ export function planImport(input: ImportInput): ImportPlan {
   const findings: Findings = { obstacles: [], warnings: [], notes: [] }
   const { nodeOf, steps: labels } = planNodes(input, findings)
   const context: PlanContext = { ...input, ...findings, nodeOf }
+  checkSettings(context)
   const selected = selectServices(context)
   const objects = planObjects(
     context,
@@ -114,12 +117,19 @@ function planService(
   const { swarm, cluster, included, obstacles, notes } = context
   const { name, task } = service.spec
   checkData(context, service)
-  const home = findHome(context, service)
-  const added = home === undefined ? [] : [`node.hostname==${home.hostname}`]
+  const homes = findHomes(context, service)
+  const isUsable = ({ id }: SeenNode): boolean =>
+    (homes ?? service.allowed).some((node) => node.id === id)
+  // Constraints cannot list alternatives, so several nodes are selected by excluding the others.
+  const added =
+    homes?.length === 1
+      ? homes.map(({ hostname }) => `node.hostname==${hostname}`)
+      : service.allowed
+          .filter((node) => !isUsable(node))
+          .map(({ hostname }) => `node.hostname!=${hostname}`)
+          .sort()
   const running = withConstraints(service.spec, [...(task.placement?.constraints ?? []), ...added])
-  const excluded = cluster.nodes.filter(
-    ({ id }) => !(home ? [home] : service.allowed).some((node) => node.id === id),
-  )
+  const excluded = cluster.nodes.filter((node) => !isUsable(node))
   const trial = withConstraints(
     running,
     excluded.map(({ id }) => `node.id!=${id}`),
@@ -143,8 +153,9 @@ function planService(
     service.tasks.every(({ state }) => state === 'complete' || condition === 'none')
   const isOver = isJob(running.mode) || isFinished
   const resources = exclusiveResources(context, running)
-  // A task without restarts may be a job. Limited restarts could run out while a database waits.
-  if (!isOver && resources.length === 0 && condition !== 'none' && !(maxAttempts > 0 && isAnyHeld))
+  // A job must not run in both clusters. Limited restarts could run out while a database waits.
+  const mayBeJob = condition === 'none' || isPeriodic(task.restart?.delayNs)
+  if (!isOver && resources.length === 0 && !mayBeJob && !(maxAttempts > 0 && isAnyHeld))
     return { action, spec: running, trial }
   // A service that stays in Swarm may share a directory, as it does today, and must not block this one.
   const services = selected

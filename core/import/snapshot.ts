@@ -33,6 +33,8 @@ export interface Snapshot {
   /** The address ranges of automatic subnets, and the prefix length of such a subnet. */
   readonly pools: readonly Cidr[]
   readonly subnetPrefix: number
+  /** The object ClusterInfo of the API, with the options of the ingress network as `Ingress`. */
+  readonly settings: JsonRecord
   readonly nodes: readonly SeenNode[]
   readonly services: readonly SeenService[]
   /** The tasks that have had a container, with the running ones first, and then the newest. */
@@ -52,6 +54,8 @@ export interface SeenNode extends ConstrainedNode {
   readonly hostname: string
   readonly isReady: boolean
   readonly hasDocker: boolean
+  /** The version of Skep, which is empty for a node of the Swarm. */
+  readonly agentVersion: string
 }
 
 /** The spec refers to networks, secrets and configs by name, so that both clusters can be compared. */
@@ -112,12 +116,15 @@ export function readSnapshot(responses: Responses): Snapshot {
     )
   }
   const names = new Map(records('networks').map(({ Id, Name }) => [Id, text(Name)]))
+  const ingress = records('networks').find(({ Ingress }) => Ingress === true)
+  const { [vniOption]: _, ...Ingress } = at(ingress, 'Options')
   return {
     clusterId: text(at(swarm, 'Cluster')['ID']),
     nodeId: text(swarm['NodeID']),
     engineDirectory: text(at(responses.info)['DockerRootDir']),
     pools,
     subnetPrefix,
+    settings: { ...at(swarm, 'Cluster'), Ingress },
     nodes: records('nodes').map(readNode),
     services: records('services')
       .map((each) => readService(each, (id) => names.get(id)))
@@ -191,6 +198,7 @@ function readNode(json: JsonRecord): SeenNode {
     status: { address: text(Addr) },
     hostname,
     isReady: State === 'ready',
+    agentVersion: text(at(json, 'Agent')['Version']),
     // The built-in runtime reports the agent's version as its own.
     hasDocker: EngineVersion !== at(json, 'Agent')['Version'],
   }

@@ -89,6 +89,8 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'core/allocate',
     'core/template',
     'core/status',
+    'core/store',
+    'core/schedule',
   ],
   'core/alert': ['core/base', 'core/object', 'core/spec', 'core/store', 'core/status'],
   'core/machine': ['core/*'],

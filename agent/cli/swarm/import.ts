@@ -34,7 +34,7 @@ const registryMsMax = 5_000
 export async function importSwarm(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const source = new SwarmSource(flags.text('from'))
-  const { plan, cluster } = await makePlan(context, source).finally(() => source.close())
+  const { plan, cluster, swarm } = await makePlan(context, source).finally(() => source.close())
   await checkServices(api, plan)
   const say = (line = ''): void => writeLines(io.stdout, [line])
   for (const note of plan.notes) say(note)
@@ -63,11 +63,8 @@ export async function importSwarm(context: CommandContext): Promise<undefined> {
   if (isDry || plan.services.length === 0) return undefined
   say()
   say('Swarm still runs these services. To switch to Skep, run:')
-  for (const line of nextSteps(
-    plan.services.map(({ spec }) => spec),
-    dockerCommand(context),
-  ))
-    say(`  ${line}`)
+  const specs = plan.services.map(({ spec }) => spec)
+  for (const line of nextSteps(specs, swarm, dockerCommand(context))) say(`  ${line}`)
   return undefined
 }
 
@@ -80,7 +77,7 @@ function dockerCommand({ flags, io }: CommandContext): string {
 async function makePlan(
   { api, args, flags }: CommandContext,
   source: SwarmSource,
-): Promise<{ readonly plan: ImportPlan; readonly cluster: Snapshot }> {
+): Promise<{ readonly plan: ImportPlan } & Pick<ImportInput, 'cluster' | 'swarm'>> {
   const { cluster, volumes } = await readCluster(api)
   const swarm = readSnapshot(await source.read())
   const imageVolumes = new Map<string, readonly string[]>()
@@ -106,7 +103,7 @@ async function makePlan(
       `Standalone containers use Swarm's network ${name}, and will not reach the imported services. Create them again with "agent container run --network ${name}".`,
     )
   }
-  return { plan, cluster }
+  return { plan, cluster, swarm }
 }
 
 async function readCluster(api: ApiClient): Promise<Pick<ImportInput, 'cluster' | 'volumes'>> {

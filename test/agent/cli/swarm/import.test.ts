@@ -34,7 +34,7 @@ function node(
     Spec: { Role: 'manager', Availability: 'active', ...more.Spec },
     Description: { Hostname: `n${ID.at(-1)}`, Engine: { EngineVersion: more.Engine ?? '28.0.0' } },
     Status: { State: more.State ?? 'ready' },
-    ...(isSkep && { Agent: { Version: more.Agent ?? '0.3.0' } }),
+    ...(isSkep && { Agent: { Version: more.Agent ?? '0.5.0' } }),
   }
 }
 
@@ -166,6 +166,15 @@ async function open(t: Test, site: Site) {
       return { ...result, out: result.out.replaceAll(` -H ${swarm.host}`, '') }
     },
   }
+}
+
+const replicated = service('a', volume('data'), {}, replicas(2))
+const twoReplicas: Site = {
+  swarm: {
+    services: [replicated],
+    tasks: [task('a', 'old2'), task('a', 'old1', 'running', { Slot: 2 })],
+  },
+  volumes: ['data@n1', 'data@n2'],
 }
 
 const refusals: readonly (readonly [string, Site, string, string[]?])[] = [
@@ -333,21 +342,28 @@ const refusals: readonly (readonly [string, Site, string, string[]?])[] = [
     'create --template-driver golang key FILE',
   ],
   [
-    'replicas with a volume on several nodes',
+    'a volume on several nodes that no task has used',
+    { ...twoReplicas, swarm: { ...twoReplicas.swarm, tasks: [] } },
+    'data of a exists on n1 and n2, and Skep cannot determine',
+  ],
+  [
+    "replicas whose volumes a single replica's service mounts too",
     {
-      swarm: {
-        services: [service('a', volume('data'), {}, replicas(2))],
-        tasks: [task('a', 'old1')],
-      },
-      volumes: ['data@n1', 'data@n2'],
+      ...twoReplicas,
+      swarm: { ...twoReplicas.swarm, services: [replicated, service('b', volume('data'))] },
     },
-    'data of a exists on n1 and n2',
+    'data of a exists on n1 and n2, and Skep cannot determine',
+  ],
+  [
+    'replicas with a volume on each node, and a manager that cannot place them',
+    { ...twoReplicas, skep: { nodes: [node('new1'), node('new2', { Agent: '0.4.0' })] } },
+    'needs Skep 0.5.0 on all managers',
   ],
   [
     'a volume on a node with the built-in runtime',
     {
       swarm: { services: [db], tasks: [task('shop_db', 'old2')] },
-      skep: { nodes: [node('new1'), node('new2', { Engine: '0.3.0' })] },
+      skep: { nodes: [node('new1'), node('new2', { Engine: '0.5.0' })] },
       volumes: ['data@n2'],
     },
     'same Docker engine as Swarm on n2',
@@ -486,10 +502,11 @@ const starts: readonly (readonly [string, Site, 'running' | 'held' | 'stopped'])
   [
     'a host port on the built-in runtime',
     alone(x({}, {}, port({ PublishMode: 'host', PublishedPort: 80 })), {
-      skep: { nodes: [node('new1'), node('new2', { Engine: '0.3.0' })] },
+      skep: { nodes: [node('new1'), node('new2', { Engine: '0.5.0' })] },
     }),
     'held',
   ],
+  ['a daily restart', alone(x({}, { RestartPolicy: { Delay: 86_400e9 } }), {}, 'complete'), 'held'],
   ['no restarts', alone(x({}, { RestartPolicy: { Condition: 'none' } })), 'held'],
   [
     'a finished task',
@@ -551,7 +568,14 @@ t.test('a constraint is added only if the data could be on several nodes', async
   const history = { tasks: [older, rejected, task('shop_x', 'old2', 'failed')] }
   const both = ['data@n1', 'data@n2']
   const slots = { tasks: [task('shop_x', 'old2'), task('shop_x', 'old1', 'running', { Slot: 2 })] }
+  const three = (prefix: string): Lists => ({ nodes: [1, 2, 3].map((at) => node(prefix + at)) })
   const cases: readonly (readonly [Site, readonly string[] | undefined])[] = [
+    [twoReplicas, undefined],
+    [
+      { ...twoReplicas, swarm: { ...twoReplicas.swarm, ...three('old') }, skep: three('new') },
+      ['node.hostname!=n3'],
+    ],
+    [alone(x(volume('data'), {}, replicas(2)), { volumes: both }), ['node.hostname==n2']],
     [alone(x(volume('data'))), undefined],
     [alone(x(volume('data')), { volumes: both, swarm: history }), ['node.hostname==n2']],
     [alone(x(bind('/srv/a'))), ['node.hostname==n2']],
@@ -654,8 +678,8 @@ Creating service loose
 Creating service shop_web
 
 Swarm still runs these services. To switch to Skep, run:
-  docker stack rm shop
   docker service rm loose
+  docker stack rm shop
   agent status
 `,
     )
@@ -712,6 +736,11 @@ const warnings: readonly (readonly [string, Site, string])[] = [
     '--availability drain n1',
   ],
   [
+    'a manager that has joined as a worker',
+    { skep: { nodes: [node('new1'), node('new2', { Spec: { Role: 'worker' } })] } },
+    'agent node promote n2',
+  ],
+  [
     'a paused update',
     { swarm: { services: [{ ...db, UpdateStatus: { State: 'paused' } }] } },
     'update of shop_db has not finished',
@@ -738,4 +767,43 @@ t.test('a bridge network of the Swarm becomes a network of the cluster', async (
   const { run, stored } = await open(t, { swarm })
   t.has(await run(), { exitCode: 0 })
   t.has(stored.networks, [{ Name: 'shop', Driver: 'bridge', Scope: 'swarm' }])
+})
+
+t.test('a service is removed before another stack whose network it uses', async (t) => {
+  const networks = [network('edge_net', '10.0.1.0/24', { Labels: inStack('edge') })]
+  const services = ['edge_proxy', 'shop_web'].map((name) => service(name, {}, on('edge_net')))
+  const { out } = await (await open(t, { swarm: { services: [...services, db], networks } })).run()
+  t.match(out, 'run:\n  docker service rm shop_web\n  docker stack rm edge shop\n')
+})
+
+t.test('the import names the settings that a user has chosen only in Swarm', async (t) => {
+  const info = (Spec: Json, more: Json = {}): Routes => ({
+    'GET /info': () => ({
+      body: { ...more, Swarm: { ControlAvailable: true, Cluster: { Spec } } },
+    }),
+  })
+  const shared = { Raft: { KeepOldSnapshots: 2 } }
+  const Options = { 'com.docker.network.driver.mtu': '1400' }
+  const opened = await open(t, {
+    swarm: { networks: [network('ingress', '10.0.0.0/24', { Ingress: true, Options })] },
+    swarmRoutes: info({
+      ...shared,
+      EncryptionConfig: { AutoLockManagers: true },
+      Orchestration: { TaskHistoryRetentionLimit: 0 },
+      Dispatcher: { HeartbeatPeriod: 5e9 },
+      CAConfig: { NodeCertExpiry: 86_400e9 },
+      TaskDefaults: { LogDriver: { Name: 'splunk', Options: { 'splunk-token': 'horse' } } },
+    }),
+    skepRoutes: info({ ...shared, Dispatcher: { HeartbeatPeriod: 1e9 } }, { Agent: {} }),
+  })
+  const { exitCode, err } = await opened.run('--dry-run')
+  t.equal(exitCode, 0)
+  t.match(err.trim().split('\n'), [
+    /AutoLockManagers=true is not imported.* "agent swarm update --autolock"/,
+    '--task-history-limit 0"',
+    '--cert-expiry 24h0m0s"',
+    'LogDriver is not imported',
+    'Ingress is not imported',
+  ])
+  t.notMatch(err, 'horse')
 })
