@@ -23,7 +23,12 @@ export function replicaSharingOf(view: View, { labels, task }: ServiceSpec): Rep
     if (!isDirectory && !isNodeVolume(mount)) return []
     const name = isDirectory ? cleanPath(source) : source
     const { isRemote = false, places = [] } = view.get('volume', name) ?? {}
-    const isSpread = places.filter(({ slots }) => slots.length > 0).length > 1
+    // Replicas prefer a volume that is written to, then one that was used, and then any other.
+    const ranks = places.map(({ slots, isUnclaimed }) =>
+      slots.length > 0 ? 0 : isUnclaimed ? 2 : 1,
+    )
+    const best = Math.min(...ranks)
+    const isSpread = ranks.filter((rank) => rank === best).length > 1
     const isPerTask = /\{\{[^}]*\.Task/.test(source)
     const isCommon = !isPerTask && !isSpread && !/\{\{[^}]*\.Node/.test(source)
     return isRemote ? [] : { name, isCommon, isContested: !isPerTask && !readOnly }
@@ -34,4 +39,25 @@ export function replicaSharingOf(view: View, { labels, task }: ServiceSpec): Rep
     contested: isSafe ? undefined : volumes.find(({ isContested }) => isContested)?.name,
     hasOwnData: volumes.some(({ isCommon }) => !isCommon),
   }
+}
+
+/**
+ * Reports whether the service, and each other replicated service that mounts the volume, has a replica for each
+ * of `count` nodes. Otherwise, some of these nodes may have outdated data, and only the user knows which. The
+ * same is true if the name comes from a template, because the volume may then belong to one replica.
+ */
+export function canSpread(
+  own: ServiceSpec | undefined,
+  services: readonly { readonly spec: ServiceSpec }[],
+  { name, count }: { readonly name: string; readonly count: number },
+): boolean {
+  const isUser = ({ task }: ServiceSpec): boolean =>
+    task.container.mounts?.some(({ source }) => source === name) === true
+  const isShort = ({ mode }: ServiceSpec): boolean =>
+    mode.type === 'replicated' && mode.replicas > 0 && mode.replicas < count
+  return (
+    own?.mode.type === 'replicated' &&
+    isUser(own) &&
+    !services.some(({ spec }) => isUser(spec) && isShort(spec))
+  )
 }
