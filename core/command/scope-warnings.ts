@@ -10,7 +10,7 @@ import { isJob, type Service, type ServiceSpec } from '../object/service.ts'
 import { hasRouteTo, mayHold, parseFloatingIp } from '../spec/floating-address.ts'
 import { isInScope, scopeOf } from '../spec/serving-nodes.ts'
 import { authServiceOf } from '../store/auth-services.ts'
-import { hostSecret, hostsOf, routesOfService } from '../store/hosts.ts'
+import { currentSecret, hostsOf, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 
 const checks = [ofChallenges, ofSecrets, ofAutolock, ofRestart, ofAuthentication, ofFloating]
@@ -38,7 +38,7 @@ function ofSecrets(view: View, service: Service): readonly string[] {
   const { secrets: mounted = [] } = service.spec.task.container
   const secrets = [
     ...mounted.flatMap(({ secretId }) => view.get('secret', secretId) ?? []),
-    ...ofRoutes.flatMap((name) => hostSecret(view, name) ?? []),
+    ...ofRoutes.flatMap((name) => currentSecret(view, name) ?? []),
   ]
   if (view.cluster()?.spec.labels[offlineSecretsLabel] === 'false') {
     if (secrets.length === 0 && modes.every(({ type }) => type === 'off')) return []

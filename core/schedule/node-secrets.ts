@@ -10,7 +10,7 @@ import type { Secret } from '../object/secret.ts'
 import { belongsTo } from '../object/stack.ts'
 import { secretName } from '../object/stack-names.ts'
 import type { Task } from '../object/task.ts'
-import { hostSecret } from '../store/hosts.ts'
+import { currentSecret } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import type { Obstacle } from './obstacle.ts'
 
@@ -29,7 +29,7 @@ export function findNodeSecrets(view: View, labels: Labels, node: Node): readonl
     const site = lookUp(node.spec.labels, label)
     if (site === undefined) return []
     const key = `${fileName}.${site}`
-    const found = hostSecret(view, stack === undefined ? key : secretName(stack, key))
+    const found = currentSecret(view, stack === undefined ? key : secretName(stack, key))
     const isOwn = found !== undefined && (stack === undefined || belongsTo(found.spec, stack))
     return { fileName, key, secret: isOwn ? found : undefined }
   })

@@ -35,7 +35,7 @@ import {
   sharingAdvice,
   writtenData,
 } from '../spec/writers.ts'
-import { familyOf, hostSecrets } from './files.ts'
+import { familyOf, secretsOfLabels } from './files.ts'
 import { keptText, type PlanOptions, planStack, withLogin } from './plan.ts'
 import type { RunningService, StackState } from './state.ts'
 import type { PlanRefusal, StackPlan } from './steps.ts'
@@ -156,7 +156,7 @@ function withObjectsOf(
     ],
     files: [
       ...files,
-      ...hostSecrets(state, spared).filter((file) => !families.has(familyOf(file))),
+      ...secretsOfLabels(state, spared).filter((file) => !families.has(familyOf(file))),
     ],
   }
 }

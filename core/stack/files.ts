@@ -175,7 +175,7 @@ function targetsOf(
 }
 
 /** Returns the versions of the stack's secrets that the services' host names and sites use. */
-export function hostSecrets(
+export function secretsOfLabels(
   { stack, files }: StackState,
   services: readonly RunningService[],
 ): readonly RevisionFile[] {

@@ -23,7 +23,7 @@ import { isSameService } from '../spec/same-service.ts'
 import { isSamePorts, withHostAccessOf } from '../spec/same-task.ts'
 import { isStopped, withConstraints } from '../spec/stopped.ts'
 import { gainedData } from '../spec/writers.ts'
-import { hostSecret } from '../store/hosts.ts'
+import { currentSecret } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { familyOf } from './files.ts'
 import { isChangingStep } from './plan.ts'
@@ -110,7 +110,7 @@ function sharedFileChangeOf(view: View, file: RevisionFile): string | undefined 
 /** A site takes its newest secret in its window, whether or not it is in a pilot. */
 function siteValueChangeOf(view: View, { id, labels }: RevisionFile): string | undefined {
   const name = labels[versionLabel] ?? ''
-  const isReplacing = (hostSecret(view, name)?.id ?? id) !== id
+  const isReplacing = (currentSecret(view, name)?.id ?? id) !== id
   const isOfSite = ({ spec }: Service): boolean =>
     isNodeSecretName(spec.labels, name, `${spec.labels[namespaceLabel]}_`)
   return isReplacing && view.all('service').some(isOfSite)

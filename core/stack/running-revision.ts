@@ -14,7 +14,7 @@ import { isSameService } from '../spec/same-service.ts'
 import { contentOf, historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { declarations, type EarlierFiles, recorded } from './deployment.ts'
-import { hostSecrets } from './files.ts'
+import { secretsOfLabels } from './files.ts'
 import { hasOtherImage } from './plan.ts'
 import type { RunningService, StackState } from './state.ts'
 import { judgeService } from './verdict.ts'
@@ -69,7 +69,7 @@ export function runningRevision(
     content: {
       services: inStartOrder(state).map((each) => recorded(each, declaredOf)),
       networks: state.networks.map(({ spec }) => spec),
-      files: hostSecrets(state, running),
+      files: secretsOfLabels(state, running),
     },
   }
 }

@@ -8,7 +8,7 @@ import { type Secret, versionLabel } from '../object/secret.ts'
 import { type BackupTarget, parseTarget, validTarget } from '../object/volume/backup-target.ts'
 import type { StateBackup } from '../object/volume/state-backup.ts'
 import { isTrusted } from '../spec/constraint.ts'
-import { hostSecret } from './hosts.ts'
+import { currentSecret } from './hosts.ts'
 import type { View } from './view.ts'
 
 /** Returns the target in the secret of this name. Throws `not-found` or `invalid-argument`. */
@@ -111,7 +111,7 @@ export function familyNameOf(view: View, name: string): string {
 
 /** Returns the version that a stack has deployed in the place of the secret, if that version is newer. */
 export function newerVersionOf(view: View, name: string): Secret | undefined {
-  const latest = hostSecret(view, familyNameOf(view, name))
+  const latest = currentSecret(view, familyNameOf(view, name))
   const createdAtMs = view.named('secret', name)?.createdAtMs ?? Infinity
   return latest !== undefined && latest.createdAtMs > createdAtMs ? latest : undefined
 }

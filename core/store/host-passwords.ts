@@ -6,7 +6,7 @@ import { decodeText } from '../base/text.ts'
 import type { HostRoute } from '../object/domains/host-route.ts'
 import { parsePasswordHash } from '../object/domains/password-hash.ts'
 import type { Secret } from '../object/secret.ts'
-import { hostSecret } from './hosts.ts'
+import { currentSecret } from './hosts.ts'
 import type { View } from './view.ts'
 
 export type Passwords =
@@ -17,7 +17,7 @@ const known = new WeakMap<Secret, Passwords>()
 
 /** Returns the htpasswd lines in the secret, or the reason why the secret cannot be used. */
 export function passwordsOf(view: View, name: string): Passwords {
-  const secret = hostSecret(view, name)
+  const secret = currentSecret(view, name)
   const remedy = (secretName: string): string =>
     `as in "htpasswd -nB USER | agent secret create ${secretName} -"`
   if (secret === undefined) {

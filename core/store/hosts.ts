@@ -247,7 +247,7 @@ export function findTakenRoute(
  * a stack's secret. That version is not always the most recently created one. If earlier content is
  * deployed again, the old version with that content is reused.
  */
-export function hostSecret(view: View, name: string): Secret | undefined {
+export function currentSecret(view: View, name: string): Secret | undefined {
   return view
     .secretsNamed(name)
     .toSorted((a, b) => a.version - b.version)

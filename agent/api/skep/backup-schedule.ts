@@ -13,7 +13,7 @@ import {
   withShortMonths,
 } from '../../../core/object/volume/storage-labels.ts'
 import { judgeStateBackup } from '../../../core/schedule/usable-backup.ts'
-import { hostSecret } from '../../../core/store/hosts.ts'
+import { currentSecret } from '../../../core/store/hosts.ts'
 import { zoneOffset } from '../../base/time-zones.ts'
 import { formatUnlockKey, parseUnlockKey } from '../../storage/keystore.ts'
 import { auditJob } from '../access/job-audit.ts'
@@ -56,7 +56,7 @@ export async function setSchedule(call: ClusterRequestContext): Promise<void> {
   const kept = text(Target) === '' ? before?.targetName : undefined
   const settings = {
     schedule,
-    targetName: kept ?? hostSecret(view, asked)?.spec.name ?? asked,
+    targetName: kept ?? currentSecret(view, asked)?.spec.name ?? asked,
     keep: withShortMonths(text(Keep)) || (before?.keep ?? defaultRetention),
     key: known ?? backend.makeUnlockKey(),
   }

@@ -8,7 +8,7 @@ import type { Secret } from '../../object/secret.ts'
 import type { ServiceSpec } from '../../object/service.ts'
 import { readDnsSettings } from '../../spec/dns-settings.ts'
 import type { Draft } from '../../store/draft.ts'
-import { hostSecret } from '../../store/hosts.ts'
+import { currentSecret } from '../../store/hosts.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 
@@ -33,7 +33,7 @@ export function checkDnsLabel(
  * manager's version is too old. The message starts with `setting`.
  */
 export function checkDnsSecret(draft: Draft, name: string, setting: string): void {
-  const data = hostSecret(draft, name)?.spec.data
+  const data = currentSecret(draft, name)?.spec.data
   if (data === undefined) {
     const text = `${setting}: secret not found: ${name}; create it from KEY=VALUE lines that set RFC2136_NAMESERVER, CF_DNS_API_TOKEN or HTTPREQ_ENDPOINT, as in "agent secret create ${name} dns.env"`
     throw new CodedError('invalid-argument', text)
@@ -51,7 +51,7 @@ export function checkDnsSecret(draft: Draft, name: string, setting: string): voi
 /** Throws `in-use` if the secret holds the cluster's default DNS provider. */
 export function refuseDefaultDnsSecret(view: View, { id, spec }: Secret): void {
   const { dnsSecret } = acmeOf(view.cluster())
-  if (dnsSecret === undefined || hostSecret(view, dnsSecret)?.id !== id) return
+  if (dnsSecret === undefined || currentSecret(view, dnsSecret)?.id !== id) return
   const text = `secret '${spec.name}' is in use as the cluster's DNS provider: first select another secret or none with "agent swarm update --acme-dns"`
   throw new CodedError('in-use', text)
 }

@@ -23,8 +23,8 @@ import type { Draft } from '../../store/draft.ts'
 import {
   agentOwners,
   blockingLabelOf,
+  currentSecret,
   findTakenRoute,
-  hostSecret,
   hostsOf,
   type RouteOwner,
 } from '../../store/hosts.ts'
@@ -62,7 +62,7 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
 
 /** Throws `invalid-argument` if the secret does not exist. The message starts with `setting`. */
 export function checkCertificateSecret(view: View, secret: string, setting: string): void {
-  if (hostSecret(view, secret) !== undefined) return
+  if (currentSecret(view, secret) !== undefined) return
   const text = `${setting}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
   throw new CodedError('invalid-argument', text)
 }
@@ -140,7 +140,7 @@ function overrideWarnings(view: View, { labels }: ServiceSpec): readonly string[
  */
 export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
   const usesIt = ({ labels }: RouteOwner['spec']): boolean =>
-    Object.values(hostSecretsOf(labels)).some((name) => hostSecret(view, name)?.id === secret.id)
+    Object.values(hostSecretsOf(labels)).some((name) => currentSecret(view, name)?.id === secret.id)
   const users = view.all('service').filter((service) => specsInUse(service).some(usesIt))
   return [...users, ...agentOwners(view).filter(({ spec }) => usesIt(spec))].map(
     ({ spec }) => spec.name,

@@ -8,7 +8,7 @@ import { CodedError } from '../../base/error.ts'
 import { acmeOf } from '../../object/cluster.ts'
 import type { Certificate } from '../../object/domains/certificate.ts'
 import { type DnsSettings, readDnsSettings } from '../../spec/dns-settings.ts'
-import { type Host, hostSecret } from '../../store/hosts.ts'
+import { currentSecret, type Host } from '../../store/hosts.ts'
 import type { View } from '../../store/view.ts'
 
 /** The input of a dns-01 challenge. It contains credentials, so never log it. */
@@ -64,7 +64,7 @@ export function followDns(view: View, certificate: Certificate, host: Host): Cer
   const dns =
     secretName === undefined
       ? undefined
-      : { secretName, ...defined({ secretId: hostSecret(view, secretName)?.id }) }
+      : { secretName, ...defined({ secretId: currentSecret(view, secretName)?.id }) }
   if (equal(dns, certificate.dns)) return certificate
   const { dns: _dns, attempt: _attempt, trouble, ...rest } = certificate
   return { ...rest, ...defined({ dns }), ...(trouble?.kind === 'rate-limit' ? { trouble } : {}) }

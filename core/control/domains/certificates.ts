@@ -14,7 +14,7 @@ import { dayMs, hourMs, minuteMs, plausibleMsMin } from '../../base/time.ts'
 import { acmeOf, isOfRoot } from '../../object/cluster.ts'
 import type { Certificate, Validity } from '../../object/domains/certificate.ts'
 import { type Draft, tryWrite } from '../../store/draft.ts'
-import { type Host, hostSecret, hostsOf } from '../../store/hosts.ts'
+import { currentSecret, type Host, hostsOf } from '../../store/hosts.ts'
 import { allManagersSupport, isInUse } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 import { dnsWorkOf, followDns } from './certificate-dns.ts'
@@ -150,7 +150,7 @@ function withoutWork(certificate: Certificate): Certificate {
 }
 
 function followSecret(pass: Pass, certificate: Certificate, secretName: string): Certificate {
-  const id = hostSecret(pass.draft, secretName)?.id
+  const id = currentSecret(pass.draft, secretName)?.id
   if (id === certificate.secret?.id) return certificate
   const { secret: _, ...rest } = certificate
   return id === undefined ? rest : { ...withNewWork(pass, rest), secret: { id } }

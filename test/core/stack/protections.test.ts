@@ -7,7 +7,7 @@ import { newFileId } from '../../../core/object/stack-revision.ts'
 import { labelsWhere, labelTable } from '../../../core/spec/label-table.ts'
 import { protectionWarnings } from '../../../core/spec/protections.ts'
 import { OverviewTracker } from '../../../core/status/overview-tracker.ts'
-import { hostSecret } from '../../../core/store/hosts.ts'
+import { currentSecret } from '../../../core/store/hosts.ts'
 import { type Entry, type Options, Site, specOf } from './support/site.ts'
 
 /** A value for each protection, and the end of the warning about its removal. */
@@ -144,7 +144,7 @@ t.test(
   async (t) => {
     const labels = { 'skep.host.auth': 'secret:shop_users', 'skep.ports': '127.0.0.1:8001:80/tcp' }
     const site = new Site().settle({ web: web(labels) }, options)
-    const used = (): string | undefined => hostSecret(site.cluster.view, 'shop_users')?.spec.name
+    const used = (): string | undefined => currentSecret(site.cluster.view, 'shop_users')?.spec.name
     site.settle({ web: web(labels, 'crash:100') }, { ...options, secret: 2 })
     t.strictSame([site.history.current, used()], [1, 'shop_users.2'])
     site.settle({ web: web(labels) }, { secret: 3 })

@@ -4,7 +4,7 @@
 import t from 'tap'
 import type { SecretId, ServiceId } from '../../../../core/base/id.ts'
 import type { Labels } from '../../../../core/object/meta.ts'
-import { hostSecret, hostsOf } from '../../../../core/store/hosts.ts'
+import { currentSecret, hostsOf } from '../../../../core/store/hosts.ts'
 import { makeSecret, named } from '../../machine/support/host-story.ts'
 import {
   create,
@@ -149,7 +149,7 @@ t.test('a certificate secret must exist and cannot be removed while it is in use
   t.throws(remove(first), { message: "secret 'tls' is in use by the following service: web" })
   const second = makeSecret(cluster, 'tls.0123456789', { 'skep.version-of': 'tls' })
   t.equal(
-    hostSecret(cluster.view, 'tls')?.id,
+    currentSecret(cluster.view, 'tls')?.id,
     second,
     "the newest version of a stack's secret is used",
   )
@@ -157,7 +157,7 @@ t.test('a certificate secret must exist and cannot be removed while it is in use
   t.throws(relabel(second, {}), /is in use/)
   relabel(first, {})()
   t.equal(
-    hostSecret(cluster.view, 'tls')?.id,
+    currentSecret(cluster.view, 'tls')?.id,
     first,
     'an older version is used after it is deployed again',
   )
