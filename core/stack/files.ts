@@ -2,6 +2,7 @@
 // a version with a name of its own. A host name uses the version that was written last.
 
 import { equal } from '../base/equal.ts'
+import { memoized } from '../base/maps.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import { hostAuthLabel } from '../object/domains/host-middleware.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
@@ -26,26 +27,33 @@ export function familyOf({ kind, name, labels }: RevisionFile): string {
   return `${kind} ${labels[versionLabel] ?? name}`
 }
 
+/** Maps each family to the version that was written last. */
+const newestOf = memoized(
+  (files: readonly RevisionFile[]): ReadonlyMap<string, RevisionFile> =>
+    new Map(files.map((file) => [familyOf(file), file])),
+)
+
 export function planFiles(
   state: StackState,
-  { files }: StackContent,
+  content: StackContent,
   intent: Intent,
 ): readonly PlanStep[] {
   const stored = new Map(state.files.map((file) => [file.id, file]))
-  const newest = new Map(state.files.map((file) => [familyOf(file), file.id]))
+  const newest = newestOf(state.files)
   // Only a user may bring back the passwords that a revision has replaced.
   const guards = [...(intent === 'return' ? state.services.values() : [])].flatMap(
     ({ spec }) => hostSecretsOf(spec.labels)[hostAuthLabel] ?? [],
   )
   // A rollback keeps the targets of the running backups.
   const running = isBackward(intent) ? [...state.services.values()].map(({ spec }) => spec) : []
-  const targets = new Set(targetsOf(state.files, running).map(familyOf))
-  return files.flatMap((file): readonly PlanStep[] => {
-    if (targets.has(familyOf(file))) return []
+  const ofSites = isBackward(intent) ? replacedSiteFiles(state, content).kept : []
+  const kept = new Set([...targetsOf(state.files, running), ...ofSites].map(familyOf))
+  return content.files.flatMap((file): readonly PlanStep[] => {
+    if (kept.has(familyOf(file))) return []
     const labels = stored.get(file.id)?.labels
     if (labels === undefined && isBackward(intent)) return []
     if (guards.some((name) => familyOf(file) === `secret ${name}`)) return []
-    const isNewest = file.kind === 'config' || newest.get(familyOf(file)) === file.id
+    const isNewest = file.kind === 'config' || newest.get(familyOf(file))?.id === file.id
     return isNewest && equal(labels, file.labels) ? [] : [{ type: 'file', file }]
   })
 }
@@ -71,20 +79,43 @@ export function passwordWarnings(
   })
 }
 
+/**
+ * Finds the values of sites that have been replaced since the content. A value that a good revision has deployed
+ * is kept in a rollback, because its predecessor may have been stolen. A value that has come only with a failed
+ * or unproven release may be the fault, or may not suit the old version, so its predecessor is restored.
+ */
+function replacedSiteFiles(
+  { stack, files, provenFileIds }: StackState,
+  content: StackContent,
+): Readonly<Record<'kept' | 'restored', readonly RevisionFile[]>> {
+  const specs = content.services.map(({ spec }) => spec)
+  const { kept = [], restored = [] } = Object.groupBy(
+    siteFiles(stack, content.files, specs),
+    (file) => {
+      const { id } = newestOf(files).get(familyOf(file)) ?? file
+      if (id === file.id) return 'current'
+      const isStored = files.some((each) => each.id === file.id)
+      return provenFileIds?.has(id) || !isStored ? 'kept' : 'restored'
+    },
+  )
+  return { kept, restored }
+}
+
+export function keptSiteWarnings(state: StackState, content: StackContent): readonly string[] {
+  return replacedSiteFiles(state, content).kept.map(
+    (file) =>
+      `The ${familyOf(file)} keeps its newer value, because the earlier one may have been stolen. To restore the earlier value, put it into the secret's file, and run "agent stack deploy".`,
+  )
+}
+
 /** Names the secrets whose contents a rollback changes for running services. */
 export function secretWarnings(
-  { stack, files }: StackState,
+  state: StackState,
   content: StackContent,
   steps: readonly ServiceStep[],
 ): readonly string[] {
-  const newest = new Map(files.map((file) => [familyOf(file), file.id]))
-  const specs = content.services.map(({ spec }) => spec)
-  const ofSites = siteFiles(stack, content.files, specs)
-    .filter(
-      (file) => files.some(({ id }) => id === file.id) && newest.get(familyOf(file)) !== file.id,
-    )
-    .map(familyOf)
-  const families = new Map(files.map((file) => [file.id, familyOf(file)]))
+  const ofSites = replacedSiteFiles(state, content).restored.map(familyOf)
+  const families = new Map(state.files.map((file) => [file.id, familyOf(file)]))
   const changes = steps
     .flatMap(({ before, wanted }) => (before ? restoredSecrets(before.spec, wanted.spec) : []))
     .map(({ secretId, secretName }) => families.get(secretId) ?? `secret ${secretName}`)
@@ -160,8 +191,8 @@ function siteFiles(
 ): readonly RevisionFile[] {
   const users = specs.map(effectiveLabels).filter((labels) => labels[nodeSecretLabel])
   return files.filter(
-    ({ kind, name }) =>
-      kind === 'secret' && users.some((labels) => isNodeSecretName(labels, name, `${stack}_`)),
+    // The name of a later version may have been shortened.
+    (file) => users.some((labels) => isNodeSecretName(labels, familyOf(file), `secret ${stack}_`)),
   )
 }
 
@@ -179,7 +210,7 @@ export function secretsOfLabels(
   { stack, files }: StackState,
   services: readonly RunningService[],
 ): readonly RevisionFile[] {
-  const newest = new Map(files.map((file) => [familyOf(file), file]))
+  const newest = newestOf(files)
   const names = services.flatMap(({ spec }) => Object.values(hostSecretsOf(spec.labels)))
   const specs = services.map(({ spec }) => spec)
   const used = [

@@ -31,7 +31,13 @@ import { isSameService, withContainer } from '../spec/same-service.ts'
 import { isStopped } from '../spec/stopped.ts'
 import { projectSources } from '../spec/writers.ts'
 import { eachNodeRefusals } from './each-node.ts'
-import { lostFiles, passwordWarnings, planFiles, secretWarnings } from './files.ts'
+import {
+  keptSiteWarnings,
+  lostFiles,
+  passwordWarnings,
+  planFiles,
+  secretWarnings,
+} from './files.ts'
 import { planNetworks } from './networks.ts'
 import { planRestarts } from './restarts.ts'
 import type { RunningService, StackState } from './state.ts'
@@ -89,6 +95,7 @@ export function planStack(
   if (isBackward(intent))
     warnings.push(
       ...accessWarnings(state, content, services, intent),
+      ...keptSiteWarnings(state, content),
       ...services.flatMap(rollbackWarnings),
     )
   const restarts = planRestarts(services, options)

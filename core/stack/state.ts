@@ -19,6 +19,7 @@ import { isLongDelayed } from '../schedule/restart-policy.ts'
 import { writtenSpec } from '../spec/same-service.ts'
 import { withoutStop } from '../spec/stopped.ts'
 import { allManagersSupport } from '../store/level.ts'
+import { contentOf, historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 
 export interface RunningService extends RevisionService {
@@ -50,6 +51,8 @@ export interface StackState {
   readonly networks: readonly RunningNetwork[]
   /** The secrets and configs, from the least to the most recently written. */
   readonly files: readonly RevisionFile[]
+  /** The IDs of the secrets and configs of the good revisions. */
+  readonly provenFileIds?: ReadonlySet<string>
   /** The services outside the stack. */
   readonly others: readonly ServiceSpec[]
   /** True for the role `deploy`, which does not reach objects without the stack's prefix. */
@@ -70,6 +73,7 @@ export function stackStateOf(view: View, stack: string, isConfined: boolean): St
   ])
   const obstacle = 'a container or a service outside the stack uses it'
   const own = services.filter(isMember).sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
+  const good = historyOf(view, stack)?.revisions.filter(({ verdict }) => verdict === 'good') ?? []
   return {
     stack,
     services: new Map(own.map((each) => [each.spec.name, runningService(view, each)])),
@@ -85,6 +89,7 @@ export function stackStateOf(view: View, stack: string, isConfined: boolean): St
     files: [...view.all('secret'), ...view.all('config')]
       .sort((a, b) => a.version - b.version)
       .map(({ kind, id, spec: { name, labels } }) => ({ kind, id, name, labels })),
+    provenFileIds: new Set(good.flatMap((each) => contentOf(view, each).files.map(({ id }) => id))),
     others: isConfined ? [] : others,
     isConfined,
     hasComposeLifecycle: allManagersSupport(view, 'compose-lifecycle'),

@@ -7,6 +7,7 @@ import { shellWord } from '../../../core/base/shell-word.ts'
 import { networkOwnerOf } from '../../../core/object/host-access.ts'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import { isNodeSecretName } from '../../../core/object/node-secrets.ts'
+import { versionLabel } from '../../../core/object/secret.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { scopedName } from '../../../core/object/stack-names.ts'
 import { newFileId, type RevisionService } from '../../../core/object/stack-revision.ts'
@@ -166,11 +167,12 @@ async function checkPlan(
 
 function isMounted(
   { labels, task: { container } }: ServiceSpec,
-  { kind, name }: StackFile,
+  { kind, name, body }: StackFile,
 ): boolean {
+  const family = text(record(body['Labels'])[versionLabel]) || name
   const prefix = `${labels[namespaceLabel]}_`
   return kind === 'secret'
     ? (container.secrets ?? []).some(({ secretName }) => secretName === name) ||
-        isNodeSecretName({ ...container.labels, ...labels }, name, prefix)
+        isNodeSecretName({ ...container.labels, ...labels }, family, prefix)
     : (container.configs ?? []).some(({ configName }) => configName === name)
 }

@@ -64,14 +64,37 @@ function opened(files = app()) {
   return fleet
 }
 
-t.test('a changed value restarts only its box, and a rollback returns it', async (t) => {
+t.test('a changed value restarts only its box, and no rollback returns the old one', async (t) => {
   const fleet = opened()
   t.equal(fleet.mounted(), 'key=a1 key=b1 key=c1')
   fleet.settle(app(), fleet.values({ ...first, a: 'a1#again', b: 'b2' }))
   t.same([fleet.mounted(), fleet.takeStarts()], ['key=a1 key=b2 key=c1', ['b web 1']])
-  t.match(fleet.rollBack().join(), /secret shop_key\.b goes back to an earlier value/)
-  t.same([fleet.run(30).mounted(), fleet.takeStarts()], ['key=a1 key=b1 key=c1', ['b web 1']])
+  t.match(fleet.rollBack().join(), /secret shop_key\.b keeps its newer value/)
+  t.same([fleet.run(30).mounted(), fleet.takeStarts()], ['key=a1 key=b2 key=c1', []])
   t.same(fleet.problems(), [])
+  fleet.fail('a web 2').fail('b web 2').fail('c web 2')
+  fleet.settle(app(2), fleet.values({ ...first, b: 'b2' }, { isGuarded: true })).run(120)
+  t.same([fleet.history.rollout.intent, fleet.mounted()], ['return', 'key=a1 key=b2 key=c1'])
+  t.equal(fleet.settle(app(), fleet.values(first)).mounted(), 'key=a1 key=b1 key=c1')
+})
+
+t.test('a value that has come with a failed release is undone with it', async (t) => {
+  const fleet = opened().fail('a web 2').fail('b web 2').fail('c web 2')
+  fleet.settle(app(2), fleet.values({ ...first, b: 'b2' }, { isGuarded: true })).run(120)
+  t.equal(fleet.mounted(), 'key=a1 key=b1 key=c1')
+  t.match(fleet.history.rollout.warnings.join(), /secret shop_key\.b goes back to an earlier value/)
+})
+
+t.test("a rollback keeps a site's value whose versions have shortened names", async (t) => {
+  const fleet = new Sites('a')
+  const version = (name) => {
+    const spec = { ...secretSpec(name), data: encodeText(name) }
+    const { id } = fleet.cluster.submit({ type: 'secret.create', spec })
+    const labels = { ...spec.labels, [versionLabel]: 'shop_key.a' }
+    return { files: [{ kind: 'secret', id, name, labels }] }
+  }
+  fleet.settle(app(), version('shop_k.1')).settle(app(), version('shop_k.2')).rollBack()
+  t.equal(fleet.run(30).mounted(), 'key=shop_k.2')
 })
 
 t.test('no box ever receives the value of another site', async (t) => {
@@ -237,7 +260,8 @@ t.test('a revision has the values of a service that it has spared', async (t) =>
   const other = (version) => onEachNode(everywhere(`good:0_${version}`))
   const fleet = opened({ ...app(), other: other(1) })
   fleet.settle({ other: other(2) }, { isPruning: false, spared: ['shop_web'] }).run(120)
-  fleet.settle({ ...app(), other: other(2) }, fleet.values({ ...first, b: 'b2' })).run(120)
+  fleet.deploy({ ...app(), other: other(3) }, fleet.values({ ...first, b: 'b2' }))
+  t.equal(fleet.run(3).mounted(), 'key=a1 key=b2 key=c1')
   fleet.rollBack(2)
   t.equal(fleet.run(120).mounted(), 'key=a1 key=b1 key=c1')
 })
