@@ -7,7 +7,7 @@ import { oneOffSpec } from '../../../core/spec/one-off.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { secretSpec } from '../command/access/support.ts'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, only, shop, withUpdate } from './support/shops.ts'
+import { onEachNode, only, shop, withLabels, withUpdate } from './support/shops.ts'
 import { TimedShops } from './support/windows.ts'
 
 /** A Compose file's `labels` are those of the container. */
@@ -284,8 +284,15 @@ t.test(
 )
 
 t.test("a site's secret cannot be removed while the next run of a job needs it", async (t) => {
-  const fleet = new Sites('a')
-  fleet.settle({ job: withKey(shop(1).job) }, fleet.values({ a: 'a1' }))
-  const { id } = fleet.cluster.view.named('secret', 'shop_key.a.a1')
-  t.throws(() => fleet.cluster.submit({ type: 'secret.remove', id }), { code: 'in-use' })
+  const { job: global } = shop(1)
+  const scheduled = withLabels(global, { 'skep.schedule': '@yearly' })
+  for (const [kind, job] of Object.entries({ global, scheduled, single: { image: 'done:1' } })) {
+    const fleet = new Sites('a')
+    fleet.settle({ job: withKey(job) }, fleet.values({ a: 'a1' }))
+    const { id } = fleet.cluster.view.named('secret', 'shop_key.a.a1')
+    const remove = () => fleet.cluster.submit({ type: 'secret.remove', id })
+    t.throws(remove, { code: 'in-use' }, kind)
+    fleet.label('a', { site: 'other' })
+    t.doesNotThrow(remove)
+  }
 })
