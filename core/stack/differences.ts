@@ -65,6 +65,8 @@ const unorderedLists = /\.(Mounts|Groups|Networks|Aliases|Constraints)$/
 function fieldsOf(value: unknown, path: string): readonly (readonly [string, string])[] {
   if (!value && path !== 'Mode.Replicated.Replicas') return []
   if (defaultValues.has(value) && defaults[path.replace(/\[\d+\]/g, '[]')] === value) return []
+  if (typeof value === 'number' && /\.(File|TmpfsOptions)\.Mode$/.test(path))
+    return [[path, `0${value.toString(8)}`]]
   if (typeof value !== 'object' || value === null) return [[path, JSON.stringify(value)]]
   if (!Array.isArray(value))
     return Object.entries(value).flatMap(([key, item]) =>

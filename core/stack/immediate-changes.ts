@@ -10,11 +10,12 @@ import { dependsOnLabel, restartAfterLabel } from '../object/dependency.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import { isServiceSetting } from '../object/label-families.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
-import { listNodes } from '../object/node.ts'
+import { listNodes, type Node } from '../object/node.ts'
 import { isNodeSecretName } from '../object/node-secrets.ts'
 import { versionLabel } from '../object/secret.ts'
 import { isGlobal, isHostMode, type Service, type ServiceSpec } from '../object/service.ts'
 import type { RevisionFile } from '../object/stack-revision.ts'
+import { mayBeRunning } from '../object/task.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
 import { windowOf } from '../object/window.ts'
 import { portsOf } from '../spec/bound-ports.ts'
@@ -23,7 +24,9 @@ import { isSameService } from '../spec/same-service.ts'
 import { isSamePorts, withHostAccessOf } from '../spec/same-task.ts'
 import { isStopped, withConstraints } from '../spec/stopped.ts'
 import { gainedData } from '../spec/writers.ts'
+import { familyNameOf } from '../store/backup-targets.ts'
 import { currentSecret } from '../store/hosts.ts'
+import { servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { familyOf } from './files.ts'
 import { isChangingStep } from './plan.ts'
@@ -60,6 +63,37 @@ export function plannedDelayWarnings(
     `Update windows or pauses delay new tasks on ${listNodes(delayed)}, and the old secrets stay in use until then.`,
     ...immediateChangeWarnings(view, steps),
   ]
+}
+
+/** Names the nodes whose tasks the new value of a site replaces, although no step changes their service. */
+export function plannedSiteWarnings(
+  view: View,
+  stack: string,
+  steps: readonly PlanStep[],
+): readonly string[] {
+  return [...Map.groupBy(outdatedSiteValues(view, stack, steps), ({ name }) => name)].map(
+    ([name, uses]) =>
+      `A new value of the secret ${name} restarts the tasks that use it on ${listNodes(uses.map(({ node }) => node))}.`,
+  )
+}
+
+/** Returns each use of a site's secret that the steps replace with another version. */
+export function outdatedSiteValues(
+  view: View,
+  stack: string,
+  steps: readonly PlanStep[],
+): readonly { readonly node: Node; readonly name: string }[] {
+  const newest = new Map(
+    steps.flatMap((step) => (step.type === 'file' ? [[familyOf(step.file), step.file.id]] : [])),
+  )
+  const services = newest.size > 0 ? servicesOfStack(view, stack) : []
+  const tasks = services.flatMap(({ id }) => view.tasksOfService(id))
+  return tasks.filter(mayBeRunning).flatMap((task) =>
+    (task.nodeSecrets ?? []).flatMap(({ secretId, secretName }) => {
+      const [node, name] = [view.get('node', task.nodeId ?? ''), familyNameOf(view, secretName)]
+      return node && (newest.get(`secret ${name}`) ?? secretId) !== secretId ? { node, name } : []
+    }),
+  )
 }
 
 /** Describes a change that a fleet's boxes get before their admission. */

@@ -10,12 +10,9 @@ import { listNodes } from '../../object/node.ts'
 import { unversionedName } from '../../object/secret.ts'
 import type { Service } from '../../object/service.ts'
 import { isBackward, revisionOf, type StackHistory } from '../../object/stack-revision.ts'
-import { mayBeRunning } from '../../object/task.ts'
 import { windowOf, windowsAt } from '../../object/window.ts'
-import { familyOf } from '../../stack/files.ts'
-import { immediateChangeWarnings } from '../../stack/immediate-changes.ts'
+import { immediateChangeWarnings, outdatedSiteValues } from '../../stack/immediate-changes.ts'
 import type { PlanStep } from '../../stack/steps.ts'
-import { familyNameOf } from '../../store/backup-targets.ts'
 import type { Draft } from '../../store/draft.ts'
 
 interface AppliedBatch {
@@ -123,18 +120,7 @@ function delayWarnings(
         .map(({ secretName }) => ({ node, name: unversionedName(secretName) }))
     }),
   )
-  const newest = new Map(
-    steps.flatMap((step) =>
-      step.type === 'file' ? [[familyOf(step.file), step.file.id] as const] : [],
-    ),
-  )
-  for (const node of delayed) {
-    const tasks = draft.tasksOfNode(node.id).filter(mayBeRunning)
-    for (const { secretId, secretName } of tasks.flatMap(({ nodeSecrets = [] }) => nodeSecrets)) {
-      const name = familyNameOf(draft, secretName)
-      if ((newest.get(`secret ${name}`) ?? secretId) !== secretId) old.push({ node, name })
-    }
-  }
+  old.push(...outdatedSiteValues(draft, stack, steps).filter(({ node }) => delayed.includes(node)))
   const secrets = [...new Set(old.map(({ name }) => name))].sort().join(', ')
   const nodes = listNodes(old.map(({ node }) => node))
   const pausedCount = old.filter(({ node }) => node.spec.availability === 'pause').length

@@ -4,6 +4,7 @@ import t from 'tap'
 import { decodeText, encodeText } from '../../../core/base/text.ts'
 import { versionLabel } from '../../../core/object/secret.ts'
 import { oneOffSpec } from '../../../core/spec/one-off.ts'
+import { plannedSiteWarnings } from '../../../core/stack/immediate-changes.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { secretSpec } from '../command/access/support.ts'
 import { everywhere } from './support/fleet.ts'
@@ -295,4 +296,12 @@ t.test("a site's secret cannot be removed while the next run of a job needs it",
     fleet.label('a', { site: 'other' })
     t.doesNotThrow(remove)
   }
+})
+
+t.test('a preview names the box that a changed value restarts', async (t) => {
+  const fleet = opened()
+  const { steps } = fleet.propose(app(), fleet.values({ ...first, b: 'b2' })).plan
+  t.same(plannedSiteWarnings(fleet.cluster.view, 'shop', steps), [
+    'A new value of the secret shop_key.b restarts the tasks that use it on b.',
+  ])
 })

@@ -3,7 +3,7 @@
 import t from 'tap'
 import { protectionWarnings } from '../../../core/spec/protections.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
-import { serviceDifferences } from '../../../core/stack/differences.ts'
+import { differences, serviceDifferences } from '../../../core/stack/differences.ts'
 import { redactDifferences } from '../../../core/stack/redacted-differences.ts'
 
 function specWith(value: string, Image = 'web:1') {
@@ -58,4 +58,9 @@ t.test('a hidden field is still named, and an image keeps its value', async (t) 
     'TaskTemplate.ContainerSpec.Image: "web:1" -> "web:2"',
   ])
     t.equal(lines.filter((each) => each === line).length, 1, line)
+})
+
+t.test('the mode of a file is shown in octal', async (t) => {
+  const [old, now] = [0o444, 0o400].map((Mode) => ({ Secrets: [{ File: { Mode } }] }))
+  t.same(differences(old, now), ['Secrets[0].File.Mode: 0444 -> 0400'])
 })
