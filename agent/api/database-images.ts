@@ -14,6 +14,7 @@ import { imageIdOf, inspectLocalImage, registryTimeoutMs } from './proxy/digest.
 export async function withSameMajorVersion(
   call: ClusterRequestContext,
   service: RevisionService,
+  isNamed = false,
 ): Promise<ReturnType<typeof keepMajorVersion>> {
   const { view } = unscoped(call.api).backend.stale()
   const moved = findMovedDatabase(view, service, call.api.backend.leaderTime().nowMs)
@@ -34,7 +35,7 @@ export async function withSameMajorVersion(
     envOf(moved.old.id ?? moved.old.name),
     envOf(imageId ?? spec.task.container.image),
   ])
-  return keepMajorVersion(service, moved, { old, next })
+  return keepMajorVersion(service, moved, { old, next }, isNamed)
 }
 
 /** Guards a service that is created on its own, as `stack run` does. A one-off job counts as the service that it copies. */

@@ -245,10 +245,9 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
     ...defined({ registryAuth, imageId: local?.imageId, imageOrigin: local?.imageOrigin }),
   }
   // Only a deployment by Docker's CLI moves an image without the user's having named it.
-  const guarded =
-    listedIndex === undefined || rollback
-      ? { service: wanted, warnings: [] }
-      : await withSameMajorVersion(call, wanted)
+  const guarded = rollback
+    ? { service: wanted, warnings: [] }
+    : await withSameMajorVersion(call, wanted, listedIndex === undefined)
   const answer = await submitSpec(call, {
     type: 'service.update',
     id: service.id,

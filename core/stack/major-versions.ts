@@ -38,7 +38,8 @@ export function findMovedDatabase(
   if (likelyDatabaseOf(spec) === undefined) return undefined
   // A deploy key must learn nothing about another stack's images.
   const stack = spec.labels[namespaceLabel] ?? ''
-  const services = servicesOfStack(view, stack)
+  const services =
+    stack === '' ? [view.named('service', spec.name) ?? []].flat() : servicesOfStack(view, stack)
   const own = services.find((each) => each.spec.name === spec.name)?.spec
   const database = likelyDatabaseOf(
     own ? withImpliedMounts(spec, replicaPaths(spec.name, own.task)) : withLeftVolumes(view, spec),
@@ -92,11 +93,15 @@ export function findMajorChange(
   return version !== undefined && version === databases.old.version ? undefined : { old, next }
 }
 
-/** Returns the service with its old image if the same `image` line has come to mean another major version. */
+/**
+ * Returns the service with its old image if the same `image` line has come to mean another major version.
+ * `isNamed` says that a user has asked for the image in a command, which is consent too.
+ */
 export function keepMajorVersion(
   wanted: RevisionService,
   { database, source, old, before }: MovedDatabase,
   env: Pair<readonly string[]>,
+  isNamed = false,
 ): { readonly service: RevisionService; readonly warnings: readonly string[] } {
   const change = findMajorChange({ old: database, next: database }, env)
   if (change === undefined) return { service: wanted, warnings: [] }
@@ -105,7 +110,7 @@ export function keepMajorVersion(
   const { title, isConverting } = database
   const effect = isConverting ? 'may irreversibly convert' : 'cannot open'
   const place = describeVolume(firstVolumeOf(source))
-  if (old.line !== wanted.spec.labels[imageLabel]) {
+  if (isNamed || old.line !== wanted.spec.labels[imageLabel]) {
     const text = `Service ${wanted.spec.name} changes from ${title} ${from} to ${to}, which ${effect} the database in ${place}.`
     return { service: wanted, warnings: isKnown ? [text] : [] }
   }
