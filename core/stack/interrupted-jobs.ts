@@ -2,6 +2,7 @@
 
 import { startsRun } from '../control/jobs.ts'
 import { isOutsidePilot } from '../control/version/node-version.ts'
+import { listNodes } from '../object/node.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { isStarted, isWanted, type Task } from '../object/task.ts'
@@ -19,8 +20,12 @@ export function interruptionWarnings(
 }
 
 /** A promotion replaces the earlier runs of a job with the pilot's. */
-export function promotedJobWarnings(view: View, service: Service): readonly string[] {
-  return stopWarnings(view, service, ({ jobIteration }) => jobIteration !== service.job?.iteration)
+export function promotedJobWarnings(view: View, services: readonly Service[]): readonly string[] {
+  return services
+    .filter(({ pilot }) => pilot)
+    .flatMap((each) =>
+      stopWarnings(view, each, (task) => task.jobIteration !== each.job?.iteration),
+    )
 }
 
 function stopWarnings(
@@ -28,13 +33,26 @@ function stopWarnings(
   { id, spec, job }: Service,
   isStopped: (task: Task) => boolean,
 ): readonly string[] {
-  // A node that is down finishes its run without learning of the change.
-  const isAtWork = (task: Task): boolean =>
-    isStarted(task) &&
-    isWanted(task) &&
-    view.get('node', task.nodeId ?? '')?.status.state === 'ready'
-  if (job === undefined || !view.tasksOfService(id).filter(isAtWork).some(isStopped)) return []
+  const tasks = (job ? view.tasksOfService(id) : []).filter(
+    (task) => isStopped(task) && (task.slot === 0 ? mayBeWorking(task) : isAtWork(task)),
+  )
+  if (tasks.length === 0) return []
+  const nodes = tasks.flatMap(({ nodeId }) => view.get('node', nodeId ?? '') ?? [])
+  const isUnknown = nodes.every(({ status }) => status.state === 'down')
+  const fact = isUnknown
+    ? `was still running when the cluster lost ${listNodes(nodes)}. If it has not finished when its node returns, a`
+    : 'is still running. A'
   return [
-    `Job ${spec.name} is still running. A new run stops it, which can leave its work half done. Unless a job hangs, let it finish before the next change.`,
+    `Job ${spec.name} ${fact} new run stops it, which can leave its work half done. Unless a job hangs, let it finish before the next change.`,
   ]
+}
+
+function isAtWork(task: Task): boolean {
+  return isStarted(task) && isWanted(task)
+}
+
+/** The node of a global job goes on with its run while it is disconnected. */
+function mayBeWorking(task: Task): boolean {
+  const { state, container } = task.status
+  return isAtWork(task) || (state === 'orphaned' && isWanted(task) && container !== undefined)
 }

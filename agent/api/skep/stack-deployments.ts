@@ -17,6 +17,7 @@ import { imageIdLabel } from '../../../core/object/stack.ts'
 import type { RevisionService } from '../../../core/object/stack-revision.ts'
 import { withContainer, writtenSpec } from '../../../core/spec/same-service.ts'
 import { plannedDelayWarnings, plannedSiteWarnings } from '../../../core/stack/immediate-changes.ts'
+import { promotedJobWarnings } from '../../../core/stack/interrupted-jobs.ts'
 import { isChangingStep } from '../../../core/stack/plan.ts'
 import {
   type DeployRequest,
@@ -32,6 +33,7 @@ import type { StackProposal } from '../../../core/stack/proposal.ts'
 import { hurried, proposeDeployment, requireHistory } from '../../../core/stack/proposal.ts'
 import { type StackState, stackStateOf } from '../../../core/stack/state.ts'
 import type { PlanRefusal, StackPlan } from '../../../core/stack/steps.ts'
+import { servicesOfStack } from '../../../core/store/stack-history.ts'
 import type { View } from '../../../core/store/view.ts'
 import { systemClock } from '../../base/clock.ts'
 import { withoutOtherServices } from '../access/stack-backend.ts'
@@ -114,9 +116,11 @@ export async function promoteStack(call: ClusterRequestContext): Promise<void> {
     ...(isUrgent && { isUrgent }),
   } as const
   if (isDryRun) {
-    const refusal = promotionRefusal(await backend.read(), command, backend.leaderTime().nowMs)
+    const view = await backend.read()
+    const refusal = promotionRefusal(view, command, backend.leaderTime().nowMs)
     if (refusal !== undefined) throw new CodedError('conflict', refusal)
-    return sendJson(call, 200, { Revision: revision })
+    const Warnings = promotedJobWarnings(view, servicesOfStack(view, stack))
+    return sendJson(call, 200, { Revision: revision, ...(Warnings.length > 0 && { Warnings }) })
   }
   const { warnings } = await backend.submit({ ...command, ...defined({ timeoutMs }) })
   sendJson(call, 200, { Revision: revision, ...(warnings.length > 0 && { Warnings: warnings }) })

@@ -170,6 +170,7 @@ const commands: readonly CliCommand[] = [
     arguments: between(0, 2),
     flags: [
       detachFlag,
+      { name: 'dry-run', kind: 'bool', help: 'Only check the pilot, and name the running jobs' },
       {
         name: 'force',
         kind: 'bool',

@@ -31,6 +31,13 @@ export async function stopStack(context: CommandContext): Promise<undefined> {
   const query = { filters: formatFilters(stackFilter(stack)) }
   const tasks = await context.api.get<readonly TaskJson[]>('/tasks', { query })
   const active = new Set(tasks.filter((task) => !hasEnded(task)).map(({ ServiceID }) => ServiceID))
+  const running = tasks.filter(({ Status }) => Status?.State === 'running')
+  // Other services may stop first, so the user can still press Ctrl-C.
+  for (const { service, spec } of selection.chosen) {
+    if (!isJob(spec.mode) || !running.some(({ ServiceID }) => ServiceID === service.ID)) continue
+    const text = `Job ${spec.name} is still running, and this command can leave its work half done.`
+    writeWarning(context.io, text)
+  }
   for (const group of chosenGroups(selection).toReversed()) {
     for (const member of group) {
       const { service, spec } = member

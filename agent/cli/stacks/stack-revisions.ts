@@ -70,6 +70,7 @@ export async function promoteStack(typed: CommandContext): Promise<undefined> {
   const body = {
     ...revisionField(stack, text),
     Force: flags.isOn('force'),
+    DryRun: flags.isOn('dry-run'),
     ...guardFields(context),
     ...nowField(context),
   }
@@ -79,10 +80,12 @@ export async function promoteStack(typed: CommandContext): Promise<undefined> {
   const { Revision: revision, Repeated } = answer
   writeWarnings(io, answer)
   const subject = `revision ${revision} of stack ${stack}`
+  const verb = body.DryRun ? 'Would promote' : 'Promoting'
   writeLine(
     io.stdout,
-    Repeated ? `All nodes already get ${subject}` : `Promoting ${subject} to all nodes`,
+    Repeated ? `All nodes already get ${subject}` : `${verb} ${subject} to all nodes`,
   )
+  if (body.DryRun) return undefined
   const changes = [...(await servicesByName(api, stack))].map(([name, before]) => ({
     id: before.ID,
     name,

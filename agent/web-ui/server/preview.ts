@@ -89,13 +89,17 @@ async function planPromotion(
 ): Promise<Partial<Preview>> {
   const { Counts, Pilot } = await api.get<FleetJson>(`/skep/stacks/${stack}/nodes`, { signal })
   const body = { Revision: revision, DryRun: true }
-  await api.post(`/skep/stacks/${stack}/promote`, { body, signal })
+  const { Warnings = [] } = await api.post<{ readonly Warnings?: readonly string[] }>(
+    `/skep/stacks/${stack}/promote`,
+    { body, signal },
+  )
   const { held = 0, offline = 0 } = Counts
   return {
     effects: [
       `Revision ${revision} is deployed to all nodes, including ${formatCount(held, 'held node')}.`,
       ...(offline === 0 ? [] : [formatAbsent(offline)]),
       `If the deployment fails, the stack returns to revision ${Pilot?.Base}.`,
+      ...Warnings,
     ],
   }
 }

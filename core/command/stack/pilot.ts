@@ -145,7 +145,7 @@ export function promotePilot(
   )
   putHistory(draft, stack, withProgress(promoted))
   const ofFleet = holdFleet(draft, stack, { history: promoted, before, steps: [] })
-  const ofJobs = held.flatMap((service) => promotedJobWarnings(draft, service))
+  const ofJobs = promotedJobWarnings(draft, held)
   return { id: stack, warnings: [...ofJobs, ...ofFleet] }
 }
 

@@ -38,9 +38,15 @@ for (const [name, change, isStopping] of [
   })
 }
 
-t.test('a finished job and a box that is down cause no warning', async (t) => {
+t.test('a finished job causes no warning', async (t) => {
   t.same(ofJobs(new Shops().settle(shop(1)).deploy(shop(2))), [])
-  t.same(ofJobs(migrating().cut('b').cut('c').run(120).deploy(shop(3))), [])
+})
+
+t.test('a change names the boxes that were lost during their migration', async (t) => {
+  const shops = migrating().cut('b').cut('c').run(120)
+  t.match(ofJobs(shops.deploy(shop(3))), [/was still running when the cluster lost b, c\./])
+  t.equal(shops.run(60).repair('b', 'c').run(180).versions(), '3 3 3')
+  t.same(ofJobs(shops.deploy(shop(4))), [])
 })
 
 t.test('a pilot warns only about its own boxes', async (t) => {

@@ -432,3 +432,13 @@ t.test(
     })
   },
 )
+
+t.test('stack stop warns about a running job', async (t) => {
+  const job = service('shop_job')
+  const tasks = [{ ID: 't', ServiceID: job.ID, Status: { State: 'running' } }]
+  const cli = await open(t, {
+    services: [{ ...job, Spec: { ...job.Spec, Mode: { ReplicatedJob: {} } } }],
+    routes: { 'GET /tasks': () => ({ body: tasks.splice(0) }) },
+  })
+  t.match(await cli('stack stop'), { exitCode: 0, err: /^WARNING: Job shop_job is still running/ })
+})

@@ -60,6 +60,11 @@ t.test('a promotion says that it stops the migrations of the other boxes', async
   const running = () => fleet.actual('job').join()
   t.same(fleet.deploy(shop(3), { only }), [], 'the pilot does not reach that box')
   fleet.run(30)
+  t.match(await cli(fleet, 'promote --dry-run shop'), {
+    out: /^Would promote revision 3/,
+    err: /^WARNING: Job shop_job is still run/,
+  })
+  fleet.run(30)
   t.match(running(), /_2/)
   t.match(await cli(fleet, 'promote --wait shop'), { err: /^WARNING: Job shop_job is still run/ })
   t.notMatch(running(), /_2/)
