@@ -26,7 +26,7 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
   const service = pass.draft.get('service', serviceId)
   for (const task of pass.draft.tasksOfService(serviceId)) {
     const isToVanish = task.desiredState === 'remove' || hasLostSlot(pass.draft, service, task)
-    if (isToVanish && isGone(pass.draft, task)) pass.draft.remove('task', task.id)
+    if (isToVanish && !task.linger && isGone(pass.draft, task)) pass.draft.remove('task', task.id)
   }
   const limit = pass.draft.cluster()?.spec.orchestration.taskHistoryLimit ?? 0
   const hasTrust = trustedNodesOf(pass.draft.cluster()?.spec) !== undefined

@@ -4,6 +4,8 @@
 //   web   running --removed--> stopping --> ended
 //   db    running --removed--> lingering --------> stopping --> ended
 //
+// A finished job lingers too, so that the services before and after it in the order still wait for each other.
+//
 // Clients remove a stack one service at a time, and Docker's CLI does so in alphabetical order. A
 // task therefore also lingers briefly for the dependents in its stack that have not been removed yet.
 
@@ -17,6 +19,7 @@ import type { Service } from '../object/service.ts'
 import { isEnded, isStarted, lingerMsMax, mayRun, type Task } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
+import { hasCompleted } from './slots.ts'
 
 /** How long a task waits for the removal of the other services of its stack. */
 const removalsMs = 3_000
@@ -29,7 +32,8 @@ const markedBytesMax = 2 * 1024 * 1024
 /** Marks the tasks of a service for removal. Call this after the service has been removed from the draft. */
 export function removeTasks(draft: Draft, service: Service): void {
   const tasks = draft.tasksOfService(service.id).filter((task) => task.desiredState !== 'remove')
-  const mayLinger = (task: Task): boolean => mayRun(task) && isStarted(task)
+  const finished = service.job && tasks.findLast(hasCompleted)
+  const mayLinger = (task: Task): boolean => (mayRun(task) && isStarted(task)) || task === finished
   const dependents = tasks.some(mayLinger) ? findDependents(draft, service) : []
   const { virtualIps } = service.endpoint
   // The dependencies can change without new tasks, and only the tasks outlive the service.
@@ -53,7 +57,9 @@ function findDependents(draft: Draft, { spec: { name, labels } }: Service): read
     if (current === undefined) return dependsOn(task.serviceLabels, name)
     return stack !== undefined && current[namespaceLabel] === stack && dependsOn(current, name)
   }
-  const tasks = draft.all('task').filter((task) => isStarted(task) && isDependent(task))
+  const tasks = draft
+    .all('task')
+    .filter((task) => (isStarted(task) || hasCompleted(task)) && isDependent(task))
   return [...new Set(tasks.map(({ serviceId }) => serviceId))].sort()
 }
 
@@ -69,8 +75,8 @@ export function endLingering(pass: ControlPass, serviceId: ServiceId): void {
       draft.get('service', id) === undefined
         ? draft.tasksOfService(id).some((dependent) => isStopping(draft, dependent))
         : waitedMs < removalsMs
-    const isWaiting =
-      !isEnded(task.status.state) && waitedMs < lingerMsMax && linger.dependents.some(isAwaited)
+    const isOver = isEnded(task.status.state) && !hasCompleted(task)
+    const isWaiting = !isOver && waitedMs < lingerMsMax && linger.dependents.some(isAwaited)
     if (isWaiting) pass.wake(draft.nowMs + lookMs)
     else draft.put<Task>(task)
   }
@@ -78,6 +84,7 @@ export function endLingering(pass: ControlPass, serviceId: ServiceId): void {
 
 /** Reports whether a removed task is still running and can be expected to stop in time. */
 function isStopping(draft: Draft, task: Task): boolean {
+  if (hasCompleted(task)) return task.linger !== undefined
   const node = draft.get('node', task.nodeId ?? '')
   if (!isStarted(task) || node === undefined || node.status.state === 'down') return false
   const untilMs = task.updatedAtMs + stopGraceMsOf(task) + stopSlackMs

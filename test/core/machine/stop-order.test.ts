@@ -11,7 +11,7 @@ import { lingerMsMax, type Task } from '../../../core/object/task.ts'
 import { create, open, service } from './support/one-service.ts'
 
 /** Runs web -> api -> db, with api on n3 and the others on n2. web and api take 5 s to stop. */
-function openStack({ stack = 'shop', webImage = 'busy:5000' } = {}) {
+function openStack({ stack = 'shop', webImage = 'busy:5000', isApiJob = false } = {}) {
   const cluster = open('n2', 'n3')
   const driver = { name: 'overlay', options: {} }
   const ipam = { driver: { name: 'default', options: {} }, configs: [] }
@@ -25,7 +25,9 @@ function openStack({ stack = 'shop', webImage = 'busy:5000' } = {}) {
         'skep.depends-on': dependsOn,
         ...(stack === '' ? {} : { 'com.docker.stack.namespace': stack }),
       },
-      mode: { type: 'replicated', replicas: 1 },
+      mode: image.startsWith('done')
+        ? { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 }
+        : { type: 'replicated', replicas: 1 },
       task: {
         container: { image },
         networks: [{ target: networkId, aliases: [`my-${name}`] }],
@@ -35,8 +37,8 @@ function openStack({ stack = 'shop', webImage = 'busy:5000' } = {}) {
     })
   const ids = {
     db: make('db', 'good', 'n2'),
-    api: make('api', 'busy:5000', 'n3', 'db'),
-    web: make('web', webImage, 'n2', 'api:healthy'),
+    api: make('api', isApiJob ? 'done:100' : 'busy:5000', 'n3', 'db'),
+    web: make('web', webImage, 'n2', isApiJob ? 'api:completed' : 'api:healthy'),
   }
   cluster.advance(10_000)
   const remove = (...names: readonly (keyof typeof ids)[]): void => {
@@ -65,6 +67,16 @@ t.test('services stop in reverse order, in whichever order they are removed', as
     remove(...names)
     cluster.submit({ type: 'network.remove', id: networkId })
     t.same([3_500, 3_000, 5_000].map(runningAfter), ['api,db,web', 'api,db', ''], names.join())
+    t.same(cluster.view.all('task'), [])
+  }
+})
+
+t.test('the order holds across a finished job', async (t) => {
+  for (const order of ['web api db', 'api db web', 'db api web', 'api web db', 'db web api']) {
+    const { cluster, networkId, remove, runningAfter } = openStack({ isApiJob: true })
+    remove(...order.split(' '))
+    cluster.submit({ type: 'network.remove', id: networkId })
+    t.same([3_000, 4_000].map(runningAfter), ['db,web', ''], order)
     t.same(cluster.view.all('task'), [])
   }
 })
