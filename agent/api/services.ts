@@ -59,7 +59,13 @@ import { type ChosenBuild, chooseBuild } from './service-build.ts'
 import { authFor } from './skep/logins.ts'
 import { placementWarnings } from './skep/placement.ts'
 import { portStats } from './skep/port-stats.ts'
-import { listedIndexOf, lossesOf, noteListing, noteRemoval } from './stack-listing.ts'
+import {
+  formerNamesOf,
+  listedIndexOf,
+  lossesOf,
+  noteListing,
+  noteRemoval,
+} from './stack-listing.ts'
 import { findSwarmWriters } from './swarm-writers.ts'
 
 /**
@@ -180,7 +186,7 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   // been created a moment ago.
   const view = asked.task.networks.length > 0 ? await backend.read() : known.view
   const spec = await withNetworkIds(call, view, asked)
-  await checkNodeWriters(call, [{ spec }])
+  await checkNodeWriters(call, [{ spec }], formerNamesOf(call, view, spec))
   const registryAuth = readAuth(call)
   const pinned = await pin(call, spec, registryAuth)
   const local = await localImage(call, view, pinned.spec)

@@ -6,8 +6,11 @@
 
 import { namespaceLabel } from '../../core/object/name-scope.ts'
 import type { Service, ServiceSpec } from '../../core/object/service.ts'
+import { isSameProgram } from '../../core/spec/writers.ts'
 import { storedWarnings } from '../../core/stack/proposal.ts'
 import { lostProtections } from '../../core/stack/succession.ts'
+import { servicesOfStack } from '../../core/store/stack-history.ts'
+import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 
 const listings = new WeakMap<object, { readonly stack: string; readonly index: number }>()
@@ -37,6 +40,19 @@ export function listedIndexOf(
   // A client that follows a plan has made this check itself, and skips unchanged services.
   const listing = request.headers['x-skep-planned'] ? undefined : listings.get(request.socket)
   return listing?.stack === labels[namespaceLabel] ? listing?.index : undefined
+}
+
+/** Returns the services that a new one may replace: they run its program, and the deployment has not sent them. */
+export function formerNamesOf(
+  call: ClusterRequestContext,
+  view: View,
+  spec: ServiceSpec,
+): readonly string[] {
+  const index = listedIndexOf(call, spec)
+  if (index === undefined) return []
+  return servicesOfStack(view, spec.labels[namespaceLabel] ?? '')
+    .filter((each) => each.specVersion <= index && isSameProgram(each.spec, spec))
+    .map((each) => each.spec.name)
 }
 
 export function noteRemoval(

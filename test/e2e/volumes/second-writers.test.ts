@@ -168,6 +168,22 @@ await onBoth("a project's directory is recognized under other names", async (t, 
   t.match(await deploy(other, bound), refused, 'a bound volume, through the other manager')
   writeProject(agent, ledger, {}, { services: { renamed: { ...database, image, command } } })
   t.match(await deploy(agent, ledger, books), { code: 1, stderr: /second writer.*--prune/ })
+  const renamed = { image, command, volumes: [`/srv/${ledger}/pg:/pg`], deploy: { placement } }
+  const path = agent.host.pathOf('/srv/renamed.json')
+  writeFileSync(path, JSON.stringify({ version: '3.8', services: { renamed } }))
+  t.match(
+    await docker(
+      { host: agent.url },
+      'stack',
+      'deploy',
+      '--resolve-image=never',
+      '-c',
+      path,
+      books,
+    ),
+    { code: 1, stderr: /second writer.*--prune/ },
+    "Docker's CLI renames the service and its directory together",
+  )
 
   writeProject(agent, tv, { command: [...command, 'tv'], volumes: [`/srv/${ledger}/pg:/media`] })
   writeProject(agent, bound, {
