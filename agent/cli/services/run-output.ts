@@ -84,7 +84,7 @@ async function awaitStart(context: CommandContext, run: Run): Promise<TaskJson> 
 function isBlocked(task: TaskJson): boolean {
   const obstacle = findObstacle({ service: { ID: '' }, tasks: [task], nodes: new Set() })
   const type = parseTaskWait(task.Status?.Err)?.type
-  const isAwaiting = dependencyOf(task) !== undefined || type === 'stop' || type === 'choice'
+  const isAwaiting = dependencyOf(task) !== undefined || type === 'stop'
   const isUnplaced = task.Status?.State === 'pending' && !isAwaiting
   return obstacle?.type === 'blocked' || (obstacle !== undefined && isUnplaced)
 }

@@ -233,6 +233,11 @@ t.test('a one-off job is removed after any ending, but not after a lost connecti
       ['create', 'job'],
     ],
     [
+      { State: 'pending', Err: 'waits for you to choose a node: n1 and n2 each have a volume' },
+      'cannot start: waits for you to choose a node',
+      ['create', 'job'],
+    ],
+    [
       { State: 'orphaned', Message: 'node lost', ContainerStatus },
       'is not repeated: node lost',
       ['create', 'job'],
