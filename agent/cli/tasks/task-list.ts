@@ -1,6 +1,6 @@
 // Prints the task list of `service ps`, `node ps` and `ps`. Tasks are grouped by replica slot, such
-// as "web.1". In each group, the newest task comes first and its predecessors are indented below
-// it.
+// as "web.1". In each group, the current task comes first and the others are indented below it,
+// from the newest to the oldest.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { healthMessages, isAwaitingHealth } from '../../../core/spec/lifecycle-labels.ts'
@@ -54,9 +54,13 @@ export async function printTasks(
   const names = nameResolver(context.api, { isResolving: !flags.isOn('no-resolve') })
   const named: { readonly task: TaskJson; readonly name: string }[] = []
   for (const task of tasks) named.push({ task, name: await taskName(names, task) })
+  // After a rollback, the task that has kept running is older than the failed ones.
+  const isCurrent = ({ DesiredState: state }: TaskJson): boolean =>
+    state === 'running' || state === 'ready'
   named.sort(
     (one, other) =>
       compareNatural(one.name, other.name) ||
+      Number(isCurrent(other.task)) - Number(isCurrent(one.task)) ||
       (other.task.CreatedAt ?? '').localeCompare(one.task.CreatedAt ?? '', 'en'),
   )
   // Programs parse the output of --format, so only the default table shows progress.

@@ -82,7 +82,8 @@ const task = (id: string, fields: object) => ({
 const tasks = [
   task('old', {
     DesiredState: 'shutdown',
-    CreatedAt: '2026-11-22T16:58:00Z',
+    // This task has failed beside the running one, which a rollback has kept.
+    CreatedAt: '2026-11-22T16:59:10Z',
     Status: {
       State: 'failed',
       Timestamp: '2026-11-22T16:58:30Z',
@@ -161,7 +162,7 @@ t.test('service ls shows consecutive ports as ranges, and the completions of job
   )
 })
 
-t.test('service ps puts old tasks under the newest of their slot', async (t) => {
+t.test('service ps puts old tasks under the current one of their slot', async (t) => {
   t.equal(
     (await at('service ps web-fe')).out,
     [
