@@ -13,7 +13,8 @@ import { isHeldOn } from '../control/version/node-version.ts'
 import { wouldTake } from '../control/version/obstacle.ts'
 import { slotStateOf } from '../control/version/slot-state.ts'
 import { describeCheck } from '../object/failed-check.ts'
-import { isAvailable, type Node, nodeName } from '../object/node.ts'
+import { isAvailable, listNodes, type Node, nodeName } from '../object/node.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import {
   isEnded,
@@ -254,7 +255,11 @@ function tasksFail(
       title: `${name} ${count === undefined ? 'has failed' : 'keeps failing'}`,
       sinceMs: failures.reduce((oldest, { sinceMs }) => Math.min(oldest, sinceMs), Infinity),
       isUrgent: failures.some(({ isCovered }) => !isCovered),
-      follows: others(head, { service, count: failures.length - 1, state: 'failing' }),
+      follows: others(view, head, {
+        service,
+        tasks: failures.slice(1).map((each) => each.task),
+        state: 'failing',
+      }),
       ...(count === undefined && !isFailureRetried(task.serviceLabels)
         ? { help: restartHelp(service) }
         : {}),
@@ -302,7 +307,7 @@ function tasksUnhealthy(
       message: `${name} is unhealthy. It keeps running and still receives connections.`,
       sinceMs: task.updatedAtMs,
       isUrgent: tasks.length === slots.length,
-      follows: others(head, { service, count: tasks.length - 1, state: 'failing' }),
+      follows: others(view, head, { service, tasks: tasks.slice(1), state: 'failing' }),
       command: `agent service logs --tail 20 ${service.spec.name}`,
     },
   ]
@@ -414,7 +419,11 @@ function tasksWait(
       sinceMs,
       ...(isExpected ? { expectedUntilMs: sinceMs + minuteMs } : {}),
       isUrgent: waiting.some(({ active }) => !active.some(isUp)),
-      follows: others(head, { service, count: tasks.length - 1, state: 'pending' }),
+      follows: others(view, head, {
+        service,
+        tasks: tasks.filter((each) => each !== task),
+        state: 'pending',
+      }),
       causeIds: [
         ...volumes.map((each) => lossId(each.nodeId, each.name)),
         ...(node === undefined ? [] : [`node:${node.id}`]),
@@ -474,13 +483,22 @@ function waitsForNode(node: Node, wait: string): string {
   return `is pending until ${nodeName(node)} returns${rest.length === 0 ? '' : `: ${rest.join('; ')}`}`
 }
 
+/** The other boxes of a fleet may have other causes, so they are named. */
 function others(
+  view: View,
   head: Pick<Consequence, 'id' | 'kind' | 'serviceId'>,
-  { service, count, state }: { service: Service; count: number; state: 'failing' | 'pending' },
+  {
+    service,
+    tasks,
+    state,
+  }: { service: Service; tasks: readonly Task[]; state: 'failing' | 'pending' },
 ): readonly Consequence[] {
+  const count = tasks.length
   if (count === 0) return []
+  const boxes = tasks.flatMap(({ nodeId }) => view.get('node', nodeId ?? '') ?? [])
+  const place = isOnEachNode(service.spec.labels) ? ` on ${listNodes(boxes)}` : ''
   const subject = `${formatCount(count, 'more task')} of ${service.spec.name}`
-  const message = `${subject} ${count === 1 ? 'is' : 'are'} ${state}.`
+  const message = `${subject} ${count === 1 ? 'is' : 'are'} ${state}${place}.`
   return [{ ...head, id: `${head.id}:others`, subject, message }]
 }
 

@@ -8,6 +8,7 @@ import { isOnEachNode } from '../object/node-scope.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { slotKey, type Task } from '../object/task.ts'
+import { isPeriodic } from '../schedule/restart-policy.ts'
 import type { ServiceCounts } from '../store/query.ts'
 import type { View } from '../store/view.ts'
 
@@ -67,10 +68,16 @@ function isOwed(view: View, service: Service, nodeId: Task['nodeId']): boolean {
   return !service.spec.labels[scheduleLabel] && isDueOn(view, service, nodeId)
 }
 
-/** Counts the slots whose latest task has exited with code 0 and, by its policy, stays stopped. */
+/** Counts the slots whose latest task has exited with code 0 and, by its policy, stays stopped or waits for long. */
 function countFinishedSlots(view: View, { id, spec }: Service): number {
-  if ((spec.task.restart?.condition ?? 'any') === 'any') return 0
-  const tasks = view.tasksOfService(id).filter(({ desiredState }) => desiredState !== 'remove')
+  const { condition = 'any', delayNs } = spec.task.restart ?? {}
+  if (condition === 'any' && !isPeriodic(delayNs)) return 0
+  const tasks = view
+    .tasksOfService(id)
+    .filter(
+      ({ desiredState }) =>
+        desiredState !== 'remove' && (condition !== 'any' || desiredState !== 'ready'),
+    )
   const byAge = tasks.toSorted((a, b) => a.createdAtMs - b.createdAtMs)
   const latest = new Map(byAge.map((task) => [slotKey(task), task]))
   return [...latest.values()].filter(({ status }) => status.state === 'complete').length

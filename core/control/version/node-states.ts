@@ -105,7 +105,10 @@ export function statesOfServices(
     const due = own.flatMap(({ service }) => (isDueOn(view, service, node.id) ? service : []))
     const wait = waitOn(due, node)
     const [worst = { state: isHeld ? 'held' : 'current' }] = [
-      ...own.flatMap(({ service }) => deviationOf(view, service, node, nowMs) ?? []),
+      // A held box that is still busy with an earlier release is not taking this one.
+      ...own
+        .flatMap(({ service }) => deviationOf(view, service, node, nowMs) ?? [])
+        .filter(({ state }) => !isHeld || state !== 'updating'),
       ...(due.length === 0 ? [] : [stateOfWait(wait)]),
     ].sort((a, b) => nodeStates.indexOf(a.state) - nodeStates.indexOf(b.state))
     const facts = { node, isHeld, ...defined({ wait }) }
