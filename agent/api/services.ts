@@ -6,6 +6,7 @@ import { asId, type NetworkId } from '../../core/base/id.ts'
 import { lookUp } from '../../core/base/look-up.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import { attendanceOf } from '../../core/control/absence.ts'
+import { statesOfServices } from '../../core/control/version/node-states.ts'
 import { serviceOn } from '../../core/control/version/node-version.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
 import { hasHostLabel } from '../../core/object/domains/host-labels.ts'
@@ -85,7 +86,11 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
   const withNodes = (service: Service): string => {
     const { presentCount, comingCount, blockedCount, absentCount, delayedCount, excusedCount } =
       attendanceOf(view, service)
+    const paused = (excusedCount > 0 ? statesOfServices(view, [service], Infinity) : []).filter(
+      ({ node, state }) => state === 'inactive' && node.spec.availability === 'pause',
+    )
     const nodes = {
+      ...(paused.length > 0 && { Paused: paused.length }),
       Present: presentCount + comingCount + blockedCount,
       Absent: absentCount,
       Inactive: excusedCount,

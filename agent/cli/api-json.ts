@@ -270,6 +270,8 @@ export interface AttendanceJson {
   readonly Inactive: number
   /** The absent nodes that are connected, and wait for their update windows. */
   readonly Held?: number
+  /** The inactive nodes that are paused, and keep an earlier version. */
+  readonly Paused?: number
 }
 
 export interface ServiceJson {

@@ -2,6 +2,7 @@
 // The wait ends when each service has a verdict (service-watch.ts), or when all remaining services
 // are stalled. Ending the wait never stops an update.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { formatCount } from '../../../core/status/wording.ts'
 import type { AttendanceJson, TaskJson } from '../api-json.ts'
@@ -125,13 +126,18 @@ function warnOfAbsence({ io }: CommandContext, watches: readonly Watch[]): void 
   }
 }
 
-/** Inactive nodes were taken out of service on purpose, so they matter only if no other node is left. */
+/** Drained nodes were taken out of service on purpose, so they matter only if no other node is left. */
 export function absenceText({
   Present,
   Absent,
   Inactive,
   Held,
+  Paused,
 }: AttendanceJson): string | undefined {
+  if (Paused !== undefined && Present > 0) {
+    const rest = absenceText({ Present, Absent, Inactive, ...defined({ Held }) })
+    return `the pause keeps the change from ${formatCount(Paused, 'node')}.${rest ? ` Also, ${rest}` : ''}`
+  }
   if (Held !== undefined) {
     const down = absenceText({ Present: Present + Held, Absent: Absent - Held, Inactive })
     return `an earlier version is held on ${formatCount(Held, 'node')}, and "agent stack nodes" says until when.${down ? ` Also, ${down}` : ''}`

@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import { by, socket } from '../../../core/command/access/support.ts'
+import { everywhere } from '../../../core/stack/support/fleet.ts'
 import { only, Shops, shop } from '../../../core/stack/support/shops.ts'
 import { learnLevel, startCluster } from '../../api/api.ts'
 import { run } from '../support/memory-io.ts'
@@ -75,3 +76,15 @@ t.test('an error of --only does not blame the Compose file', async (t) => {
   const command = 'deploy --resolve-image never --only ring=pilot shop'
   t.match(await cli(new Shops(), command, files), { exitCode: 1, err: /^invalid --only/m })
 })
+
+t.test(
+  'the wait for an ordinary global service counts the paused nodes that are behind',
+  async (t) => {
+    const files = (version) => ({ web: everywhere(`good:0_${version}`) })
+    const fleet = new Shops().settle(files(1)).set('b', 'pause').settle(files(2)).set('c', 'pause')
+    t.match(await cli(fleet, 'rollback --wait shop'), {
+      exitCode: 0,
+      err: /^WARNING: shop_web: the pause keeps the change from 1 node\.\n$/,
+    })
+  },
+)
