@@ -16,6 +16,8 @@ const watchMsMin = 250
 const watchMsPerNode = 10
 /** While nothing changes, only a time limit can end a rollout. */
 const quietWatchMs = 3_000
+/** An ordinary trial ends within this time after the last change, and a client then expects the verdict. */
+const quietAfterMs = 6_000
 /** A rollout that has failed or stalled may stay open for weeks. */
 const stalledWatchMs = 10_000
 
@@ -71,7 +73,7 @@ export class StackRunner {
   }
 
   #isQuiet(nowMs: number): boolean {
-    return nowMs >= this.#changedAtMs + watchMsMin
+    return nowMs >= this.#changedAtMs + quietAfterMs
   }
 
   #schedule(stack: string, nowMs: number): void {

@@ -31,3 +31,10 @@ t.test("the boxes under another box's problem are named", async (t) => {
   const { conditions } = conditionsOf(cluster.view, { nowMs: cluster.nowMs })
   t.match(JSON.stringify(conditions), /shop_web on a .*1 more task of shop_web is pending on b\./)
 })
+
+t.test('a revision is good as soon as the trial of its new service has ended', async (t) => {
+  const site = new Site()
+  site.deploy({ web: 'good:1' })
+  while (site.images().web === '') site.run(0.05)
+  t.same([site.run(4.8).history.good, site.run(0.5).history.good], [undefined, 1])
+})
