@@ -85,12 +85,10 @@ export function restartDependencies(
   return [...found.values()]
 }
 
-/** Reports whether a service with these labels needs the named service to be running. */
+/** Reports whether a service with these labels waits for the named service, under any condition. */
 export function dependsOn(labels: Labels, name: string): boolean {
   if (labels[dependsOnLabel]?.includes(name) !== true) return false
-  return knownDependencies(labels).some(
-    ({ service, condition }) => service === name && condition !== 'completed',
-  )
+  return knownDependencies(labels).some(({ service }) => service === name)
 }
 
 /** Returns the names of the dependencies whose replacement restarts a service with these labels. */
