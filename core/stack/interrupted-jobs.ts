@@ -34,7 +34,7 @@ function stopWarnings(
   isStopped: (task: Task) => boolean,
 ): readonly string[] {
   const tasks = (job ? view.tasksOfService(id) : []).filter(
-    (task) => isStopped(task) && (task.slot === 0 ? mayBeWorking(task) : isAtWork(task)),
+    (task) => (task.slot === 0 ? mayBeWorking(task) : isAtWork(task)) && isStopped(task),
   )
   if (tasks.length === 0) return []
   const nodes = tasks.flatMap(({ nodeId }) => view.get('node', nodeId ?? '') ?? [])
