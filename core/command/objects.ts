@@ -4,6 +4,7 @@
 import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
 import { isAwaitingNodes } from '../control/absence.ts'
+import { nodesNeedingSecret } from '../control/node-secrets.ts'
 import { trackVolumes } from '../control/volume/volumes.ts'
 import { listNodes } from '../object/node.ts'
 import {
@@ -14,12 +15,9 @@ import {
   versionLabel,
 } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
-import { mayBeRunning } from '../object/task.ts'
 import { isServedStore } from '../object/volume/backup-target.ts'
 import { backupPolicyOf } from '../object/volume/storage-labels.ts'
-import { findNodeSecrets } from '../schedule/node-secrets.ts'
 import { alertTargetWarnings } from '../spec/alert-target.ts'
-import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
 import { targetIn } from '../store/backup-targets.ts'
@@ -184,24 +182,12 @@ function heldUsersOf(draft: Draft, kind: Kind, id: string): readonly string[] {
   })
 }
 
-/** A node that is down still runs its task, and needs the secret to start it again. So does the next run of a job. */
 function siteUsersOf(draft: Draft, id: string): readonly string[] {
   return (isInUse(draft, 'node-secret-label') ? draft.all('service') : []).flatMap((service) => {
-    const { name, labels, task } = service.spec
-    const running = draft
-      .tasksOfService(service.id)
-      .filter((each) => mayBeRunning(each) && each.nodeSecrets?.some((own) => own.secretId === id))
-      .flatMap(({ nodeId }) => draft.get('node', nodeId ?? '') ?? [])
-    const constraints = parseConstraints(task.placement?.constraints ?? [])
-    const coming = (service.job ? draft.all('node') : []).filter(
-      (node) =>
-        findNodeSecrets(draft, labels, node).some(({ secret }) => secret?.id === id) &&
-        matchesNode(constraints, node),
-    )
-    const nodes = [...running, ...coming]
+    const nodes = nodesNeedingSecret(draft, service, id)
     return nodes.length === 0
       ? []
-      : `${name} (on ${listNodes(nodes)}, until a node label selects another secret or the task ends)`
+      : `${service.spec.name} (on ${listNodes(nodes)}, until a node label selects another secret or the task ends)`
   })
 }
 

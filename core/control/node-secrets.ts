@@ -7,9 +7,10 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import type { Node } from '../object/node.ts'
 import { nodeSecretLabel } from '../object/node-secrets.ts'
 import type { Service } from '../object/service.ts'
-import { isAssigned, isUp, type Task } from '../object/task.ts'
+import { isAssigned, isUp, mayBeRunning, type Task } from '../object/task.ts'
 import { windowsAt } from '../object/window.ts'
 import { findNodeSecrets } from '../schedule/node-secrets.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { familyNameOf } from '../store/backup-targets.ts'
 import type { Draft } from '../store/draft.ts'
 import { historyOf } from '../store/stack-history.ts'
@@ -108,4 +109,20 @@ export function hasOutdatedSecret(view: View, task: Task, node: Node): boolean {
     had,
     wanted.map(({ secret }) => secret?.spec.data),
   )
+}
+
+/** A node that is down still runs its task, and needs the secret to start it again. So does the next run of a job. */
+export function nodesNeedingSecret(view: View, service: Service, id: string): readonly Node[] {
+  const { labels, task } = service.spec
+  const running = view
+    .tasksOfService(service.id)
+    .filter((each) => mayBeRunning(each) && each.nodeSecrets?.some((own) => own.secretId === id))
+    .flatMap(({ nodeId }) => view.get('node', nodeId ?? '') ?? [])
+  const constraints = parseConstraints(task.placement?.constraints ?? [])
+  const coming = (service.job ? view.all('node') : []).filter(
+    (node) =>
+      findNodeSecrets(view, labels, node).some(({ secret }) => secret?.id === id) &&
+      matchesNode(constraints, node),
+  )
+  return [...running, ...coming]
 }
