@@ -6,6 +6,7 @@ import { asId, type NetworkId } from '../../core/base/id.ts'
 import { lookUp } from '../../core/base/look-up.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import { attendanceOf } from '../../core/control/absence.ts'
+import { statesOfServices } from '../../core/control/version/node-states.ts'
 import { serviceOn } from '../../core/control/version/node-version.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
 import { hasHostLabel } from '../../core/object/domains/host-labels.ts'
@@ -59,7 +60,13 @@ import { type ChosenBuild, chooseBuild } from './service-build.ts'
 import { authFor } from './skep/logins.ts'
 import { placementWarnings } from './skep/placement.ts'
 import { portStats } from './skep/port-stats.ts'
-import { listedIndexOf, lossesOf, noteListing, noteRemoval } from './stack-listing.ts'
+import {
+  formerNamesOf,
+  listedIndexOf,
+  lossesOf,
+  noteListing,
+  noteRemoval,
+} from './stack-listing.ts'
 import { findSwarmWriters } from './swarm-writers.ts'
 
 /**
@@ -79,7 +86,11 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
   const withNodes = (service: Service): string => {
     const { presentCount, comingCount, blockedCount, absentCount, delayedCount, excusedCount } =
       attendanceOf(view, service)
+    const paused = (excusedCount > 0 ? statesOfServices(view, [service], Infinity) : []).filter(
+      ({ node, state }) => state === 'inactive' && node.spec.availability === 'pause',
+    )
     const nodes = {
+      ...(paused.length > 0 && { Paused: paused.length }),
       Present: presentCount + comingCount + blockedCount,
       Absent: absentCount,
       Inactive: excusedCount,
@@ -180,7 +191,7 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   // been created a moment ago.
   const view = asked.task.networks.length > 0 ? await backend.read() : known.view
   const spec = await withNetworkIds(call, view, asked)
-  await checkNodeWriters(call, [{ spec }])
+  await checkNodeWriters(call, [{ spec }], formerNamesOf(call, view, spec))
   const registryAuth = readAuth(call)
   const pinned = await pin(call, spec, registryAuth)
   const local = await localImage(call, view, pinned.spec)
@@ -245,10 +256,9 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
     ...defined({ registryAuth, imageId: local?.imageId, imageOrigin: local?.imageOrigin }),
   }
   // Only a deployment by Docker's CLI moves an image without the user's having named it.
-  const guarded =
-    listedIndex === undefined || rollback
-      ? { service: wanted, warnings: [] }
-      : await withSameMajorVersion(call, wanted)
+  const guarded = rollback
+    ? { service: wanted, warnings: [] }
+    : await withSameMajorVersion(call, wanted, listedIndex === undefined)
   const answer = await submitSpec(call, {
     type: 'service.update',
     id: service.id,

@@ -4,6 +4,7 @@
 import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
 import { isAwaitingNodes } from '../control/absence.ts'
+import { nodesNeedingSecret } from '../control/node-secrets.ts'
 import { trackVolumes } from '../control/volume/volumes.ts'
 import { listNodes } from '../object/node.ts'
 import {
@@ -14,7 +15,6 @@ import {
   versionLabel,
 } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
-import { mayBeRunning, type Task } from '../object/task.ts'
 import { isServedStore } from '../object/volume/backup-target.ts'
 import { backupPolicyOf } from '../object/volume/storage-labels.ts'
 import { alertTargetWarnings } from '../spec/alert-target.ts'
@@ -182,22 +182,12 @@ function heldUsersOf(draft: Draft, kind: Kind, id: string): readonly string[] {
   })
 }
 
-/** A node that is down still runs its task, and needs the secret to start it again. So does the next run of a global job. */
 function siteUsersOf(draft: Draft, id: string): readonly string[] {
-  const isNeeded = (task: Task): boolean => {
-    const service = draft.get('service', task.serviceId)
-    const isLastRun =
-      task.slot === 0 && service?.job !== undefined && task.jobIteration === service.job.iteration
-    return service !== undefined && (mayBeRunning(task) || isLastRun)
-  }
-  const tasks = (isInUse(draft, 'node-secret-label') ? draft.all('task') : []).filter(
-    (task) => task.nodeSecrets?.some(({ secretId }) => secretId === id) && isNeeded(task),
-  )
-  return [...Map.groupBy(tasks, ({ serviceName }) => serviceName)].flatMap(([name, own]) => {
-    const nodes = own.flatMap(({ nodeId }) => draft.get('node', nodeId ?? '') ?? [])
+  return (isInUse(draft, 'node-secret-label') ? draft.all('service') : []).flatMap((service) => {
+    const nodes = nodesNeedingSecret(draft, service, id)
     return nodes.length === 0
       ? []
-      : `${name} (on ${listNodes(nodes)}, until a node label selects another secret or the task ends)`
+      : `${service.spec.name} (on ${listNodes(nodes)}, until a node label selects another secret or the task ends)`
   })
 }
 

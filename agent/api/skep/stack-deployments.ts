@@ -16,7 +16,8 @@ import type { Config, Secret } from '../../../core/object/secret.ts'
 import { imageIdLabel } from '../../../core/object/stack.ts'
 import type { RevisionService } from '../../../core/object/stack-revision.ts'
 import { withContainer, writtenSpec } from '../../../core/spec/same-service.ts'
-import { plannedDelayWarnings } from '../../../core/stack/immediate-changes.ts'
+import { plannedDelayWarnings, plannedSiteWarnings } from '../../../core/stack/immediate-changes.ts'
+import { promotedJobWarnings } from '../../../core/stack/interrupted-jobs.ts'
 import { isChangingStep } from '../../../core/stack/plan.ts'
 import {
   type DeployRequest,
@@ -32,6 +33,7 @@ import type { StackProposal } from '../../../core/stack/proposal.ts'
 import { hurried, proposeDeployment, requireHistory } from '../../../core/stack/proposal.ts'
 import { type StackState, stackStateOf } from '../../../core/stack/state.ts'
 import type { PlanRefusal, StackPlan } from '../../../core/stack/steps.ts'
+import { servicesOfStack } from '../../../core/store/stack-history.ts'
 import type { View } from '../../../core/store/view.ts'
 import { systemClock } from '../../base/clock.ts'
 import { withoutOtherServices } from '../access/stack-backend.ts'
@@ -81,8 +83,10 @@ type Propose = (view: View, state: StackState) => StackProposal
 
 export async function previewStack(call: ClusterRequestContext): Promise<void> {
   const { plan } = await proposalOf(call, await readDeployment(call))
-  const delays = plannedDelayWarnings(call.api.backend.stale().view, stackParam(call), plan.steps)
-  const warned = { ...plan, warnings: [...plan.warnings, ...delays] }
+  const { view } = call.api.backend.stale()
+  const delays = plannedDelayWarnings(view, stackParam(call), plan.steps)
+  const restarts = plannedSiteWarnings(view, stackParam(call), plan.steps)
+  const warned = { ...plan, warnings: [...plan.warnings, ...restarts, ...delays] }
   const json = await planJson(call, await withContentRefusal(call, warned))
   sendJson(call, 200, { ...json, Changes: plan.announce?.() ?? [] })
 }
@@ -112,9 +116,11 @@ export async function promoteStack(call: ClusterRequestContext): Promise<void> {
     ...(isUrgent && { isUrgent }),
   } as const
   if (isDryRun) {
-    const refusal = promotionRefusal(await backend.read(), command, backend.leaderTime().nowMs)
+    const view = await backend.read()
+    const refusal = promotionRefusal(view, command, backend.leaderTime().nowMs)
     if (refusal !== undefined) throw new CodedError('conflict', refusal)
-    return sendJson(call, 200, { Revision: revision })
+    const Warnings = promotedJobWarnings(view, servicesOfStack(view, stack))
+    return sendJson(call, 200, { Revision: revision, ...(Warnings.length > 0 && { Warnings }) })
   }
   const { warnings } = await backend.submit({ ...command, ...defined({ timeoutMs }) })
   sendJson(call, 200, { Revision: revision, ...(warnings.length > 0 && { Warnings: warnings }) })

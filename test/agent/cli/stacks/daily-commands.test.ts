@@ -233,6 +233,11 @@ t.test('a one-off job is removed after any ending, but not after a lost connecti
       ['create', 'job'],
     ],
     [
+      { State: 'pending', Err: 'waits for you to choose a node: n1 and n2 each have a volume' },
+      'cannot start: waits for you to choose a node',
+      ['create', 'job'],
+    ],
+    [
       { State: 'orphaned', Message: 'node lost', ContainerStatus },
       'is not repeated: node lost',
       ['create', 'job'],
@@ -432,3 +437,13 @@ t.test(
     })
   },
 )
+
+t.test('stack stop warns about a running job', async (t) => {
+  const job = service('shop_job')
+  const tasks = [{ ID: 't', ServiceID: job.ID, Status: { State: 'running' } }]
+  const cli = await open(t, {
+    services: [{ ...job, Spec: { ...job.Spec, Mode: { ReplicatedJob: {} } } }],
+    routes: { 'GET /tasks': () => ({ body: tasks.splice(0) }) },
+  })
+  t.match(await cli('stack stop'), { exitCode: 0, err: /^WARNING: Job shop_job is still running/ })
+})
