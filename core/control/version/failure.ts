@@ -23,7 +23,7 @@ const slackMs = 5_000
 /** Within this time, a leader marks a silent node as down. */
 export const noticeMsMax = 15_000
 /** A dependency that has served for this long no longer excuses a task that is still unhealthy. */
-export const recoveryMsMax = 5 * minuteMs
+const recoveryMsMax = 5 * minuteMs
 
 export interface Failure {
   /**

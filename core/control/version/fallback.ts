@@ -27,13 +27,13 @@ import { putTask } from '../new-tasks.ts'
 import { hasEverStarted, isActive, putShutdown, slotsOf, type TaskSlot } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
 import { isUnderWay, mayFallBack } from '../update-settings.ts'
-import { hasCrashed, recoveryMsMax } from './failure.ts'
+import { hasCrashed } from './failure.ts'
 import { lastGoodTask, lostPartOf, newMsMax } from './last-good.ts'
 import { findMigration, latestMigrationsOf } from './migrations.ts'
 import { fallbackOn, isFrozenOn, offeredOn, serviceOn } from './node-version.ts'
 import type { SlotState } from './slot-state.ts'
 import { slotStateOf } from './slot-state.ts'
-import { hasPassedTrial } from './trial.ts'
+import { hasPassedTrial, recheckMs } from './trial.ts'
 
 export function fallBackNodes(pass: ControlPass, stored: Service): void {
   const { draft } = pass
@@ -53,7 +53,7 @@ export function fallBackNodes(pass: ControlPass, stored: Service): void {
     const state = slotStateOf(draft, service, slot, draft.nowMs)
     // No event marks the time at which a dependency stops excusing an unhealthy task.
     if (state.type === 'failed' && !state.isBlamed && !state.hasProved && !state.wasFailing)
-      pass.wake(draft.nowMs + recoveryMsMax)
+      pass.wake(draft.nowMs + recheckMs)
     // The fallback of another service may have taken back the room in which this version has crashed.
     const isDisplaced =
       state.type === 'blocked' &&
