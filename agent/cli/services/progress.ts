@@ -136,7 +136,7 @@ export function absenceText({
 }: AttendanceJson): string | undefined {
   if (Paused !== undefined && Present > 0) {
     const rest = absenceText({ Present, Absent, Inactive, ...defined({ Held }) })
-    return `the pause keeps the change from ${formatCount(Paused, 'node')}.${rest ? ` Also, ${rest}` : ''}`
+    return `an earlier version stays on ${formatCount(Paused, 'paused node')}.${rest ? ` Also, ${rest}` : ''}`
   }
   if (Held !== undefined) {
     const down = absenceText({ Present: Present + Held, Absent: Absent - Held, Inactive })

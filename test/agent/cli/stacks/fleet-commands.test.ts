@@ -84,7 +84,7 @@ t.test(
     const fleet = new Shops().settle(files(1)).set('b', 'pause').settle(files(2)).set('c', 'pause')
     t.match(await cli(fleet, 'rollback --wait shop'), {
       exitCode: 0,
-      err: /^WARNING: shop_web: the pause keeps the change from 1 node\.\n$/,
+      err: /^WARNING: shop_web: an earlier version stays on 1 paused node\.\n$/,
     })
   },
 )
