@@ -2,7 +2,7 @@
 // the machine has lost.
 
 import { type Cidr, isLoopback, parseCidr, parseIp, sameIp } from '../../core/base/address.ts'
-import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { withNetlink } from '../../net/linux/netlink/netlink.ts'
 import {
   defaultRouteInterface,
   formatHostPort,
@@ -35,8 +35,7 @@ export interface MachineAddresses {
 
 /** Reads the current addresses. Throws a CodedError if the kernel cannot be queried. */
 export function readMachineAddresses(): MachineAddresses {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const links = new Map(netlink.links().map((link) => [link.index, link]))
     const all = netlink
       .addresses()
@@ -60,9 +59,7 @@ export function readMachineAddresses(): MachineAddresses {
       defaultRouteInterface: defaultRouteInterface(4),
       defaultRouteInterface6: defaultRouteInterface(6),
     }
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /** Returns the machine's address that equals `host`, regardless of how `host` is spelled. */

@@ -23,7 +23,7 @@
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { hasNftFor } from '../../net/linux/features.ts'
 import type { Link } from '../../net/linux/netlink/link.ts'
-import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { withNetlink } from '../../net/linux/netlink/netlink.ts'
 import type { NftExpression } from '../../net/linux/netlink/nft-expression.ts'
 import {
   connectionState,
@@ -375,29 +375,23 @@ function outsideRules(
  */
 function otherBridges(own: readonly string[]): Record<'ofLan' | 'ofEngines', readonly Link[]> {
   const names = new Set(own)
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const others = netlink.links({ kind: 'bridge' }).filter(({ name }) => !names.has(name))
     const ofLan = others.filter(({ index }) =>
       netlink.links({ master: index }).some(({ kind }) => !virtualPorts.includes(kind)),
     )
     return { ofLan, ofEngines: others.filter((bridge) => !ofLan.includes(bridge)) }
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /** Reports whether any of the bridges has an address of this IP version. */
 function isNeeded(version: IpVersion, bridges: readonly Link[]): boolean {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const addresses = netlink
       .addresses()
       .filter(({ scope, cidr }) => scope === 'global' && cidr.includes(':') === (version === 6))
     return bridges.some((bridge) => addresses.some(({ index }) => index === bridge.index))
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /**

@@ -2,9 +2,9 @@
 
 import { firstIp, formatCidr, formatIp, lastIp, subnetOf } from '../../core/base/address.ts'
 import { NeighborProbe } from '../../net/linux/neighbors/neighbor-probe.ts'
-import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { withNetlink } from '../../net/linux/netlink/netlink.ts'
 import type { Clock } from '../base/clock.ts'
-import { isOwnMac, placeOf, type Survey, takeSurvey } from './floating-links.ts'
+import { isOwnMac, placeOf, takeSurvey } from './floating-links.ts'
 
 /**
  * The result of a check. `detail` is the interface for `container` and `unplugged`, the subnet for
@@ -32,7 +32,7 @@ export async function checkAddress(
   address: string,
   { clock, signal }: { readonly clock: Pick<Clock, 'sleep'>; readonly signal: AbortSignal },
 ): Promise<AddressCheck> {
-  const survey = surveyOnce()
+  const survey = withNetlink(takeSurvey)
   const place = placeOf(address, survey)
   if (place.type === 'outside' || place.type === 'own') return { result: place.type }
   if (place.type !== 'link') return { result: place.type, detail: place.name }
@@ -57,14 +57,5 @@ export async function checkAddress(
     return { result: 'free' }
   } finally {
     socket.close()
-  }
-}
-
-function surveyOnce(): Survey {
-  const netlink = new Netlink()
-  try {
-    return takeSurvey(netlink)
-  } finally {
-    netlink.close()
   }
 }

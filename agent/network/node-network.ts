@@ -10,7 +10,7 @@ import { type NetworkDescription, type NodeRoute, surroundingsMax } from '../../
 import { widestRoutes } from '../../core/object/node-routes.ts'
 import { readTextIfAny } from '../../net/linux/kernel-files.ts'
 import type { Link } from '../../net/linux/netlink/link.ts'
-import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { type Netlink, withNetlink } from '../../net/linux/netlink/netlink.ts'
 import { type Route, RT_TABLE_MAIN } from '../../net/linux/netlink/route.ts'
 import { hasErrno } from '../../net/native/ffi.ts'
 import { isDockerVeth, isOwnLink } from '../base/own-links.ts'
@@ -52,8 +52,7 @@ export function readNodeNetwork(
     readonly advertised: string
   },
 ): NetworkDescription {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const links = netlink.links()
     const names = new Map(links.map((link) => [link.index, link.name]))
     const { advertised, ...rest } = facts
@@ -87,9 +86,7 @@ export function readNodeNetwork(
         policyRoutes: policyRoutes.length === 0 ? undefined : policyRoutes,
       }),
     }
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /** Returns the tables, other than the main table, in which the kernel looks up every packet. */

@@ -15,7 +15,7 @@
 import { type Cidr, containsIp, type Ip, parseCidr, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { Netlink } from '../linux/netlink/netlink.ts'
+import { withNetlink } from '../linux/netlink/netlink.ts'
 
 /** Why a task sees the node's address instead of its client's. */
 export const hiddenReasons = {
@@ -146,8 +146,7 @@ interface LinkSubnet {
 }
 
 export function readLinkSubnets(): readonly LinkSubnet[] {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const addresses = netlink.addresses()
     // Only network interfaces with an IP address are queried. This saves many queries, because
     // every container adds an interface and most of those interfaces have no address.
@@ -160,9 +159,7 @@ export function readLinkSubnets(): readonly LinkSubnet[] {
       if (link === undefined || subnet === undefined) return []
       return [{ name: link.name, isLoopback: link.isLoopback, subnet }]
     })
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /**

@@ -11,7 +11,7 @@
 import { containsIp, formatIp, parseIp } from '../../core/base/address.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { Netlink } from '../linux/netlink/netlink.ts'
+import { type Netlink, withNetlink } from '../linux/netlink/netlink.ts'
 import { inputInterface, setPacketMark, transparentSocket } from '../linux/netlink/nft-match.ts'
 import { countRules, type NftOperation, runNft, writeTables } from '../linux/netlink/nftables.ts'
 import { hasErrno } from '../native/ffi.ts'
@@ -115,8 +115,7 @@ export class ReturnRoutes {
  * of rules and routes that must now exist.
  */
 function setRules(bridges: readonly string[], bit: number): number {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const isThere = netlink.rules().some((rule) => rule.table === routeTable)
     if (bridges.length === 0 && !isThere) return 0
     let count = bridges.length > 0 ? writeTables(markOperations(bridges, bit)) : 0
@@ -124,21 +123,16 @@ function setRules(bridges: readonly string[], bit: number): number {
       count += setReturnRoutes(netlink, { version, bridges, bit })
     if (bridges.length === 0) runNft(markOperations([], bit))
     return count
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /** Counts the existing rules and routes of the kinds that `setRules` creates. */
 function countAll(): number {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const rules = netlink.rules().filter(({ table }) => table === routeTable)
     const routes = netlink.routes({ table: routeTable })
     return rules.length + routes.length + countRules([{ family: 'inet', table: tableName }])
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 function markOperations(bridges: readonly string[], bit: number): readonly NftOperation[] {

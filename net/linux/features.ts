@@ -11,7 +11,7 @@ import { steadyMs } from './clock.ts'
 import { readTextIfAny } from './kernel-files.ts'
 import { inNewNamespace } from './namespace.ts'
 import { listFlows } from './netlink/conntrack.ts'
-import { Netlink } from './netlink/netlink.ts'
+import { withNetlink } from './netlink/netlink.ts'
 import {
   findMissingNftParts,
   isShortage,
@@ -110,15 +110,12 @@ function failureOf(act: () => void): CodedError | undefined {
 }
 
 function tryBridge(): void {
-  const netlink = new Netlink()
-  try {
+  withNetlink((netlink) => {
     const bridge = netlink.addBridge({ name: 'skep-probe-br', mac: '02:00:00:00:00:01' })
     netlink.addVeth({ name: 'skep-probe-0', peer: 'skep-probe-1', master: bridge.index })
     const port = netlink.link('skep-probe-0')
     if (port !== undefined) netlink.setBridgePort({ index: port.index, hasNeighborSuppress: true })
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 let isAesThere: boolean | undefined

@@ -15,7 +15,7 @@ import { CodedError } from '../../core/base/error.ts'
 import { checked, closeFd, cString, hasErrno, libc } from '../native/ffi.ts'
 import { O_CLOEXEC, O_NONBLOCK, O_RDWR } from './constants.ts'
 import { checkedLinkName } from './netlink/link.ts'
-import { Netlink } from './netlink/netlink.ts'
+import { withNetlink } from './netlink/netlink.ts'
 import { isInContainer } from './user-namespace.ts'
 
 /** An open TAP. */
@@ -112,17 +112,14 @@ function setOffloads(fd: number, name: string): void {
 }
 
 function setUp(name: string, options: { readonly mtu: number; readonly mac?: string }): number {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const link = netlink.link(name)
     if (link === undefined)
       throw new CodedError('internal', `TAP ${name} disappeared immediately after it was created`)
     const { mtu, mac } = options
     netlink.setLink({ index: link.index, mtu, ...defined({ mac }) })
     return link.index
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /** Closes the descriptor, which also removes the device unless it is persistent. */

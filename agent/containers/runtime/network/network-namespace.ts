@@ -14,7 +14,7 @@ import {
   openOwnNamespace,
 } from '../../../../net/linux/namespace.ts'
 import type { Link } from '../../../../net/linux/netlink/link.ts'
-import { Netlink, withNetlink } from '../../../../net/linux/netlink/netlink.ts'
+import { withNetlink } from '../../../../net/linux/netlink/netlink.ts'
 import { setSysctl } from '../../../../net/linux/sysctl.ts'
 import { highestGroup } from '../../../../net/linux/user-namespace.ts'
 import { closeFd } from '../../../../net/native/ffi.ts'
@@ -40,9 +40,7 @@ export function openNetwork({ id, endpoints }: NamespacePlan): number {
     // As in Docker, unprivileged programs may listen on low ports and use ping.
     setSysctl('net/ipv4/ip_unprivileged_port_start', '0')
     setSysctl('net/ipv4/ping_group_range', `0 ${highestGroup()}`)
-    const netlink = new Netlink()
-    netlink.setLink({ index: loopback, isUp: true })
-    netlink.close()
+    withNetlink((netlink) => netlink.setLink({ index: loopback, isUp: true }))
     return openOwnNamespace()
   })
   try {
@@ -93,8 +91,7 @@ function vethName(key: string): string {
 
 function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
   const { name: network, bridge } = endpoint.network
-  const outside = new Netlink()
-  try {
+  withNetlink((outside) => {
     const master = outside.link(bridge)?.index
     if (master === undefined) {
       throw new CodedError(
@@ -124,15 +121,12 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
     // the bridge is recreated. The alias needs a separate request, because the kernel ignores it
     // when a link is created.
     outside.setLink({ index, alias: bridge, isUp: true })
-  } finally {
-    outside.close()
-  }
+  })
   inNamespace(fd, () => setUp(endpoint, number))
 }
 
 function setUp({ network, addresses }: RuntimeEndpoint, number: number): void {
-  const netlink = new Netlink()
-  try {
+  withNetlink((netlink) => {
     const index = netlink.link(`eth${number}`)?.index ?? 0
     // IPv6 is disabled on an interface that has no IPv6 address. Otherwise the interface would get
     // a link-local address, and programs would try IPv6 and fail.
@@ -157,9 +151,7 @@ function setUp({ network, addresses }: RuntimeEndpoint, number: number): void {
         .some((route) => route.destination === destination && route.gateway)
       if (!isTaken) netlink.addRoute({ destination, gateway })
     }
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /** Connects a running container to another network. Throws the kernel's error. */
@@ -180,15 +172,12 @@ export function disconnectContainer(pid: number, addresses: readonly string[]): 
   const fd = openNamespace(`/proc/${pid}/ns/net`)
   try {
     inNamespace(fd, () => {
-      const netlink = new Netlink()
-      try {
+      withNetlink((netlink) => {
         const found = netlink
           .addresses()
           .find(({ cidr }) => addresses.includes(cidr.split('/')[0] ?? ''))
         if (found !== undefined) netlink.removeLink(found.index)
-      } finally {
-        netlink.close()
-      }
+      })
     })
   } finally {
     closeFd(fd)
@@ -196,10 +185,5 @@ export function disconnectContainer(pid: number, addresses: readonly string[]): 
 }
 
 function linksHere(): readonly Link[] {
-  const netlink = new Netlink()
-  try {
-    return netlink.links()
-  } finally {
-    netlink.close()
-  }
+  return withNetlink((netlink) => netlink.links())
 }

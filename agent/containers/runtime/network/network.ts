@@ -13,7 +13,7 @@ import type { LanPlace } from '../../../../core/object/lan.ts'
 import { lanSideOf } from '../../../../core/object/lan.ts'
 import { hasNftFor } from '../../../../net/linux/features.ts'
 import { connectedPeers } from '../../../../net/linux/netlink/listening-sockets.ts'
-import { Netlink } from '../../../../net/linux/netlink/netlink.ts'
+import { type Netlink, withNetlink } from '../../../../net/linux/netlink/netlink.ts'
 import { RT_TABLE_MAIN } from '../../../../net/linux/netlink/route.ts'
 import { setSysctl } from '../../../../net/linux/sysctl.ts'
 import { localBridgeMac } from '../../../base/own-links.ts'
@@ -72,9 +72,8 @@ const ownBridge = 'skep0'
 /** Creates and configures a network's bridge. Reports whether anything had to be changed. */
 export function createBridgeNetwork(network: RuntimeNetwork): boolean {
   const { bridge, subnets, isInternal } = network
-  const netlink = new Netlink()
   let isChanged = false
-  try {
+  withNetlink((netlink) => {
     const mtu = mtuOf(network, netlink)
     const found = netlink.link(bridge)
     const link = found ?? netlink.addBridge({ name: bridge, mac: localBridgeMac, mtu })
@@ -91,9 +90,7 @@ export function createBridgeNetwork(network: RuntimeNetwork): boolean {
       netlink.setLink({ index: link.index, isUp: true, ...(hasOtherMtu ? { mtu } : {}) })
       isChanged = true
     }
-  } finally {
-    netlink.close()
-  }
+  })
   if (isInternal || !hasNftFor('filter')) return isChanged
   // This setting makes published ports reachable at 127.0.0.1. The firewall rules prevent
   // containers from reaching the host's 127.0.0.1.
@@ -125,8 +122,7 @@ export function mtuOf(network: RuntimeNetwork, netlink: Netlink): number {
  * bridge. Returns a description of each link, with the index that tells a task from its predecessor.
  */
 export function attachPorts(bridges: readonly string[]): readonly string[] {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const links = netlink.links()
     const indexes = new Map(links.map(({ name, index }) => [name, index]))
     const lost = links.flatMap(({ index, name, kind, master, alias = '' }) => {
@@ -137,9 +133,7 @@ export function attachPorts(bridges: readonly string[]): readonly string[] {
     })
     for (const { index, master } of lost) netlink.setLink({ index, master })
     return lost.map(({ index, name }) => `bridge port ${name} (index ${index})`)
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /**
@@ -147,8 +141,7 @@ export function attachPorts(bridges: readonly string[]): readonly string[] {
  * from the bridge.
  */
 export function removeBridgeNetwork(network: RuntimeNetwork): void {
-  const netlink = new Netlink()
-  try {
+  withNetlink((netlink) => {
     const link = netlink.link(network.bridge)
     if (link === undefined) return
     if (network.id === undefined || network.local !== undefined) {
@@ -158,9 +151,7 @@ export function removeBridgeNetwork(network: RuntimeNetwork): void {
     for (const { subnet, gateway } of network.subnets) {
       netlink.removeAddress({ index: link.index, cidr: `${gateway}/${subnet.split('/')[1]}` })
     }
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /** Returns a default network on an unused subnet. Throws `failed-precondition`. */
@@ -178,8 +169,7 @@ export function defaultNetworkOn(subnet: RuntimeNetwork['subnets'][number]): Run
  * and administrators. Throws `failed-precondition`.
  */
 export function chooseSubnet(others: readonly RuntimeNetwork[]): RuntimeNetwork['subnets'][number] {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const routes = netlink.routes({ version: 4 })
     const taken = [...routes.map(({ destination }) => destination), ...others.flatMap(subnetsOf)]
     const named = [...routes.flatMap(({ gateway }) => gateway ?? []), ...knownResolvers()]
@@ -188,9 +178,7 @@ export function chooseSubnet(others: readonly RuntimeNetwork[]): RuntimeNetwork[
     if (prefix !== undefined) return { subnet: `${prefix}.0.0/16`, gateway: `${prefix}.0.1` }
     const text = `no subnet is available for containers: all of ${localPrefixes.join(', ')} are in use; remove unused networks, or specify --subnet`
     throw new CodedError('failed-precondition', text)
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 /**
@@ -258,10 +246,5 @@ export function nextAddress(
 
 /** Removes a network interface from this host, if it exists. */
 export function removeLink(name: string): void {
-  const netlink = new Netlink()
-  try {
-    netlink.removeLink(name)
-  } finally {
-    netlink.close()
-  }
+  withNetlink((netlink) => netlink.removeLink(name))
 }

@@ -5,7 +5,7 @@
 // container. TCP needs no such step, because a client reconnects after a reset.
 
 import { type ConntrackFlow, deleteFlowsIf } from '../../../../net/linux/netlink/conntrack.ts'
-import { Netlink } from '../../../../net/linux/netlink/netlink.ts'
+import { withNetlink } from '../../../../net/linux/netlink/netlink.ts'
 import type { ForwardedPort } from './host-ports.ts'
 
 /**
@@ -38,10 +38,7 @@ export function forgetPortFlows(how: 'add' | 'delete', published: readonly Forwa
 }
 
 function hostAddresses(): ReadonlySet<string> {
-  const netlink = new Netlink()
-  try {
-    return new Set(netlink.addresses().map(({ cidr }) => cidr.split('/')[0] ?? ''))
-  } finally {
-    netlink.close()
-  }
+  return withNetlink(
+    (netlink) => new Set(netlink.addresses().map(({ cidr }) => cidr.split('/')[0] ?? '')),
+  )
 }
