@@ -10,12 +10,14 @@ import type { Timers } from './clock.ts'
 
 /** The recommended delay between two attempts (RFC 8305, section 5). */
 export const attemptDelayMs = 250
+/** An explicit abort reason avoids the cost of creating an exception with a stack trace. */
+const reasonUnread = 'done'
 
-export interface Attempts<T> {
+export interface Attempts<Address, T> {
   readonly clock: Pick<Timers, 'after'>
   readonly signal?: AbortSignal | undefined
   /** Starts an attempt, which must end and release its resources when the signal aborts. */
-  readonly attempt: (address: string, signal: AbortSignal) => Promise<T>
+  readonly attempt: (address: Address, signal: AbortSignal) => Promise<T>
   /** Releases the result of an attempt that has succeeded too late. */
   readonly discard: (result: T) => void
 }
@@ -24,9 +26,9 @@ export interface Attempts<T> {
  * Resolves with the first success. Rejects with the signal's reason, or with an AggregateError that
  * has the errors in the order of the addresses.
  */
-export function overlapAttempts<T>(
-  addresses: readonly string[],
-  { clock, signal, attempt, discard }: Attempts<T>,
+export function overlapAttempts<Address, T>(
+  addresses: readonly Address[],
+  { clock, signal, attempt, discard }: Attempts<Address, T>,
 ): Promise<T> {
   return new Promise((resolve, reject) => {
     const running = new Set<AbortController>()
@@ -37,7 +39,7 @@ export function overlapAttempts<T>(
       isSettled = true
       cancelDelay?.()
       signal?.removeEventListener('abort', abort)
-      for (const each of running) each.abort()
+      for (const each of running) each.abort(reasonUnread)
       finish()
     }
     const abort = (): void => settle(() => reject(signal?.reason))

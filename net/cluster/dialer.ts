@@ -8,16 +8,13 @@ import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { withDeadline } from '../base/abort.ts'
 import type { Timers } from '../base/clock.ts'
+import { overlapAttempts } from '../base/overlapping-attempts.ts'
 import type { Certificate } from '../secure/certificate.ts'
 import type { Identity, InitiatorOptions, TrustPolicy } from '../secure/handshake.ts'
 import { dialSecure, type HandshakeOptions, type SecureStream } from '../secure/secure-stream.ts'
 import { type Address, connectTimeoutMs, dial, formatAddress } from './tcp.ts'
 
-/** The delay between attempts on different addresses. */
-const staggerMs = 300
 const namedFailuresMax = 4
-/** An explicit abort reason avoids the cost of creating an exception with a stack trace. */
-const reasonUnread = 'done'
 
 export interface DialOptions {
   readonly timers: Timers
@@ -72,30 +69,22 @@ export async function dialFirst<T>(
   },
 ): Promise<T> {
   assert(addresses.length > 0, 'there is an address to try')
-  const { timers, attempt, dispose } = options
-  let hasWon = false
-  const done = new AbortController()
-  const signal = AbortSignal.any([options.signal, done.signal])
+  const { timers } = options
   const errors: CodedError[] = []
   let tunneled: CodedError | undefined
   let directCount = addresses.filter(({ tunnel }) => tunnel === undefined).length
   const exhausted = Promise.withResolvers<void>()
   if (directCount === 0) exhausted.resolve()
-  const tryAddress = async (address: Address, index: number): Promise<T> => {
-    const isLastResort = address.tunnel !== undefined && options.isTunnelLikely !== true
-    const pauseMs = index * staggerMs + (isLastResort ? connectTimeoutMs : 0)
-    const turn = pauseMs === 0 ? undefined : pause(pauseMs, { timers, signal })
-    if (turn) await (address.tunnel ? Promise.race([turn, exhausted.promise]) : turn)
+  const attempt = async (address: Address, lost: AbortSignal): Promise<T> => {
+    const signal = AbortSignal.any([options.signal, lost])
+    if (address.tunnel !== undefined && options.isTunnelLikely !== true && !signal.aborted)
+      await pause(exhausted.promise, { timers, signal })
+    // The attempts that have started still report their errors after a cancellation.
+    if (signal.aborted) throw dialAborted()
     // A member that has refused would do so through the tunnel too. Any other answer may be a firewall's.
     if (address.tunnel !== undefined && errors.some(isRefusal)) throw dialAborted()
     try {
-      const value = await attempt(address, signal)
-      if (!hasWon) {
-        hasWon = true
-        return value
-      }
-      dispose(value)
-      throw dialAborted()
+      return await options.attempt(address, signal)
     } catch (error) {
       if (error instanceof CodedError) errors.push(error)
       if (error instanceof CodedError && address.tunnel && isAnswer(error)) tunneled = error
@@ -104,7 +93,7 @@ export async function dialFirst<T>(
     }
   }
   try {
-    return await Promise.any(addresses.map(tryAddress))
+    return await overlapAttempts(addresses, { clock: timers, attempt, discard: options.dispose })
   } catch (error) {
     const bug = error instanceof AggregateError ? error.errors.find(isNotCoded) : error
     if (bug !== undefined) throw bug
@@ -113,8 +102,6 @@ export async function dialFirst<T>(
     const ofProxy = errors.find(({ detail }) => detail['isOfProxy'] === true)
     const answer = tunneled ?? errors.find(isRefusal) ?? ofProxy ?? errors.find(isAnswer)
     throw answer ?? (options.signal.aborted ? errors[0] : joinFailures(errors)) ?? dialAborted()
-  } finally {
-    done.abort(reasonUnread)
   }
 }
 
@@ -182,16 +169,12 @@ export function dialAborted(): CodedError {
   return new CodedError('unavailable', 'the dial was cancelled')
 }
 
-function pause(ms: number, { timers, signal }: DialOptions): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const cancel = timers.after(ms, resolve)
-    const abort = (): void => {
-      cancel()
-      reject(dialAborted())
-    }
-    if (signal.aborted) abort()
-    else signal.addEventListener('abort', abort, { once: true })
-  })
+/** Waits until the direct addresses have failed or have had their time, or until the signal aborts. */
+function pause(exhausted: Promise<void>, { timers, signal }: DialOptions): Promise<unknown> {
+  const { promise, resolve } = Promise.withResolvers<unknown>()
+  const cancel = timers.after(connectTimeoutMs, () => resolve(undefined))
+  signal.addEventListener('abort', resolve, { once: true })
+  return Promise.race([promise, exhausted]).finally(cancel)
 }
 
 function isRefusal({ detail }: CodedError): boolean {

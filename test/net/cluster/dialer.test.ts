@@ -42,10 +42,10 @@ function dialAll(...hosts: readonly string[]) {
 
 const silent = new CodedError('timeout', 'no answer')
 
-t.test('addresses are dialed 300 ms apart, and the first success wins', async (t) => {
+t.test('addresses are dialed 250 ms apart, and the first success wins', async (t) => {
   const { first, attempts, disposed, pass } = dialAll('a', 'b', 'c')
   t.same(await pass(0), ['a'])
-  t.same(await pass(299), ['a'])
+  t.same(await pass(249), ['a'])
   t.same(await pass(1), ['a', 'b'])
   attempts[1]?.succeed()
   t.equal(await first, 'b')
@@ -70,6 +70,12 @@ t.test('the error names every address that has failed', async (t) => {
   attempts[0]?.fail(new CodedError('unavailable', 'a is unreachable'))
   attempts[1]?.fail(new CodedError('timeout', 'b did not respond'))
   await t.rejects(first, { code: 'unavailable', message: /^a is unreachable; b did not respond$/ })
+})
+
+t.test('a failed address makes way for the next one immediately', async (t) => {
+  const { attempts, pass } = dialAll('a', 'b')
+  attempts[0]?.fail(new CodedError('unavailable', 'connection refused'))
+  t.same(await pass(0), ['a', 'b'])
 })
 
 t.test('a canceled dial starts no further attempts', async (t) => {
