@@ -6,12 +6,13 @@
 //   waiting --the containers are listed--> claiming --all inherited DNS sockets have a user--> complete
 
 import { contains } from '../../core/allocate/addresses.ts'
-import { parseCidr } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { memoized } from '../../core/base/maps.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
+import { parseSubnets } from '../../core/object/node-routes.ts'
 import { noTaskFailures, type TaskFailures } from '../../core/object/port-check.ts'
 import type { ReturnPaths } from '../../net/balance/client-address.ts'
 import { type IngressRow, type IngressStatus, keyOf } from '../../net/balance/ingress.ts'
@@ -279,7 +280,7 @@ export class Traffic {
     return {
       ...this.#ingress,
       dns: this.#dns,
-      returnPaths: withoutLanTasks(this.#routes.paths, this.#dns),
+      returnPaths: withoutLanTasks(this.#routes.paths)(this.#dns.networks),
     }
   }
 
@@ -363,14 +364,16 @@ function withConnections(
   })
 }
 
-/** A task with its own address on the LAN would reply to a client directly, past the proxy. */
-function withoutLanTasks(paths: ReturnPaths, { networks }: DnsTable): ReturnPaths {
-  const subnets = [...networks.values()]
-    .flatMap(({ network }) => (network.lan ? network.subnets : []))
-    .flatMap(({ subnet }) => parseCidr(subnet) ?? [])
-  if (subnets.length === 0) return paths
-  return {
-    ...paths,
-    ready: paths.ready.filter((each) => !subnets.some((subnet) => contains(subnet, each))),
-  }
-}
+/**
+ * A task with its own address on the LAN would reply to a client directly, past the proxy. The result
+ * is remembered, because each new object is sent to the traffic process.
+ */
+const withoutLanTasks = memoized((paths: ReturnPaths) =>
+  memoized((networks: DnsTable['networks']): ReturnPaths => {
+    const subnets = [...networks.values()].flatMap(({ network }) =>
+      network.lan ? parseSubnets(network.subnets) : [],
+    )
+    const ready = paths.ready.filter((each) => !subnets.some((subnet) => contains(subnet, each)))
+    return ready.length === paths.ready.length ? paths : { ...paths, ready }
+  }),
+)

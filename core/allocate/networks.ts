@@ -38,7 +38,7 @@ import {
   vniOption,
 } from '../object/network.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { subnetsOf } from '../object/node-routes.ts'
+import { parseSubnets, subnetsOf } from '../object/node-routes.ts'
 import { neighbourhoodOf, surroundingsOf } from '../object/surroundings.ts'
 import { isEnded, type Task, taskName } from '../object/task.ts'
 import { formatTaskWait } from '../object/task-wait.ts'
@@ -122,13 +122,11 @@ function obstaclesOf(view: View, stack: string | undefined): readonly Obstacle[]
 }
 
 function obstaclesOfLan(spec: NetworkSpec): readonly Obstacle[] {
-  return (isLanNetwork(spec) ? spec.ipam.configs : [])
-    .flatMap(({ subnet = '' }) => parseCidr(subnet) ?? [])
-    .map((subnet) => ({
-      subnet,
-      text: `${formatCidr(subnet)} of network ${spec.name}`,
-      rank: ranks.firm,
-    }))
+  return (isLanNetwork(spec) ? parseSubnets(spec.ipam.configs) : []).map((subnet) => ({
+    subnet,
+    text: `${formatCidr(subnet)} of network ${spec.name}`,
+    rank: ranks.firm,
+  }))
 }
 
 function obstaclesOfNode(node: Node): readonly Obstacle[] {

@@ -4,7 +4,7 @@
 import { contains } from '../allocate/addresses.ts'
 import { endpointMac } from '../allocate/mac.ts'
 import { lastAddressed } from '../allocate/slot-addresses.ts'
-import { formatIp, isRemoteUnicast, parseCidr, parseIp, plainAddress } from '../base/address.ts'
+import { formatIp, isRemoteUnicast, parseIp, plainAddress } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
 import { isRestarting } from '../object/agent-restart.ts'
@@ -20,6 +20,7 @@ import {
 } from '../object/name-scope.ts'
 import { mtuOption, type Network } from '../object/network.ts'
 import type { NetworkDescription, Node } from '../object/node.ts'
+import { parseSubnets } from '../object/node-routes.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isStarted, mayRun, shownSlot, type Task, taskName } from '../object/task.ts'
@@ -241,7 +242,7 @@ function expectedLanAddresses(
 ): readonly string[] | undefined {
   const spec = view.get('network', id)?.spec
   if (spec === undefined || !isLanNetwork(spec)) return undefined
-  const subnets = spec.ipam.configs.flatMap(({ subnet = '' }) => parseCidr(subnet) ?? [])
+  const subnets = parseSubnets(spec.ipam.configs)
   const fixed = fixedAddressesOf(task.serviceLabels).filter((each) =>
     subnets.some((subnet) => contains(subnet, each)),
   )

@@ -4,6 +4,7 @@
 
 import { type Cidr, overlaps, parseCidr } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
+import { memoized } from '../base/maps.ts'
 import type { Network } from './network.ts'
 import type { NetworkDescription, Node, NodeRoute } from './node.ts'
 
@@ -90,13 +91,14 @@ export function widestRoutes(routes: readonly NodeRoute[], countMax: number): re
   })
 }
 
-const subnets = new WeakMap<Network['ipam'], readonly Cidr[]>()
+/** Returns the subnets of a list of address pools. */
+export const parseSubnets = memoized((pools: Network['ipam']): readonly Cidr[] =>
+  pools.flatMap(({ subnet = '' }) => parseCidr(subnet) ?? []),
+)
 
 /** Returns the allocated subnets of a network. */
 export function subnetsOf({ ipam }: Network): readonly Cidr[] {
-  const found = subnets.get(ipam) ?? ipam.flatMap(({ subnet = '' }) => parseCidr(subnet) ?? [])
-  subnets.set(ipam, found)
-  return found
+  return parseSubnets(ipam)
 }
 
 /** Returns the node's route that overlaps the network, or undefined if there is no conflict. */

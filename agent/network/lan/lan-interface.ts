@@ -104,12 +104,16 @@ export class LanInterface {
       .filter(({ name, kind }) => kind !== lanDriver && !isContainerLink(name))
       .flatMap(addressesOfLink)
       .map((address) => `${address}/32`)
-    for (const route of this.#inside.routes({ version: 4 })) {
-      if (route.priority === routePriority && !wanted.includes(route.destination))
-        this.#inside.removeRoute(route)
+    const known = this.#inside
+      .routes({ version: 4 })
+      .filter(({ priority }) => priority === routePriority)
+    for (const route of known)
+      if (!wanted.includes(route.destination)) this.#inside.removeRoute(route)
+    for (const destination of wanted) {
+      if (!known.some((each) => each.destination === destination && each.gateway === gateway))
+        this.#inside.addRoute({ destination, gateway, priority: routePriority })
     }
-    for (const destination of wanted)
-      this.#inside.addRoute({ destination, gateway, priority: routePriority })
+    // The kernel ignores an identical route, whereas a list of the node's routes can be very long.
     outside.addRoute(this.#routeOfNode())
   }
 
