@@ -1,10 +1,8 @@
 // Changes the address pool and the subnet size of future networks.
 
-import { prefix6 } from '../allocate/pools.ts'
 import { formatCidr, formatIp, overlaps, parseCidr } from '../base/address.ts'
 import { present } from '../base/assert.ts'
 import { CodedError } from '../base/error.ts'
-import { limits } from '../base/limits.ts'
 import type { Cluster } from '../object/cluster.ts'
 import { isPrivateName } from '../object/domains/host-name.ts'
 import { isUnroutable } from '../object/node-routes.ts'
@@ -32,41 +30,18 @@ export function setAddressPool(
     const text = `the pool has ${count} ranges, but the limit is ${rangesMax}: use fewer and larger ranges`
     throw new CodedError('bad-request', text)
   }
-  checkRanges(command.defaultAddressPool ?? [], subnetSize)
-  validateSwarmInit({ defaultAddressPool, subnetSize })
+  // `init` accepts such a range, as Docker does.
+  for (const each of command.defaultAddressPool ?? []) {
+    const range = parseCidr(each)
+    if (range === undefined || !isUnroutable(range)) continue
+    const text = `the range ${each} contains loopback, link-local or multicast addresses, which containers cannot use: choose a private range such as 10.77.0.0/16`
+    throw new CodedError('bad-request', text)
+  }
+  validateSwarmInit({ defaultAddressPool, subnetSize }, { isUpdate: true })
   requireManagers(draft, 'address-pool', 'support changes of the address pool')
   draft.put<Cluster>({ ...cluster, defaultAddressPool, subnetSize })
   const warnings = (command.defaultAddressPool ?? []).flatMap((each) => warnAbout(draft, each))
   return { id: cluster.id, warnings }
-}
-
-/** `init` has Docker's messages, which name neither the limit nor the remedy. */
-function checkRanges(texts: readonly string[], subnetSize: number): void {
-  const refuse = (text: string): never => {
-    throw new CodedError('bad-request', text)
-  }
-  if (subnetSize > limits.subnetSizeMax) {
-    refuse(
-      `the mask length is ${subnetSize}, but the limit is ${limits.subnetSizeMax}: use 24 for 253 containers`,
-    )
-  }
-  for (const text of texts) {
-    const range = parseCidr(text)
-    if (range === undefined) continue
-    if (isUnroutable(range)) {
-      refuse(
-        `the range ${text} contains loopback, link-local or multicast addresses, which containers cannot use: choose a private range such as 10.77.0.0/16`,
-      )
-    }
-    if (range.ip.version === 6 && range.prefix > prefix6) {
-      refuse(`the range ${text} is smaller than one /${prefix6} network: use a larger range`)
-    }
-    if (range.ip.version === 4 && range.prefix > subnetSize) {
-      refuse(
-        `the range ${text} is smaller than one /${subnetSize} network: use a larger range, or raise --default-addr-pool-mask-length`,
-      )
-    }
-  }
 }
 
 /** Warns about a public range, and about one that a node's route covers completely. */

@@ -124,19 +124,26 @@ interface SwarmInit {
 
 /**
  * Throws `bad-request` if a new cluster's address pools, subnet size or data path port are invalid.
+ * `init` has Docker's messages, whereas those of an update name the limit and the remedy.
  */
-export function validateSwarmInit(init: SwarmInit): void {
-  throwFirst(checkInit(init))
+export function validateSwarmInit(init: SwarmInit, { isUpdate = false } = {}): void {
+  throwFirst(checkInit(init, isUpdate))
 }
 
 /** The default address pool for network subnets. */
 export const builtinPool: readonly string[] = ['10.0.0.0/8']
 const subnetSizeDefault = 24
 
-function* checkInit({ defaultAddressPool, subnetSize, dataPathPort }: SwarmInit): Problems {
+function* checkInit(
+  { defaultAddressPool, subnetSize, dataPathPort }: SwarmInit,
+  isUpdate: boolean,
+): Problems {
   const bad = (path: string, message: string): Problem => ({ code: 'bad-request', path, message })
   const size = subnetSize ?? subnetSizeDefault
-  if (size > limits.subnetSizeMax) yield bad('SubnetSize', `subnet size is out of range: ${size}`)
+  if (size > limits.subnetSizeMax) {
+    const advice = `the mask length is ${size}, but the limit is ${limits.subnetSizeMax}: use 24 for 253 containers`
+    yield bad('SubnetSize', isUpdate ? advice : `subnet size is out of range: ${size}`)
+  }
   const earlier: Cidr[] = []
   const pools = defaultAddressPool.length === 0 ? builtinPool : defaultAddressPool
   for (const [index, text] of pools.entries()) {
@@ -147,8 +154,11 @@ function* checkInit({ defaultAddressPool, subnetSize, dataPathPort }: SwarmInit)
       continue
     }
     // An IPv6 network is always a /64.
-    if ((pool.ip.version === 6 ? 64 : size) < pool.prefix) {
-      yield bad(path, `invalid CIDR: "${text}". Subnet size is too small for pool: ${size}`)
+    const prefix = pool.ip.version === 6 ? 64 : size
+    if (prefix < pool.prefix) {
+      const advice = `the range ${text} is smaller than one /${prefix} network: use a larger range${pool.ip.version === 6 ? '' : ', or raise --default-addr-pool-mask-length'}`
+      const dockers = `invalid CIDR: "${text}". Subnet size is too small for pool: ${size}`
+      yield bad(path, isUpdate ? advice : dockers)
     }
     const other = earlier.find((each) => overlaps(each, pool))
     if (other !== undefined) {
