@@ -7,7 +7,6 @@
 // The traffic process answers the queries from the table that `dnsTable` returns. A namespace's maps
 // change before that table does, so a container never resolves a new VIP for which it has no map.
 
-import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -17,9 +16,9 @@ import type { DnsTable } from '../../net/dns/dns-table.ts'
 import { closeUnclaimedSockets } from '../../net/linux/sockets/kept-sockets.ts'
 import { type NetworkVips, noVips, planVips } from '../../net/vip/vip.ts'
 import type { Clock } from '../base/clock.ts'
+import { followResolvers } from '../containers/known-resolvers.ts'
 import { ContainerDns, type ContainerNetworkConfig } from './container-dns.ts'
 import { GatewayDns } from './gateway-dns.ts'
-import { HostResolvers } from './host-resolvers.ts'
 
 /** The interval at which failed kernel operations are retried if nothing else changes. */
 const retryMs = 5_000
@@ -75,7 +74,7 @@ export function createContainerServices(options: ContainerServicesOptions): Cont
 class NodeServices {
   readonly #options: ContainerServicesOptions
   readonly #clock: Clock
-  readonly #resolvers: HostResolvers
+  readonly #resolvers: ReturnType<typeof followResolvers>
   readonly #containers = new Map<string, ContainerDns>()
   /**
    * The containers in which DNS and virtual IPs could not be set up yet. The setup will be retried.
@@ -92,14 +91,14 @@ class NodeServices {
     const { clock, log, resolvConf, onChange } = options
     this.#options = options
     this.#clock = clock
-    this.#resolvers = new HostResolvers({ clock, onChange, ...defined({ path: resolvConf }) })
+    this.#resolvers = followResolvers(clock, onChange, resolvConf)
     this.#gateways = new GatewayDns(log)
   }
 
   dnsTable(): DnsTable {
     const containers = [...this.#containers.values()].map((container) => container.entry())
     const servers = new Map([...this.#gateways.rows(), ...containers])
-    return { networks: this.#state.networks, servers, resolvConf: this.#resolvers.current }
+    return { networks: this.#state.networks, servers, resolvConf: this.#resolvers.current() }
   }
 
   attach(place: ContainerNetworkConfig): void {
