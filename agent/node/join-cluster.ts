@@ -299,7 +299,12 @@ function withNatAdvice(
   const isPrivateDefault = ({ host }: JoinAddress): boolean =>
     isPrivateName(host) && token.addresses.some((each) => each.host === host)
   if (error.detail['isOfProxy'] === true || !addresses.every(isPrivateDefault)) return error
-  const text = `${error.message}; this is a private address, so if the manager is in a cloud or behind NAT, specify its public address: "agent join TOKEN PUBLIC-ADDRESS"`
+  // The manager's reply would go into that network, so no node learns of the attempt.
+  const ofSubnet =
+    error.code === 'timeout'
+      ? `; the manager also cannot reply if this machine's address is in the subnet of a cluster network, which "agent network inspect" shows`
+      : ''
+  const text = `${error.message}; this is a private address, so if the manager is in a cloud or behind NAT, specify its public address: "agent join TOKEN PUBLIC-ADDRESS"${ofSubnet}`
   return new CodedError(error.code, text, { cause: error })
 }
 

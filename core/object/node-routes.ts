@@ -23,6 +23,8 @@ const ownInterface = /^s[kt]-/
 const prefixMin = 8
 /** The usual size of a site's network. Clouds give a network a /16, and an IPv6 site has a /48. */
 export const sitePrefix = { 4: 16, 6: 48 } as const
+/** The usual size of a subnet, and of a cluster network. */
+const subnetPrefix = { 4: 24, 6: 64 } as const
 const unroutable = ['127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '::1/128', 'fe80::/10']
   .concat('0.0.0.0/8', 'ff00::/8')
   .flatMap((text) => parseCidr(text) ?? [])
@@ -73,16 +75,18 @@ export function isWideRoute({ ip, prefix }: Cidr): boolean {
 
 /**
  * Returns at most `countMax` routes that can conflict with a network. A route inside another is left
- * out, unless only the other is wide.
+ * out, unless it is in a smaller class of size, where it can take a network's traffic from the other.
  */
 export function widestRoutes(routes: readonly NodeRoute[], countMax: number): readonly NodeRoute[] {
   const sorted = [...readRoutes(routes)].sort(
     (a, b) => a.subnet.prefix - b.subnet.prefix || (a.text < b.text ? -1 : 1),
   )
+  const classOf = ({ subnet }: OccupiedSubnet): number =>
+    isWideRoute(subnet) ? 0 : subnet.prefix < subnetPrefix[subnet.ip.version] ? 1 : 2
   const kept: OccupiedSubnet[] = []
   for (const route of sorted) {
     if (kept.length === countMax) break
-    const alike = kept.filter(({ subnet }) => isWideRoute(subnet) === isWideRoute(route.subnet))
+    const alike = kept.filter((each) => classOf(each) === classOf(route))
     if (!alike.some(({ subnet }) => overlaps(subnet, route.subnet))) kept.push(route)
   }
   return kept.map(({ text }) => {

@@ -84,7 +84,7 @@ export function confinesNetwork(view: View, node: Node, { spec }: NetworkUser): 
  */
 export function hasLostNetwork(view: View, node: Node, task: NetworkUser): boolean {
   const faultOf = (network: Network): string | undefined =>
-    routeFault(node, network) ??
+    routeFault(view, node, network) ??
     (lacksTap(node) && canSplit(view, network)
       ? splitFault(node, network, hostsOfNetwork(view, network))
       : undefined)

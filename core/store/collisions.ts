@@ -2,14 +2,15 @@
 // must not be installed.
 //
 //   the network covers                         consequence
-//   a route of the node                        its tasks leave the node (core/schedule/networks.ts)
-//   a part of a route wider than a /16         the node gets no first task on the network
+//   a whole route of the node                  its tasks leave the node (core/schedule/networks.ts)
+//   a part of a wider route                    the node gets no first task on the network
 //   an address or a gateway of the node        the node gets no new task or container on the network
 //   its address for a manager behind NAT       the same
 //   the address of every manager               no worker gets one
 //   the address of one manager                 no manager gets one
 //   a resolver, or a policy route              it is only reported
 //
+// Tasks also leave if the network covers a needed address within a route of the size of a site.
 // Everything that a worker reports can exclude only that worker.
 
 import { type Cidr, firstIp, formatCidr, formatIp, lastIp, overlaps } from '../base/address.ts'
@@ -102,21 +103,32 @@ const neededTypes: readonly Surrounding['type'][] = ['address', 'gateway', 'mana
  * from the cluster, or undefined if it would not.
  */
 export function cutOffFault(view: View, node: Node, network: Network): string | undefined {
-  const fault = routeFault(node, network)
+  const fault = routeFault(view, node, network)
   if (fault !== undefined) return fault
   const wider = conflictingRoute(node, network)
   if (wider !== undefined && !hasRun(view, node, network)) return overlapText(node, network, wider)
-  const own = surroundingsOf(node).filter(({ type }) => neededTypes.includes(type))
-  const covered = findCovered(network, own)
-  const lost = covered === undefined ? findLostLink(view, node, network) : { node, covered }
+  const lost = findLost(view, node, network)
   if (lost === undefined) return undefined
   const subnets = subnetsOf(network).map(formatCidr).join(', ')
   return `network ${network.spec.name} (${subnets}) would cut ${nodeName(node)} off, because it covers ${formatCovered(lost)}`
 }
 
-/** Returns a reason if the network overlaps a main route that is narrow enough to be a site's network. */
-export function routeFault(node: Node, network: Network): string | undefined {
-  const [route] = narrowRoutesIn(network)(node)
+/** Returns an address that the node needs, and that the network covers. */
+function findLost(view: View, node: Node, network: Network): ReturnType<typeof findLostLink> {
+  const own = surroundingsOf(node).filter(({ type }) => neededTypes.includes(type))
+  const covered = findCovered(network, own)
+  return covered === undefined ? findLostLink(view, node, network) : { node, covered }
+}
+
+/**
+ * Returns a reason if a main route takes the traffic of the network's containers, or if the network
+ * cuts the node off within its site.
+ */
+export function routeFault(view: View, node: Node, network: Network): string | undefined {
+  const routes = narrowRoutesIn(network)(node)
+  const isInside = ({ subnet }: OccupiedSubnet): boolean =>
+    subnetsOf(network).some((own) => subnet.prefix >= own.prefix && overlaps(own, subnet))
+  const route = routes.find(isInside) ?? (routes[0] && findLost(view, node, network) && routes[0])
   return route && overlapText(node, network, route)
 }
 

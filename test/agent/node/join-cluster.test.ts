@@ -39,3 +39,20 @@ t.test('without a quorum, a join ends in time and names that cause', async (t) =
 t.test('a refusal is not repeated', async (t) => {
   t.strictSame(await ask('invalid-argument', Infinity), ['invalid-argument', answerMs])
 })
+
+t.test("only a silent private address leads to advice about the cluster's subnets", async (t) => {
+  for (const [host, code, isAdvised] of [
+    ['10.0.0.4', 'timeout', true],
+    ['10.0.0.4', 'unavailable', false],
+    ['manager.example.com', 'timeout', false],
+  ] as const) {
+    const addresses = [{ host, port: 2377 }]
+    const call = () => Promise.reject(new CodedError(code, 'x', { detail: { isUnsent: true } }))
+    const message = await askUntilAnswered(
+      { call } as never,
+      { addresses, token: { addresses } } as never,
+      { steadyMs: () => 0 } as never,
+    ).then(String, (error: CodedError) => error.message)
+    t.equal(message.includes('subnet of a cluster network'), isAdvised, `${host} ${code}`)
+  }
+})

@@ -208,33 +208,45 @@ t.test('a node that has missed the change of all managers is not expected to ret
   t.match(statusOf(cluster, withNodes(view, nodes)).conditions[0]?.help, /agent reconnect ADDRESS"/)
 })
 
-t.test("a VPN's wide route neither stops a task nor prevents its restart", async (t) => {
-  const cluster = openCluster('n2', 'n3')
-  const network = makeNetwork(cluster, 'net')
-  const addRoute = (name: string, ...destinations: readonly string[]): void => {
-    const routes = destinations.map((destination) => ({ destination, interface: 'vpn0' }))
-    cluster.startWorker(name, { network: { ...plainNetwork, routes } })
+for (const wide of ['10.0.0.0/8', '10.56.0.0/16', '10.56.0.0/23']) {
+  t.test(`a VPN's route ${wide} neither stops a task nor prevents its restart`, async (t) => {
+    const cluster = openCluster('n2', 'n3')
+    const network = makeNetwork(cluster, 'net')
+    const addRoute = (name: string, ...destinations: readonly string[]): void => {
+      const routes = destinations.map((destination) => ({ destination, interface: 'vpn0' }))
+      cluster.startWorker(name, { network: { ...plainNetwork, routes } })
+      cluster.advance(20_000)
+    }
+    const running = (): readonly Task[] =>
+      cluster.view.all('task').filter(({ status }) => status.state === 'running')
+    runOn(cluster, 'n2', network)
+    const [first] = running()
+    for (const name of ['n2', 'n3']) addRoute(name, wide)
+    runOn(cluster, 'n3', network)
+    t.same(
+      running().map(({ id }) => id),
+      [first?.id],
+      'a node without the network does not get it',
+    )
+    t.has(statusOf(cluster).conditions, [{ kind: 'network' }])
+    cluster.kill(present(first, 'the task').id, 1)
     cluster.advance(20_000)
-  }
-  const running = (): readonly Task[] =>
-    cluster.view.all('task').filter(({ status }) => status.state === 'running')
-  runOn(cluster, 'n2', network)
-  const [first] = running()
-  for (const name of ['n2', 'n3']) addRoute(name, '10.0.0.0/8')
-  runOn(cluster, 'n3', network)
-  t.same(
-    running().map(({ id }) => id),
-    [first?.id],
-    'a node without the network does not get it',
-  )
-  t.has(statusOf(cluster).conditions, [{ kind: 'network' }])
-  cluster.kill(present(first, 'the task').id, 1)
+    t.same(
+      running().map(({ id, nodeId }) => [id === first?.id, nodeId]),
+      [[false, 'n2']],
+    )
+    addRoute('n2', wide, cluster.view.get('network', network)?.ipam[0]?.subnet ?? '')
+    t.same(running(), [], 'a route for the subnet itself does stop the task')
+    t.match(statusOf(cluster).conditions[0]?.message, /route 10\.56\.1\.0\/24 on vpn0 of node n2/)
+  })
+}
+
+t.test("a task leaves a node whose new gateway lies in the task's network", async (t) => {
+  const cluster = openCluster('n2')
+  runOn(cluster, 'n2', makeNetwork(cluster, 'net'))
+  t.equal(cluster.worker('n2').overlay.networks.size, 1)
+  const routes = [{ destination: '10.56.0.0/16', interface: 'eth0' }]
+  cluster.startWorker('n2', { network: { ...plainNetwork, routes, gateways: ['10.56.1.254'] } })
   cluster.advance(20_000)
-  t.same(
-    running().map(({ id, nodeId }) => [id === first?.id, nodeId]),
-    [[false, 'n2']],
-  )
-  addRoute('n2', '10.0.0.0/8', cluster.view.get('network', network)?.ipam[0]?.subnet ?? '')
-  t.same(running(), [], 'a route for the subnet itself does stop the task')
-  t.match(statusOf(cluster).conditions[0]?.message, /route 10\.56\.1\.0\/24 on vpn0 of node n2/)
+  t.equal(cluster.worker('n2').overlay.networks.size, 0)
 })

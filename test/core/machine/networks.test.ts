@@ -265,7 +265,7 @@ t.test(
         .sort(),
       ['n1', 'n2'],
     )
-    const routes = [{ destination: '10.56.0.0/22', interface: 'eth0' }]
+    const routes = [{ destination: '10.56.1.0/24', interface: 'eth0' }]
     cluster.startWorker('n2', { network: { ...plainNetwork, routes } })
     cluster.advance(5_000)
     t.same(
@@ -282,7 +282,7 @@ t.test(
     const errors = living(cluster, web).map(({ status }) => status.error)
     t.match(errors[0], /^no suitable node \(network not available on 2 nodes\): /)
     t.match(errors[0], /node n1 does not support overlay networks: no \/dev\/net\/tun: x/)
-    t.match(errors[0], /network uber-net overlaps 10.56.0.0\/22 on eth0 of node n2/)
+    t.match(errors[0], /network uber-net overlaps 10.56.1.0\/24 on eth0 of node n2/)
   },
 )
 

@@ -19,9 +19,9 @@ function condensed(...routes: readonly string[]): readonly string[] {
 
 t.test('only routes that can conflict with a network are stored', async (t) => {
   t.same(
-    condensed('10.1.0.0/16', '10.1.2.0/24 eth1'),
-    ['10.1.0.0/16 eth0'],
-    'a route inside another route is dropped',
+    condensed('10.1.0.0/16', '10.1.0.0/20', '10.1.2.0/24 eth1', '10.1.2.3/32'),
+    ['10.1.0.0/16 eth0', '10.1.2.0/24 eth1'],
+    'a route inside another route of a similar size is dropped',
   )
   t.same(
     condensed('0.0.0.0/0', '0.0.0.0/1 tun0', '128.0.0.0/1 tun0', '2000::/3'),
