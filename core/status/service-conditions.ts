@@ -23,6 +23,7 @@ import {
   isUp,
   isWaitingVersion,
   type Task,
+  taskName,
 } from '../object/task.ts'
 import { awaitedService, parseTaskWait } from '../object/task-wait.ts'
 import { claimsOf, staysWithData } from '../object/volume/volume.ts'
@@ -387,8 +388,13 @@ function tasksWait(
     serviceId: service.id,
   } as const
   const isPending = task.status.state === 'pending'
+  // The task of a lost node does not stop by itself.
+  const holder =
+    reason?.type === 'stop'
+      ? missed.find(({ id }) => view.tasksOfNode(id).some((each) => taskName(each) === reason.task))
+      : undefined
   const node =
-    isPending && task.nodeId === undefined
+    holder === undefined && isPending && task.nodeId === undefined
       ? missed.find(
           (each) =>
             each.spec.availability === 'active' &&
@@ -399,7 +405,7 @@ function tasksWait(
   // During the deployment of a stack, a service normally waits while its dependencies start. The
   // wait becomes a problem at the time at which its alert is due.
   const isExpected =
-    reason?.type === 'stop' ||
+    (reason?.type === 'stop' && holder === undefined) ||
     (other !== undefined && view.tasksOfService(other.id).some(isComingUp))
   return [
     {
@@ -417,7 +423,7 @@ function tasksWait(
       follows: others(head, { service, count: tasks.length - 1, state: 'pending' }),
       causeIds: [
         ...volumes.map((each) => lossId(each.nodeId, each.name)),
-        ...(node === undefined ? [] : [`node:${node.id}`]),
+        ...[node ?? holder ?? []].flat().map(({ id }) => `node:${id}`),
         ...(isPending ? blockingNetworks(view, task).map(({ id }) => `network:${id}`) : []),
         ...(other === undefined ? [] : [`task-fails:${other.id}`, `task-waits:${other.id}`]),
         ...(isDirty(service, task) ? [] : [`update:${service.id}`]),

@@ -9,6 +9,7 @@ import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { lanRefusals } from '../../../core/stack/networks.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { notesOf } from '../../../core/status/notes.ts'
+import { findServiceConditions } from '../../../core/status/service-conditions.ts'
 import { waitOf } from '../../../core/status/task-messages.ts'
 import {
   checkTold,
@@ -75,6 +76,29 @@ for (const [labels, isMoved] of [
     checkTold(t, cluster, Object.keys(boxes))
   })
 }
+
+t.test("the wait for a lost node's address is a problem from its start", async (t) => {
+  const { cluster, holders, net } = openSite()
+  makeService(cluster, serviceSpec('dns', [net], { labels: fixed }))
+  cluster.advance(120_000)
+  cluster.cut(holders()[0] ?? '')
+  const waits = () =>
+    findServiceConditions(cluster.view, { nowMs: cluster.nowMs }).filter(({ message }) =>
+      message.includes('may still have the LAN address'),
+    )
+  for (let second = 0; second < 120 && waits().length === 0; second++) cluster.advance(1_000)
+  t.same(
+    waits().map(({ expectedUntilMs }) => expectedUntilMs),
+    [undefined],
+  )
+  const { conditions } = conditionsOf(cluster.view, { nowMs: cluster.nowMs })
+  t.same(
+    conditions.map(({ kind }) => kind),
+    ['node'],
+    'it is listed under that node',
+  )
+  t.match(JSON.stringify(conditions), 'may still have the LAN address')
+})
 
 t.test('status notes a used network whose subnet is on no node', async (t) => {
   const { cluster, net } = openSite()
