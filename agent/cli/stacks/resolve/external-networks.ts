@@ -4,6 +4,7 @@
 
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import { type JsonRecord, list, record, text, texts } from '../../../../core/base/loose-json.ts'
+import { shellWord } from '../../../../core/base/shell-word.ts'
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { runsOnEachNode } from '../../../../core/compose/each-node.ts'
 import { sharedNetworkText } from '../../../../core/compose/each-node-checks.ts'
@@ -87,7 +88,10 @@ async function findObstacle(
   }
 }
 
-/** Replaces a local network with a cluster network. After a failure, the local network is created again. */
+/**
+ * Replaces a local network with a cluster network. Both cannot exist together, so the local network is
+ * created again after a failure or a signal. A killed client cannot do that, and names the command first.
+ */
 export async function convertNetwork(
   { api, io }: CommandContext,
   file: ComposeFile,
@@ -98,23 +102,38 @@ export async function convertNetwork(
     network['Driver'] === lanDriver
       ? 'Only services can use it.'
       : "Other containers can join it through the agent's socket."
+  const subnets = list(record(network['IPAM'])['Config']).map(
+    (pool) => `--subnet ${text(record(pool)['Subnet'])}`,
+  )
+  const words = [lanCreateFlags(network) ?? subnets, shellWord(text(network['Name']))].flat()
   writeWarning(
     io,
-    `The unused external network ${network['Name']} exists only on the manager, so it is replaced with a cluster network of the same name. ${others}`,
+    `The unused external network ${network['Name']} exists only on the manager, so it is replaced with a cluster network of the same name. ${others} If the network is missing after a lost connection, run "agent network create ${words.join(' ')}".`,
   )
-  await api.delete(`/networks/${network['Id']}`)
-  for (let attempt = 1; ; attempt++) {
-    try {
-      await api.post('/networks/create', { body })
-      return
-    } catch (error) {
-      if (attempt === creation.attemptsMax) {
-        await api.post('/networks/create', { body: localRequest(network) })
-        throw error
+  let isInterrupted = false
+  const release = io.onSignal(() => {
+    isInterrupted = true
+  })
+  try {
+    await api.delete(`/networks/${network['Id']}`)
+    for (let attempt = 1; ; attempt++) {
+      try {
+        await api.post('/networks/create', { body })
+        break
+      } catch (error) {
+        if (isInterrupted || attempt === creation.attemptsMax) {
+          await api.post('/networks/create', { body: localRequest(network) })
+          if (isInterrupted) break
+          throw error
+        }
       }
+      await io.sleep(creation.pauseMs, new AbortController().signal)
     }
-    await io.sleep(creation.pauseMs, new AbortController().signal)
+  } finally {
+    release()
   }
+  if (isInterrupted)
+    throw exitError('nothing was deployed, because the command was interrupted', 130)
 }
 
 function localRequest({
