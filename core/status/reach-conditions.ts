@@ -94,7 +94,7 @@ function unreachable(view: View, node: Node, others: readonly Node[]): FoundCond
     help: formatChoices([
       'Check that all of these nodes can connect to one manager, and that no firewall blocks its TCP port.',
       `If ${name} needs a manager's public address, run "${commandOnNode(view, node, 'agent reconnect ADDRESS')}".`,
-      'Upgrade managers before version 0.4.0, which relay only for networks on which they run a task.',
+      'Upgrade nodes before version 0.4.0. Such managers relay only for networks on which they run a task, and such workers cannot reach a manager behind NAT.',
     ]),
     follows: [],
     sinceMs: times.length > 0 ? Math.min(...times) : node.updatedAtMs,

@@ -22,7 +22,7 @@ export function firstNodes(
     .filter(({ Spec, Status }) => Spec?.Role === 'worker' && Status?.State === 'ready')
     .sort((a, b) => (hostnameOf(a) < hostnameOf(b) ? -1 : 1))
   const isGain =
-    !hasBatches(leader?.Agent?.Version) && files.every(({ version }) => hasBatches(version))
+    isBefore040(leader?.Agent?.Version) && !files.some(({ version }) => isBefore040(version))
   if (!isGain || workers.length < workersMin) return []
   const groups = Map.groupBy(workers, ({ Description }) => Description?.Platform?.Architecture)
   return [...[...groups.values()].flatMap((group) => group.slice(0, 1)), ...managers]
@@ -32,6 +32,6 @@ export function hostnameOf({ ID, Description }: NodeJson): string {
   return Description?.Hostname ?? ID
 }
 
-function hasBatches(version = '0.0.0'): boolean {
-  return !isNewerBuild({ version: '0.4.0-0', commitSeconds: 0 }, { version, commitSeconds: 0 })
+export function isBefore040(version = '0.0.0'): boolean {
+  return isNewerBuild({ version: '0.4.0-0', commitSeconds: 0 }, { version, commitSeconds: 0 })
 }

@@ -27,6 +27,22 @@ t.test('the output for 100 nodes is brief, and includes every failure of a batch
   t.match(err, /failed on w52, w53, w54 and \d+ others.*--skip NODE for each failed node/)
 })
 
+t.test('only a return to a version before 0.4.0 names what that version lacks', async (t) => {
+  for (const [From, To, isWarned] of [
+    ['0.4.0', '0.3.0', true],
+    ['0.5.0', '0.4.0', false],
+    ['0.3.0', '0.2.0', false],
+    ['0.4.0', '', false],
+  ] as const) {
+    const server = await startApiServer({
+      'POST /skep/upgrade': () => ({ body: { Nodes: [{ From, To }] } }),
+    })
+    t.teardown(server.close)
+    const { exitCode, err } = await run(['-H', server.host, 'upgrade', '--rollback', '-d', '-q'])
+    t.same([exitCode, err.includes('1.46')], [0, isWarned], `${From} to ${To}`)
+  }
+})
+
 const first = ['w00', 'w03', 'm1']
 for (const { name, Version = '0.3.0', State = 'completed', flags = [], starts, exitCode = 0 } of [
   { name: 'an older leader is replaced first', starts: [first, []] },
