@@ -24,7 +24,7 @@ const droppedVpnFinding: Finding = {
   level: 'fault',
   text: 'a VPN sends packets through this machine, but Skep drops them, because it enabled IP forwarding only for containers',
   remedy:
-    'if this machine should route that traffic, set net.ipv4.ip_forward=1 (for IPv6, net.ipv6.conf.all.forwarding=1) in /etc/sysctl.d, and reboot; otherwise correct the routes of the VPN, and run "agent restart"',
+    'if this machine should route that traffic, run "sysctl -w net.ipv4.ip_forward=1" (for IPv6, net.ipv6.conf.all.forwarding=1), and add that setting to /etc/sysctl.d; otherwise correct the routes of the VPN, and run "agent restart"',
 }
 
 const legacyPolicyFinding: Finding = {

@@ -18,7 +18,8 @@
 // accept_redirects. A link that forwarded on its own keeps doing so.
 //
 // The host's original settings are saved to a file before any change, and are restored from that
-// file.
+// file. If another program, such as a VPN server, enables forwarding later, the host counts as a
+// router from then on.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { hasNftFor } from '../../net/linux/features.ts'
@@ -44,9 +45,9 @@ import {
   runNft,
   writeTables,
 } from '../../net/linux/netlink/nftables.ts'
-import { listSysctls, readSysctl, setSysctl } from '../../net/linux/sysctl.ts'
+import { listSysctls, readSysctl, setSysctl, wasSysctlWritten } from '../../net/linux/sysctl.ts'
 import { bootId } from '../base/boot-id.ts'
-import { readFileSync } from '../base/startup-files.ts'
+import { existsSync, readdirSync, readFileSync, readTextAtStartup } from '../base/startup-files.ts'
 import { removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
 import { Firewalld } from './firewalld.ts'
 import { acceptForwarded, describeForwarding } from './other-firewalls.ts'
@@ -79,7 +80,7 @@ export class Forwarding {
   #bridges: readonly string[] = []
   #original: OriginalSettings
   /** False after a failed write. Without the file, the next agent would leave forwarding unfiltered. */
-  #isSaved = true
+  #isSaved: boolean
   /** The IP versions for which containers need forwarding. */
   #opened: readonly IpVersion[] = []
   /** The number of rules that were last written to Skep's table. */
@@ -93,12 +94,14 @@ export class Forwarding {
 
   /**
    * `path` is the file for the host's original settings, and `versions` lists the IP versions to
-   * manage.
+   * manage. `root` is the directory that contains /etc.
    */
-  constructor(path: string, versions: readonly IpVersion[] = [4, 6]) {
+  constructor(path: string, versions: readonly IpVersion[] = [4, 6], root = '') {
     this.#path = path
     this.#versions = versions
-    this.#original = loadOriginal(path)
+    // After a reboot, Docker enables IPv6 forwarding for Skep's networks before the agent starts.
+    this.#original = loadOriginal(path, () => !versions.includes(4) && !isIp6Configured(root))
+    this.#isSaved = this.#ours().length === 0
   }
 
   /** Sets the complete list of bridges whose containers are allowed to reach external networks. */
@@ -114,6 +117,14 @@ export class Forwarding {
   open(versions: readonly IpVersion[]): boolean {
     const isChanged = this.#switchOn(versions)
     this.#opened = [...new Set([...this.#opened, ...versions])]
+    const wanted = this.#ours()
+      .map((version): string => switches[version])
+      .filter(wasSysctlWritten)
+    if (wanted.length === 0) return isChanged
+    this.#saveOriginal(
+      Object.fromEntries(Object.entries(this.#original).filter(([name]) => !wanted.includes(name))),
+    )
+    this.#writeRules()
     return isChanged
   }
 
@@ -308,8 +319,8 @@ function removeRules(): void {
 }
 
 /**
- * Reports whether Skep has dropped packets that a VPN wanted to have forwarded. A VPN server that
- * enables forwarding after Skep changes no setting, so only its packets reveal it. Throws the kernel's error.
+ * Reports whether Skep has dropped packets that a VPN wanted to have forwarded. Only these packets
+ * reveal a VPN server that has not written the setting while the agent was watching. Throws the kernel's error.
  */
 export function hasDroppedVpnTraffic(): boolean {
   const nftables = new Nftables()
@@ -395,17 +406,33 @@ function isNeeded(version: IpVersion, bridges: readonly Link[]): boolean {
 }
 
 /**
- * Loads the host's original settings. After a reboot, only the accept_ra entries are still valid.
+ * Loads the host's original settings. After a reboot, only the accept_ra entries are still valid,
+ * and that of IPv6 forwarding if `isIp6Ours` agrees.
  */
-function loadOriginal(path: string): OriginalSettings {
+function loadOriginal(path: string, isIp6Ours: () => boolean): OriginalSettings {
   try {
     const { boot, former = {} } = JSON.parse(
       readFileSync(path, 'utf8'),
     ) as Partial<OriginalSettingsFile>
     if (boot === bootId()) return former
-    return Object.fromEntries(Object.entries(former).filter(([name]) => name.endsWith(listens)))
+    return Object.fromEntries(
+      Object.entries(former).filter(
+        ([name]) => name.endsWith(listens) || (name === switches[6] && isIp6Ours()),
+      ),
+    )
   } catch {
     // A missing or partial file means that nothing was changed in this boot.
     return {}
   }
+}
+
+/** Reports whether the machine's own configuration enables IPv6 forwarding at boot (sysctl.d(5)). */
+function isIp6Configured(root: string): boolean {
+  const files = ['etc', 'run', 'usr/local/lib', 'usr/lib', 'lib']
+    .map((parent) => `${root}/${parent}/sysctl.d`)
+    .filter((directory) => existsSync(directory))
+    .flatMap((directory) => readdirSync(directory).map((name) => `${directory}/${name}`))
+  return [`${root}/etc/sysctl.conf`, ...files].some((path) =>
+    /^[ \t-]*net.ipv6.conf.[^=\n]+.forwarding\s*=\s*[1-9]/m.test(readTextAtStartup(path)),
+  )
 }

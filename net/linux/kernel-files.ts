@@ -6,6 +6,7 @@ import { chmodSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 
 export {
   chmodSync,
+  closeSync,
   existsSync,
   fstatSync,
   lstatSync,
@@ -21,6 +22,7 @@ export {
   rmSync,
   statfsSync,
   statSync,
+  watch,
   writeFileSync,
 } from 'node:fs'
 

@@ -2,7 +2,7 @@
 // new access, and the host must keep its existing routes and settings.
 
 import { execFileSync } from 'node:child_process'
-import { closeSync, mkdtempSync, rmSync, writeFileSync, writeSync } from 'node:fs'
+import { closeSync, mkdirSync, mkdtempSync, rmSync, writeFileSync, writeSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
@@ -16,7 +16,7 @@ import { Forwarding, forwardingFile } from '../../../agent/firewall/forwarding.t
 import { closedPorts } from '../../../agent/firewall/other-firewalls.ts'
 import { asId, type NetworkId } from '../../../core/base/id.ts'
 import { watchKernelChanges } from '../../../net/linux/netlink/kernel-changes.ts'
-import { Netlink } from '../../../net/linux/netlink/netlink.ts'
+import { Netlink, withNetlink } from '../../../net/linux/netlink/netlink.ts'
 import { readSysctl, setSysctl } from '../../../net/linux/sysctl.ts'
 import { openTap } from '../../../net/linux/tap.ts'
 import { openNeighbor } from '../../support/neighbors.ts'
@@ -339,7 +339,45 @@ t.test('the dropped traffic of a VPN that starts after Skep is reported', async 
   writeSync(fd, Buffer.from(frame.join(''), 'hex'))
   const found = await waitFor({ what: 'finding', timeoutMs: 10_000 }, () => findings(true)[0])
   t.match(found, { level: /^fault$/, text: /VPN/, remedy: /ip_forward=1/ })
+
+  forwarding.repair()
+  await refuses(t, ['10.9.2.2'])
+  execFileSync('sh', ['-c', 'echo 1 >/proc/sys/net/ipv4/ip_forward'])
+  await waitFor({ what: 'end of the finding', timeoutMs: 10_000 }, () => {
+    forwarding.repair()
+    return findings(true).length === 0
+  })
+  t.equal(await lan.ask('10.9.2.2', 80), 'plant', 'a program that enables forwarding gets it')
+  forwarding.close()
+  await finishVolatileWrites()
+  t.equal(forwards()[0], '1', 'and keeps it after Skep')
 })
+
+for (const [setting, answer] of [
+  ['#net.ipv6.conf.all.forwarding=1', ''],
+  ['net.ipv6.conf.all.forwarding = 1', 'plant'],
+]) {
+  t.test(`after a reboot with Docker, "${setting}" decides about IPv6 forwarding`, async (t) => {
+    const root = mkdtempSync(join(tmpdir(), 'skep-forwarding-'))
+    t.teardown(() => rmSync(root, { recursive: true }))
+    const [path, name] = [join(root, forwardingFile), 'net/ipv6/conf/all/forwarding']
+    mkdirSync(join(root, 'etc/sysctl.d'), { recursive: true })
+    writeFileSync(join(root, 'etc/sysctl.d/router.conf'), `${setting}\n`)
+    writeFileSync(path, JSON.stringify({ boot: 'earlier', former: { [name]: '0' } }))
+    // An earlier test has left this bridge, for which forwarding would stay enabled.
+    withNetlink((netlink) => netlink.removeLink('docker0'))
+    setSysctl(name, '1')
+    const forwarding = new Forwarding(path, [6], root)
+    forwarding.guard([])
+    forwarding.open([6])
+    forwarding.repair()
+    t.equal(await lan.ask('fd09:2::2', 80), answer)
+    await finishVolatileWrites()
+    new Forwarding(path).close()
+    await finishVolatileWrites()
+    t.equal(forwards()[1], answer === '' ? '0' : '1', 'a stop restores the setting')
+  })
+}
 
 t.test('firewalld is asked to trust the bridges of containers', async (t) => {
   // A fake firewall-cmd accepts the same options and writes the same rules. The real firewalld is
