@@ -83,6 +83,11 @@ function nftLimits({ missingNftParts = [], modules }: KernelFacts): readonly Fin
   }
   return [
     ...ifLacking('vips', missingVipsFinding),
+    ...ifLacking('dnat', (cause, remedy) => ({
+      level: 'limit',
+      text: `a DNS server cannot listen on port 53 of all addresses beside an overlay network, because ${cause}`,
+      remedy: `give that server one address of this machine, or ${remedy}`,
+    })),
     ...ifLacking('client-addresses', (cause, remedy) => ({
       level: 'limit',
       text: `published ports cannot preserve client addresses, because ${cause}`,

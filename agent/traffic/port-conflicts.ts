@@ -4,6 +4,8 @@
 import { formatIp } from '../../core/base/address.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { addressesOverlap, withAddress } from '../../core/object/service.ts'
+import { dnsPort } from '../../net/dns/redirect.ts'
+import { hasNftFor } from '../../net/linux/features.ts'
 import {
   type ListeningSocket,
   listeningSockets,
@@ -59,7 +61,10 @@ function explainHolder(report: Report, { pid, name }: PortHolder): string | unde
   const port = `port ${withAddress(report.hostAddress, report.port)}/${report.protocol}`
   const other = report.isOfHosts === true ? '' : ', or publish another port'
   if (pid === process.pid || name === trafficName) {
-    const remedy = `move the agent's --listen-addr or --metrics-addr if it has this port${other}`
+    const remedy =
+      report.port === dnsPort && !hasNftFor('dnat')
+        ? 'the kernel lacks NAT in nf_tables, so publish the port on one address of the node'
+        : `move the agent's --listen-addr or --metrics-addr if it has this port${other}`
     return `${port} is in use by Skep itself on this node (process ${pid}): ${remedy}; the agent retries every second`
   }
   // The built-in runtime's launchers and Docker's proxies reserve the ports of containers.

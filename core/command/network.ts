@@ -7,6 +7,7 @@ import { boundsOf, createAddressBook } from '../allocate/addresses.ts'
 import { mayUseMac } from '../allocate/mac.ts'
 import { allocateNetwork } from '../allocate/networks.ts'
 import { formatCidr } from '../base/address.ts'
+import { isOlderDocker } from '../base/docker-version.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { type AttachmentId, makeId, type NetworkId } from '../base/id.ts'
@@ -15,11 +16,20 @@ import { trackVolumes } from '../control/volume/volumes.ts'
 import type { Attachment } from '../object/attachment.ts'
 import { findLanMisfit, formatLanMisfit, isLanNetwork } from '../object/lan.ts'
 import type { Network } from '../object/network.ts'
+import type { Node } from '../object/node.ts'
 import { nodeName } from '../object/node.ts'
 import { conflictingRoute, isUnroutable, subnetsOf } from '../object/node-routes.ts'
 import { isLocalNetwork, oldAgentFault } from '../object/node-scope.ts'
-import { isGlobal, type ServiceSpec, specsInUse } from '../object/service.ts'
+import {
+  isAnyAddress,
+  isGlobal,
+  isHostMode,
+  type PortConfig,
+  type ServiceSpec,
+  specsInUse,
+} from '../object/service.ts'
 import { isEnded, isWanted } from '../object/task.ts'
+import { portsOf } from '../spec/bound-ports.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { mayAttach } from '../spec/trusted-nodes.ts'
 import { validateNetwork } from '../spec/validate.ts'
@@ -116,6 +126,24 @@ export function localNetworkWarnings(view: View, spec: ServiceSpec): readonly st
       ({ name }) =>
         `Network ${name} is node-local, so each task of ${spec.name} finds only the containers on its own node. Make the service global, or use an overlay network.`,
     )
+}
+
+/**
+ * Before version 28, Docker's proxy answers a local container from the address of its bridge, and the
+ * container discards the answer (moby/moby#11998). Containers often use their node as a DNS server.
+ */
+export function hostDnsWarnings(view: View, spec: ServiceSpec): readonly string[] {
+  const isOpenDns = (port: PortConfig): boolean =>
+    isHostMode(port) &&
+    port.protocol === 'udp' &&
+    port.publishedPort === 53 &&
+    isAnyAddress(port.hostAddress)
+  const isAffected = ({ description }: Node): boolean =>
+    description?.runtime === 'docker' && isOlderDocker(description.engine.version, '28')
+  if (!portsOf(spec).some(isOpenDns) || !view.all('node').some(isAffected)) return []
+  return [
+    `On nodes with Docker before version 28, containers get no answer from port 53/udp of ${spec.name} at their own node's address. Publish the port in ingress mode or with that address, or upgrade Docker.`,
+  ]
 }
 
 /** Removes a network. Throws `failed-precondition` if a service, task or container still uses it. */

@@ -78,7 +78,7 @@ import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { dockerPathWarnings } from './docker-paths.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
-import { localNetworkWarnings } from './network.ts'
+import { hostDnsWarnings, localNetworkWarnings } from './network.ts'
 import { scopeWarnings } from './scope-warnings.ts'
 import { followHold, withoutHoldLabel } from './swarm-hold.ts'
 import { checkTrustOfRun, distrustWarnings } from './trusted-nodes.ts'
@@ -170,6 +170,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     ...constraintWarnings(spec),
     ...localNetworkWarnings(view, spec),
     ...lanWarnings(view, spec),
+    ...hostDnsWarnings(view, spec),
     ...leaseWarnings(view, spec),
     ...volumeWarnings(view, spec),
     ...unusableTargetWarnings(view, spec),

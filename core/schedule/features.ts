@@ -5,6 +5,7 @@
 // An agent reports the features that released agents lack among its engine's plugins. A released
 // manager relays and stores the plugins, whereas it would drop a new field of the description.
 
+import { isDockerVersion, isOlderDocker } from '../base/docker-version.ts'
 import { type CapabilityOf, supports } from '../object/agent-capability.ts'
 import {
   devicesLabel,
@@ -622,21 +623,6 @@ function targetObstacle(mount: MountTarget, { runtime, engine }: NodeDescription
 
 function hasPlugin({ engine }: NodeDescription, wanted: EnginePlugin): boolean {
   return engine.plugins.some(({ type, name }) => type === wanted.type && name === wanted.name)
-}
-
-/**
- * Docker went from version 1.13 to 17.03. Other numbers belong to other engines, such as Podman,
- * which are assumed to support the feature.
- */
-function isDockerVersion(version: string): boolean {
-  const [major = 0, minor = 0] = version.split('.').map((part) => Number.parseInt(part, 10))
-  return major >= 17 || (major === 1 && minor >= 12)
-}
-
-function isOlderDocker(version: string, least: string): boolean {
-  const [major = 0, minor = 0] = version.split('.').map((part) => Number.parseInt(part, 10))
-  const [leastMajor = 0, leastMinor = 0] = least.split('.').map(Number)
-  return isDockerVersion(version) && (major - leastMajor || minor - leastMinor) < 0
 }
 
 /** Reports whether the name refers to the volume driver that every node has. */

@@ -113,7 +113,7 @@ async function claimAll(
       if (claim.type === 'taken') {
         const subject =
           all.length === 1
-            ? `the address ${all[0]} on ${parent}, which ${claim.user} uses: choose another address for one of them${task.slot === 0 ? ', and run this service on only one node of each LAN' : ''}`
+            ? `the address ${all[0]} on ${parent}, which ${claim.user} uses: choose another address for one of them${task.slot === 0 ? ', and run this service on only one node of each LAN, because two nodes take the address if their LAN is split' : ''}`
             : `a free address in ${pool.range ?? pool.subnet} on ${parent}: give network ${name} another IP range`
         return { subject, isConflict: true }
       }

@@ -120,6 +120,11 @@ t.test('each problem is reported with a suggested fix', async (t) => {
   }
 })
 
+t.test('a kernel without NAT is told that Skep holds port 53', async (t) => {
+  const findings = examine({ ...well, missingNftParts: ['nft_nat'], runtime: 'docker' })
+  t.match(formatFindings(findings), 'a DNS server cannot listen on port 53 of all addresses')
+})
+
 t.test('modules count as removed only if those of another kernel have replaced them', async (t) => {
   for (const [machine, expected] of [
     [{ installed: ['6.12.9'] }, 'removed'],
