@@ -19,6 +19,7 @@ import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { NodeHoldings } from '../../core/status/volume/node-holdings.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
+import type { Voting } from '../../core/store/voters.ts'
 import type { Metric } from '../base/metrics.ts'
 import type { RecentLog } from '../base/recent-log.ts'
 import type { LogEntry, LogOptions, NamedVolumes } from '../containers/executor.ts'
@@ -138,6 +139,8 @@ export interface ControlApi {
    * is unknown.
    */
   readonly managerStatus: (id: NodeId) => ManagerStatus | undefined
+  /** Returns what `votersOf` needs to know about this manager's Raft log. */
+  readonly voting: () => Voting
   /** Returns the remote address of the connection to a node, if there is a connection. */
   readonly peerHost: (id: NodeId) => string | undefined
   /**

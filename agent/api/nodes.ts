@@ -144,7 +144,8 @@ async function submitNodeUpdate(
         ({ spec, status }) => spec.role === 'manager' && status.state === 'ready',
       )
       const isOneComing = managers.some(({ id }) => {
-        return id !== command.id && backend.managerStatus(id)?.reachability !== 'reachable'
+        const status = backend.managerStatus(id)
+        return id !== command.id && (status?.reachability !== 'reachable' || !status.isVoter)
       })
       if (!isOneComing || call.signal.aborted) throw error
       await new Promise((resolve) => setTimeout(resolve, countedPollMs))

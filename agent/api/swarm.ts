@@ -16,6 +16,7 @@ import {
 } from '../../core/spec/cluster-json.ts'
 import { formatNames } from '../../core/status/wording.ts'
 import type { View } from '../../core/store/view.ts'
+import { quorumOf, votersOf } from '../../core/store/voters.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import {
@@ -206,37 +207,18 @@ const leaveSuffix =
 
 /** Returns Docker's explanation of what would happen to the cluster if this manager left. */
 async function whyNotLeave(call: ClusterRequestContext): Promise<string> {
-  const { reachable, unreachable, isCounted } = await countManagers(call)
-  if (!isCounted) return `${leavePrefix}${leaveSuffix}`
-  if (reachable === 1 && unreachable === 0) {
+  const { backend } = call.api
+  const view = await backend.read().catch((error: unknown) => {
+    if (!(error instanceof CodedError)) throw error
+  })
+  const voters = view === undefined ? [] : votersOf(view, backend.voting())
+  const others = voters.filter(({ id }) => id !== backend.state().nodeId)
+  if (others.length === voters.length) return `${leavePrefix}${leaveSuffix}`
+  if (others.length === 0) {
     return `${leavePrefix}Removing the last manager erases all current state of the swarm. Use \`--force\` to ignore this message. `
   }
-  const total = reachable + unreachable
-  const isQuorumLost = reachable - 1 < Math.floor(total / 2) + 1
-  return isQuorumLost
-    ? `${leavePrefix}Removing this node leaves ${reachable - 1} managers out of ${total}. Without a Raft quorum your swarm will be inaccessible. ${leaveSuffix}`
+  const left = others.filter(({ id }) => backend.managerStatus(id)?.reachability === 'reachable')
+  return left.length < quorumOf(voters.length)
+    ? `${leavePrefix}Removing this node leaves ${left.length} managers out of ${voters.length}. Without a Raft quorum your swarm will be inaccessible. ${leaveSuffix}`
     : `${leavePrefix}${leaveSuffix}`
-}
-
-async function countManagers(call: ClusterRequestContext): Promise<{
-  readonly reachable: number
-  readonly unreachable: number
-  readonly isCounted: boolean
-}> {
-  const { backend } = call.api
-  let view: View
-  try {
-    view = await backend.read()
-  } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-    return { reachable: 0, unreachable: 0, isCounted: false }
-  }
-  const states = [...view.all('node')]
-    .filter((node) => node.spec.role === 'manager')
-    .map((node) => backend.managerStatus(node.id)?.reachability)
-  return {
-    reachable: states.filter((state) => state === 'reachable').length,
-    unreachable: states.filter((state) => state === 'unreachable').length,
-    isCounted: true,
-  }
 }

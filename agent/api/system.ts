@@ -9,6 +9,7 @@ import type { Cluster } from '../../core/object/cluster.ts'
 import { defaultClusterSpec } from '../../core/object/defaults.ts'
 import { type ClusterTrust, formatClusterInfo } from '../../core/spec/cluster-json.ts'
 import type { View } from '../../core/store/view.ts'
+import { votersOf } from '../../core/store/voters.ts'
 import { apiVersionMin, apiVersionNewest } from '../base/api-version.ts'
 import { commit, libraryVersions } from '../base/version.ts'
 import type { ControlApi, LocalState } from './backend.ts'
@@ -272,7 +273,7 @@ async function swarmInfo(
           }),
     }
     const warnings = [
-      ...(managers === 2 ? [twoManagers] : []),
+      ...(votersOf(view, call.api.backend.voting()).length === 2 ? [twoManagers] : []),
       ...(cluster !== undefined && hasOwnTicks(cluster) ? [ownTicks] : []),
     ]
     return { swarm, warnings }

@@ -397,6 +397,7 @@ export interface NodeJson {
   readonly ManagerStatus?: {
     readonly Leader?: boolean
     readonly Reachability?: string
+    readonly IsNonVoter?: boolean
     readonly Addr?: string
   }
   /** A Skep extension: the version of the agent that the node runs. */

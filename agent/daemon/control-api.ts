@@ -357,6 +357,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.node?.peerHost(id)
   }
 
+  voting(): ReturnType<ControlApi['voting']> {
+    return this.#local.node?.voting() ?? {}
+  }
+
   managerStatus(id: NodeId): ReturnType<ControlApi['managerStatus']> {
     return this.#local.node?.managerStatus(id)
   }

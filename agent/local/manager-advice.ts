@@ -10,7 +10,7 @@ const requestMsMax = 5_000
 export async function findQuorumWarning(api: Pick<ApiClient, 'get'>): Promise<string | undefined> {
   const { NodeID: ownId, Cluster } = (await ask<InfoJson>(api, '/info'))?.Swarm ?? {}
   const nodes = (ownId ? await ask<readonly NodeJson[]>(api, '/nodes') : undefined) ?? []
-  const managers = nodes.filter(({ ManagerStatus }) => ManagerStatus !== undefined)
+  const managers = nodes.filter(({ ManagerStatus }) => ManagerStatus && !ManagerStatus.IsNonVoter)
   if (nodes.length < 2 || !managers.some(({ ID }) => ID === ownId)) return undefined
   const others = managers.filter(
     ({ ID, ManagerStatus }) => ID !== ownId && ManagerStatus?.Reachability === 'reachable',

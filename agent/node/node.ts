@@ -15,6 +15,7 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { shellWord } from '../../core/base/shell-word.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
+import { nonVoterIdsOf } from '../../core/dispatch/members.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import type {
@@ -30,6 +31,7 @@ import { isVoter } from '../../core/raft/membership.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { Reconnect } from '../../core/spec/cluster-json.ts'
 import type { View } from '../../core/store/view.ts'
+import type { Voting } from '../../core/store/voters.ts'
 import type { IsStale } from '../../net/cluster/open-connections.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import { isForDataPlane } from '../../net/overlay/adopt-stream.ts'
@@ -564,6 +566,11 @@ export class ClusterNode {
   /** Returns the remote address of the connection to a node, if there is a connection. */
   peerHost(id: NodeId): string | undefined {
     return this.#peers.peer(id)?.host
+  }
+
+  voting(): Voting {
+    const machine = this.#manager?.machine
+    return machine ? { nonVoterIds: nonVoterIdsOf(machine.view, machine.raft.membership) } : {}
   }
 
   managerStatus(id: NodeId): ManagerStatus | undefined {

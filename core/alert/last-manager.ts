@@ -4,8 +4,8 @@
 import type { NodeId } from '../base/id.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Condition } from '../status/condition.ts'
-import { votersOf } from '../status/node-conditions.ts'
 import type { View } from '../store/view.ts'
+import { votersOf } from '../store/voters.ts'
 
 /** Returns the cluster's voting manager, or undefined if there are several. */
 export function onlyManagerOf(view: View, nonVoterIds: readonly NodeId[]): Node | undefined {

@@ -5,8 +5,9 @@
 import type { NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
 import type { Author } from '../object/access/author.ts'
+import type { Voting } from '../store/voters.ts'
 
-export interface CommandContext {
+export interface CommandContext extends Voting {
   readonly random: Random
   /** Present for the commands that authorize each of their steps themselves. */
   readonly author?: Author

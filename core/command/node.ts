@@ -34,6 +34,7 @@ import { keepClusterName } from '../store/cluster-name.ts'
 import type { Draft } from '../store/draft.ts'
 import { epochOf, succeedsKey } from '../store/key-order.ts'
 import { agentOf, allManagersSupport, checkLevel, isInUse, levelFault } from '../store/level.ts'
+import { countManagers, roleChangeMs, type Voting } from '../store/voters.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { returnUse, takeUse, usableToken } from './join-token.ts'
@@ -46,6 +47,7 @@ import { acceptWindow } from './window.ts'
 export function joinNode(
   draft: Draft,
   command: Extract<Command, { type: 'node.join' }>,
+  voting: Voting = {},
 ): CommandAnswer {
   const { id, role, keys, availability, address, managerAddress } = command
   if (managerAddress !== undefined && parseNodeAddress(managerAddress) === undefined) {
@@ -108,7 +110,7 @@ export function joinNode(
       ? {}
       : { managerAddress, memberId: id }),
   })
-  return { id, warnings: role === 'manager' ? managerWarnings(draft) : [] }
+  return { id, warnings: role === 'manager' ? managerWarnings(draft, voting) : [] }
 }
 
 function isRepeated(draft: Draft, known: Node | undefined, tokenId: string): boolean {
@@ -157,7 +159,7 @@ export function updateNode(
       ...ofWindow,
       ...ofTrust,
       ...outdated.map((each) => `${each.message} ${each.help} ${each.command}`),
-      ...(command.spec.role === node.spec.role ? [] : managerWarnings(draft)),
+      ...(command.spec.role === node.spec.role ? [] : managerWarnings(draft, context)),
       ...(isDemoted && nodeDomain !== undefined
         ? [
             `${nodeName(node)} no longer accepts workers on port 443: make sure that the DNS records of ${nodeDomain} lead only to the other managers`,
@@ -238,7 +240,7 @@ export function demoted(node: Node): Node {
  * messages are the same as Swarm's.
  */
 function checkDemotion(draft: Draft, node: Node, context: CommandContext): void {
-  if (managersOf(draft).length === 1) {
+  if (draft.all('node').filter(({ spec }) => spec.role === 'manager').length === 1) {
     throw new CodedError(
       'failed-precondition',
       'attempting to demote the last manager of the swarm',
@@ -289,22 +291,20 @@ export function forgetNode(
   return { id: node.id, warnings: [] }
 }
 
-function managersOf(draft: Draft): readonly Node[] {
-  return draft.all('node').filter((node) => node.spec.role === 'manager')
-}
-
 /**
  * Warns if the number of managers is even or greater than 7. An even number adds no fault
  * tolerance, and more than 7 managers slow down every change.
  */
-function managerWarnings(draft: Draft): readonly string[] {
-  const count = managersOf(draft).length
+function managerWarnings(draft: Draft, voting: Voting): readonly string[] {
+  // One command may promote several nodes, none of which votes yet.
+  const isComing = ({ updatedAtMs }: Node): boolean => draft.nowMs - updatedAtMs < roleChangeMs
+  const { count, remark } = countManagers(draft, voting, isComing)
   const even =
     count === 2
       ? `${evenManagersPrefix} 2 managers cannot tolerate a manager failure. Add a third manager.`
       : `${evenManagersPrefix} ${count} managers tolerates no more manager failures than a cluster with ${count - 1}. Use an odd number of managers.`
   const many = `The cluster has ${count} managers, and more than 7 slow down every change. Use 3 or 5 managers.`
-  return [...(count % 2 === 0 && count > 0 ? [even] : []), ...(count > 7 ? [many] : [])]
+  return [...(count % 2 === 0 && count > 0 ? [even + remark] : []), ...(count > 7 ? [many] : [])]
 }
 
 /**

@@ -71,6 +71,7 @@ import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
 import { unusableTargetWarnings } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
+import type { Voting } from '../store/voters.ts'
 import { formatGrants, missingGrants } from './access/grants.ts'
 import { serviceNeeds } from './access/needs.ts'
 import { delegatedStacks, grantsOfStack } from './access/stack.ts'
@@ -131,7 +132,7 @@ export function createService(
       ...scheduleNotes(serviceOf(draft, id)),
       ...serviceWarnings(draft, spec),
       ...ofWriters,
-      ...changeWarnings(draft, undefined, spec),
+      ...changeWarnings(draft, undefined, spec, context),
     ],
   }
 }
@@ -210,9 +211,10 @@ function constraintWarnings({ name, task }: ServiceSpec): readonly string[] {
 export function updateService(
   draft: Draft,
   command: Extract<Command, { type: 'service.update' }>,
+  { nonVoterIds = [] }: Voting = {},
 ): CommandAnswer {
   const { id, spec, pilot } = serviceOf(draft, command.id)
-  const answer = changeService(draft, command)
+  const answer = changeService(draft, command, { nonVoterIds })
   const refusal = isGlobal(spec.mode)
     ? openPilotText(draft, spec.labels[namespaceLabel] ?? '')
     : undefined
@@ -230,11 +232,11 @@ export function updateService(
 export function changeService(
   draft: Draft,
   command: Extract<Command, { type: 'service.update' }>,
-  context: Pick<CommandContext, 'isTrusted'> = {},
+  context: Pick<CommandContext, 'isTrusted' | 'nonVoterIds'>,
 ): CommandAnswer {
   const service = serviceOf(draft, command.id)
   checkVersion(service, command.version)
-  if (command.rollback) return rollBack(draft, service)
+  if (command.rollback) return rollBack(draft, service, context)
   const paths = replicaPaths(service.spec.name, service.spec.task)
   const sent = withInheritedHostname(withoutHoldLabel(command.spec), service.spec)
   const asked = withImpliedMounts(withShmSize(sent, service.spec), paths)
@@ -274,7 +276,7 @@ export function changeService(
   followHold(draft, service.id, { asked: command.spec, before: service.spec })
   const warnings = [
     ...ofLabels,
-    ...changeWarnings(draft, service, spec),
+    ...changeWarnings(draft, service, spec, context),
     ...serviceWarnings(draft, spec),
     ...protectionWarnings(service.spec, spec),
     ...retentionNotes(spec, service.spec),
@@ -356,7 +358,7 @@ function withShmSize(spec: ServiceSpec, before?: ServiceSpec): ServiceSpec {
  * Implements `service rollback` by swapping the current and previous specs. A second rollback
  * therefore undoes the first.
  */
-function rollBack(draft: Draft, service: Service): CommandAnswer {
+function rollBack(draft: Draft, service: Service, voting: Voting): CommandAnswer {
   if (service.previousSpec === undefined) {
     throw new CodedError(
       'failed-precondition',
@@ -385,7 +387,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
       listedIndex: undefined,
       isRollback: true,
     }),
-    ...changeWarnings(draft, service, previousSpec),
+    ...changeWarnings(draft, service, previousSpec, voting),
   ]
   // A job has no rolling update. It simply runs again with the restored spec.
   if (rolled.job !== undefined) return { id: service.id, warnings }

@@ -14,6 +14,7 @@ import { estimateSize } from '../base/size.ts'
 import { isStorable } from '../base/storable.ts'
 import type { Command, CommandAnswer } from '../command/command.ts'
 import { runCommand } from '../command/run.ts'
+import { nonVoterIdsOf } from '../dispatch/members.ts'
 import { nodeOfMember } from '../object/node.ts'
 import type { Entry, RaftRefusal } from '../raft/types.ts'
 import type { Change } from '../store/change.ts'
@@ -168,6 +169,10 @@ export class Proposer {
       runCommand(requestId === undefined ? draft : watchReads(draft, onRead), command, {
         random,
         hasQuorumWithout,
+        // Few commands need the list, which costs a pass over all nodes.
+        get nonVoterIds() {
+          return nonVoterIdsOf(draft, raft.membership)
+        },
         leader,
       }),
     )

@@ -5,6 +5,7 @@ import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { Random } from '../base/random.ts'
 import { advanceUpgrade } from '../control/upgrade/upgrade.ts'
+import { nonVoterIdsOf } from '../dispatch/members.ts'
 import { orderOf } from '../dispatch/upgrade-orders.ts'
 import { nodeOfMember } from '../object/node.ts'
 import { type Upgrade, upgradeId } from '../object/upgrade.ts'
@@ -83,6 +84,7 @@ export class UpgradeRunner {
       random,
       leaderId,
       isReachable,
+      nonVoterIds: nonVoterIdsOf(view, raft.membership),
     })
     const isChanged = !equal(next, upgrade)
     this.#wakeAtMs = isChanged ? nowMs + pollMs : wakeTime(upgrade, nowMs)

@@ -102,11 +102,13 @@ function formatDeafPort({ port, protocol, service, reason }: UnavailablePort): u
   return { Port: port, Protocol: protocol, Service: service, Reason: reason }
 }
 
-function formatManager(manager: ManagerStatus): unknown {
+/** Docker's clients take `reachable` for a vote. IsNonVoter is a Skep extension to the API. */
+function formatManager({ isLeader, isVoter, reachability, address }: ManagerStatus): unknown {
   return compact({
-    Leader: manager.isLeader || undefined,
-    Reachability: manager.reachability,
-    Addr: manager.address,
+    Leader: isLeader || undefined,
+    Reachability: reachability === 'reachable' && !isVoter ? 'unknown' : reachability,
+    IsNonVoter: !isVoter || undefined,
+    Addr: address,
   })
 }
 

@@ -16,6 +16,7 @@ import { withNetworks } from '../spec/same-service.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import { projectSources, unpinnedPaths, writtenData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
+import type { Voting } from '../store/voters.ts'
 import { anonymousDataWarnings } from './anonymous-data.ts'
 import { interruptionWarnings } from './interrupted-jobs.ts'
 import { leaseQuorumWarnings } from './lease-quorum.ts'
@@ -28,9 +29,10 @@ export function changeWarnings(
   view: View,
   before: Service | undefined,
   spec: ServiceSpec,
+  voting: Voting = {},
 ): readonly string[] {
   return [
-    ...leaseQuorumWarnings(view, spec, before?.spec),
+    ...leaseQuorumWarnings(view, spec, before?.spec, voting),
     ...movableDataWarnings(view, before?.spec, spec),
     ...(before ? anonymousDataWarnings(view, before, spec) : []),
     ...formatWarnings(view, before, spec),
@@ -51,6 +53,7 @@ export function changeWarnings(
 export function plannedChangeWarnings(
   view: View,
   { steps }: StackPlan,
+  voting: Voting,
   only: readonly string[] = [],
 ): readonly string[] {
   const held = (service: Service): Service =>
@@ -60,7 +63,7 @@ export function plannedChangeWarnings(
   return steps.flatMap((step) => {
     if (step.type !== 'service' || step.action === 'keep') return []
     const before = step.before && view.get('service', step.before.id)
-    return changeWarnings(view, before && held(before), storedSpec(view, step))
+    return changeWarnings(view, before && held(before), storedSpec(view, step), voting)
   })
 }
 

@@ -142,7 +142,7 @@ export function proposeDeployment(
       ...full.warnings,
       ...lost.warnings,
       ...ofRename,
-      ...plannedChangeWarnings(view, full, only),
+      ...plannedChangeWarnings(view, full, state, only),
       ...ofKept,
       ...plannedExposureWarnings(view, full),
       ...deployedTargetWarnings(view, stack, content),

@@ -21,6 +21,7 @@ import { withoutStop } from '../spec/stopped.ts'
 import { allManagersSupport } from '../store/level.ts'
 import { contentOf, historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
+import type { Voting } from '../store/voters.ts'
 
 export interface RunningService extends RevisionService {
   readonly id: ServiceId
@@ -44,7 +45,7 @@ export interface RunningNetwork {
   readonly obstacle?: string
 }
 
-export interface StackState {
+export interface StackState extends Voting {
   readonly stack: string
   /** The stack's services by name. */
   readonly services: ReadonlyMap<string, RunningService>

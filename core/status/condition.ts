@@ -10,6 +10,7 @@ import type { Bugs } from '../base/bugs.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import type { ZoneOffset } from '../base/time-zone.ts'
 import type { WrongClock } from '../object/node-clock.ts'
+import type { Voting } from '../store/voters.ts'
 import type { ConditionKind } from './kinds.ts'
 
 export interface Condition extends Consequence {
@@ -93,7 +94,7 @@ export interface Consequence {
 }
 
 /** The inputs that are needed, in addition to the store, to find the cluster's problems. */
-export interface StatusContext {
+export interface StatusContext extends Voting {
   /** The current time of day. The view must be a dated view (core/store/dated-view.ts). */
   readonly nowMs: number
   /** Receives the exceptions of the checks. By default, they are thrown. */
@@ -116,8 +117,6 @@ export interface StatusContext {
    * cannot be read from the store, because the store does not show that a manager is locked.
    */
   readonly silentManagers?: ReadonlyMap<NodeId, number>
-  /** The managers without a vote in this manager's Raft log. The store does not show them. */
-  readonly nonVoterIds?: readonly NodeId[]
   /** The remote addresses of this manager's connections to other managers. */
   readonly managerHosts?: ReadonlyMap<NodeId, string>
   /** Without a leader, the reachable managers that are connected with their worker key. */
@@ -143,7 +142,7 @@ export type LeaderReport =
       readonly type: 'report'
       /** The nodes that have no session with this leader. */
       readonly awaitedIds: readonly NodeId[]
-      /** The managers that do not vote yet. */
+      /** The managers that do not vote yet. Only released managers read this field. */
       readonly learnerIds: readonly NodeId[]
       /** The managers whose session uses their worker key. An older leader omits the field. */
       readonly lockedIds?: readonly NodeId[]

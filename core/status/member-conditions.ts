@@ -7,15 +7,13 @@ import { hasLeft, type Node, nodeName } from '../object/node.ts'
 import { upgradeId } from '../object/upgrade.ts'
 import { trialOf } from '../object/upgrade-state.ts'
 import type { View } from '../store/view.ts'
+import { roleChangeMs, votersOf } from '../store/voters.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { groupMark } from './groups.ts'
 import { commandOn, displayName } from './node-conditions.ts'
 import { natAdvice } from './promotion-warnings.ts'
 import { patienceMs } from './service-progress.ts'
 import { formatNames } from './wording.ts'
-
-/** A change of role takes seconds, unless NAT or an unreachable manager prevents it. */
-const suspectPatienceMs = 30_000
 
 export function findMemberConditions(
   view: View,
@@ -30,16 +28,31 @@ export function findMemberConditions(
   // upgrade-conditions.ts has one entry for a whole batch.
   const upgrade = view.get('upgrade', upgradeId)
   const batch = unknown.filter((node) => isRestarting(node) && trialOf(upgrade, node.id))
+  const voters = votersOf(view, context)
+  const isMidway = (node: Node): boolean =>
+    node.spec.role === 'manager' ? !voters.includes(node) : node.memberId !== undefined
+  const needingLeader = [
+    ...inService.filter(hasLeft).map(nodeLeft),
+    ...nodes.flatMap((node) => replacing(view, node)),
+    ...nodes
+      .filter((node) => isReady(node) && isMidway(node))
+      .map((node) => roleChanging(view, node, context)),
+    ...nodes.flatMap(promotedWhileDown),
+  ]
   return [
     ...unknown
       .filter((node) => batch.length < 2 || !batch.includes(node))
       .map((node) => nodeUnknown(node, context)),
-    ...inService.filter(hasLeft).map(nodeLeft),
-    ...nodes.flatMap((node) => replacing(view, node)),
     ...nodesUnconfirmed(inService.filter(isReady), context),
-    ...nodes.filter(isReady).flatMap((node) => roleChanging(view, node, context)),
-    ...nodes.flatMap(promotedWhileDown),
+    ...(context.leaderlessSinceMs === undefined
+      ? needingLeader
+      : needingLeader.map(awaitingLeader)),
   ]
+}
+
+/** Without a leader, the suggested command would fail, and could be mistaken for a way to regain the quorum. */
+function awaitingLeader({ command: _command, ...condition }: FoundCondition): FoundCondition {
+  return { ...condition, help: 'This cannot change until the cluster has a leader again.' }
 }
 
 function isReady({ status }: Node): boolean {
@@ -176,30 +189,24 @@ function nodesUnconfirmed(
 function roleChanging(
   view: View,
   node: Node,
-  { leaderReport, nonVoterIds = [], silentManagers, nowMs }: StatusContext,
-): readonly FoundCondition[] {
-  const isMember = node.memberId !== undefined
-  const learnerIds = leaderReport?.type === 'report' ? leaderReport.learnerIds : nonVoterIds
-  const isLearner = learnerIds.includes(node.id)
+  { silentManagers, nowMs }: StatusContext,
+): FoundCondition {
   const isPromoted = node.spec.role === 'manager'
-  if (isPromoted ? isMember && !isLearner : !isMember) return []
   const name = displayName(node)
   const silent = view
     .all('node')
     .filter(({ id, spec }) => spec.role === 'manager' && silentManagers?.has(id))
   const isSuspect = (isPromoted ? natAdvice(view, node) : silent).length > 0
-  const expectedUntilMs = node.updatedAtMs + (isSuspect ? suspectPatienceMs : patienceMs)
-  return [
-    {
-      ...common(node, 'role'),
-      title: `${name} has not finished changing its role`,
-      message: isPromoted
-        ? `${name} is being promoted and does not vote as a manager yet.`
-        : `${name} is being demoted and is still a manager.`,
-      expectedUntilMs,
-      ...(nowMs < expectedUntilMs ? {} : stalledRoleAdvice(node, silent)),
-    },
-  ]
+  const expectedUntilMs = node.updatedAtMs + (isSuspect ? roleChangeMs : patienceMs)
+  return {
+    ...common(node, 'role'),
+    title: `${name} has not finished changing its role`,
+    message: isPromoted
+      ? `${name} is being promoted and does not vote as a manager yet.`
+      : `${name} is being demoted and is still a manager.`,
+    expectedUntilMs,
+    ...(nowMs < expectedUntilMs ? {} : stalledRoleAdvice(node, silent)),
+  }
 }
 
 /** The node becomes a manager whenever it returns, which may be long after the command. */

@@ -14,6 +14,7 @@ import {
 import { agentOf, levelFault } from '../store/level.ts'
 import { commandOnNode } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
+import { quorumOf, votersOf } from '../store/voters.ts'
 import { formatChoices } from './choices.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { groupMark } from './groups.ts'
@@ -201,20 +202,6 @@ export function pairNotes(view: View, context: StatusContext): readonly string[]
   return [
     'The cluster has two managers. If either fails, no task moves and you cannot make changes. To prevent that, add a third with "agent join --availability drain" and the manager token.',
   ]
-}
-
-/** A manager whose promotion has not finished counts neither for nor against the quorum. */
-export function votersOf(
-  view: View,
-  { nonVoterIds = [] }: Pick<StatusContext, 'nonVoterIds'>,
-): readonly Node[] {
-  return view
-    .all('node')
-    .filter(({ id, memberId }) => memberId !== undefined && !nonVoterIds.includes(id))
-}
-
-function quorumOf(managerCount: number): number {
-  return Math.floor(managerCount / 2) + 1
 }
 
 function managersLeft(managerCount: number, lost: readonly Node[]): readonly FoundCondition[] {

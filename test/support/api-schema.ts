@@ -47,7 +47,7 @@ export const documentedRoutes: readonly string[] = Object.keys(routes)
  */
 const undocumented = [
   // These are Skep's own fields (see docs/api.md).
-  /^(\[\]\.)?(Agent|Machine)$/,
+  /^(\[\]\.)?(Agent|Machine|IsUntrusted|ManagerStatus\.IsNonVoter)$/,
   /^(\[\]\.)?Status\.(FailedHealthCheck|ImageDownload|PortWarnings)$/,
   /^(\[\]\.)?PreviousSpec$/,
   /^(\[\]\.)?Status\.PortStatus$/,

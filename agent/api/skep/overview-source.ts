@@ -188,12 +188,10 @@ function clusterOverviewInput(
   const managerHosts = new Map<NodeId, string>()
   const isLed = ageMs === 0 && isLeaderHeard
   const workerKeyIds: NodeId[] = []
-  const nonVoterIds: NodeId[] = []
   let leaderId: NodeId | undefined
   for (const { id, memberId } of view.all('node')) {
     const status = memberId === undefined ? undefined : backend.managerStatus(id)
     if (status?.isLeader === true) leaderId = id
-    if (memberId !== undefined && status?.isVoter !== true) nonVoterIds.push(id)
     const host = memberId === undefined ? undefined : backend.peerHost(id)
     if (host !== undefined) managerHosts.set(id, host)
     const isSilent = isLed ? status?.reachability === 'unreachable' : unreachable?.has(id) === true
@@ -206,7 +204,7 @@ function clusterOverviewInput(
     ownName: own === undefined ? '' : nodeName(own),
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
     managerHosts,
-    nonVoterIds,
+    ...backend.voting(),
     untrustedNodes: backend.untrustedNodes().map(({ id, applicant }) => ({
       id,
       sinceMs: since(`untrusted:${id}`, nowMs),

@@ -39,6 +39,7 @@ export function openRehearsal(call: ClusterRequestContext): Stage {
       },
       random: seededRandom(systemClock.randomBytes(16)),
       hasQuorumWithout: () => false,
+      ...backend.voting(),
     },
     run: (command) => {
       try {

@@ -280,7 +280,8 @@ async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
 async function proposalOf(call: ClusterRequestContext, propose: Propose): Promise<StackProposal> {
   const stack = stackParam(call)
   const view = await unscoped(call.api).backend.read()
-  const proposal = propose(view, stackStateOf(view, stack, stackOf(call) !== undefined))
+  const state = stackStateOf(view, stack, stackOf(call) !== undefined)
+  const proposal = propose(view, { ...state, ...call.api.backend.voting() })
   return withSwarmHold(call, proposal)
 }
 

@@ -93,6 +93,8 @@ async function ownSwarm(api: ApiClient, format: string): Promise<SwarmInfoJson> 
 
 function nodeFields(node: NodeJson, swarm: SwarmInfoJson): Readonly<Record<string, unknown>> {
   const manager = node.ManagerStatus
+  const isPromoting = manager?.IsNonVoter === true && manager.Reachability !== 'unreachable'
+  const reachability = isPromoting ? 'promoting' : (manager?.Reachability ?? '')
   const isRestarting = node.Status?.State === 'unknown' && node.Status.Message === restartingMessage
   return {
     ID: node.ID,
@@ -100,7 +102,7 @@ function nodeFields(node: NodeJson, swarm: SwarmInfoJson): Readonly<Record<strin
     Hostname: node.Description?.Hostname ?? '',
     Status: isRestarting ? 'Restarting' : capitalize(node.Status?.State ?? ''),
     Availability: capitalize(node.Spec?.Availability ?? ''),
-    ManagerStatus: capitalize(manager?.Leader === true ? 'leader' : (manager?.Reachability ?? '')),
+    ManagerStatus: capitalize(manager?.Leader === true ? 'leader' : reachability),
     EngineVersion: node.Description?.Engine?.EngineVersion ?? '',
     AgentVersion: node.Agent?.Version ?? '',
     TLSStatus: tlsStatus(node.Description?.TLSInfo ?? {}, swarm.Cluster?.TLSInfo ?? {}),

@@ -73,7 +73,7 @@ export function proposeRollback(
         ...warnings,
         ...plannedExposureWarnings(view, plan),
         ...plan.warnings,
-        ...plannedChangeWarnings(view, plan),
+        ...plannedChangeWarnings(view, plan, state),
       ],
     },
     number,

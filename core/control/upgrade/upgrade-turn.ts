@@ -31,10 +31,11 @@ import {
 } from '../../object/upgrade-state.ts'
 import type { Clock } from '../../object/window.ts'
 import type { View } from '../../store/view.ts'
+import type { Voting } from '../../store/voters.ts'
 import { floatingAddressesOf, isWorker, kindOf } from './upgrade-batch.ts'
 import { planOf } from './upgrade-plan.ts'
 
-export interface UpgradeContext extends Clock {
+export interface UpgradeContext extends Clock, Voting {
   readonly view: View
   readonly random: Random
   readonly leaderId: NodeId

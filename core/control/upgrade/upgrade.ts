@@ -11,6 +11,7 @@ import { type Node, nodeName } from '../../object/node.ts'
 import { isOnTrial, type NodeResult, turnsMax, type Upgrade } from '../../object/upgrade.ts'
 import { packUpgrade, type UpgradeState, unpackUpgrade } from '../../object/upgrade-state.ts'
 import type { View } from '../../store/view.ts'
+import { votersOf } from '../../store/voters.ts'
 import { batchLimit, isWorker, keepsRedundancy, passedWorkers } from './upgrade-batch.ts'
 import { type Crash, crashesAfter } from './upgrade-crashes.ts'
 import { planOf } from './upgrade-plan.ts'
@@ -183,11 +184,15 @@ function proceedWithManager(
 }
 
 /** Returns the managers that keep a manager from restarting. */
-function blockage({ view, nowMs, isReachable }: UpgradeContext): Upgrade['blocked'] {
+function blockage(context: UpgradeContext): Upgrade['blocked'] {
+  const { view, nowMs, isReachable } = context
+  const voters = votersOf(view, context)
   // A manager that is still on trial without having the turn is about to restart.
-  const isMissing = ({ memberId, description }: Node): boolean =>
-    memberId !== undefined &&
-    (!isReachable(memberId) || description?.executable?.attempt?.state === 'trial')
+  const isMissing = (node: Node): boolean =>
+    node.memberId !== undefined &&
+    (isReachable(node.memberId)
+      ? node.description?.executable?.attempt?.state === 'trial'
+      : voters.includes(node))
   const nodeIds = view
     .all('node')
     .filter(isMissing)

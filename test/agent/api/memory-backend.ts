@@ -218,6 +218,7 @@ export function createMemoryBackend(): MemoryBackend {
       return { worker: token(secrets?.worker ?? ''), manager: token(secrets?.manager ?? '') }
     },
     peerHost: () => undefined,
+    voting: () => ({}),
     managerStatus: (id) =>
       id === nodeId
         ? { isLeader: true, isVoter: true, reachability: 'reachable', address: '127.0.0.1:2377' }

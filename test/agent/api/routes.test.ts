@@ -100,7 +100,12 @@ t.test('a demotion waits for the manager that was promoted a moment before', asy
   const [own, other] = [...(await backend.read()).all('node')]
   await submit({ type: 'node.state', id: other?.id, state: 'ready', message: '' } as never)
   let tries = 0
-  const status = (reachability: string) => () => ({ isLeader: false, reachability, address: '' })
+  const status = (reachability: string) => () => ({
+    isLeader: false,
+    isVoter: true,
+    reachability,
+    address: '',
+  })
   const loss = "can't remove member from the raft: this would result in a loss of quorum"
   Object.assign(backend, {
     managerStatus: status('unknown'),

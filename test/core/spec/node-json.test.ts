@@ -52,7 +52,12 @@ t.test('a manager is shown with its description, in the order of the API', async
     },
   }
   const json = formatNode(described, {
-    manager: { isLeader: true, reachability: 'reachable', address: '10.99.0.15:2377' },
+    manager: {
+      isLeader: true,
+      isVoter: true,
+      reachability: 'reachable',
+      address: '10.99.0.15:2377',
+    },
     tls: { trustRoot: 'r', issuerSubject: 's', issuerPublicKey: 'k' },
   }) as { readonly Description: unknown; readonly ManagerStatus: unknown }
   t.equal(

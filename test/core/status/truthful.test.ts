@@ -200,6 +200,7 @@ function statusOf(world: World, atMs: number) {
   return conditionsOf(viewOf([cluster(), ...nodes, ...services, ...tasks]), {
     nowMs: atMs,
     leaderReport,
+    nonVoterIds: learnerIds,
   })
 }
 

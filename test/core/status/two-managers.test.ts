@@ -37,6 +37,26 @@ t.test('a manager that does not vote yet counts in no statement about the quorum
   t.match(conditionsOf(viewOf([pair[0], learner]), alone).conditions[0]?.help, /Bring n1 back/)
 })
 
+t.test('without a leader, no demotion is suggested', async (t) => {
+  const [n1, n2] = [manager('n1'), manager('n2')]
+  const leaving = {
+    ...n1,
+    spec: { ...n1.spec, role: 'worker' as const },
+    updatedAtMs: minutesAgo(9),
+  }
+  const adviceOf = (context: object): string =>
+    conditionsOf(viewOf([leaving, n2]), {
+      nowMs,
+      silentManagers: new Map([[n2.id, nowMs]]),
+      ...context,
+    })
+      .conditions.filter(({ kind }) => kind === 'role')
+      .map(({ help, command = '' }) => `${help} ${command}`)
+      .join()
+  t.match(adviceOf({}), /agent node demote n2/)
+  t.equal(adviceOf(leaderless), 'This cannot change until the cluster has a leader again. ')
+})
+
 t.test('the survivor of two managers is warned against recovering on both', async (t) => {
   const helpOf = (managers: typeof pair): string | undefined =>
     conditionsOf(viewOf(managers), leaderless).conditions[0]?.help

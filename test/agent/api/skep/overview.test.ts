@@ -213,7 +213,7 @@ t.test('without a leader, the other voters are contacted to see which are reacha
   Object.assign(api.backend, {
     stale: () => ({ view, ageMs: 2_000 }),
     usage: async () => ({ isReachable: async (id: string) => ['n3', 'n5'].includes(id) }),
-    managerStatus: (id: string) => ({ isVoter: id !== 'n5' }),
+    voting: () => ({ nonVoterIds: ['n5'] }),
   })
   const { Conditions } = await api.json('GET', '/skep/overview')
   t.match(Conditions[0].Message, '2 of 4 managers reachable; n2 and n4 are unreachable')

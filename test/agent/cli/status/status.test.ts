@@ -23,7 +23,6 @@ async function openAgent(t: Test, objects: readonly ClusterObject[]) {
   Object.assign(api.backend, {
     read: async () => store.committed,
     stale: () => ({ view: store.committed, ageMs: 0 }),
-    managerStatus: () => ({ isVoter: true }),
     leaderTime: () => ({ nowMs, clusterMs: nowMs, timeline: plainTimeline, wrongClocks: [] }),
   })
   return (...args: readonly string[]) =>
