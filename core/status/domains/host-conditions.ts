@@ -2,7 +2,7 @@
 // reach a task. The messages are those of `host ls`, which already include their remedies.
 
 import { defined } from '../../base/defined.ts'
-import { dayMs, formatDay } from '../../base/time.ts'
+import { formatDay } from '../../base/time.ts'
 import { unreachableChallengeAdvice } from '../../control/domains/certificate-source.ts'
 import {
   type CertificateStatus,
@@ -20,10 +20,8 @@ import type { FoundCondition, StatusContext } from '../condition.ts'
 import { findAuthConditions } from './auth-conditions.ts'
 import { findMiddlewareConditions } from './middleware-conditions.ts'
 import { findNodeDomainConditions } from './node-domain-conditions.ts'
+import { expiryWarnMs, findOfflineCertificates } from './offline-certificates.ts'
 import { findWebUiConditions } from './web-ui-conditions.ts'
-
-/** A certificate is reported as a problem when it expires within this time. */
-const warnMs = 10 * dayMs
 
 export function findHostConditions(
   view: View,
@@ -41,6 +39,7 @@ export function findHostConditions(
       ...ofRoutes(view, service, context),
       ...findAuthConditions(view, service),
     ]),
+    ...findOfflineCertificates(view, context.nowMs),
     ...findMiddlewareConditions(view),
     ...findWebUiConditions(view),
     ...findNodeDomainConditions(view),
@@ -57,11 +56,11 @@ function ofCertificate(
   const certificate = view.get('certificate', name)
   const own = status.source === 'secret' ? certificate?.supplied : certificate?.issued
   const endMs = status.source === 'root' ? undefined : own?.endMs
-  const isEnding = endMs !== undefined && endMs - nowMs <= warnMs
+  const isEnding = endMs !== undefined && endMs - nowMs <= expiryWarnMs
   const sentence = status.trouble ?? (isEnding ? endingText(status, endMs) : undefined)
   if (sentence === undefined) return []
   const sinceMs = isEnding
-    ? Math.max(endMs - warnMs, certificate?.trouble?.sinceMs ?? 0)
+    ? Math.max(endMs - expiryWarnMs, certificate?.trouble?.sinceMs ?? 0)
     : certificate?.trouble?.sinceMs
   const kind = isEnding ? 'certificate' : 'host'
   const isWithout = status.source !== 'root' && (endMs ?? 0) <= nowMs
