@@ -1,14 +1,14 @@
-// Computes the member table update that a node needs when it opens a session. If the only change
-// since the node's version is that workers have joined, the node gets the new rows and the
-// signature of the whole table. After any other change, or if the node could not apply those rows,
-// it gets the whole table.
+// Computes the member table update that a node needs when it opens a session. The node gets the rows that
+// have changed since its version, and the signature of the whole table. It gets the whole table if this
+// manager does not know those changes, if the epoch or the cluster key is new, or if it could not apply them.
 //
-//   this manager's tables   a --removal--> b --joins--> c --joins--> d
-//   the node has            a: whole table   b or c: new rows   d or newer: nothing
+//   this manager's tables   a --new key--> b --joins--> c --removal--> d
+//   the node has            a: whole table   b or c: changes   d or newer: nothing
 
 import { present } from '../../core/base/assert.ts'
 import type { NodeId } from '../../core/base/id.ts'
-import { joinedWorkers, type MemberRow, type MemberTable } from '../../core/dispatch/table.ts'
+import { limits } from '../../core/base/limits.ts'
+import { type MemberRow, type MemberTable, tableDifference } from '../../core/dispatch/table.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
 import { signatureOf, type TableChange } from '../../net/secure/signed-table.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
@@ -25,16 +25,13 @@ export interface TableUpdates {
   readonly close: () => void
 }
 
-/** A sequence of member tables in which each table only adds workers to the previous table. */
+/** A sequence of member tables of one epoch and one cluster key. */
 interface Run {
   readonly firstIndex: number
   readonly clusterKey: Uint8Array
   last: MemberTable
-  /**
-   * The rows that were added, in order. Each has the index of the first member table that contains
-   * the row.
-   */
-  readonly joined: { readonly index: number; readonly row: MemberRow }[]
+  /** The last change of each member, with the index of its table. A removal has no row. */
+  readonly changes: Map<NodeId, { readonly index: number; readonly row?: MemberRow }>
   /**
    * Maps each node to the index of the member table that the node had before its latest incremental
    * update. If the node reconnects with the same index, it has failed to apply that update.
@@ -52,35 +49,41 @@ export function createTableUpdates(
     const [table, [clusterKey]] = [trust.table(), trust.clusterKeys()]
     if (table === undefined || clusterKey === undefined) return
     if (run !== undefined && isEqual(run.clusterKey, clusterKey) && extend(run, table)) return
-    run = { firstIndex: table.index, clusterKey, last: table, joined: [], offered: new Map() }
+    run = {
+      firstIndex: table.index,
+      clusterKey,
+      last: table,
+      changes: new Map(),
+      offered: new Map(),
+    }
   }
   follow()
   return {
     updateFor: (id, { tableIndex: from, epoch: followed }) => {
       const signed = present(trust.signedTable(), 'a manager has a table')
-      const { firstIndex, last, joined, offered } = present(run, 'a table begins a run')
+      const { firstIndex, last, changes, offered } = present(run, 'a table begins a run')
       const { epoch, index } = last
       if ((followed?.counter ?? 1) !== (epoch ?? 1)) return { table: signed }
       if (from >= index) return { table: noTable }
       if (from < firstIndex || offered.get(id) === from) return { table: signed }
       offered.set(id, from)
-      const known = joined.findLastIndex((each) => each.index <= from)
-      const put = joined.slice(known + 1).map(({ row }) => row)
-      const change = { from, index, put, removed: [], signature: signatureOf(signed) }
+      const missed = [...changes].filter(([, each]) => each.index > from)
+      const put = missed.flatMap(([, { row }]) => row ?? [])
+      const removed = missed.flatMap(([member, { row }]) => (row ? [] : member))
+      const change = { from, index, put, removed, signature: signatureOf(signed) }
       return { table: noTable, change: epoch === undefined ? change : { ...change, epoch } }
     },
     close: trust.watch(follow),
   }
 }
 
-/**
- * Appends the member table to the sequence `run`. Returns false if the table has any change other
- * than added workers, compared with the previous table.
- */
+/** Appends the member table to the sequence `run`. Returns false if a new sequence must begin. */
 function extend(run: Run, table: MemberTable): boolean {
-  const rows = joinedWorkers(run.last, table)
-  if (rows === undefined) return false
-  for (const row of rows) run.joined.push({ index: table.index, row })
+  if (run.last.epoch !== table.epoch) return false
+  const { put, removed } = tableDifference(run.last, table)
+  for (const row of put) run.changes.set(row.id, { index: table.index, row })
+  for (const id of removed) run.changes.set(id, { index: table.index })
   run.last = table
-  return true
+  // Removed members would otherwise accumulate without a limit.
+  return run.changes.size <= limits.nodesMax
 }

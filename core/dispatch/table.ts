@@ -117,20 +117,6 @@ export function tableDifference(
   return { put, removed: [...had.keys()] }
 }
 
-/**
- * Returns the workers that the newer table adds, or undefined if the tables differ in any other
- * way.
- */
-export function joinedWorkers(
-  older: MemberTable,
-  newer: MemberTable,
-): readonly MemberRow[] | undefined {
-  const { put, removed } = tableDifference(older, newer)
-  const areNew = removed.length === 0 && newer.rows.length === older.rows.length + put.length
-  const areWorkers = put.every(({ role }) => role === 'worker')
-  return older.epoch === newer.epoch && areNew && areWorkers ? put : undefined
-}
-
 /** Reports whether `table` is newer than `other`. */
 export function isNewerTable(table: MemberTable, other: MemberTable): boolean {
   const [epoch, otherEpoch] = [table.epoch ?? 1, other.epoch ?? 1]

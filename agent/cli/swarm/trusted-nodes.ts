@@ -35,6 +35,6 @@ export async function confirmTrustedNodes({ api, flags, io }: CommandContext): P
   writeWarnings(io, { Warnings })
   if (rows.length + Warnings.length === 0 || !io.stdin.isTty || flags.isOn('force')) return
   const warning =
-    'WARNING! An untrusted node keeps only the services that select it by a node label or ID.'
+    'WARNING! An untrusted node keeps only the services that select it by a node label or ID. It still learns the ID and public key of every node.'
   if (!(await confirm(io, warning))) throw exitError('Nothing was changed.', 1)
 }
