@@ -250,7 +250,7 @@ export class Membership {
       // The node may have been demoted while it was offline. Reconnect as a worker to receive the
       // current member table.
       this.#isRejectedAsManager = true
-      log('warn', 'manager.doubted', { by, reason: error.message })
+      log('info', 'manager.doubted', { by, reason: error.message })
       this.reconnect()
       return
     }

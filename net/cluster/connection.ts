@@ -3,7 +3,7 @@
 // that may call it.
 
 import type { Socket } from 'node:net'
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { CredentialId, NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { SteadyClock } from '../base/clock.ts'
@@ -202,7 +202,14 @@ function messageDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandl
       if (refusedKinds.has(kind) || refusedKinds.size > 64) return
       refusedKinds.add(kind)
       const { code, message: reason } = error
-      log('warn', 'peer.message-refused', { node: nodeIdOf(stream.peer), kind, code, reason })
+      // A node whose role is changing gets Raft messages too early or too late, and Raft repeats them.
+      const isRoutine = kind === 'raft' && hasCode(error, 'unimplemented', 'not-found')
+      log(isRoutine ? 'info' : 'warn', 'peer.message-refused', {
+        node: nodeIdOf(stream.peer),
+        kind,
+        code,
+        reason,
+      })
     }
   }
 }

@@ -97,10 +97,10 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
           throw error
         }
       }
-    const refuse = async ({ code, message: reason }: CodedError): Promise<void> => {
+    const refuse = async ({ code, message: reason, detail }: CodedError): Promise<void> => {
       const [fields, isToken] = [{ host, code, reason, wrongTokens }, wrongSecret === 'token']
       if (wrongSecret === undefined) {
-        if (mayLog()) log('warn', 'peer.refused', fields)
+        if (mayLog()) log(detail['isDemoted'] === true ? 'info' : 'warn', 'peer.refused', fields)
         return
       }
       if (mayLog()) log('warn', isToken ? 'join.refused' : 'key.rejected', fields)

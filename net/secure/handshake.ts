@@ -503,6 +503,10 @@ function checkMember(
   if (certificate.role === 'manager' && history?.isOwnKey(clusterKey) === false) {
     history.untrusted(certificate, false)
   }
+  if (trust.isDemoted?.(certificate) === true) {
+    const text = `node ${nodeId} was demoted, so it is no longer a member with that key`
+    throw new CodedError(refusal, text, { detail: { isDemoted: true } })
+  }
   throw new CodedError(
     refusal,
     `node ${nodeId} is not a member of this cluster with that key; ` +
@@ -510,7 +514,8 @@ function checkMember(
   )
 }
 
-const readmitHint = 'run "agent join --readmit TOKEN" on the node that is cut off'
+const readmitHint =
+  'run "agent node readmit ID" on a manager whose "agent status" suggests it, or else "agent join --readmit TOKEN" on the node that is cut off'
 
 /** Verifies that this cluster has signed the peer's certificate, and that the peer has its key. */
 function verify(introduction: Introduction, peersKey: Uint8Array, { identity, trust }: Member) {

@@ -58,6 +58,8 @@ t.test('a worker can be promoted, demoted and promoted again', async (t) => {
   await waitFor({ what: 'response from the new manager', timeoutMs: 30_000 }, async () => {
     return (await cluster.cli(3, 'node', 'ls')).code === 0
   })
+  const logs = [0, 1, 2, 3].map((index) => cluster.agent(index).log()).join('\n')
+  t.notMatch(logs, /WARN +(peer\.(message-)?refused|manager\.doubted)/, 'no false alarm')
   t.match(cluster.agent(3).log(), new RegExp(`manager.opened .*member=${idOf(3)}.2`))
   await cluster.must(0, 'node', 'demote', 'n4')
   await awaitManager('n4', '', 0)
