@@ -2,7 +2,6 @@
 // also cover its static files, ssh and the local browser.
 
 import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
@@ -126,24 +125,29 @@ t.test('agent ui works as a separate process', async (t) => {
     },
   )
 
-  await t.test('agent ui exits when its terminal closes', async (t) => {
-    const errors = join(scratchDirectory(t), 'errors')
-    const line = `exec ${agentCommand().join(' ')} -H ${host} ui --port 0 2>'${errors}'`
-    const terminal = spawn('script', ['-qc', line, '/dev/null'], {
-      env: { PATH: process.env['PATH'] },
+  // A read fails with EIO for a moment while a terminal closes, and always in an orphaned background job.
+  for (const isEio of [false, true]) {
+    const event = isEio ? 'a read from its terminal fails' : 'its terminal closes'
+    await t.test(`agent ui exits when ${event}`, async (t) => {
+      const errors = join(scratchDirectory(t), 'errors')
+      const ui = `${agentCommand().join(' ')} -H ${host} ui --port 0 2>'${errors}'`
+      const line = isEio ? `set -m; (${ui} </dev/tty &); exec sleep 600` : `exec ${ui}`
+      const terminal = spawn('script', ['-qc', line, '/dev/null'], {
+        env: { PATH: process.env['PATH'] },
+      })
+      t.teardown(() => terminal.kill('SIGKILL'))
+      let output = ''
+      terminal.stdout.on('data', (bytes) => {
+        output += String(bytes).replaceAll('\r', '')
+      })
+      const link = await waitFor({ what: 'link', timeoutMs }, () => linksIn(output)[0])
+      const look = await (await openPage(link)).look()
+      if (isEio) terminal.stdin.write('\n')
+      else terminal.kill('SIGKILL')
+      const last = await look.next('last line', ({ type }) => type === 'end').catch(String)
+      t.match(last, { type: 'end' }, `the page is notified${readFileSync(errors, 'utf8')}`)
     })
-    t.teardown(() => terminal.kill('SIGKILL'))
-    let output = ''
-    terminal.stdout.on('data', (bytes) => {
-      output += String(bytes).replaceAll('\r', '')
-    })
-    const link = await waitFor({ what: 'link', timeoutMs }, () => linksIn(output)[0])
-    const look = await (await openPage(link)).look()
-    terminal.kill('SIGKILL')
-    await once(terminal, 'exit')
-    const last = await look.next('last line', ({ type }) => type === 'end').catch(String)
-    t.match(last, { type: 'end' }, `the page is notified${readFileSync(errors, 'utf8')}`)
-  })
+  }
 
   await t.test(
     'when run by ssh without a terminal, agent ui exits at the end of its input',
