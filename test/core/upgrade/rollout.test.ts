@@ -7,7 +7,7 @@ import { hourMs } from '../../../core/base/time.ts'
 import { isNewerBuild } from '../../../core/object/upgrade.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { notesOf } from '../../../core/status/notes.ts'
-import { Fleet, fileOf } from './fleet.ts'
+import { Agent, Fleet, fileOf } from './fleet.ts'
 
 const good = fileOf('2.0.0')
 const resume = { type: 'resume', skipIds: [] } as const
@@ -207,6 +207,18 @@ t.test('a manager restarts only while all managers are reachable', async (t) => 
   fleet.cut('m3', false)
   t.equal(fleet.finish(), 'completed')
   t.notMatch(fleet.versions(), '1.0.0')
+})
+
+t.test('an unreachable manager without a vote does not block an upgrade', async (t) => {
+  const fleet = new Fleet(['m1', 'w1'])
+  const keys = { worker: new Uint8Array(32), manager: new Uint8Array(32) }
+  const place = { address: '10.0.0.9', managerAddress: '10.0.0.9:2377', availability: 'active' }
+  const join = { type: 'node.join', id: 'n9', role: 'manager', stateLevel: 99, keys, ...place }
+  fleet.start([good])
+  fleet.agents.push(Object.assign(new Agent('n9', good), { isCut: true }))
+  fleet.managers.submit(fleet.managers.leader().id, join)
+  fleet.finish()
+  t.same(fleet.trials, ['w1', 'm1'])
 })
 
 t.test('the next leader continues a trial', async (t) => {
