@@ -402,6 +402,8 @@ export interface NodeJson {
   }
   /** A Skep extension: the version of the agent that the node runs. */
   readonly Agent?: AgentJson
+  /** A Skep extension: true if --trusted-nodes excludes the node. */
+  readonly IsUntrusted?: boolean
   /** A Skep extension: the published ports on which the node cannot listen. */
   readonly DeafPorts?: readonly {
     readonly Port?: number

@@ -19,6 +19,7 @@ import {
   type UnavailablePort,
 } from '../object/node.ts'
 import { compact, formatMeta, genericResourceJson } from './common-json.ts'
+import { isTrusted } from './constraint.ts'
 
 const roleWord = word(['worker', 'manager'], {
   isFolded: true,
@@ -81,6 +82,7 @@ export function formatNode(node: Node, extras: NodeExtras = {}): unknown {
     ManagerStatus: extras.manager === undefined ? undefined : formatManager(extras.manager),
     Agent: node.description === undefined ? undefined : formatAgent(node.description),
     Machine: node.description && formatMachine(node.description),
+    IsUntrusted: !isTrusted(node) || undefined,
     DeafPorts: node.description?.deafPorts?.map(formatDeafPort),
   })
 }

@@ -1,13 +1,17 @@
 // Implements `node ls`.
 
 import { restartingMessage } from '../../../core/object/agent-restart.ts'
+import { formatNames } from '../../../core/status/wording.ts'
 import { compareVersions } from '../../base/api-version.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { InfoJson, NodeJson, SwarmInfoJson, TlsInfoJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
+import { writeLine } from '../messages.ts'
 import { capitalize, type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
+
+const namesMax = 8
 
 const nodeForm: ListForm = {
   typeName: '*node.nodeContext',
@@ -22,6 +26,7 @@ const nodeForm: ListForm = {
     TLSStatus: 'TLS STATUS',
     AgentVersion: 'AGENT VERSION',
     IsBehind: '',
+    IsTrusted: 'TRUSTED',
   },
   table:
     'table {{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t{{.EngineVersion}}',
@@ -77,6 +82,17 @@ export async function listNodes({ api, flags, io }: CommandContext): Promise<und
       fields: { ...nodeFields(node, swarm), IsBehind: isBehind(node) },
     })),
   })
+  const untrusted = sorted.flatMap((node) =>
+    node.IsUntrusted ? (node.Description?.Hostname ?? node.ID) : [],
+  )
+  // Scripts rely on the table's columns.
+  if (untrusted.length > 0 && !isQuiet && flags.text('format') === '') {
+    const all = ' To list all nodes, add --format "table {{.Hostname}}\\t{{.IsTrusted}}".'
+    writeLine(
+      io.stderr,
+      `--trusted-nodes excludes ${formatNames(untrusted, namesMax)}.${untrusted.length > namesMax ? all : ''}`,
+    )
+  }
   return undefined
 }
 
@@ -105,6 +121,7 @@ function nodeFields(node: NodeJson, swarm: SwarmInfoJson): Readonly<Record<strin
     ManagerStatus: capitalize(manager?.Leader === true ? 'leader' : reachability),
     EngineVersion: node.Description?.Engine?.EngineVersion ?? '',
     AgentVersion: node.Agent?.Version ?? '',
+    IsTrusted: node.IsUntrusted !== true,
     TLSStatus: tlsStatus(node.Description?.TLSInfo ?? {}, swarm.Cluster?.TLSInfo ?? {}),
   }
 }

@@ -1,6 +1,8 @@
 // Checks that `ls`, `ps` and `inspect` print services, tasks and nodes as Docker does.
 
 import t from 'tap'
+import { formatNode } from '../../../core/spec/node-json.ts'
+import { manager, worker } from '../../core/status/objects.ts'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
@@ -319,4 +321,18 @@ t.test('inspect prints the objects that exist and reports the missing ones', asy
     'web-fe {"Index":34}\n',
   )
   t.match((await at('service inspect web-fe -f json')).out, /^\[\{"ID":"a73.*\}\]\n$/)
+})
+
+t.test('node ls names the untrusted nodes without changing its table', async (t) => {
+  const trustedNodes = 'node.role==manager'
+  const body = [manager('n1'), worker('shop7')].map((node) => formatNode({ ...node, trustedNodes }))
+  const fleet = await startApiServer({
+    'GET /nodes': () => ({ body }),
+    'GET /info': () => ({ body: {} }),
+  })
+  t.teardown(fleet.close)
+  const list = (...flags: readonly string[]) => run(['-H', fleet.host, 'node', 'ls', ...flags])
+  t.match(await list(), { out: /ENGINE VERSION\n/, err: /^--trusted-nodes excludes shop7\.\n$/ })
+  const formatted = await list('--format', '{{.IsTrusted}}')
+  t.same(formatted, { exitCode: 0, out: 'true\nfalse\n', err: '' })
 })
