@@ -54,11 +54,11 @@ export function splitHostPort(text: string, port: number = defaultPort): HostPor
   const match = /^\[([^\]]+)\](?::(\d+))?$/.exec(text) ?? /^([^:]*)(?::(\d+))?$/.exec(text)
   const bare = match === null && /^[0-9a-fA-F:]+$/.test(text) ? text : undefined
   if (match === null && bare === undefined) {
-    throw new CodedError('invalid-argument', `invalid address ${text}: must be HOST[:PORT]`)
+    throw new CodedError('bad-request', `invalid address ${text}: must be HOST[:PORT]`)
   }
   const given = match?.[2] === undefined ? port : Number(match[2])
   if (given < 1 || given > 65_535) {
-    throw new CodedError('invalid-argument', `invalid address ${text}: port must be 1 to 65535`)
+    throw new CodedError('bad-request', `invalid address ${text}: port must be 1 to 65535`)
   }
   return { host: bare ?? match?.[1] ?? '', port: given }
 }

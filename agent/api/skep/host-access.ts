@@ -22,10 +22,10 @@ import { acceptUpgrade, upgradedHeaders } from '../proxy/pass-through.ts'
 const sameVisitMs = 10 * minuteMs
 const recentVisits = new Set<string>()
 
-/** Responds with the node's ID and name. */
+/** Responds with the node's ID, name and state. */
 export async function checkHost(call: ClusterRequestContext): Promise<void> {
   const { node } = readRequest(call.api, param(call), call.request)
-  sendJson(call, 200, { ID: node.id, Name: nodeName(node) })
+  sendJson(call, 200, { ID: node.id, Name: nodeName(node), State: node.status.state })
 }
 
 /** Joins the client to the node. Throws only before anything was written to the client. */

@@ -50,11 +50,11 @@ export async function findHost(
   api: ApiClient,
   given: string,
   query = '',
-): Promise<{ readonly name: string; readonly path: string }> {
+): Promise<{ readonly name: string; readonly path: string; readonly isDown: boolean }> {
   const pathOf = (node: string): string => `/skep/nodes/${encodeURIComponent(node)}/host${query}`
-  const found = api.post<{ ID: string; Name: string }>(pathOf(given))
-  const { ID, Name } = await explainOldAgent(found, 'access to the hosts of nodes')
-  return { name: Name, path: pathOf(ID) }
+  const found = api.post<{ ID: string; Name: string; State?: string }>(pathOf(given))
+  const { ID, Name, State } = await explainOldAgent(found, 'access to the hosts of nodes')
+  return { name: Name, path: pathOf(ID), isDown: State === 'down' }
 }
 
 /** Returns the command's exit status, or undefined if the connection has ended without one. */

@@ -42,7 +42,13 @@ export async function confirmVolumes(context: CommandContext): Promise<readonly 
     )
   }
   // Only an administrator may inspect or delete a volume, and any other client must fail this early.
-  await api.get(`/skep/volumes/${encodeURIComponent(first.Name)}`)
+  await api.get(`/skep/volumes/${encodeURIComponent(first.Name)}`).catch((error: unknown) => {
+    if (!(error instanceof CodedError) || error.detail['status'] !== 403) throw error
+    throw exitError(
+      'nothing was removed, because only the role admin may delete volumes: omit --volumes, or use a key with that role',
+      1,
+    )
+  })
   const names = [...new Set(doomed.map(({ Name }) => Name))].toSorted()
   for (const { Name, Node, Role } of all.filter((each) => outlivesRemoval(each, names))) {
     const reason =

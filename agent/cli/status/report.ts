@@ -96,12 +96,14 @@ function hanging(lines: readonly string[]): readonly string[] {
  * warnings do not count as problems and rarely change. Blocked ports have their own note.
  */
 function warningLines(nodes: readonly NodeRow[], way: string): readonly string[] {
-  const names = nodes
-    .filter(
-      ({ State, Limits = [] }) =>
-        State !== 'down' && Limits.some(({ Text }) => blockedPortsOf(Text) === undefined),
-    )
-    .map(({ Name }) => Name)
+  const warned = nodes.filter(
+    ({ State, Limits = [] }) =>
+      State !== 'down' && Limits.some(({ Text }) => blockedPortsOf(Text) === undefined),
+  )
+  // Several nodes can have one host name.
+  const names = [...Map.groupBy(warned, ({ Name }) => Name)].map(([name, { length }]) =>
+    length > 1 ? `${length} nodes named ${name}` : name,
+  )
   if (names.length === 0) return []
   const shown =
     names.length > 4

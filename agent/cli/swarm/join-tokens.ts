@@ -86,7 +86,7 @@ export async function writeJoinLines(
     io.stdout,
     `To add a ${join.role} to this swarm, run the following command:\n\n    ${command}\n`,
   )
-  // Scripts read the command from this output, so only a terminal gets the advice.
+  // Scripts read the command from standard output.
   const isPrivate = isPrivateName(hostOfNodeAddress(address))
-  if (io.stdout.isTty && join.isDockerForm !== true && isPrivate) writeLine(io.stdout, natAdvice)
+  if (join.isDockerForm !== true && isPrivate) writeLine(io.stderr, natAdvice)
 }

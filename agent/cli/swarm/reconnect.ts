@@ -37,6 +37,11 @@ export async function reconnectNode({ api, args, flags, io }: CommandContext): P
       'No manager of this cluster accepted this node at the given addresses.',
       ...(flags.isSet('proxy') ? ['The proxy was not changed.'] : []),
       ...(Connected ? ['This node is still connected to its cluster.'] : []),
+      ...(has('refused')
+        ? [
+            'If the cluster was restored from a backup, "agent status" on a manager says whether this node needs "agent node readmit" there or "agent join --readmit" here.',
+          ]
+        : []),
       has('no-response')
         ? 'Check that the manager is running and that no firewall blocks its TCP port. This node keeps trying the addresses that did not respond whenever it is disconnected.'
         : 'Run "agent token worker" on a manager of this cluster, and pass the token to "agent reconnect".',

@@ -14,7 +14,7 @@ import { type ApiClient, daemonPrefix } from '../api.ts'
 import type { UpgradedConnection } from '../client/http-upgrade.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { interruptible } from '../interruptible.ts'
-import { withoutMessages, writeLine } from '../messages.ts'
+import { withoutMessages, writeLine, writeWarning } from '../messages.ts'
 import { findHost } from '../nodes/node-exec.ts'
 import { findLiveContainer } from './find-container.ts'
 import { nameResolver, taskName } from './task-list.ts'
@@ -40,7 +40,7 @@ export async function forwardPort(context: CommandContext): Promise<undefined> {
   const remote = host === undefined ? `${port}` : `${host}:${port}`
   const first = await (host === undefined
     ? findTarget(context, name, port)
-    : findDevice(api, name, remote))
+    : findDevice(context, name, remote))
   const dial = createDialer(api, first, {
     find: async () => {
       if (host !== undefined) return first
@@ -118,8 +118,22 @@ function parsePorts(text: string): {
   )
 }
 
-async function findDevice(api: ApiClient, node: string, address: string): Promise<Target> {
-  const { name, path } = await findHost(api, node, `?address=${encodeURIComponent(address)}`)
+async function findDevice(
+  { api, io }: CommandContext,
+  node: string,
+  address: string,
+): Promise<Target> {
+  const { name, path, isDown } = await findHost(
+    api,
+    node,
+    `?address=${encodeURIComponent(address)}`,
+  )
+  // A node that is down only because it cannot run tasks still forwards connections.
+  if (isDown)
+    writeWarning(
+      io,
+      `${name} is down, so connections may fail until it returns. See "agent status".`,
+    )
   return { name: `${address} through ${name}`, path, service: undefined }
 }
 

@@ -28,7 +28,7 @@ t.test('an invalid address is rejected with an error that quotes it', async (t) 
     t.throws(
       () => parseHostPort(typed),
       {
-        code: 'invalid-argument',
+        code: 'bad-request',
         message: new RegExp(`invalid address ${typed.replaceAll('[', '\\[')}`),
       },
       typed,

@@ -130,6 +130,19 @@ t.test('a word that names both a stack and a service of the project is refused',
   t.strictSame([changes, (await cli('stack stop -p db')).changes], [[], ['db_main']])
 })
 
+t.test('stack rm --volumes tells a deploy key that it may not delete volumes', async (t) => {
+  const own = { Labels: { [namespace]: 'shop' } }
+  const mounts = [{ Type: 'volume', Source: 'shop_data', Target: '/d', VolumeOptions: own }]
+  const routes = {
+    'GET /skep/volumes/': () => ({ status: 403 }),
+    'GET /skep/volumes': () => ({ body: { Volumes: [{ Name: 'shop_data', ...own }] } }),
+  }
+  const cli = await open(t, { services: [service('shop_db', { mounts })], routes })
+  const { err, changes } = await cli('stack rm --volumes --force shop')
+  t.match(err, /^nothing was removed, because only the role admin may delete volumes/)
+  t.strictSame(changes, [])
+})
+
 t.test('stack rm --volumes deletes only the volumes that belong to the stack alone', async (t) => {
   const own = { Labels: { [namespace]: 'shop' } }
   const mount = (Source: string, VolumeOptions?: object) => ({

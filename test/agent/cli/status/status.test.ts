@@ -79,12 +79,13 @@ t.test(
     const nodes = [
       manager('n1', { says: { findings } }),
       worker('n2', { says: { findings, hostname: 'n2\x1b[2J' } }),
+      ...['n3', 'n4'].map((id) => worker(id, { says: { findings, hostname: 'pi' } })),
     ]
     const agent = await openAgent(t, [cluster(), ...nodes])
     t.same(await agent('status'), {
       exitCode: 0,
       err: '',
-      out: 'Cluster n1: no problems\n\nThere are warnings on n1, n2 [2J. To see them, run "agent node exec NODE agent doctor".\n',
+      out: 'Cluster n1: no problems\n\nThere are warnings on n1, n2 [2J, 2 nodes named pi. To see them, run "agent node exec NODE agent doctor".\n',
     })
   },
 )

@@ -209,3 +209,18 @@ t.test('leave and node updates send the same requests as Docker', async (t) => {
     'Node node1 promoted to a manager in the swarm.\n',
   )
 })
+
+t.test(
+  'init mentions the public address also without a terminal, but not to a script',
+  async (t) => {
+    const node = { ID: 'node1', ManagerStatus: { Addr: '10.0.0.1:2377' } }
+    const server = await startApiServer({
+      ...manager(ours),
+      'GET /nodes/node1': () => ({ body: node }),
+    })
+    t.teardown(server.close)
+    const { out, err } = await run(['-H', server.host, 'swarm', 'init'])
+    t.match(err, /add this manager's public address/)
+    t.notMatch(out, /public address/)
+  },
+)

@@ -68,3 +68,28 @@ t.test('the shell completes services, slots and nodes', async (t) => {
   const cli = await start(t, { status: 204 })
   t.equal((await cli('__complete', '--', 'port-forward', '')).out, 'db\ndb.1\nn2\n')
 })
+
+t.test('a node that is down causes a warning, and an unknown name causes a hint', async (t) => {
+  const holder = createServer().listen(0, '127.0.0.1')
+  await once(holder, 'listening')
+  // The port is taken, so the command ends after its checks.
+  const { port } = holder.address() as AddressInfo
+  const server = await startApiServer({
+    'POST /skep/nodes/': ({ path }) => ({
+      body: { ID: 'n', Name: 'shop7', State: path.includes('off') ? 'down' : 'ready' },
+    }),
+    'GET /services/': () => ({ status: 404 }),
+    'GET /tasks/': () => ({ status: 404 }),
+    'GET /services': () => ({ body: [] }),
+    'GET /tasks': () => ({ body: [] }),
+  })
+  t.teardown(() => {
+    holder.close()
+    return server.close()
+  })
+  const errorOf = async (...args: readonly string[]): Promise<string> =>
+    (await run(['-H', server.host, 'port-forward', ...args])).err
+  t.match(await errorOf('off', `${port}:printer:80`), /^WARNING: shop7 is down/)
+  t.match(await errorOf('on', `${port}:printer:80`), /^cannot listen/)
+  t.match(await errorOf('shop7', '80'), /\nTo reach a node or its LAN/)
+})
