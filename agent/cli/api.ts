@@ -4,12 +4,14 @@
 //
 // The API version is negotiated once. Normally the client calls /_ping, as Docker does. If the
 // command's first request is a GET, the client skips the ping and sends the request with its own
-// newest version. If the daemon rejects that version, the request is repeated with the daemon's.
+// newest version. A request whose version the daemon rejects is repeated with the daemon's. That
+// also happens later if a rollback replaces the agent.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, type ErrorCode, hasCode } from '../../core/base/error.ts'
 import { readText } from '../../net/base/streams.ts'
 import { apiVersionMin, commandVersionMax, compareVersions } from '../base/api-version.ts'
+import { isAdminRefusal } from '../base/error-texts.ts'
 import type { UpgradedConnection } from './client/http-upgrade.ts'
 import { HttpClient, type HttpResponse, type HttpTarget } from './client/unix-http.ts'
 import { connectFailure, parseHost } from './daemon-host.ts'
@@ -63,11 +65,7 @@ export class ApiClient {
       answer = await this.#send({ method: 'GET', path: '/_ping' })
       await readText(answer.body)
     }
-    this.#nodeId = answer.headers['skep-node']
-    this.#agentVersion = answer.headers['skep-version']
-    const known = answer.headers['api-version'] ?? apiVersionMin
-    this.#version = commonVersion(known)
-    return this.#version
+    return this.#learn(answer)
   }
 
   /**
@@ -128,9 +126,7 @@ export class ApiClient {
    */
   async stream(method: string, path: string, request: ApiRequest = {}): Promise<HttpResponse> {
     checkName(path)
-    const answer =
-      (await this.#firstResponse(method, path, request)) ??
-      (await this.#negotiatedResponse(method, path, request))
+    const answer = await this.#versionedResponse(method, path, request)
     const stale = Number(answer.headers['skep-stale'] ?? Number.NaN)
     if (!Number.isNaN(stale)) this.#staleMs = Math.max(this.#staleMs ?? 0, stale)
     if (answer.status >= 400)
@@ -138,47 +134,30 @@ export class ApiClient {
     return answer
   }
 
-  /**
-   * Sends a command's first GET request without negotiating a version. Returns undefined if the
-   * caller must negotiate a version and send the request itself.
-   */
-  async #firstResponse(
-    method: string,
-    path: string,
-    request: ApiRequest,
-  ): Promise<HttpResponse | undefined> {
-    if (this.#version !== undefined || method !== 'GET') return undefined
-    const answer = await this.#request(method, `/v${commandVersionMax}${path}`, request)
-    const { 'api-version': version, 'skep-version': agent, 'skep-node': node } = answer.headers
-    // Remember the version only if the agent produced the response itself. A response that the
-    // agent forwards from its engine carries the engine's API version, not the agent's.
-    if (agent !== undefined && version !== undefined) {
-      this.#version = commonVersion(version)
-      this.#nodeId = node
-      this.#agentVersion = agent
-    }
-    const isKnown = version !== undefined && commonVersion(version) === commandVersionMax
-    if (answer.status !== 400 || isKnown) return answer
-    answer.leave()
-    return undefined
-  }
-
-  /** Repeats a request whose version is refused, because a rollback has replaced the agent meanwhile. */
-  async #negotiatedResponse(
+  async #versionedResponse(
     method: string,
     path: string,
     request: ApiRequest,
   ): Promise<HttpResponse> {
-    const version = await this.version()
-    const answer = await this.#request(method, `/v${version}${path}`, request)
-    const { 'api-version': offered = version, 'skep-version': agent } = answer.headers
-    const isTooNew =
-      answer.status === 400 && agent !== undefined && compareVersions(offered, version) < 0
-    if (!isTooNew || request.stream !== undefined) return answer
+    const tried = this.#version ?? (method === 'GET' ? commandVersionMax : await this.version())
+    const answer = await this.#request(method, `/v${tried}${path}`, request)
+    const { 'api-version': offered, 'skep-version': agent } = answer.headers
+    // A response that the agent forwards from its engine carries the engine's version, not the agent's.
+    const isAccepted = offered !== undefined && compareVersions(offered, tried) >= 0
+    const isNews = this.#version === undefined || !isAccepted
+    if (isNews && agent !== undefined && offered !== undefined) this.#learn(answer)
+    const isRefused = answer.status === 400 && !isAccepted && this.#version !== tried
+    if (!isRefused || request.stream !== undefined) return answer
     answer.leave()
-    this.#version = offered
-    this.#agentVersion = agent
-    return this.#request(method, `/v${offered}${path}`, request)
+    return this.#request(method, `/v${await this.version()}${path}`, request)
+  }
+
+  /** Remembers what a response says about the daemon, and returns the version to use. */
+  #learn({ headers }: HttpResponse): string {
+    this.#nodeId = headers['skep-node']
+    this.#agentVersion = headers['skep-version']
+    this.#version = commonVersion(headers['api-version'] ?? apiVersionMin)
+    return this.#version
   }
 
   #request(method: string, path: string, request: ApiRequest): Promise<HttpResponse> {
@@ -321,7 +300,13 @@ function commonVersion(offered: string): string {
   return compareVersions(offered, commandVersionMax) < 0 ? offered : commandVersionMax
 }
 
-/** An older manager passes such a request to its engine, or refuses it to an access key. */
+/** An older agent passes a request that it does not know to its engine. These texts are Docker's and Podman's. */
+export function isMissingRoute(error: unknown): boolean {
+  if (hasCode(error, 'not-found')) return /page not found|daemon: Not Found$/.test(error.message)
+  return hasCode(error, 'not-supported')
+}
+
+/** For a route that is open to all roles. An older agent reserves the routes that it does not know for administrators. */
 export function isUnknownRoute(error: unknown): boolean {
-  return error instanceof CodedError && [403, 404, 501].includes(Number(error.detail['status']))
+  return isMissingRoute(error) || (error instanceof CodedError && isAdminRefusal(error.message))
 }

@@ -242,7 +242,7 @@ async function runCommand(
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     const { explainError } = await import('./error-hints.ts')
-    const message = await explainError({ api, path: resolved.path }, error.message)
+    const message = await explainError({ api, path: resolved.path }, error)
     throw new CodedError(error.code, message, { cause: error, detail: error.detail })
   } finally {
     api.close()

@@ -90,8 +90,14 @@ export function usageLine({ command, path }: ResolvedCommand): string {
 }
 
 /** Returns an error that makes the command exit with the given code. */
-export function exitError(message: string, exitCode: number): CodedError {
-  return new CodedError('invalid-argument', message, { detail: { exitCode } })
+export function exitError(message: string, exitCode: number, facts: HintFacts = {}): CodedError {
+  return new CodedError('invalid-argument', message, { detail: { exitCode, ...facts } })
+}
+
+/** The facts about an error from which error-hints.ts chooses a hint. */
+interface HintFacts {
+  readonly isUnknownName?: boolean
+  readonly needsManager?: boolean
 }
 
 /**

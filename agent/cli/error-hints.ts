@@ -2,8 +2,10 @@
 // objects by ID and rarely suggest a fix. The CLI replaces the IDs with names and adds a hint below
 // the error. This file is loaded only after a command has failed.
 
+import type { CodedError } from '../../core/base/error.ts'
 import { shellWord } from '../../core/base/shell-word.ts'
 import { changeAdvice } from '../../core/spec/service-advice.ts'
+import { isViaProxy } from '../base/error-texts.ts'
 import type { ApiClient } from './api.ts'
 import type { ServiceJson } from './api-json.ts'
 import { type CommandContext, unlessFailing } from './command.ts'
@@ -14,7 +16,9 @@ interface Hint {
   /** The commands that the hint applies to, without the leading "agent". */
   readonly commands: readonly string[]
   /** A pattern for one line of the error, after IDs have been replaced with names. */
-  readonly pattern: RegExp
+  readonly pattern?: RegExp
+  /** A condition for Skep's own errors, whose words may change. */
+  readonly when?: (line: string, error: CodedError) => boolean
   /** Returns the hint. The arguments are the capture groups of `pattern`. A hint that must ask the cluster is a function. */
   readonly text: (...groups: readonly string[]) => string | ((api: ApiClient) => Promise<string>)
 }
@@ -38,14 +42,14 @@ const hints: readonly Hint[] = [
   },
   {
     commands: joinCommands,
-    pattern:
-      /^(?!.*through the proxy)(?=.*(?:within [\d.]+ s|timed? ?out|no route to host))(?:.*[\w\]]:(\d+)\b)?/i,
+    pattern: /^(?=.*(?:within [\d.]+ s|timed? ?out|no route to host))(?:.*[\w\]]:(\d+)\b)?/i,
+    when: (line) => !isViaProxy(line),
     text: (port = '2377') =>
       `Check that the manager is running, and that no firewall blocks TCP port ${port} between this machine and the manager.`,
   },
   {
     commands: joinCommands,
-    pattern: /through the proxy/,
+    when: isViaProxy,
     text: () =>
       'Check the value of --proxy, and that the proxy allows connections to port 443 of that domain.',
   },
@@ -57,7 +61,7 @@ const hints: readonly Hint[] = [
   },
   {
     commands: ['port-forward'],
-    pattern: /no such task or slot/,
+    when: (_line, { detail }) => detail['isUnknownName'] === true,
     text: () =>
       'To reach a node or its LAN, add the address, as in "agent port-forward NODE 8080:127.0.0.1:80".',
   },
@@ -75,7 +79,7 @@ const hints: readonly Hint[] = [
   },
   {
     commands: leaveCommands,
-    pattern: /"agent recover"/,
+    pattern: /--force-new-cluster/,
     text: () =>
       'To leave safely, first run "agent node demote NODE" for this node, and then run "agent leave" again.',
   },
@@ -135,37 +139,45 @@ const dockerRecovery = 'reinitialize it with `--force-new-cluster`'
  */
 export async function explainError(
   { api, path }: Pick<CommandContext, 'api' | 'path'>,
-  message: string,
+  error: CodedError,
 ): Promise<string> {
+  const { message } = error
   const command = path.slice(path.indexOf(' ') + 1)
   const hasIds = commandsWithIds.test(command) || noPreviousSpec.test(message)
   const named = hasIds ? await withNames(api, message) : message
   const own = hints.filter(({ commands }) => commands.includes(command))
   const lines: string[] = []
-  for (const line of named
-    .replace(dockerRecovery, 'run "agent recover" on a remaining manager')
-    .split('\n')) {
-    lines.push(line)
-    for (const text of own.flatMap((hint) => hintFor(hint, line)))
+  for (const line of named.split('\n')) {
+    lines.push(line.replace(dockerRecovery, 'run "agent recover" on a remaining manager'))
+    for (const text of own.flatMap((hint) => hintFor(hint, line, error)))
       lines.push(typeof text === 'string' ? text : await text(api))
   }
   if (message.includes('too few managers are online') && !joinCommands.includes(command))
     lines.push('Run "agent status" to see which managers are unreachable or locked.')
-  return [...lines, ...(needsManager.test(message) ? await managerHint(api) : [])].join('\n')
+  const isForManager = needsManager.test(message) || error.detail['needsManager'] === true
+  return [...lines, ...(isForManager ? await managerHint(api, command) : [])].join('\n')
 }
 
-const needsManager = /not a swarm manager|from a worker node|only managers can/
+/** These texts are Docker's. */
+const needsManager = /not a swarm manager|from a worker node/
 
-async function managerHint(api: CommandContext['api']): Promise<readonly string[]> {
+async function managerHint(api: ApiClient, command: string): Promise<readonly string[]> {
   const managers = (await workerInfo(api))?.Swarm?.RemoteManagers ?? []
   const hosts = managers.map(({ Addr = '' }) => Addr.replace(/:\d+$/, '')).toSorted()
   if (hosts.length === 0) return []
   return [
     `This node is a worker. Run the command on a manager (${hosts.join(', ')}), or add "--host ssh://USER@${hosts[0]}".`,
+    ...(/\bps$/.test(command)
+      ? ['To list the containers of this node, run "agent container ls".']
+      : []),
   ]
 }
 
-function hintFor({ pattern, text }: Hint, line: string): readonly ReturnType<Hint['text']>[] {
+function hintFor(
+  { pattern = /^/, when, text }: Hint,
+  line: string,
+  error: CodedError,
+): readonly ReturnType<Hint['text']>[] {
   const match = pattern.exec(line)
-  return match === null ? [] : [text(...match.slice(1))]
+  return match === null || when?.(line, error) === false ? [] : [text(...match.slice(1))]
 }

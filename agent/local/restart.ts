@@ -3,7 +3,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Clock } from '../base/clock.ts'
-import { type ApiClient, isUnknownRoute } from '../cli/api.ts'
+import { type ApiClient, isMissingRoute } from '../cli/api.ts'
 import type { CommandContext } from '../cli/command.ts'
 import { writeLine } from '../cli/messages.ts'
 
@@ -27,7 +27,7 @@ export async function restartAgent(
   clock: Pick<Clock, 'steadyMs' | 'sleep'>,
 ): Promise<undefined> {
   await api.get<RunJson>(path).catch((error: unknown) => {
-    if (!isUnknownRoute(error)) throw error
+    if (!isMissingRoute(error)) throw error
     const text = `the agent at ${api.host} is too old to restart itself, and keeps running; run "systemctl restart skep" or "service skep restart" instead`
     throw new CodedError('unimplemented', text, { cause: error })
   })
@@ -65,6 +65,6 @@ async function readRun(api: ApiClient): Promise<RunJson | undefined> {
   try {
     return await api.get<RunJson>(path, { signal: AbortSignal.timeout(requestMsMax) })
   } catch (error) {
-    return isUnknownRoute(error) ? {} : undefined
+    return isMissingRoute(error) ? {} : undefined
   }
 }

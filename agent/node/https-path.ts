@@ -18,6 +18,7 @@ import { joinPort } from '../../net/secure/join-token.ts'
 import { field, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
+import { formatViaProxy } from '../base/error-texts.ts'
 import type { AddressNotes } from '../keys/address-notes.ts'
 import type { Trust } from '../keys/trust.ts'
 import { parseProxy } from '../outbound/proxy-rules.ts'
@@ -96,7 +97,7 @@ export class HttpsPath {
   /** Describes the tunnels for a user, without the proxy's password. */
   get routes(): readonly string[] {
     const proxy = parseProxy(this.#proxy ?? '')
-    const by = proxy === undefined ? '' : ` through the proxy ${proxy.host}`
+    const by = formatViaProxy(proxy)
     return this.tunnels.map(({ host }) => `https://${host}${by}`)
   }
 

@@ -2,6 +2,7 @@
 
 import { reasonOf } from '../../core/base/error.ts'
 import { codeOf, describeUnreachable } from '../../core/base/system-faults.ts'
+import { formatViaProxy } from '../base/error-texts.ts'
 import { certificatesDirectory } from './registry-hosts.ts'
 
 /** The destination of a request, and the proxy that it used. */
@@ -30,7 +31,7 @@ const wantsCertificate = /ALERT_(CERTIFICATE_REQUIRED|BAD_CERTIFICATE|UNKNOWN_CA
 export function describeRequestError(error: unknown, { url, proxy }: RequestRoute): string {
   const code = codeOf(error)
   const directory = `${certificatesDirectory}/${url.host}`
-  const by = proxy === undefined ? '' : ` through the proxy ${proxy.host}`
+  const by = formatViaProxy(proxy)
   if (proxy !== undefined && code === 'ERR_PROXY_TUNNEL') return refusalOf(error, { url, proxy })
   const unreached = describeUnreachable(code, { host: url.host, proxy: proxy?.host })
   if (unreached !== undefined) return unreached

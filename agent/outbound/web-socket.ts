@@ -14,6 +14,7 @@ import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { ignoreErrors } from '../../net/linux/sockets/tcp-socket.ts'
+import { formatViaProxy } from '../base/error-texts.ts'
 import { dialRoute } from './dial-route.ts'
 
 /** A message holds one record of at most 64 KiB, or the records that were corked together. */
@@ -49,7 +50,7 @@ export async function dialWebSocket(
     socket?.destroy()
     if (address)
       avoided = [...avoided.filter((each) => each !== address), address].slice(-avoidedMax)
-    const by = proxy === undefined ? '' : ` through the proxy ${proxy.host}`
+    const by = formatViaProxy(proxy)
     const text = `cannot connect to ${url.origin}${by}: ${explain(error, proxy)}`
     throw new CodedError('unavailable', text, {
       cause: error,

@@ -2,6 +2,7 @@
 
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { formatPaused, formatRolledBack } from '../object/update-message.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { allProtections, protectionWarnings, withProtections } from '../spec/protections.ts'
@@ -68,7 +69,7 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
     updateStatus: {
       state: 'rollback_started',
       startedAtMs: pass.draft.nowMs,
-      message: `update rolled back ${cause}`,
+      message: formatRolledBack(cause),
     },
   })
   if (isOfFleet(spec)) holdBoxes(pass.draft, [returning], { type: 'repair', before: [service] })
@@ -88,7 +89,7 @@ export function pauseUpdate(
     updateStatus: {
       ...service.updateStatus,
       state: isRollback ? 'rollback_paused' : 'paused',
-      message: `${isOwnWord ? 'rollback' : 'update'} paused ${cause}`,
+      message: formatPaused(isOwnWord ? 'rollback' : 'update', cause),
       ...(isWaiting ? { isWaiting } : {}),
     },
   })

@@ -9,6 +9,7 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
 import { rightsOf, withAuthor } from '../../../core/command/access/authored.ts'
 import type { Author, Rights } from '../../../core/object/access/author.ts'
+import { formatRoleRefusal } from '../../base/error-texts.ts'
 import type { ApiContext, Gate } from '../cluster-context.ts'
 import type { HttpListener } from '../http/http-listener.ts'
 import { createRouter } from '../http/router.ts'
@@ -65,7 +66,7 @@ export async function serveScoped(
       const role = classified.find((route) => route === found?.route)?.role ?? 'admin'
       if (role === 'any' || role === rights.role)
         return found && author.type === 'key' ? takingTurns(found, author.id) : found
-      const text = `the role ${rights.role} may not use ${request}: use a key with the role ${role}`
+      const text = formatRoleRefusal(request, rights.role, role)
       throw logged(request, new CodedError('forbidden', text))
     },
   }

@@ -1,8 +1,8 @@
 // The client side of /skep/hosts. It defines the JSON types, and recognizes agents that are too old
 // to have this route.
 
-import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { type ApiClient, type FilterValues, formatFilters, isMissingRoute } from '../api.ts'
 
 export interface HostJson {
   readonly Name: string
@@ -51,15 +51,13 @@ export function getHosts(api: ApiClient, filters: FilterValues): Promise<HostLis
 
 /**
  * Awaits a response, and throws `not-supported` with an explanation if the agent is too old for the
- * route. An older agent forwards unknown routes to its engine, which responds with 404 (Docker) or
- * 501 (the built-in runtime).
+ * route.
  */
 export async function explainOldAgent<T>(answer: Promise<T>, feature = 'host names'): Promise<T> {
   try {
     return await answer
   } catch (error) {
-    const isNoPage = hasCode(error, 'not-found') && error.message.includes('page not found')
-    if (!isNoPage && !hasCode(error, 'not-supported')) throw error
+    if (!isMissingRoute(error)) throw error
     const text = `this agent is too old to support ${feature}: upgrade it ("agent version" shows the client and server versions)`
     throw new CodedError('not-supported', text)
   }

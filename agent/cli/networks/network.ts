@@ -2,7 +2,7 @@
 
 import { containsIp, parseCidr, parseIp } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
-import { hasCode } from '../../../core/base/error.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { formatFilters } from '../api.ts'
 import type { NetworkJson } from '../api-json.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
@@ -249,7 +249,8 @@ export async function removeNetworks(context: CommandContext): Promise<undefined
       writeLine(io.stdout, name)
     } catch (error) {
       if (flags.isOn('force') && hasCode(error, 'not-found')) continue
-      writeLine(io.stderr, await explainError(context, messageOf(error)))
+      if (!(error instanceof CodedError)) throw error
+      writeLine(io.stderr, await explainError(context, error))
       hasFailed = true
     }
   }

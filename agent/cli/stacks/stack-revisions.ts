@@ -1,9 +1,9 @@
 // Implements `stack history`, `stack promote` and `stack rollback`.
 
-import { hasCode } from '../../../core/base/error.ts'
 import { formatHumanDuration } from '../../../core/base/time.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
-import { type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
+import { isMissingRoute } from '../api.ts'
+import { type CommandContext, exitError, throwAll } from '../command.ts'
 import { type WarningsJson, writeLine, writeWarnings } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { checkStackName, servicesByName, stackPath } from './stack-list.ts'
@@ -127,8 +127,7 @@ export async function rollBackStack(typed: CommandContext): Promise<undefined> {
 
 /** An older manager passes an unknown request to its engine. */
 function explainOlder(error: unknown, feature = 'revisions of stacks'): never {
-  const isUnknown = hasCode(error, 'not-supported') || messageOf(error).endsWith('page not found')
-  if (!isUnknown) throw error
+  if (!isMissingRoute(error)) throw error
   throw exitError(`a manager runs a version of Skep without ${feature}: upgrade all managers`, 1)
 }
 

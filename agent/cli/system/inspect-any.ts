@@ -123,7 +123,9 @@ async function search(context: CommandContext, name: string): Promise<InspectedO
       return await get(context, kind, name)
     } catch (error) {
       if (hasCode(error, 'unavailable') && kind.isOfCluster && (await isNoManager(context.api))) {
-        throw exitError(`No such object: ${name} (only managers can look up cluster objects)`, 1)
+        throw exitError(`No such object: ${name} (only managers can look up cluster objects)`, 1, {
+          needsManager: true,
+        })
       }
       // The name of a service need not be a valid name for an image or a host. Skep's own kinds may
       // also be unknown to the agent, or hidden from the user's role.

@@ -26,7 +26,8 @@ export async function findLiveContainer(
 }> {
   const { api } = context
   const target = await resolveName(context, name, { isChange: true })
-  if (target === undefined) throw exitError(`no such task or slot: ${name}`, 1)
+  if (target === undefined)
+    throw exitError(`no such task or slot: ${name}`, 1, { isUnknownName: true })
   if (target.type === 'container')
     return { id: target.id, service: target.labels[serviceNameLabel] }
   if (target.type === 'own') {

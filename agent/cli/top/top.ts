@@ -7,6 +7,7 @@ import { applyChange, type Overview, type OverviewChange } from '../../../core/s
 import { summarizeMissed } from '../../../core/status/wording.ts'
 import type { UsageSnapshot } from '../../../core/usage/usage.ts'
 import type { ApiClient } from '../api.ts'
+import { isMissingRoute } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { writeLines, writeWarning } from '../messages.ts'
@@ -119,8 +120,7 @@ async function explained<T>(answer: Promise<T>): Promise<T> {
   try {
     return await answer
   } catch (error) {
-    const isUnknown = /page not found|\/skep\/\w+ is not offered/
-    if (!(error instanceof CodedError) || !isUnknown.test(error.message)) throw error
+    if (!isMissingRoute(error)) throw error
     const text =
       'the agent is too old to report resource usage: upgrade it ("agent version" shows the client and server versions)'
     throw new CodedError('not-supported', text)

@@ -1,12 +1,13 @@
 // Implements `volume backup`, `volume backups`, `volume forget` and `volume restore`.
 
-import { hasCode, reasonOf } from '../../../core/base/error.ts'
+import { hasCode } from '../../../core/base/error.ts'
 import { printableJson, sanitizeText } from '../../../core/base/text.ts'
 import { formatHumanDuration, minuteMs, parseTime } from '../../../core/base/time.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import { collectEagerly, noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { preferMemoryToSpeed } from '../../base/small-machine.ts'
 import type { Query } from '../api.ts'
+import { isMissingRoute } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { copyBytes } from '../containers/conversation.ts'
 import { acceptanceQuery } from '../flags/acceptance-flags.ts'
@@ -236,7 +237,7 @@ export async function* followJob(
   const { path, query, output } = job
   const write = progressWriter(output, { isQuiet: false })
   const { body } = await api.stream('POST', path, { query }).catch((error: unknown) => {
-    if (!hasCode(error, 'not-found') || !reasonOf(error).endsWith('page not found')) throw error
+    if (!hasCode(error, 'not-found') || !isMissingRoute(error)) throw error
     throw exitError(
       'the manager runs an older agent that does not support this request; run "agent upgrade"',
       1,

@@ -1,7 +1,7 @@
 // Describes the last update of a service, and the schedule of a job, in words.
 
 import { formatDay } from '../../../core/base/time.ts'
-import { pauseCauseOf } from '../../../core/status/pause-cause.ts'
+import { pauseCauseOf, rollbackCauseOf } from '../../../core/object/update-message.ts'
 import { formatClock } from '../../../core/status/wording.ts'
 import type { Schedule } from './details.ts'
 import type { ServiceStatus } from './status.ts'
@@ -39,12 +39,9 @@ export function updateOutcome(
   const time = StartedMs === undefined ? '' : ` (${formatClock(StartedMs, clock)})`
   // An automatic rollback discards the previous spec, whereas a manual rollback keeps the previous
   // spec.
-  if (row.PreviousImage !== undefined && !Message.startsWith('update rolled back'))
+  if (row.PreviousImage !== undefined && rollbackCauseOf(Message) === undefined)
     return `The last update ${verb} rolled back on request${time}.`
-  const reason =
-    cause ??
-    /^update rolled back (.+)/.exec(Message)?.[1] ??
-    'a new task failed or could not be scheduled'
+  const reason = cause ?? rollbackCauseOf(Message) ?? 'a new task failed or could not be scheduled'
   return asSentence(
     `The last update failed and ${verb} rolled back automatically${time}. Cause: ${reason}`,
   )

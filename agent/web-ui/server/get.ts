@@ -1,7 +1,6 @@
 // Defines how the routes of the web UI read from the agent.
 
-import { CodedError } from '../../../core/base/error.ts'
-import type { ApiClient, Query } from '../../cli/api.ts'
+import { type ApiClient, isUnknownRoute, type Query } from '../../cli/api.ts'
 
 /** Sends a GET request to the agent. */
 export type Get = <T>(path: string, query?: Query) => Promise<T>
@@ -10,18 +9,6 @@ export type Get = <T>(path: string, query?: Query) => Promise<T>
 export interface AgentCall {
   readonly api: ApiClient
   readonly signal: AbortSignal
-}
-
-/**
- * Reports whether the agent is too old for a route. Such an agent passes the request to its engine,
- * or reserves it for administrators.
- */
-export function isUnknownRoute(error: unknown): boolean {
-  if (!(error instanceof CodedError)) return false
-  return (
-    error.code === 'not-supported' ||
-    /page not found$|may not use GET .* role admin$/.test(error.message)
-  )
 }
 
 /** Returns a handler for a rejection, which provides `value` if the agent is too old for the route. */

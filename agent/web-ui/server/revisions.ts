@@ -5,9 +5,10 @@ import { hasCode } from '../../../core/base/error.ts'
 import { redactWarning } from '../../../core/spec/released-warnings.ts'
 import type { HistoryJson, RevisionJson } from '../../../core/stack/history-json.ts'
 import type { StepJson } from '../../../core/stack/plan-json.ts'
+import { isUnknownRoute } from '../../cli/api.ts'
 import type { Change, Revision, RevisionList } from '../browser/details.ts'
 import { displayMessageOf } from './agent-connection.ts'
-import { type Get, isUnknownRoute } from './get.ts'
+import type { Get } from './get.ts'
 
 interface ComparedRevision extends RevisionJson {
   readonly Differences?: readonly StepJson[]

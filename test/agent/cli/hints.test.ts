@@ -1,6 +1,7 @@
 // Tests the hints for common mistakes, and the names and hints that the CLI adds to the API's errors.
 
 import t, { type Test } from 'tap'
+import { formatViaProxy } from '../../../agent/base/error-texts.ts'
 import { composeHints } from '../../../agent/cli/compose-hints.ts'
 import { descriptions } from '../../../agent/cli/descriptions.ts'
 import { mistakes } from '../../../agent/cli/unknown-command.ts'
@@ -167,4 +168,30 @@ t.test("the hints for domains, rollbacks and alerts begin with a stack's way", a
   }
   t.match((await run(['rollback'])).err, /\n\n[^"]+"agent stack rollback"/)
   t.match((await run(['alert'])).err, 'agent secret create --label skep.alert=')
+})
+
+t.test('ps on a worker suggests container ls', async (t) => {
+  const Swarm = { LocalNodeState: 'active', RemoteManagers: [{ Addr: '10.0.0.1:2377' }] }
+  const server = await startApiServer({
+    'GET /info': () => ({ body: { Swarm } }),
+    'GET /': () => ({ status: 503, body: { message: 'This node is not a swarm manager.' } }),
+  })
+  t.teardown(server.close)
+  t.match((await run(['-H', server.host, 'ps'])).err, /"agent container ls"/)
+  t.notMatch((await run(['-H', server.host, 'node', 'ls'])).err, /container ls/)
+})
+
+t.test('a timeout of a proxy is not blamed on the cluster port', async (t) => {
+  const message = `cannot connect to https://a${formatViaProxy({ host: 'p:3128' })}: timed out`
+  const err = await failing(t, 'swarm join --token T a', message)
+  t.match(err, /Check the value of --proxy/)
+  t.notMatch(err, /firewall/)
+})
+
+t.test('a refused reconnection names both ways to re-admit the node', async (t) => {
+  const Results = [{ Address: 'a:1', Result: 'refused' }]
+  const server = await startApiServer({ 'POST /skep/reconnect': () => ({ body: { Results } }) })
+  t.teardown(server.close)
+  const { err } = await run(['-H', server.host, 'reconnect', 'a'], {}, localCommands)
+  t.match(err, /"agent node readmit".*"agent join --readmit"/)
 })
