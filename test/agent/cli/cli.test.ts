@@ -86,9 +86,9 @@ t.test("help has Docker's layout and wraps at the width of the terminal", async 
 
 Remove one or more nodes from the swarm
 
-Removes a node that is down. Run "agent leave" on the node first, and demote a manager before
-that. --force also removes a worker that is still running. Volume data on the node is not
-moved to another node.
+Removes a node that is down. Run "agent node exec NODE agent leave" first, and demote a
+manager before that. --force also removes a worker that is still running. Volume data on the
+node is not moved to another node.
 
 Aliases:
   agent node rm, agent node remove

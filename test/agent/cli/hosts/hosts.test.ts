@@ -304,7 +304,7 @@ t.test('init accepts --acme, and creates no cluster if the value is invalid', as
   Object.assign(api.backend, {
     init: (...words: Parameters<typeof init>) => init(...words).then(() => learnLevel(api, 3)),
   })
-  t.has(await agent('swarm init --acme off'), { exitCode: 0, err: '' })
+  t.match(await agent('swarm init --acme off'), { exitCode: 0, err: /^On a machine outside.*\s*$/ })
   t.has(await api.json('GET', '/skep/acme'), { Directory: 'off' })
 })
 
