@@ -1,8 +1,9 @@
-// Computes the member table update that a node needs when it opens a session. The node gets the rows that
-// have changed since its version, and the signature of the whole table. It gets the whole table if this
-// manager does not know those changes, if the epoch or the cluster key is new, or if it could not apply them.
+// Computes the member table update that a node needs when it opens a session. If the only changes
+// since the node's version are that workers have joined or were removed, the node gets those changes and the
+// signature of the whole table. After any other change, or if the node could not apply the changes, it gets
+// the whole table. A node needs the current roles and keys with its welcome, and changes arrive after that.
 //
-//   this manager's tables   a --new key--> b --joins--> c --removal--> d
+//   this manager's tables   a --demotion--> b --joins--> c --removal--> d
 //   the node has            a: whole table   b or c: changes   d or newer: nothing
 
 import { present } from '../../core/base/assert.ts'
@@ -25,7 +26,7 @@ export interface TableUpdates {
   readonly close: () => void
 }
 
-/** A sequence of member tables of one epoch and one cluster key. */
+/** A sequence of member tables in which each table only adds or removes workers. */
 interface Run {
   readonly firstIndex: number
   readonly clusterKey: Uint8Array
@@ -81,6 +82,9 @@ export function createTableUpdates(
 function extend(run: Run, table: MemberTable): boolean {
   if (run.last.epoch !== table.epoch) return false
   const { put, removed } = tableDifference(run.last, table)
+  const roles = new Map(run.last.rows.map(({ id, role }) => [id, role]))
+  if (put.some(({ id, role }) => role !== 'worker' || roles.has(id))) return false
+  if (removed.some((id) => roles.get(id) !== 'worker')) return false
   for (const row of put) run.changes.set(row.id, { index: table.index, row })
   for (const id of removed) run.changes.set(id, { index: table.index })
   run.last = table

@@ -197,24 +197,30 @@ t.test(
   },
 )
 
-t.test('a new session gets only the removals and changes of role that it has missed', async (t) => {
+t.test('a new session does not get the whole table after the removal of a worker', async (t) => {
   const { trust, commit, grant, updateFor } = openManager(t)
   const member = grant()
-  for (const each of [node(1_001, 'manager'), removal(7), node(2, 'worker'), removal(1_001)])
-    commit(each)
+  for (const each of [node(1_001), node(1_002), removal(7), removal(1_001)]) commit(each)
   const { table, change } = updateFor(member)
   t.same([table.length, change?.put.length, change?.removed.length], [0, 1, 2])
   t.ok(change !== undefined && member.takeChange(change))
   t.same(member.signedTable(), trust.signedTable())
 })
 
-t.test('a new session gets the whole table after a change of the cluster key', async (t) => {
+t.test('a new session gets the whole table after a change of a role or a key', async (t) => {
   const next = makeSigningKeys()
   const { signature } = signSuccession(key.privateKey, next.publicKey)
   const rotated = { ...cluster, key: next, formerKeys: [{ publicKey: key.publicKey, signature }] }
-  const { trust, commit, grant, updateFor } = openManager(t)
-  const member = grant()
-  commit({ type: 'put', object: rotated as Cluster })
-  commit(node(1_002))
-  t.same(updateFor(member), { table: trust.signedTable() })
+  for (const [what, change] of [
+    ['the removal of a manager', removal(2)],
+    ['a demotion', node(2, 'worker')],
+    ['a new manager', node(1_001, 'manager')],
+    ['a new key of the cluster', { type: 'put', object: rotated as Cluster }],
+  ] as const) {
+    const { trust, commit, grant, updateFor } = openManager(t)
+    const member = grant()
+    commit(change)
+    commit(node(1_002))
+    t.same(updateFor(member), { table: trust.signedTable() }, what)
+  }
 })
