@@ -19,6 +19,7 @@ import {
   type UnavailablePort,
 } from '../object/node.ts'
 import { compact, formatMeta, genericResourceJson } from './common-json.ts'
+import { isTrusted } from './constraint.ts'
 
 const roleWord = word(['worker', 'manager'], {
   isFolded: true,
@@ -81,6 +82,7 @@ export function formatNode(node: Node, extras: NodeExtras = {}): unknown {
     ManagerStatus: extras.manager === undefined ? undefined : formatManager(extras.manager),
     Agent: node.description === undefined ? undefined : formatAgent(node.description),
     Machine: node.description && formatMachine(node.description),
+    IsUntrusted: !isTrusted(node) || undefined,
     DeafPorts: node.description?.deafPorts?.map(formatDeafPort),
   })
 }
@@ -102,11 +104,13 @@ function formatDeafPort({ port, protocol, service, reason }: UnavailablePort): u
   return { Port: port, Protocol: protocol, Service: service, Reason: reason }
 }
 
-function formatManager(manager: ManagerStatus): unknown {
+/** Docker's clients take `reachable` for a vote. IsNonVoter is a Skep extension to the API. */
+function formatManager({ isLeader, isVoter, reachability, address }: ManagerStatus): unknown {
   return compact({
-    Leader: manager.isLeader || undefined,
-    Reachability: manager.reachability,
-    Addr: manager.address,
+    Leader: isLeader || undefined,
+    Reachability: reachability === 'reachable' && !isVoter ? 'unknown' : reachability,
+    IsNonVoter: !isVoter || undefined,
+    Addr: address,
   })
 }
 
