@@ -6,7 +6,7 @@ import { isRestarting } from '../object/agent-restart.ts'
 import { nodeName } from '../object/node.ts'
 import { soleDataOn } from '../status/volume/sole-data.ts'
 import type { Applied } from '../store/change.ts'
-import { storesData } from '../store/volume-groups.ts'
+import { storesData } from '../store/volume-copies.ts'
 import type { ManagerContext } from './manager-context.ts'
 
 /**

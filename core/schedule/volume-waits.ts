@@ -23,14 +23,8 @@ import { changeAdvice } from '../spec/service-advice.ts'
 import { constraintFor, isDistrustedFor, selectAdvice } from '../spec/trusted-nodes.ts'
 import { heldData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
-import {
-  completeCopies,
-  groupOn,
-  hasLastChanges,
-  isNodeLost,
-  nameOfNode,
-  usableCopies,
-} from '../store/volume-groups.ts'
+import { beforeRestoreText, isCurrent, rankCopies, readyCopies } from '../store/volume-copies.ts'
+import { groupOn, hasLastChanges, isNodeLost, nameOfNode } from '../store/volume-groups.ts'
 import { judgeBackup } from './usable-backup.ts'
 import {
   choosePlaces,
@@ -236,7 +230,7 @@ function explainRemedies(
   const isAway = view.get('node', place.nodeId)?.status.state !== 'ready'
   const fromCopy = group && isAway ? explainCopy(view, group, wait) : undefined
   if (fromCopy !== undefined) return `${safeAdvice}\n${fromCopy}`
-  const [away] = volumes.flatMap(({ name }) => (group ? completeCopies(view, group, [name]) : []))
+  const [away] = volumes.flatMap(({ name }) => (group ? rankCopies(view, group, [name]) : []))
   const awayAdvice =
     away !== undefined && isNodeLost(view, away.nodeId)
       ? `Otherwise, bring back ${nameOfNode(view, away.nodeId)}, which has a copy.\n`
@@ -267,10 +261,10 @@ function explainCopy(
   const names = wait.volumes.map(({ name }) => name)
   const grouped = names.filter((name) => group.names.includes(name))
   const [best] = [grouped, ...grouped.map((name) => [name])].flatMap((some) =>
-    usableCopies(view, group, some),
+    readyCopies(view, group, some),
   )
   const copy = group.copies.find(({ nodeId }) => nodeId === best?.nodeId)
-  if (copy === undefined) return undefined
+  if (best === undefined || copy === undefined) return undefined
   if (group.failoverSinceMs !== undefined)
     return `Otherwise it starts from a copy after the time in the label ${failoverLabel}.`
   const copied = copiedNames(copy, grouped)
@@ -285,7 +279,8 @@ function explainCopy(
   const gap = lost.length === 0 ? '' : `, and WITHOUT THE DATA of its ${listVolumes(lost)}`
   const restore = stored.length === 0 ? '' : ` Then restore its ${listVolumes(stored)} there.`
   const holder = nameOfNode(view, copy.nodeId)
-  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${shellWord(holder)}".${restore}`
+  const caveat = isCurrent(best) ? '' : ` That copy ${beforeRestoreText}.`
+  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${shellWord(holder)}".${caveat}${restore}`
 }
 
 /** Returns a text such as "volumes a, b" or "volume a and its directory /srv/b". */

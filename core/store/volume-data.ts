@@ -2,15 +2,15 @@
 
 import type { NodeId } from '../base/id.ts'
 import { supports } from '../object/agent-capability.ts'
-import { hasLeft, type Node } from '../object/node.ts'
+import type { Node } from '../object/node.ts'
 import { isEnded } from '../object/task.ts'
 import { formatTaskWait, missingVolumeWait } from '../object/task-wait.ts'
 import { type DataIdentity, groupIdentity, isExchanged } from '../object/volume/data-identity.ts'
 import type { DataReport, SetAsideData } from '../object/volume/data-report.ts'
 import { claimsOf, isGlobalSlot } from '../object/volume/volume.ts'
-import type { VolumeCopy, VolumeGroup } from '../object/volume/volume-group.ts'
+import type { VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
-import { completeCopies, groupOn, isNodeLost, placeOn } from './volume-groups.ts'
+import { groupOn, isNodeLost, placeOn } from './volume-groups.ts'
 
 export function dataOn(
   view: Pick<View, 'get'>,
@@ -60,14 +60,6 @@ export function predatesRestore(
       known?.exchangedEpoch !== undefined &&
       (copy.id !== known.id || copy.epoch < known.exchangedEpoch)
     )
-  })
-}
-
-/** Returns the copies that protect the volume's current data. A node that is only down still counts. */
-export function currentCopies(view: View, group: VolumeGroup, name: string): readonly VolumeCopy[] {
-  return completeCopies(view, group, [name]).filter(({ nodeId }) => {
-    const node = view.get('node', nodeId)
-    return node && !hasLeft(node) && !predatesRestore(view, { ...group, names: [name] }, nodeId)
   })
 }
 

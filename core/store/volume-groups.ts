@@ -3,7 +3,7 @@
 import type { NodeId } from '../base/id.ts'
 import { nodeName } from '../object/node.ts'
 import { placesByNode, type VolumePlace } from '../object/volume/volume.ts'
-import { copiedNames, partOf } from '../object/volume/volume-copy.ts'
+import { copiedNames } from '../object/volume/volume-copy.ts'
 import type { VolumeCopy, VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
 
@@ -58,19 +58,6 @@ export function holdersOf({ copies, dropIds = [] }: VolumeGroup): readonly NodeI
   return [...copies.map(({ nodeId }) => nodeId), ...dropIds]
 }
 
-/**
- * Returns the copies that have a complete state of the named volumes, with the time of that state. The
- * volumes of a copy are checked together, so a node that has lost one of them has no complete copy.
- */
-export function completeCopies(
-  view: Pick<View, 'get'>,
-  group: VolumeGroup,
-  names: readonly string[] = group.names,
-): readonly VolumeCopy[] {
-  const copies = group.copies.filter((copy) => !isCopyLost(view, group, copy))
-  return partOf({ ...group, copies }, names).copies.filter(({ cutAtMs }) => cutAtMs !== undefined)
-}
-
 /** Reports whether the node reports the loss of a volume that it has received. */
 export function isCopyLost(
   view: Pick<View, 'get'>,
@@ -79,31 +66,6 @@ export function isCopyLost(
 ): boolean {
   const { data = [] } = view.get('node', copy.nodeId) ?? {}
   return data.some(({ name, loss }) => loss && copiedNames(copy, names).includes(name))
-}
-
-/** Reports whether the node has a volume, a complete copy, or data that was set aside. */
-export function storesData(view: Pick<View, 'all' | 'get'>, id: NodeId): boolean {
-  const places = [
-    ...view.all('volume').flatMap((volume) => volume.places),
-    ...view
-      .all('volume-group')
-      .flatMap((group) => [
-        ...group.names.flatMap((name) => completeCopies(view, group, [name])),
-        ...group.setAside,
-      ]),
-  ]
-  return places.some(({ nodeId }) => nodeId === id)
-}
-
-/** Returns the complete copies on nodes that are ready, starting with the newest copy. */
-export function usableCopies(
-  view: Pick<View, 'get'>,
-  group: VolumeGroup,
-  names: readonly string[] = group.names,
-): readonly VolumeCopy[] {
-  return completeCopies(view, group, names)
-    .filter(({ nodeId }) => view.get('node', nodeId)?.status.state === 'ready')
-    .sort((a, b) => (b.cutAtMs ?? 0) - (a.cutAtMs ?? 0))
 }
 
 /** A node announces its shutdown immediately after it has reported its last rounds. */

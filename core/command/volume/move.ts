@@ -34,6 +34,7 @@ import type { StorageCommand, VolumeGroup, VolumeMove } from '../../object/volum
 import type { Draft } from '../../store/draft.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
+import { beforeRestoreText, isCurrent, readyCopies } from '../../store/volume-copies.ts'
 import {
   dataOn,
   isPrimaryLost,
@@ -41,14 +42,7 @@ import {
   newerHolder,
   predatesRestore,
 } from '../../store/volume-data.ts'
-import {
-  groupOn,
-  groupsOf,
-  holdsCopy,
-  isNodeLost,
-  nameOfNode,
-  usableCopies,
-} from '../../store/volume-groups.ts'
+import { groupOn, groupsOf, holdsCopy, isNodeLost, nameOfNode } from '../../store/volume-groups.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 
@@ -184,7 +178,7 @@ function sourceFault(
   const isLost = isPrimaryLost(view, group)
   // While the primary has the data, its next round completes a copy that lacks a volume.
   const needed = isVolumeLost(view, group.primaryId, name) ? [name] : group.names
-  const copyIds = usableCopies(view, group, needed).map(({ nodeId }) => nodeId)
+  const copyIds = readyCopies(view, group, needed).map(({ nodeId }) => nodeId)
   const holders = copyIds.map((id) => nameOfNode(view, id)).join(' or ')
   if (!isForced) {
     const force = `, or use --force to start from the copy on ${holders}, WITHOUT THE CHANGES since that copy was updated`
@@ -323,8 +317,9 @@ export function checkRemoval(view: View, name: string, nodeIds: readonly NodeId[
 
 function copyAdvice(view: View, primaryId: NodeId, name: string): string | undefined {
   const group = groupOn(view, primaryId, [name])
-  const [copy] = group === undefined ? [] : usableCopies(view, group, [name])
+  const [copy] = group === undefined ? [] : readyCopies(view, group, [name])
   if (copy === undefined) return undefined
   const holder = nameOfNode(view, copy.nodeId)
-  return `${holder} has a complete copy; first run "agent volume mv --force ${shellWord(name)} ${shellWord(holder)}", and then try again if you still need to`
+  const caveat = isCurrent(copy) ? '' : `, which ${beforeRestoreText}`
+  return `${holder} has a complete copy${caveat}; first run "agent volume mv --force ${shellWord(name)} ${shellWord(holder)}", and then try again if you still need to`
 }

@@ -1,5 +1,5 @@
 // Chooses the nodes that hold a group's copies. A copy that is no longer suitable is dropped only
-// when enough other copies are complete, so a replacement never reduces the number of copies.
+// when enough other copies have the current data, so a replacement never reduces the protection.
 
 import { minuteMs } from '../../base/time.ts'
 import { hasLeft, isAvailable, type Node } from '../../object/node.ts'
@@ -9,6 +9,7 @@ import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.t
 import { isDistrustedFor } from '../../spec/trusted-nodes.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
+import { isCurrent, type JudgedCopy, rankCopies } from '../../store/volume-copies.ts'
 import { isPrimaryLost } from '../../store/volume-data.ts'
 import { holdersOf } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
@@ -29,7 +30,7 @@ export function placeCopies(
   if (group.move !== undefined) return group
   // Without the primary no new copy can be filled, and any existing copy may be the last one. A node
   // that has lost its copy is released, so that a backup can be restored there.
-  if (!isReady(draft, { nodeId: group.primaryId }) || isPrimaryLost(draft, group)) {
+  if (draft.get('node', group.primaryId)?.status.state !== 'ready' || isPrimaryLost(draft, group)) {
     return keepCopies(group, ({ isGone }) => isGone !== true)
   }
   // A node that is not trusted must get no further changes, even if no other node can take its copy.
@@ -41,11 +42,13 @@ export function placeCopies(
   const used = { group, uses: policy.uses }
   const count = policy.copies - 1
   const suitable = group.copies.filter((copy) => isSuitable(pass, used, copy))
-  const canTakeOver = (copy: VolumeCopy): boolean =>
-    isReady(draft, copy) && copy.drainedAtMs === undefined
-  const complete = suitable
-    .filter(({ cutAtMs }) => cutAtMs !== undefined)
-    .sort((a, b) => Number(canTakeOver(b)) - Number(canTakeOver(a)))
+  const ranked = rankCopies(draft, group)
+  // The sound copies come first. The others keep their rank, because a node may only be rebooting.
+  const isSound = ({ isReady, error, drainedAtMs }: JudgedCopy): boolean =>
+    isReady && error === undefined && drainedAtMs === undefined
+  const complete = ranked
+    .filter((copy) => isCurrent(copy) && suitable.some(({ nodeId }) => nodeId === copy.nodeId))
+    .sort((a, b) => Number(isSound(b)) - Number(isSound(a)))
   if (complete.length < count) {
     // The volumes of a removed service get no new copies, because their options are unknown.
     const nodes =
@@ -54,9 +57,13 @@ export function placeCopies(
     return { ...group, copies: [...group.copies, ...added] }
   }
   const kept = complete.slice(0, count)
-  const isKept = (copy: VolumeCopy): boolean =>
+  // Even an unsuitable copy stays while it has changes that a failing copy lacks.
+  const isNeeded = (copy: JudgedCopy): boolean =>
     kept.includes(copy) ||
-    (copy.nodeId === group.lastMove?.fromNodeId && !haveTasksRun(draft, used))
+    (isCurrent(copy) && kept.some(({ error, cutAtMs }) => error && cutAtMs < copy.cutAtMs))
+  const isKept = ({ nodeId }: VolumeCopy): boolean =>
+    ranked.some((copy) => copy.nodeId === nodeId && isNeeded(copy)) ||
+    (nodeId === group.lastMove?.fromNodeId && !haveTasksRun(draft, used))
   return keepCopies(group, isKept)
 }
 
@@ -100,10 +107,6 @@ function withDrainTime(
 ): VolumeCopy {
   const isDrained = draft.get('node', copy.nodeId)?.spec.availability === 'drain'
   return isDrained ? { ...copy, drainedAtMs } : copy
-}
-
-function isReady(view: View, { nodeId }: VolumeCopy): boolean {
-  return view.get('node', nodeId)?.status.state === 'ready'
 }
 
 /**

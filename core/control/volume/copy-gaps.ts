@@ -9,8 +9,9 @@ import type { StorageCommand, VolumeGroup } from '../../object/volume/volume-gro
 import { judgeBackup } from '../../schedule/usable-backup.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
+import { rankCopies } from '../../store/volume-copies.ts'
 import { dataOn, isVolumeLost } from '../../store/volume-data.ts'
-import { completeCopies, nameOfNode } from '../../store/volume-groups.ts'
+import { nameOfNode } from '../../store/volume-groups.ts'
 import { keepCopies } from './copies.ts'
 import { splitGroup } from './members.ts'
 import { usesOfGroup, type VolumeUse } from './volume-uses.ts'
@@ -66,7 +67,7 @@ function remedyFor(
   const [word, node] = [shellWord(name), shellWord(to)]
   const move = `run "agent volume mv ${word} ${node}"`
   if (!isVolumeLost(view, group.primaryId, name)) return move
-  const [copy] = completeCopies(view, group, [name])
+  const [copy] = rankCopies(view, group, [name])
   if (copy !== undefined) {
     const holder = shellWord(nameOfNode(view, copy.nodeId))
     return `run "agent volume mv --force ${word} ${holder}", and then ${move}`

@@ -11,8 +11,8 @@ import { claimsOf } from '../../object/volume/volume.ts'
 import { copiedNames } from '../../object/volume/volume-copy.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
-import { predatesRestore } from '../../store/volume-data.ts'
-import { isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
+import { readyCopies } from '../../store/volume-copies.ts'
+import { isNodeLost, nameOfNode } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { moveObstacle } from './destinations.ts'
 import type { GroupPolicy } from './group-policy.ts'
@@ -86,9 +86,9 @@ export function planFailover(
     }
   }
   const used = group.names.filter((name) => policy.uses.some(({ names }) => names.includes(name)))
-  const copies = usableCopies(view, group, used)
+  const copies = readyCopies(view, group, used)
   if (copies.length === 0) {
-    const lacking = used.filter((name) => usableCopies(view, group, [name]).length === 0)
+    const lacking = used.filter((name) => readyCopies(view, group, [name]).length === 0)
     const isPart = lacking.length > 0 && lacking.length < used.length
     const which = isPart ? ` of ${lacking.join(' and ')}` : ''
     return { obstacle: `no reachable node has a complete copy${which}` }
@@ -104,10 +104,11 @@ export function planFailover(
   if (status?.state === 'down' && status.downAtMs === undefined && isRunning) {
     return { obstacle: `${primary} is connected but cannot stop its containers` }
   }
-  const plans = copies.map(({ nodeId }) => {
-    const obstacle = predatesRestore(view, { ...group, names: used }, nodeId)
-      ? `the copy on ${nameOfNode(view, nodeId)} predates a restore or replacement of the data, and would undo it`
-      : moveObstacle(view, { group, uses: policy.uses }, nodeId)
+  const plans = copies.map(({ nodeId, type }) => {
+    const obstacle =
+      type === 'before-restore'
+        ? `the copy on ${nameOfNode(view, nodeId)} predates a restore or replacement of the data, and would undo it`
+        : moveObstacle(view, { group, uses: policy.uses }, nodeId)
     return obstacle === undefined ? { toNodeId: nodeId } : { obstacle }
   })
   return plans.find(({ toNodeId }) => toNodeId !== undefined) ?? plans[0] ?? {}

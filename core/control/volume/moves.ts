@@ -12,7 +12,8 @@ import { isAllowedOn } from '../../schedule/placement-check.ts'
 import { volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
-import { hasLastChanges, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
+import { readyCopies } from '../../store/volume-copies.ts'
+import { hasLastChanges, isNodeLost, nameOfNode } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { putTask } from '../new-tasks.ts'
 import { isActive, putShutdown } from '../slots.ts'
@@ -77,7 +78,7 @@ export function drainDestination(view: View, used: UsedGroup): NodeId | undefine
   const joined = siblingsOf(view, used).map(({ move, primaryId }) => move?.toNodeId ?? primaryId)
   const { copies } = used.group
   const together = copies.filter(({ nodeId }) => joined.includes(nodeId))
-  return [...together, ...usableCopies(view, used.group), ...copies].find(
+  return [...together, ...readyCopies(view, used.group), ...copies].find(
     ({ nodeId, isRefused }) =>
       !isRefused && !isNodeLost(view, nodeId) && moveObstacle(view, used, nodeId) === undefined,
   )?.nodeId

@@ -11,8 +11,9 @@ import { hasLeft, nodeName } from '../../object/node.ts'
 import { lossTexts } from '../../object/volume/data-report.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn, predatesRestore } from '../../store/volume-data.ts'
-import { holdersOf, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
+import { beforeRestoreText, isCurrent, rankCopies, readyCopies } from '../../store/volume-copies.ts'
+import { dataOn } from '../../store/volume-data.ts'
+import { holdersOf, isNodeLost, nameOfNode } from '../../store/volume-groups.ts'
 import { checkEach } from '../check.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { asSentence, formatAge, formatClock } from '../wording.ts'
@@ -65,6 +66,7 @@ function copyConditions(
   const about = { ...aboutGroup(group), kind: 'volume-copy' } as const
   const subject = groupName(group)
   const primary = nameOfNode(view, group.primaryId)
+  const ranked = rankCopies(view, group)
   const check = ({ nodeId, cutAtMs, cuts, error }: VolumeCopy): FoundCondition | [] => {
     const node = nameOfNode(view, nodeId)
     const common = {
@@ -87,10 +89,8 @@ function copyConditions(
     const missed = cuts === undefined ? subject : groupName({ ...group, names: lacking })
     const gap = cuts === undefined ? 'incomplete' : `usable, but lacks ${missed}`
     const age = cutAtMs === undefined ? gap : `${formatAge(nowMs - cutAtMs)} old`
-    const isBeforeRestore = cutAtMs !== undefined && predatesRestore(view, group, nodeId)
-    const caveat = isBeforeRestore
-      ? ' That copy predates a restore or replacement of the data.'
-      : ''
+    const isBeforeRestore = ranked.some((each) => each.nodeId === nodeId && !isCurrent(each))
+    const caveat = isBeforeRestore ? ` That copy ${beforeRestoreText}.` : ''
     if (error !== undefined && !isNodeLost(view, nodeId)) {
       // The last error of a primary that is down may no longer apply.
       const reason = isNodeLost(view, group.primaryId) ? `${primary} is down` : error
@@ -147,9 +147,7 @@ function copyConditions(
 function blockedFailover(view: View, { group, policy }: GroupFacts): FoundCondition[] {
   if (policy.failoverMs === undefined || group.move !== undefined) return []
   // While the primary is up, it soon confirms the label, and other conditions report missing copies.
-  const isPreparing =
-    group.lease === 'requested' ||
-    usableCopies(view, group).every(({ nodeId }) => predatesRestore(view, group, nodeId))
+  const isPreparing = group.lease === 'requested' || !readyCopies(view, group).some(isCurrent)
   if (isPreparing && !isNodeLost(view, group.primaryId)) return []
   const reason = planFailover(view, group, policy).obstacle
   if (reason === undefined) return []

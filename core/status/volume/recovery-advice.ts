@@ -6,14 +6,9 @@ import { minuteMs } from '../../base/time.ts'
 import { nodeName } from '../../object/node.ts'
 import { judgeBackup } from '../../schedule/usable-backup.ts'
 import type { View } from '../../store/view.ts'
-import { dataOn, newerHolder, predatesRestore } from '../../store/volume-data.ts'
-import {
-  completeCopies,
-  groupOn,
-  isNodeLost,
-  nameOfNode,
-  usableCopies,
-} from '../../store/volume-groups.ts'
+import { beforeRestoreText, rankCopies } from '../../store/volume-copies.ts'
+import { dataOn, newerHolder } from '../../store/volume-data.ts'
+import { groupOn, isNodeLost, nameOfNode } from '../../store/volume-groups.ts'
 import { formatChoices } from '../choices.ts'
 import { formatAge } from '../wording.ts'
 
@@ -100,18 +95,16 @@ function sourcesOf(
   readonly backupAgeMs: number | undefined
 } {
   const group = groupOn(view, nodeId, [name])
-  const copy =
-    group && [...usableCopies(view, group, [name]), ...completeCopies(view, group, [name])][0]
+  const ranked = group === undefined ? [] : rankCopies(view, group, [name])
+  const copy = ranked.find(({ type, isReady }) => isReady && type === ranked[0]?.type) ?? ranked[0]
   const backupAtMs = judgeBackup(view, { name, nodeId }).atMs
-  const caveat = predatesRestore(view, { primaryId: nodeId, names: [name] }, copy?.nodeId)
-    ? ' and predates a restore or replacement of the data'
-    : ''
+  const caveat = copy?.type === 'before-restore' ? ` and ${beforeRestoreText}` : ''
   return {
     copy: copy && {
       nodeId: copy.nodeId,
       node: nameOfNode(view, copy.nodeId),
-      ageMs: nowMs - (copy.cutAtMs ?? 0),
-      state: `is ${formatAge(nowMs - (copy.cutAtMs ?? 0))} old${caveat}`,
+      ageMs: nowMs - copy.cutAtMs,
+      state: `is ${formatAge(nowMs - copy.cutAtMs)} old${caveat}`,
     },
     backupAgeMs: backupAtMs === undefined ? undefined : nowMs - backupAtMs,
   }

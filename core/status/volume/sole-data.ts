@@ -10,8 +10,9 @@ import { judgeBackup } from '../../schedule/usable-backup.ts'
 import { successorOf } from '../../schedule/volumes.ts'
 import { allTargets } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
-import { currentCopies, dataOn, isVolumeLost, setAsideOn } from '../../store/volume-data.ts'
-import { completeCopies, groupOn, isNodeLost, usableCopies } from '../../store/volume-groups.ts'
+import { isCurrent, rankCopies, readyCopies } from '../../store/volume-copies.ts'
+import { dataOn, isVolumeLost, setAsideOn } from '../../store/volume-data.ts'
+import { groupOn, isNodeLost } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
 
 export type SoleData =
@@ -94,7 +95,7 @@ function uncopiedVolumes(view: View, { id }: Node): readonly string[] {
     const { loss } = dataOn(view, id, name) ?? {}
     if (loss === 'missing' || loss === 'moved') return []
     const group = groupOn(view, id, [name])
-    const copies = group === undefined ? [] : currentCopies(view, group, name)
+    const copies = group === undefined ? [] : rankCopies(view, group, [name]).filter(isCurrent)
     return copies.some(({ nodeId }) => !isNodeLost(view, nodeId)) ? [] : name
   })
 }
@@ -105,8 +106,8 @@ function lastCopies(view: View, { id }: Node): readonly string[] {
     .flatMap((group) =>
       group.names.filter(
         (name) =>
-          completeCopies(view, group, [name]).some(({ nodeId }) => nodeId === id) &&
-          usableCopies(view, group, [name]).every(({ nodeId }) => nodeId === id) &&
+          rankCopies(view, group, [name]).some(({ nodeId }) => nodeId === id) &&
+          readyCopies(view, group, [name]).every(({ nodeId }) => nodeId === id) &&
           isVolumeLost(view, group.primaryId, name),
       ),
     )

@@ -19,7 +19,8 @@ import { isBypassed } from '../../schedule/outside-data.ts'
 import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
 import { labelsOfVolume } from '../../spec/lifted-labels.ts'
 import type { View } from '../../store/view.ts'
-import { currentCopies, setAsideOn } from '../../store/volume-data.ts'
+import { isCurrent, rankCopies } from '../../store/volume-copies.ts'
+import { setAsideOn } from '../../store/volume-data.ts'
 import {
   endedBackupsOf,
   groupOn,
@@ -115,7 +116,7 @@ export function protectionOf(
 ): readonly ('copy' | 'backup' | 'manual backup')[] {
   if (isBypassed(view, { name, nodeId })) return []
   const group = groupOn(view, nodeId, [name])
-  const hasCopy = group?.wanted && currentCopies(view, group, name).length > 0
+  const hasCopy = group?.wanted && rankCopies(view, group, [name]).some(isCurrent)
   const copy = hasCopy ? (['copy'] as const) : []
   const { type, atMs } = judgeBackup(view, { name, nodeId })
   // The replacement of a node continues the scheduled backups of its predecessor.

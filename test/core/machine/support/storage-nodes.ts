@@ -60,6 +60,8 @@ export class StorageNodes {
   readonly cluster = new SmallCluster()
   /** The nodes on which every round fails because the disk is full. */
   readonly full = new Set<string>()
+  /** The nodes that the managers reach, but no primary does. */
+  readonly unreachable = new Set<string>()
   /** Makes the volumes behave like pinned directories, which a former primary does not delete. */
   areHostDirectories = false
   /** Receives the content of each volume that has reached a copy. */
@@ -312,6 +314,11 @@ export class StorageNodes {
       const copy = run.order
       if (copy.epoch !== epoch || copy.primaryId !== worker.id || copy.isPromoting) return false
       if (run.steps.next().done !== true) return false
+      if (this.unreachable.has(peer.hostname)) {
+        const failure = { error: 'the link is broken', isRefused: false }
+        yield* this.#deliver(worker, { type: 'copy-failed', id, epoch, nodeId, ...failure })
+        return false
+      }
       const steps = this.#plan(peer, copy, run.isRestored)
       const last = steps.at(-1)
       const error =

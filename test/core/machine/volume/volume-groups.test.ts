@@ -15,8 +15,8 @@ import { formatTask } from '../../../../core/spec/task-json.ts'
 import { findDataConditions } from '../../../../core/status/volume/data-conditions.ts'
 import { findGroupConditions } from '../../../../core/status/volume/group-conditions.ts'
 import { moveJson, protectionOf, storageJson } from '../../../../core/status/volume/volume-json.ts'
+import { storesData } from '../../../../core/store/volume-copies.ts'
 import { predatesRestore } from '../../../../core/store/volume-data.ts'
-import { storesData } from '../../../../core/store/volume-groups.ts'
 import { StorageNodes } from '../support/storage-nodes.ts'
 
 interface Given {
@@ -700,6 +700,35 @@ t.test('a failover does not undo a restore', async (t) => {
   t.equal(site.group.primaryId, 'n2')
   t.match(site.messages, /cannot fail over .* predates a restore/)
   t.same(site.protection(), [])
+  t.match(site.state, /mv --force data n3". That copy predates a restore/)
+  t.throws(
+    () => site.cluster.submit({ type: 'volume.restored', name: 'data', nodeId: node('n4') }),
+    /n3 has a complete copy, which predates a restore/,
+  )
+})
+
+t.test('lowering the number of copies keeps the copy with the latest changes', async (t) => {
+  const causes: Readonly<Record<string, (site: Site, fresh: string) => void>> = {
+    'is sound': () => {},
+    'is rebooting': (site, fresh) => site.cluster.cut(fresh),
+    'has a full disk': (site, fresh) => site.full.add(fresh),
+  }
+  for (const [name, cause] of Object.entries(causes)) {
+    for (const [stale, fresh] of [
+      ['n3', 'n4'],
+      ['n4', 'n3'],
+    ]) {
+      const site = new Site({ labels: { ...copies, 'skep.volume.copies': '3' } })
+      site.unreachable.add(stale)
+      site.advance(20_000)
+      cause(site, fresh)
+      site.advance(40_000)
+      site.update({ labels: copies })
+      site.advance(2_000)
+      const expected = name === 'has a full disk' ? ['n3', 'n4'] : [fresh]
+      t.same(site.complete, expected, `${fresh} ${name}`)
+    }
+  }
 })
 
 t.test('a copy that is empty, or has missed a move, can predate a restore too', async (t) => {
