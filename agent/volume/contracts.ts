@@ -36,6 +36,8 @@ export interface VolumeAccess {
   ) => Promise<void>
   /** Records that the data has a backup, so that a replacement is no longer accepted silently. */
   readonly markBackedUp: (name: string) => Promise<void>
+  /** Records whether the data's latest backup has turned out to be unreadable. */
+  readonly markBackupDamaged: (name: string, isDamaged: boolean) => Promise<void>
   /** Records what a job has found in a repository of the volume. */
   readonly noteRepository: (name: string, seen: SeenRepository) => Promise<void>
   /** Records that the files of a host directory are outdated, so that no task starts with them. */

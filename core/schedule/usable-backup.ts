@@ -2,7 +2,8 @@
 // Everything that shows or recommends a backup asks these functions.
 //
 // A backup counts if it has files, is of the current data, and lies at the current target, which still
-// exists and has the secret that opened it. A target whose node is only down still counts, like a copy.
+// exists and has the secret that opened it, and if no job has failed to read it. A target whose node is
+// only down still counts, like a copy.
 
 import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
@@ -38,6 +39,7 @@ export const backupFaults = {
   'new-data': 'no backup since the data was replaced',
   deleted: 'backups are gone',
   empty: 'backup has no files',
+  damaged: 'backup cannot be read',
   bypassed: 'data is written elsewhere',
 } as const
 
@@ -74,7 +76,14 @@ export function judgeBackup(
       ? judgeManual(view, place)
       : judgeScheduled(view, place, status, atMs)
   const isStored = verdict.type === 'usable' || verdict.type === 'empty'
-  return isStored && isBypassed(view, place) ? { type: 'bypassed' } : verdict
+  if (isStored && isBypassed(view, place)) return { type: 'bypassed' }
+  const isDamaged = verdict.type === 'usable' && dataOn(view, nodeId, name)?.isBackupDamaged
+  return isDamaged ? { type: 'damaged' } : verdict
+}
+
+/** Reports whether a restore is worth a try. The earlier backups beside a damaged one may be intact. */
+export function mayRestore({ type }: BackupVerdict): boolean {
+  return type === 'usable' || type === 'damaged'
 }
 
 /** A change of the settings or of the secret resets `succeededAtMs`. */

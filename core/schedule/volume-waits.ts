@@ -25,7 +25,7 @@ import { heldData } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
 import { beforeRestoreText, isCurrent, rankCopies, readyCopies } from '../store/volume-copies.ts'
 import { groupOn, hasLastChanges, isNodeLost, nameOfNode } from '../store/volume-groups.ts'
-import { judgeBackup } from './usable-backup.ts'
+import { judgeBackup, mayRestore } from './usable-backup.ts'
 import {
   choosePlaces,
   findAmbiguous,
@@ -240,8 +240,8 @@ function explainRemedies(
     const chosen = choosePlaces(view, task, others) ?? []
     return chosen.length > 0 ? chosen : others
   })
-  const backup = volumes.find(
-    ({ name }) => judgeBackup(view, { name, nodeId: place.nodeId }).type === 'usable',
+  const backup = volumes.find(({ name }) =>
+    mayRestore(judgeBackup(view, { name, nodeId: place.nodeId })),
   )
   if (backup !== undefined && isNodeLost(view, place.nodeId)) {
     return `${safeAdvice}\n${awayAdvice}${precondition}, you can restore the backup on another node, WITHOUT THE CHANGES since that backup, by running "agent volume restore --node ${wait.home} ${shellWord(backup.name)}".`
@@ -272,8 +272,8 @@ function explainCopy(
   const changes = hasLastChanges(view, group, copy)
     ? 'which has the last changes'
     : 'WITHOUT THE CHANGES since that copy was updated'
-  const stored = lacking.filter(
-    (name) => judgeBackup(view, { name, nodeId: group.primaryId }).type === 'usable',
+  const stored = lacking.filter((name) =>
+    mayRestore(judgeBackup(view, { name, nodeId: group.primaryId })),
   )
   const lost = lacking.filter((name) => !stored.includes(name))
   const gap = lost.length === 0 ? '' : `, and WITHOUT THE DATA of its ${listVolumes(lost)}`

@@ -36,6 +36,7 @@ export const dataFields: Shape<Omit<DataReport, 'name'>> = {
   loss: optional(oneOf(...dataLosses)),
   hasOtherFiles: optional(flag),
   hasBackups: optional(flag),
+  isBackupDamaged: optional(flag),
   repositories: optional(
     list(struct<SeenRepository>('repository', repositoryFields), seenRepositoriesMax),
   ),

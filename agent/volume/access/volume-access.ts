@@ -87,6 +87,14 @@ class NodeVolumeAccess implements VolumeAccess {
       .change(name, (record) => ({ ...record, hasBackups: true }))
       .catch(() => undefined)
 
+  readonly markBackupDamaged: VolumeAccess['markBackupDamaged'] = async (name, isBackupDamaged) => {
+    const { identity, isBackupDamaged: was = false } = this.#keeper.data.records.get(name) ?? {}
+    if (identity === undefined || was === isBackupDamaged) return
+    await this.#keeper.data
+      .change(name, (record) => ({ ...record, isBackupDamaged }))
+      .catch(() => undefined)
+  }
+
   readonly noteRepository: VolumeAccess['noteRepository'] = (name, seen) =>
     this.#keeper.data
       .change(name, (record) => withSeenRepository(record, seen))

@@ -59,6 +59,8 @@ const checkMsMax = minuteMs
 /** Keeps a job that is refused during a move from being tried in a busy loop. */
 const failurePauseMs = 1_000
 const settleRetryMs = 10_000
+/** These jobs succeed only if the target has a whole backup that can be read. */
+const provingTypes: readonly BackupRequest['type'][] = ['backup', 'verify', 'restore', 'download']
 
 export class NodeBackups {
   readonly #options: NodeBackupsOptions
@@ -227,11 +229,17 @@ export class NodeBackups {
       if (message.Survey !== undefined) await note(message.Survey)
       await client.send(message)
     }
+    const markDamaged = async (isDamaged: boolean): Promise<void> => {
+      if (request.source !== undefined) return
+      for (const { name } of request.backups) await access.markBackupDamaged(name, isDamaged)
+    }
     try {
       const outcome = await runOperation(this.#parts, request, { ...client, send })
       for (const [at, survey] of outcome.surveys?.entries() ?? []) await note(survey, at)
+      if (provingTypes.includes(request.type)) await markDamaged(false)
       return outcome
     } catch (error) {
+      if (hasCode(error, 'damaged-data') && request.backupId === undefined) await markDamaged(true)
       if (!isMissingRepository(reasonOf(error))) throw error
       for (const [at, order] of request.backups.entries())
         await note({ location: locationOf(targetOf(order), ownId, order.repository) }, at)

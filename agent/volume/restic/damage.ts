@@ -4,8 +4,11 @@
 //   checked/ID   A backup has since read all other packs, because damage rarely affects only one.
 //
 // Storing a blob again also repairs the earlier snapshots that use it. Pruning then removes the pack.
+// If the fault was the server's or the link's, the pack is readable again later, and loses its marks.
 
-import { hasCode } from '../../../core/base/error.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { noteBuffer } from '../../../net/native/gc-pressure.ts'
+import { createIdHash } from './keys.ts'
 import type { Pack } from './pack-table.ts'
 import type { Packs } from './packs.ts'
 import { fileName, listFiles, repairAdvice } from './repository.ts'
@@ -27,6 +30,7 @@ export async function prepareForBackup(packs: Packs): Promise<void> {
     ).catch((error: unknown) => {
       if (!hasCode(error, 'permission-denied')) throw error
     })
+  await clearMarks(packs, Infinity)
   await check(sampleRows(packs).values())
   const unchecked = (): IteratorObject<Pack> =>
     index.packs.select('damaged').filter(({ isChecked }) => !isChecked)
@@ -36,18 +40,53 @@ export async function prepareForBackup(packs: Packs): Promise<void> {
     for (const { id } of unchecked()) await store.write(fileName('checked', id), new Uint8Array(0))
   }
   for (const pack of index.packs.unindexed()) await packs.list(pack)
-  reportDamage(packs, 'New backups do not depend on damaged files, but earlier backups may')
+  reportDamage(packs)
 }
 
-/** Warns if the repository has damaged files. */
-export function reportDamage({ index, lock }: Packs, consequence: string): void {
+/** Call this after a backup has been read. A restore must not wait for a check of all packs. */
+export async function finishReading(packs: Packs): Promise<void> {
+  await clearMarks(packs, samplePacksMax)
+  reportDamage(packs)
+}
+
+/**
+ * Removes the marks of the packs that match their checksums. New backups then rely on such a pack, so
+ * all of it is read. The first failure ends the search, because real damage would otherwise make every
+ * job download all damaged packs.
+ */
+async function clearMarks(packs: Packs, countMax: number): Promise<void> {
+  const { index, lock } = packs
+  const { store } = lock.repository
+  const marked = index.packs.select('damaged').filter(({ storedBytes }) => storedBytes > 0)
+  try {
+    for (const { id, storedBytes } of marked.take(countMax)) {
+      const hash = createIdHash()
+      for (let offset = 0; offset < storedBytes; offset += sampleBytes) {
+        await lock.renew()
+        const sizeBytes = Math.min(sampleBytes, storedBytes - offset)
+        hash.update(await store.read(fileName('data', id), { offset, sizeBytes }))
+        noteBuffer(sizeBytes)
+      }
+      if (hash.digest('hex') !== id) return
+      index.packs.unmark(id)
+      await store.remove(fileName('checked', id))
+      await store.remove(fileName('damaged', id))
+    }
+  } catch (error) {
+    // A mark that stays is harmless, so an archived pack or a key that cannot delete fails no job.
+    if (!(error instanceof CodedError)) throw error
+  }
+}
+
+/** Warns if the repository has damaged files. All jobs use one text, so that it is shown only once. */
+function reportDamage({ index, lock }: Packs): void {
   const [pack] = index.packs.select('damaged')
   const first = pack === undefined ? index.damagedFiles[0] : fileName('data', pack.id)
   if (first === undefined) return
   const count = index.packs.select('damaged').reduce((sum) => sum + 1, index.damagedFiles.length)
   const subject = count === 1 ? `file ${first} is` : `files ${first} and ${count - 1} more are`
   lock.repository.warn?.(
-    `The repository's ${subject} damaged or missing. ${consequence}; ${repairAdvice}.`,
+    `The repository's ${subject} damaged or missing. This backup is not affected, but other backups may be; ${repairAdvice}.`,
   )
 }
 

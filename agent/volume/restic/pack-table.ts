@@ -51,6 +51,7 @@ export class PackTable {
   readonly #insert = this.#scratch.prepare('INSERT INTO packs VALUES (NULL, ?, ?, ?, 0)')
   readonly #setId = this.#scratch.prepare('UPDATE packs SET id = ? WHERE number = ?')
   readonly #setFlag = this.#scratch.prepare('UPDATE packs SET flags = flags | ? WHERE id = ?')
+  readonly #clearFlags = this.#scratch.prepare('UPDATE packs SET flags = 0 WHERE id = ?')
   readonly #delete = this.#scratch.prepare('DELETE FROM packs WHERE id = ?')
   readonly #byNumber = this.#scratch.prepare<Row>('SELECT * FROM packs WHERE number = ?')
   readonly #byId = this.#scratch.prepare<Row>('SELECT * FROM packs WHERE id = ?')
@@ -102,6 +103,11 @@ export class PackTable {
   /** Ignores an unknown pack. */
   mark(id: string, flag: keyof typeof flagBits): void {
     this.#setFlag.run(flagBits[flag], id)
+    this.#recent.clear()
+  }
+
+  unmark(id: string): void {
+    this.#clearFlags.run(id)
     this.#recent.clear()
   }
 

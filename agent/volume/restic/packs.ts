@@ -1,6 +1,7 @@
 // Writes blobs into packs, and reads them back. A pack holds either data or trees.
 
 import { defined } from '../../../core/base/defined.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { compressInto } from '../../../net/native/zstd.ts'
 import { BlobIndex, ignoreDamage } from './blob-index.ts'
@@ -9,7 +10,7 @@ import { cipherBytes, encrypt, idOf } from './keys.ts'
 import { buildPack, openBlobFile } from './large-blobs.ts'
 import type { Lock } from './lock.ts'
 import { packBytes, releaseBuffer, takeBuffer } from './pack-buffers.ts'
-import { type BlobType, encodeHeader, type IndexedBlob } from './pack-header.ts'
+import { type BlobType, encodeHeader, type IndexedBlob, readHeader } from './pack-header.ts'
 import { isLarge, type ReadBlob, readBlobs } from './pack-reader.ts'
 import { renewWhile } from './renewal.ts'
 import { fileName, writeJsonFile } from './repository.ts'
@@ -196,10 +197,18 @@ export class Packs {
     await this.#noteStored(number, { id, blobs }, bytes.length)
   }
 
-  #noteStored(number: number, pack: IndexedPack, sizeBytes: number): Promise<void> {
+  async #noteStored(number: number, pack: IndexedPack, sizeBytes: number): Promise<void> {
+    if (this.sentBytes === 0) await this.#readBack(pack.id, sizeBytes)
     this.sentBytes += sizeBytes
     this.index.packs.finish(number, pack.id)
-    return this.list(pack)
+    await this.list(pack)
+  }
+
+  /** A job fails at its first pack if the target cannot return a part of it, which every restore needs. */
+  async #readBack(id: string, sizeBytes: number): Promise<void> {
+    if (await readHeader(this.lock.repository, id, sizeBytes).catch(ignoreDamage)) return
+    const text = `the target does not return the contents of ${fileName('data', id)}, which it has just accepted, so its backups could not be restored; check its disk, and any proxy in front of it`
+    throw new CodedError('damaged-data', text)
   }
 
   async #writeIndex(): Promise<void> {

@@ -16,7 +16,7 @@ import { ScratchList, withScratch } from '../files/scratch-list.ts'
 import { isEmptyTree } from '../files/tree-reader.ts'
 import { TreeWriter } from '../files/tree-writer.ts'
 import { Contents } from './contents.ts'
-import { reportDamage } from './damage.ts'
+import { finishReading } from './damage.ts'
 import { type Entry, entryOf, type Item, typeOf } from './items.ts'
 import { withLock } from './lock.ts'
 import { Packs } from './packs.ts'
@@ -227,7 +227,7 @@ async function readMembers(
   } finally {
     await blobs.return()
   }
-  reportDamage(packs, 'This backup is intact, but other backups may be affected')
+  await finishReading(packs)
 }
 
 /** Resolves hard links, and takes each size from the blobs, as restic does. */

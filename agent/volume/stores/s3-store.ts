@@ -51,6 +51,8 @@ interface Response {
 const stallsMax = 2
 const certificateBytesMax = 1024 * 1024
 const retryAfterMsMax = 60_000
+/** Servers give the root of a listing various names, and may close an empty one immediately. */
+const listingEnd = /<\/List(Bucket|Objects)\w*>|<List(Bucket|Objects)\w*\/>/
 /** Maps the status and the code of an S3 error to an error code. The first match applies. */
 const errorCodes: readonly (readonly [RegExp, ErrorCode])[] = [
   [/^507|Quota|StorageFull|CapExceeded/i, 'disk-full'],
@@ -59,7 +61,7 @@ const errorCodes: readonly (readonly [RegExp, ErrorCode])[] = [
   [/^401|InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken/, 'unauthenticated'],
   [/^403|^405|Locked/, 'permission-denied'],
   [
-    /^5|^408|^429|RequestTimeout|BadDigest|OperationAborted|IncompleteBody|ClientDisconnect/,
+    /^5|^408|^429|^499|Request(Timeout|Error|Limit)|Throttl|SlowDown|BadDigest|OperationAborted|IncompleteBody|ClientDisconnect/,
     'unavailable',
   ],
 ]
@@ -92,10 +94,12 @@ export class S3Store implements DirectStore {
     if (range === undefined) return (await this.#send({ method: 'GET', key })).body
     const { offset, sizeBytes } = range
     const headers = { range: `bytes=${offset}-${offset + Math.max(sizeBytes, 1) - 1}` }
-    const { status, body } = await this.#send({ method: 'GET', key, headers })
-    // A server may ignore the range, and responds with 416 if the range starts after the end.
-    const start = status === 206 ? 0 : offset
-    return body.subarray(start, status === 416 ? start : start + sizeBytes)
+    const response = await this.#send({ method: 'GET', key, headers })
+    // A server responds with 416 if the range starts after the end.
+    if (response.status === 416) return new Uint8Array(0)
+    const start = offset - firstByteOf(response, range)
+    if (start >= 0) return response.body.subarray(start, start + sizeBytes)
+    throw new CodedError('unavailable', `${this.#location.origin} sent the wrong part of ${key}`)
   }
 
   async write(name: string, body: FileContents): Promise<void> {
@@ -110,14 +114,16 @@ export class S3Store implements DirectStore {
     let continuation = ''
     for (let pageCount = 0; Math.max(pageCount, files.length) <= filesMax; pageCount++) {
       const query = `?${continuation}list-type=2&prefix=${encodeUri(key)}`
-      const page = (await this.#send({ method: 'GET', key, query })).body.toString()
+      const page = withPlainTags((await this.#send({ method: 'GET', key, query })).body.toString())
       const token = elementOf(page, 'NextContinuationToken')
-      const isTruncated = elementOf(page, 'IsTruncated') === 'true'
+      const isTruncated = /^\s*[t1]/i.test(elementOf(page, 'IsTruncated'))
+      const entries = page.split('<Contents>').slice(1)
+      const isWhole = listingEnd.test(page) && entries.every((entry) => elementOf(entry, 'Key'))
       // Pruning would delete data that is in use if it took a partial listing for a complete one.
-      if (!page.includes('</ListBucketResult>') || (isTruncated && token === '')) {
+      if (!isWhole || (isTruncated && token === '')) {
         throw new CodedError('unavailable', `${this.#location.origin} sent an incomplete listing`)
       }
-      for (const entry of page.split('<Contents>').slice(1)) {
+      for (const entry of entries) {
         const found = elementOf(entry, 'Key')
         if (!found.startsWith(key) || found.endsWith('/')) continue
         const name = this.#root === '' ? found : found.slice(this.#root.length + 1)
@@ -254,6 +260,16 @@ export class S3Store implements DirectStore {
   }
 }
 
+/**
+ * Returns the offset in the object at which the response to a range request starts. A server may send
+ * the whole object, or the range with the status 200, which restic accepts too.
+ */
+function firstByteOf({ status, headers, body }: Response, range: ByteRange): number {
+  const [, first] = /^bytes[ =](\d+)-/.exec(headers['content-range'] ?? '') ?? []
+  if (first !== undefined) return Number(first)
+  return status === 206 || body.length === range.sizeBytes ? range.offset : 0
+}
+
 /** A body of a known length goes directly into one buffer. Throws `too-large`. */
 async function readBody(response: IncomingMessage, key: string): Promise<Buffer> {
   const sizeBytes = Number(response.headers['content-length'] ?? Infinity)
@@ -276,6 +292,11 @@ const entities: Readonly<Record<string, string>> = {
   gt: '>',
   quot: '"',
   apos: "'",
+}
+
+/** Removes the namespace prefixes and the attributes from XML tags. */
+function withPlainTags(xml: string): string {
+  return xml.replace(/<(\/?)(?:[\w-]+:)?(\w+)(?:\s[^<>]*?)?(\/?)>/g, '<$1$2$3>')
 }
 
 /** Returns the text of the first XML element with this name, or '' if there is none. */

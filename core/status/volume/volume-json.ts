@@ -153,7 +153,8 @@ function backupNotes(
         ]),
   ]
   const jobs = [...jobNotes('backup', backup), ...jobNotes('test restore', verify)]
-  if (type === 'usable' || type === 'bypassed' || (type === 'never' && backup)) return jobs
+  const isExplained = (type === 'never' && backup) || (type === 'damaged' && jobs.length > 0)
+  if (type === 'usable' || type === 'bypassed' || isExplained) return jobs
   return [{ Text: backupFaults[type], IsProblem: type === 'unusable-target' }, ...jobs]
 }
 

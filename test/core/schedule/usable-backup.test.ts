@@ -7,6 +7,7 @@ import {
   type BackupFault,
   backupFaults,
   judgeBackup,
+  mayRestore,
 } from '../../../core/schedule/usable-backup.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { storageJson } from '../../../core/status/volume/volume-json.ts'
@@ -138,3 +139,15 @@ t.test(
     }
   },
 )
+
+t.test('a backup that cannot be read is no protection, but is still worth a try', async (t) => {
+  for (const isScheduled of [true, false]) {
+    const site = backedUp({ isScheduled })
+    const { cluster, place } = site
+    const { data } = cluster.worker(place.nodeId).disk
+    data.set('data', { ...data.get('data'), isBackupDamaged: true })
+    site.settle()
+    t.strictSame([judgeBackup(cluster.view, place).type, site.protection()], ['damaged', []])
+    t.ok(mayRestore(judgeBackup(cluster.view, place)))
+  }
+})

@@ -42,6 +42,7 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
       open: (_, work) => work([`${root}/volume`]),
       paused: (_, work, signal) => work(signal).finally(state.onPause),
       markBackedUp: async () => undefined,
+      markBackupDamaged: async (_, isDamaged) => void Object.assign(state, { isDamaged }),
       noteRepository: async () => undefined,
     },
     directories: new BackupDirectories({}),
@@ -128,7 +129,7 @@ t.test('no snapshot is written if the data or the order is lost during the backu
 })
 
 t.test('damage that a download finds in the latest backup is reported', async (t) => {
-  const { root, node, policy, target, reports, begin } = openNode(t)
+  const { root, node, policy, target, reports, state, begin, run } = openNode(t)
   writeFileSync(`${root}/volume/file`, 'data')
   await begin()
   rmSync(`${root}/target/db/data`, { recursive: true })
@@ -137,7 +138,10 @@ t.test('damage that a download finds in the latest backup is reported', async (t
   await t.rejects(node.serve({ type: 'download', backups, tasks: [] }, client), {
     code: 'damaged-data',
   })
-  t.match(reports, [{ type: 'backed-up', error: /^a restore could not read it: .*damaged/ }])
+  t.match(reports.shift(), { type: 'backed-up', error: /^a restore could not read it: .*damaged/ })
+  t.has(state, { isDamaged: true })
+  await run()
+  t.has(state, { isDamaged: false }, 'a new backup protects the data again')
 })
 
 t.test('a failed retention is reported until a retention succeeds', async (t) => {

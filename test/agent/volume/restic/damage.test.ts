@@ -108,3 +108,38 @@ t.test('a backup reuses the packs of an interrupted backup', async (t) => {
   t.same(describeTree(await site.restore()), describeTree(site.directory))
   t.same(site.warnings, [])
 })
+
+/** Returns an access whose server sends nothing for a range, except at the start of a file. */
+function withBrokenRanges(site: ReturnType<typeof openQuickSite>) {
+  const read: typeof site.access.store.read = async (name, range) =>
+    range?.offset ? new Uint8Array(0) : site.access.store.read(name, range)
+  return site.through({ read })
+}
+
+t.test('no backup is made at a target that cannot return it', async (t) => {
+  const site = openQuickSite(t)
+  fs.writeFileSync(`${site.directory}/file`, 'rows')
+  const sources = [{ ...site.source, access: withBrokenRanges(site) }]
+  await t.rejects(site.backUp({ sources }), { message: /does not return the contents/ })
+  t.same(await site.access.store.list('snapshots'), [])
+})
+
+for (const job of ['restore', 'backUp'] as const) {
+  t.test(`the next ${job} clears the mark of a pack that is readable again`, async (t) => {
+    const site = await oneBackup(t, 3_000_000)
+    const marks = async () => (await site.access.store.list('damaged')).length
+    await t.rejects(site.restore('latest', withBrokenRanges(site)), { code: 'damaged-data' })
+    t.equal(await marks(), 1)
+    const sizeBytes = await site.packBytes()
+    await site[job]()
+    t.same([site.warnings, await marks(), await site.packBytes()], [[], 0, sizeBytes])
+  })
+}
+
+t.test('a backup and a restore warn about the same damage in the same words', async (t) => {
+  const site = await oneBackup(t, 100_000)
+  corrupt(site.pack)
+  await site.backUp()
+  await site.restore()
+  t.same([site.warnings.length, new Set(site.warnings).size], [2, 1])
+})

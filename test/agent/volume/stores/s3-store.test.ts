@@ -166,3 +166,41 @@ t.test('an upload ends when the server refuses it before it is complete', async 
   await once(socket.resume(), 'close')
   t.ok(socket.bytesRead < pack.length)
 })
+
+t.test('a range is found in every form in which servers send it', async (t) => {
+  const { store, server } = await start(t)
+  const read = () => store.read('pack', { offset: 4, sizeBytes: 3 })
+  const from = (first: number) => ({ 'content-range': `bytes ${first}-6/10` })
+  const replies = [
+    { status: 206, body: '456', headers: from(4) },
+    { status: 200, body: '456', headers: from(4) },
+    { status: 200, body: '456' },
+    { status: 206, body: '23456', headers: from(2) },
+    { status: 200, body: '0123456789' },
+  ]
+  for (const reply of replies) {
+    server.intercept = () => reply
+    t.equal(String(await read()), '456', JSON.stringify(reply))
+  }
+  server.intercept = () => ({ status: 206, body: '56', headers: from(5) })
+  await t.rejects(read(), { code: 'unavailable', message: /wrong part/ })
+})
+
+t.test('a listing may have namespaces and another root, but no unreadable entry', async (t) => {
+  const { store, server } = await start(t)
+  const list = async (body: string) => {
+    server.intercept = () => ({ status: 200, body })
+    return (await store.list('keys')).map(({ name }) => name)
+  }
+  const entry = '<Contents xmlns=""><Key>db/keys/a</Key><Size>1</Size></Contents>'
+  const page = (root: string, text: string) => `<${root} xmlns="http://s3/">${text}</${root}>`
+  t.same(await list(page('ListBucketResult', entry)), ['keys/a'])
+  t.same(await list(page('ListObjectsV2Output', entry).replace(/<\/?/g, '$&s3:')), ['keys/a'])
+  t.same(await list('<ListBucketResult xmlns="http://s3/" />'), [])
+  for (const body of [
+    page('ListAllMyBucketsResult', ''),
+    page('ListBucketResult', `<IsTruncated>True</IsTruncated>${entry}`),
+    page('ListBucketResult', '<Contents><Key><![CDATA[db/keys/a]]></Key></Contents>'),
+  ])
+    await t.rejects(list(body), { message: /incomplete listing/ })
+})
