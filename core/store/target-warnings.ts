@@ -53,6 +53,14 @@ export function removedTargetWarnings(view: View, secret: Secret): readonly stri
   ]
 }
 
+/** Reports whether the secret's target is now used with other passwords only, which may not open it. */
+export function hasReplacedPassword(view: View, secret: Secret): boolean {
+  const target = targetIn(secret)
+  if (target === undefined) return false
+  const others = otherPasswords(view, secret, target)
+  return others.length > 0 && !others.includes(target.password)
+}
+
 /**
  * Returns the passwords that other secrets have for the same location. A stack's secret is compared
  * only within its stack, so that a deploy key cannot test guesses of other passwords.

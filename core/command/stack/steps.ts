@@ -40,6 +40,7 @@ import type {
 } from '../../stack/steps.ts'
 import type { Draft } from '../../store/draft.ts'
 import { partsOf, servicesOfStack } from '../../store/stack-history.ts'
+import { hasReplacedPassword } from '../../store/target-warnings.ts'
 import type { View } from '../../store/view.ts'
 import { type Actor, runAs } from '../access/authored.ts'
 import { specsOf } from '../access/stack.ts'
@@ -324,6 +325,9 @@ export function removeOldFiles(
     0,
     batchStepsMax,
   )) {
+    // This version may have the only password that opens the backups, so only a user may remove it.
+    const secret = draft.get('secret', id)
+    if (secret !== undefined && hasReplacedPassword(draft, secret)) continue
     try {
       draft.atomically(() => {
         if (kind === 'secret')

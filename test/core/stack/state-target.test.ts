@@ -203,3 +203,18 @@ t.test('the backups move only after the last batch of a deployment', async (t) =
   site.run(10)
   t.equal(backup().targetName, `${family}.2`)
 })
+
+t.test('the only password of a target outlasts the revisions that name it', async (t) => {
+  const site = new Site()
+  const labels = { ...secretSpec(family).labels, [versionLabel]: family }
+  for (const [at, password] of ['one', 'two', 'two'].entries()) {
+    const name = `${family}.${at}`
+    const data = encodeText(targetText({ password, node: 'w1' }))
+    const { id } = site.cluster.submit({ type: 'secret.create', spec: { name, labels, data } })
+    site.settle({ web: `good:${at + 1}` }, { files: [{ kind: 'secret', id, name, labels }] })
+  }
+  t.strictSame(
+    site.cluster.view.all('secret').map(({ spec }) => spec.name),
+    [`${family}.0`, `${family}.2`],
+  )
+})
