@@ -40,6 +40,9 @@ export interface VolumeAccess {
   readonly markBackupDamaged: (name: string, isDamaged: boolean) => Promise<void>
   /** Records what a job has found in a repository of the volume. */
   readonly noteRepository: (name: string, seen: SeenRepository) => Promise<void>
+  /** Returns the backups for the next primary, which records them with `inheritRepositories`. */
+  readonly repositoriesOf: (name: string) => readonly SeenRepository[]
+  readonly inheritRepositories: (name: string, seen: readonly SeenRepository[]) => Promise<void>
   /** Records that the files of a host directory are outdated, so that no task starts with them. */
   readonly markMoved: (name: string) => Promise<void>
   /** Gives a new identity to the files that are in the place of lost data, and restarts their users. */

@@ -31,15 +31,18 @@ export const readDataIdentity = struct<DataIdentity>('identity', {
   predecessors: optional(list(struct<Predecessor>('predecessor', writerFields), predecessorsMax)),
 })
 
+export const readSeenRepositories = list(
+  struct<SeenRepository>('repository', repositoryFields),
+  seenRepositoriesMax,
+)
+
 export const dataFields: Shape<Omit<DataReport, 'name'>> = {
   identity: optional(readDataIdentity),
   loss: optional(oneOf(...dataLosses)),
   hasOtherFiles: optional(flag),
   hasBackups: optional(flag),
   isBackupDamaged: optional(flag),
-  repositories: optional(
-    list(struct<SeenRepository>('repository', repositoryFields), seenRepositoriesMax),
-  ),
+  repositories: optional(readSeenRepositories),
   wasReplaced: optional(flag),
   setAside: optional(
     struct<SetAsideData>('setAside', {

@@ -78,7 +78,7 @@ export async function listBackups(call: ClusterRequestContext): Promise<void> {
   }
   if (backups.length === 0 && !call.query.has('target')) {
     const target = request.backups[0]?.policy.targetName ?? ''
-    const text = `The target "${target}" has no backups of ${describeVolume(name)}. If they are elsewhere, ${otherTargetsHint(view, target)}.`
+    const text = `The target "${target}" has no backups of ${describeVolume(name)}. If they are elsewhere, ${otherTargetsHint(view, target)}. After a rename, they stay under the former name, which "agent volume restore --from" accepts.`
     warnings.append('warning', text)
   }
   if (warnings.size > 0) call.response.setHeader('Skep-Warnings', warnings.toString())

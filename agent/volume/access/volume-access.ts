@@ -2,10 +2,11 @@
 
 import { dirname } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
+import { equal } from '../../../core/base/equal.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { Task } from '../../../core/object/task.ts'
-import { withSeenRepository } from '../../../core/object/volume/backup-evidence.ts'
+import { handedOver, withSeenRepository } from '../../../core/object/volume/backup-evidence.ts'
 import { withPredecessor } from '../../../core/object/volume/data-identity.ts'
 import { factsOf } from '../../../core/object/volume/data-record.ts'
 import { isSourceOf } from '../../../core/object/volume/reservation.ts'
@@ -99,6 +100,19 @@ class NodeVolumeAccess implements VolumeAccess {
     this.#keeper.data
       .change(name, (record) => withSeenRepository(record, seen))
       .catch(() => undefined)
+
+  readonly repositoriesOf: VolumeAccess['repositoriesOf'] = (name) =>
+    handedOver(this.#keeper.data.records.get(name))
+
+  readonly inheritRepositories: VolumeAccess['inheritRepositories'] = async (
+    name,
+    repositories,
+  ) => {
+    if (equal(repositories, this.#keeper.data.records.get(name)?.repositories ?? [])) return
+    await this.#keeper.data
+      .change(name, ({ isBackupDamaged: _earlier, ...record }) => ({ ...record, repositories }))
+      .catch(() => undefined)
+  }
 
   readonly markMoved: VolumeAccess['markMoved'] = (name) =>
     this.#keeper.data.change(name, (record) => ({ ...record, loss: 'moved' }))

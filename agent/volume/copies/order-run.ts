@@ -86,14 +86,18 @@ export class OrderRun {
   }
 
   /** Answers a stream from the primary. The caller has compared the header with the order. */
-  async serve({ purpose, identities = [] }: RoundHeader, stream: MuxStream): Promise<void> {
+  async serve(
+    { purpose, identities = [], repositories = [] }: RoundHeader,
+    stream: MuxStream,
+  ): Promise<void> {
     const order = this.#order
     if (order.type !== 'copy') return
     const signal = AbortSignal.any([this.#closing.signal, stream.signal])
     await untilAborted(this.#ready, signal)
     if (purpose === 'images') await this.#context.access.fetchImages(order.tasks, signal)
     await this.#mutex.run(async () => {
-      if (purpose === 'round') return await this.#receive({ order, identities, mux: stream })
+      if (purpose === 'round')
+        return await this.#receive({ order, identities, repositories, mux: stream })
       await stream.write(Uint8Array.of(copyExtents.indexOf(this.#extent())))
       stream.end()
     }, signal)
@@ -260,7 +264,7 @@ export class OrderRun {
   }
 
   /** The stream's signal is not used, because a received round is applied even if its sender is gone. */
-  async #receive(round: Pick<IncomingRound, 'order' | 'identities' | 'mux'>): Promise<void> {
+  async #receive(round: Omit<IncomingRound, 'stateDirectory' | 'signal'>): Promise<void> {
     const { roundsAtMs, clock } = this.#context
     const { signal } = this.#closing
     const startedAtMs = clock.bootMs()

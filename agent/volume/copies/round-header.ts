@@ -4,10 +4,11 @@
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId, VolumeGroupId } from '../../../core/base/id.ts'
 import { limits } from '../../../core/base/limits.ts'
+import type { SeenRepository } from '../../../core/object/volume/backup-survey.ts'
 import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import { count, id, list, oneOf, optional, struct, text } from '../../../net/wire/check.ts'
-import { readDataIdentity } from '../../../net/wire/data-messages.ts'
+import { readDataIdentity, readSeenRepositories } from '../../../net/wire/data-messages.ts'
 
 export const roundKind = 'volume.round'
 /** A node that must drop its copy asks the primary to check its data (primary-check.ts). */
@@ -30,6 +31,8 @@ export interface RoundHeader {
   readonly purpose: 'round' | 'state' | 'images'
   /** The identity of each volume of a round. Released agents do not send it. */
   readonly identities?: readonly DataIdentity[]
+  /** The backups of each volume (`handedOver`). Only a last round has them, and any other withdraws them. */
+  readonly repositories?: readonly (readonly SeenRepository[])[]
 }
 
 export const readRoundHeader = struct<RoundHeader>('header', {
@@ -39,6 +42,7 @@ export const readRoundHeader = struct<RoundHeader>('header', {
   primaryId: id,
   purpose: oneOf('round', 'state', 'images'),
   identities: optional(list(readDataIdentity, limits.volumesPerNodeMax)),
+  repositories: optional(list(readSeenRepositories, limits.volumesPerNodeMax)),
 })
 
 /** Throws unless the peer is the primary that the header names. */

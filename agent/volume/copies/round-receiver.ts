@@ -4,6 +4,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import { reasonOf } from '../../../core/base/error.ts'
 import { recordAfterRound, recordToSetAside } from '../../../core/machine/volume/order-steps.ts'
+import type { SeenRepository } from '../../../core/object/volume/backup-survey.ts'
 import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
 import {
   datedSuffix,
@@ -20,6 +21,7 @@ export interface IncomingRound {
   readonly order: CopyOrder
   /** Empty if the primary is a released agent. */
   readonly identities: readonly DataIdentity[]
+  readonly repositories: readonly (readonly SeenRepository[])[]
   readonly mux: MuxStream
   readonly stateDirectory: string
   readonly signal: AbortSignal
@@ -72,6 +74,7 @@ export async function receiveIntoCopy(
         recordAfterRound(order, await access.inspect(name, signal)),
         signal,
       )
+      await access.inheritRepositories(name, round.repositories[at] ?? [])
       await expireKept(context, name, signal)
     }
   }

@@ -186,7 +186,8 @@ export class RoundSender {
         if (!isOutdated) return result
         throw new CodedError('unavailable', 'the data was restored or emptied during the update')
       }
-      const stream = await this.#open(nodeId, { purpose: 'round', identities })
+      const backups = kind === 'last' && { repositories: names.map(access.repositoriesOf) }
+      const stream = await this.#open(nodeId, { purpose: 'round', identities, ...backups })
       try {
         return await sendRound({
           directories,
@@ -222,7 +223,10 @@ export class RoundSender {
     return copyExtents[answer?.[0] ?? 0] ?? 'none'
   }
 
-  #open(nodeId: NodeId, request: Pick<RoundHeader, 'purpose' | 'identities'>): Promise<MuxStream> {
+  #open(
+    nodeId: NodeId,
+    request: Pick<RoundHeader, 'purpose' | 'identities' | 'repositories'>,
+  ): Promise<MuxStream> {
     const { streams, ownId } = this.#context
     const { order, signal } = this.#run
     const { id, epoch, names } = order

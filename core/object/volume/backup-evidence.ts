@@ -35,6 +35,19 @@ export function isEmptyBackup({ sizeBytes, stamp }: SizedBackup): boolean {
   return sizeBytes === 0 && (stamp?.weightBytes ?? 0) === 0
 }
 
+/**
+ * Returns what a primary whose tasks have stopped tells its successor about the backups. That node
+ * writes in the next epoch, and no other node can delete a backup in between.
+ */
+export function handedOver(record: DataRecord | undefined): readonly SeenRepository[] {
+  const { identity, repositories = [], isBackupDamaged } = record ?? {}
+  return repositories.flatMap(({ location, evidence }) =>
+    evidence === undefined || evidence.epoch !== identity?.epoch || isBackupDamaged
+      ? []
+      : { location, evidence: { ...evidence, epoch: evidence.epoch + 1 } },
+  )
+}
+
 /** Returns the record of a volume after a job has looked at one of its repositories. */
 export function withSeenRepository(
   record: DataRecord,

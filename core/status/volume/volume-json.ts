@@ -118,12 +118,8 @@ export function protectionOf(
   const group = groupOn(view, nodeId, [name])
   const hasCopy = group?.wanted && rankCopies(view, group, [name]).some(isCurrent)
   const copy = hasCopy ? (['copy'] as const) : []
-  const { type, atMs } = judgeBackup(view, { name, nodeId })
-  // The replacement of a node continues the scheduled backups of its predecessor.
-  const isInherited = [view.get('node', nodeId ?? '')?.replacement?.restored, group?.backups].every(
-    (all) => all?.some((each) => each.name === name),
-  )
-  const isManual = atMs === undefined && !isInherited
+  const { type } = judgeBackup(view, { name, nodeId })
+  const isManual = group?.backups.some((each) => each.name === name) !== true
   return type === 'usable' ? [...copy, isManual ? 'manual backup' : 'backup'] : copy
 }
 

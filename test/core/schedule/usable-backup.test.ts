@@ -151,3 +151,11 @@ t.test('a backup that cannot be read is no protection, but is still worth a try'
     t.ok(mayRestore(judgeBackup(cluster.view, place)))
   }
 })
+
+t.test('a manual backup is no longer called manual when the volume gets a schedule', async (t) => {
+  const site = backedUp({ isScheduled: false })
+  t.strictSame(site.protection(), ['manual backup'])
+  site.update({ 'skep.backup.schedule': '@daily' })
+  site.settle()
+  t.strictSame(site.protection(), ['backup'])
+})
