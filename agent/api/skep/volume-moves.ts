@@ -56,7 +56,7 @@ export async function showMove(call: ClusterRequestContext): Promise<void> {
   const toNodeId = asId<NodeId>(to)
   const group = movingGroup(view, name, toNodeId)
   const Progress = group && (await askProgress(call, group, toNodeId))
-  sendJson(call, 200, { ...moveJson(view, name, toNodeId), ...defined({ Progress }) })
+  sendJson(call, 200, moveJson(view, name, toNodeId, Progress))
 }
 
 export async function cancelMove(call: ClusterRequestContext): Promise<void> {

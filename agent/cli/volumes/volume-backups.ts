@@ -11,7 +11,7 @@ import { type CommandContext, exitError } from '../command.ts'
 import { copyBytes } from '../containers/conversation.ts'
 import { acceptanceQuery } from '../flags/acceptance-flags.ts'
 import { readJsonLines } from '../json-lines.ts'
-import { writeWarning } from '../messages.ts'
+import { writeLine, writeWarning } from '../messages.ts'
 import {
   type ListForm,
   type ListProgress,
@@ -76,6 +76,8 @@ const fileForm: ListForm = {
 
 /** A backup can have millions of files, so a longer list is printed in parts. */
 const filesPerPart = 2000
+/** Without a terminal, a job prints its progress this often. */
+const logEveryMs = minuteMs
 
 /** The flags of `volume restore` that exclude each other. */
 const exclusions = {
@@ -224,7 +226,7 @@ async function* follow(
   yield* followJob(context, { path: pathOf(context, action), query, output })
 }
 
-/** Starts a job, prints its messages, and yields them. Progress is shown only on a terminal. */
+/** Starts a job, prints its messages, and yields them. */
 export async function* followJob(
   { api, args, io }: CommandContext,
   job: {
@@ -242,17 +244,31 @@ export async function* followJob(
       1,
     )
   })
-  for await (const { value } of readJsonLines<MessageJson>(body)) {
+  let shownAtMs = io.now()
+  for await (const { value } of readJsonLines<MessageJson>(withRemedy(body))) {
     const { Status, Current = 0, Total = 0, Message } = value
     if (value.Error !== undefined) throw exitError(value.Error, 1)
     yield value
     if (value.Warning !== undefined) writeWarning(io, value.Warning)
     if (Message !== undefined) write({ id: '', message: Message })
-    if (Status === undefined || !output.isTty) continue
+    if (Status === undefined || (!output.isTty && io.now() - shownAtMs < logEveryMs)) continue
+    shownAtMs = io.now()
     const sizes = [Current, Total]
       .filter((size) => size > 0)
       .map((size) => formatDecimalBytes(size))
-    write({ id: args[0] ?? '', action: `${Status} ${sizes.join(' of ')}` })
+    const action = `${Status} ${sizes.join(' of ')}`
+    // Scripts read the standard output.
+    if (output.isTty) write({ id: args[0] ?? '', action })
+    else writeLine(io.stderr, action.trim())
+  }
+}
+
+async function* withRemedy(body: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  try {
+    yield* body
+  } catch (error) {
+    const text = `the job was interrupted: ${reasonOf(error)}; check "agent status", and repeat the command`
+    throw exitError(text, 1)
   }
 }
 

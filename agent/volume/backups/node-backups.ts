@@ -131,7 +131,12 @@ export class NodeBackups {
 
   /** Cancels the running job, and resolves when its containers have continued. */
   async close(): Promise<void> {
-    this.#closing.abort(new CodedError('unavailable', 'the agent is stopping'))
+    this.#closing.abort(
+      new CodedError(
+        'unavailable',
+        'the agent is stopping; repeat the command when "agent node ls" shows the node as ready',
+      ),
+    )
     this.#cancelCheck?.()
     await this.#turns.run(() => this.#parts.client.close(), new AbortController().signal)
   }

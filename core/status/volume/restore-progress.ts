@@ -1,6 +1,7 @@
 // Decides when a restore is complete after its node has exchanged the files, and what its user must
 // know. Until a copy has the restored data, starting from that copy would undo the restore.
 
+import { equal } from '../../base/equal.ts'
 import type { NodeId } from '../../base/id.ts'
 import { minuteMs } from '../../base/time.ts'
 import { volumeUses } from '../../control/volume/volume-uses.ts'
@@ -95,15 +96,18 @@ export function passwordWarning(
   names: readonly string[],
   backupAtMs: number,
 ): string | undefined {
-  const newer = volumeUses(view)
+  const all = volumeUses(view)
     .filter((use) => use.isWriter && names.some((name) => use.names.includes(name)))
     .flatMap(({ task: { spec, serviceLabels } }) =>
       (spec.container.secrets ?? [])
         .flatMap(({ secretId }) => view.get('secret', secretId) ?? [])
-        .filter(({ createdAtMs }) => createdAtMs > backupAtMs)
-        .map((secret) => secret.spec.name)
-        .filter((name) => name !== backupPolicyOf(serviceLabels).targetName),
+        .filter((secret) => secret.spec.name !== backupPolicyOf(serviceLabels).targetName),
     )
+  // Another stack has its own secrets, which may repeat those with which the backup was made.
+  const known = all.filter(({ createdAtMs }) => createdAtMs <= backupAtMs)
+  const newer = all
+    .filter(({ spec }) => !known.some((each) => equal(each.spec.data, spec.data)))
+    .map(({ spec }) => spec.name)
   const secrets = [...new Set(newer)]
   if (secrets.length === 0) return undefined
   return `The backup is older than ${secrets.length === 1 ? 'secret' : 'secrets'} ${formatNames(secrets)}. Passwords inside the data have gone back too, so set any password again that has changed since.`

@@ -211,14 +211,21 @@ export function movingGroup(view: View, name: string, toNodeId: NodeId): VolumeG
  * Describes how far the volume has come on its way to the node. The result does not need the group,
  * which may be removed as soon as its move has ended.
  */
-export function moveJson(view: View, name: string, toNodeId: NodeId): MoveJson {
+export function moveJson(
+  view: View,
+  name: string,
+  toNodeId: NodeId,
+  Progress?: MoveJson['Progress'],
+): MoveJson {
   const To = nodeJson(view, toNodeId)
   const moving = movingGroup(view, name, toNodeId)
   if (moving?.move !== undefined) {
-    const { error } = moving.copies.find(({ nodeId }) => nodeId === toNodeId) ?? {}
+    // An error stays recorded until a round has ended, which can take hours.
+    const isSending = (Progress?.SentBytes ?? 0) > 0
+    const { error } = moving.copies.find(({ nodeId }) => nodeId === toNodeId && !isSending) ?? {}
     const Phase = `${phaseWords[moving.move.phase]}${error === undefined ? '' : `, retrying after an error: ${withNodeNames(view, moving, error)}`}`
     const Message = `The ${describeVolume(name)} is moving to ${To.Hostname}.`
-    return { State: 'moving', To, Phase, Message }
+    return { State: 'moving', To, Phase, Message, ...defined({ Progress }) }
   }
   const group = groupsOf(view, name).find(({ lastMove }) => lastMove?.toNodeId === toNodeId)
   const place = view.get('volume', name)?.places.find(({ nodeId }) => nodeId === toNodeId)

@@ -268,6 +268,8 @@ t.test('a move that has caught up no longer shows an earlier error', async (t) =
     phaseAfter({ type: 'copy-failed', nodeId: 'n3', error: 'no route', isRefused: false }),
     'no route',
   )
+  const sending = { ReadBytes: 1, TotalBytes: 9, SentBytes: 1 }
+  t.notMatch(moveJson(site.cluster.view, 'data', node('n3'), sending).Phase, 'retrying')
   t.equal(phaseAfter({ type: 'caught-up' }), 'stopping the tasks')
 })
 

@@ -66,3 +66,24 @@ t.test("only a backup that is older than a writer's secret causes a warning", as
   t.equal(passwordWarning(view, ['shop_db'], nowMs), undefined)
   t.equal(passwordWarning(view, ['shop_web'], nowMs - 60_000), undefined)
 })
+
+t.test('a newer secret with the contents of an older one causes no warning', async (t) => {
+  const { cluster } = new Site().settle(
+    { db: { data: ['shop_db'], hasSecret: true } },
+    { secret: 1 },
+  )
+  const [{ spec }] = cluster.view.all('service')
+  const backupAtMs = cluster.nowMs
+  cluster.advance(1_000)
+  const warningWith = (name: string, data: Uint8Array) => {
+    const { id } = cluster.submit({ type: 'secret.create', spec: { name, labels: {}, data } })
+    const secrets = [{ ...spec.task.container.secrets[0], secretId: id, secretName: name }]
+    const mounts = [{ type: 'volume', source: name, target: '/data' }]
+    const task = { ...spec.task, networks: [], container: { image: 'good:1', secrets, mounts } }
+    cluster.submit({ type: 'service.create', spec: { name, labels: {}, mode: spec.mode, task } })
+    cluster.advance(2_000)
+    return passwordWarning(cluster.view, [name, 'shop_db'], backupAtMs)
+  }
+  t.equal(warningWith('same', cluster.view.all('secret')[0].spec.data), undefined)
+  t.match(warningWith('other', Uint8Array.of(1)), /older than secret other/)
+})
