@@ -39,7 +39,7 @@ import { createPacker } from './parts.ts'
 import { pilotRefusals, withinPilot } from './pilot.ts'
 import { hasOtherImage, isChangingStep } from './plan.ts'
 import { plannedTargetWarnings } from './planned-targets.ts'
-import { renameWarnings } from './renamed-volumes.ts'
+import { renamedServiceWarnings, renameWarnings } from './renamed-volumes.ts'
 import { runningRevision } from './running-revision.ts'
 import type { StackState } from './state.ts'
 import type { StackPlan } from './steps.ts'
@@ -142,6 +142,7 @@ export function proposeDeployment(
       ...full.warnings,
       ...lost.warnings,
       ...ofRename,
+      ...renamedServiceWarnings(state, content.services),
       ...plannedChangeWarnings(view, full, only),
       ...ofKept,
       ...plannedExposureWarnings(view, full),

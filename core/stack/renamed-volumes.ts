@@ -1,11 +1,16 @@
 // Notices a stack that was removed and is deployed again under another name. The names of its volumes
-// begin with the stack's name, so its services would start without their data.
+// begin with the stack's name, so its services would start without their data. The same goes for a
+// renamed service and its replica volumes.
 
 import { indexBy } from '../base/maps.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import type { RevisionService } from '../object/stack-revision.ts'
+import { replicaPaths, replicaPrefix } from '../object/volume/replica-volumes.ts'
 import { isNodeVolume, serviceOfSlot, type Volume } from '../object/volume/volume.ts'
+import { isSameProgram } from '../spec/writers.ts'
 import type { View } from '../store/view.ts'
+import type { StackState } from './state.ts'
 
 /** Warns about each new volume if the same service of a removed stack has written to its counterpart. */
 export function renameWarnings(
@@ -37,6 +42,23 @@ export function renameWarnings(
     return `Volume ${name} starts empty, but volume ${old} of a removed stack still exists. To use that data, declare the volume with "name: ${old}" and deploy again. To use its latest backup, run "agent volume restore --from ${old} ${name}".`
   })
   return [...new Set(warnings)]
+}
+
+/** Warns if a new service runs the program of a service with replica volumes that has left the files. */
+export function renamedServiceWarnings(
+  { services }: StackState,
+  wanted: readonly RevisionService[],
+): readonly string[] {
+  const listed = new Set(wanted.flatMap(({ spec, isUnlisted }) => (isUnlisted ? [] : spec.name)))
+  const added = wanted.map(({ spec }) => spec).filter(({ name }) => !services.has(name))
+  return [...services.values()].flatMap(({ stored: old }) => {
+    const [path] = listed.has(old.name) ? [] : replicaPaths(old.name, old.task)
+    const heir = path === undefined ? undefined : added.find((each) => isSameProgram(each, old))
+    if (path === undefined || heir === undefined) return []
+    const volume = `${replicaPrefix(old.name, path)}.1`
+    if (volumesOf(heir).includes(volume)) return []
+    return `Service ${heir.name} does not get the data that service ${old.name} has in ${path}, because a volume without a name belongs to its service. To use that data, keep the service's name, or mount a volume that is declared with "name: ${volume}".`
+  })
 }
 
 /** The volume of the first replica stands for those of the others. */

@@ -7,6 +7,7 @@ import { copiesLabel } from '../../object/volume/storage-labels.ts'
 import {
   describeVolume,
   hasPins,
+  isNodeVolume,
   isSoleWriter,
   pinLabel,
   sharedVolumesLabel,
@@ -24,6 +25,12 @@ export function volumeWarnings(view: View, spec: ServiceSpec): readonly string[]
   if (hasCopies && !labels[copiesLabel] && labels[namespaceLabel]) {
     warnings.push(
       `Service ${name} no longer has the label ${copiesLabel}, but its volumes keep their copies. To delete the copies, set the label to 1.`,
+    )
+  }
+  for (const { source } of (task.container.mounts ?? []).filter(isNodeVolume)) {
+    if (source?.length !== 1) continue
+    warnings.push(
+      `The tasks of service ${name} cannot start, because the name of volume ${source} is too short. Use at least two characters.`,
     )
   }
   if (update?.order === 'start-first' && isSoleWriter(owner)) {

@@ -30,3 +30,15 @@ t.test(
     t.same(warningsOf({ db }), [], 'the volume exists')
   },
 )
+
+t.test('a deploy key is told that a renamed service leaves its replica volume', async (t) => {
+  const mounts = [{ type: 'volume', source: 'shop_db.data.{{.Task.Slot}}', target: '/data' }]
+  const db = { container: { mounts } }
+  const site = new Site().settle({ db })
+  const author = site.createKey()
+  const warningsOf = (services: Services): readonly string[] =>
+    site.propose(services, { author }).plan.warnings.filter((each) => each.includes('does not get'))
+  t.match(warningsOf({ pg: {} }), [/shop_pg .* shop_db has in \/data.*"name: shop_db.data.1"/])
+  t.same(warningsOf({ db, pg: {} }), [], 'the service stays')
+  t.same(warningsOf({ pg: { image: 'other:1' } }), [], 'another program')
+})

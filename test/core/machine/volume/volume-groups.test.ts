@@ -1119,3 +1119,11 @@ t.test('a forced move does not return to a node that is giving up its data', asy
     t.equal(site.cluster.worker(to).disk.content('data')?.get('pg.1'), 1)
   }
 })
+
+t.test('a volume whose name no engine accepts causes a warning', async (t) => {
+  const { cluster } = new StorageNodes(['n1'])
+  const create = (name: string) =>
+    cluster.submit({ type: 'service.create', spec: spec({ name, sources: [name] }) }).warnings
+  t.match(create('a').join(), /volume a is too short/)
+  t.notMatch(create('ab').join(), /too short/)
+})
