@@ -209,6 +209,16 @@ function isGone(view: View, nodeId: NodeId | undefined): boolean {
   return nodeId !== undefined && (node === undefined || hasLeft(node))
 }
 
+/** Returns the target that the volume's services name, or else those that its backups have used. */
+export function targetNamesOf(view: View, place: Place): readonly string[] {
+  const named = targetNameOf(view, place)
+  if (named !== undefined) return [named]
+  const used = (dataOn(view, place.nodeId, place.name)?.repositories ?? []).flatMap(
+    ({ evidence }) => view.get('secret', evidence?.secretId ?? '')?.spec.name ?? [],
+  )
+  return used.length > 0 ? used : [defaultTargetName]
+}
+
 /** Returns the target that the volume's services name. As in a group, the first schedule decides. */
 function targetNameOf(view: View, { name, nodeId }: Place): string | undefined {
   const place = placeOn(view, nodeId, name)

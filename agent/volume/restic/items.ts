@@ -1,10 +1,9 @@
 // The form in which a job keeps the entries of a snapshot in its scratch. A pause reads the item of
 // every unchanged file, so the fields that a pass does not compare are packed into one text.
 
-import { present } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
-import type { Xattr } from '../../../net/linux/file-metadata.ts'
-import { entryTypes, type ScannedEntry } from '../../base/tree-entry.ts'
+import type { ScannedEntry } from '../../base/tree-entry.ts'
+import { packedType, packMetadata, unpackMetadata } from '../files/packed-metadata.ts'
 import type { ScratchList } from '../files/scratch-list.ts'
 
 export type Entry = Omit<ScannedEntry, 'stamp'>
@@ -38,16 +37,13 @@ export const noBlobs: Span = { start: 0, end: 0 }
 const itemsMax = 10_000_000
 
 export function itemOf(entry: Entry, { start, end }: Span, isRacy = false): Item {
-  const { path, type, mode, uid, gid, linkCount, device, target, linkId } = entry
-  const xattrs = entry.xattrs.map(
-    ([name, value]) => `${btoa(name)}:${Buffer.from(value).toString('base64')}`,
-  )
+  const { path, linkId } = entry
   return {
     path,
     stamp: `${entry.inode} ${entry.size} ${entry.mtimeNs} ${entry.ctimeNs}`,
     isRacy: isRacy || undefined,
     linkId,
-    rest: `${entryTypes.indexOf(type)} ${mode} ${uid} ${gid} ${linkCount} ${device} ${xattrs.join()} ${target}`,
+    rest: packMetadata(entry),
     start,
     end,
   }
@@ -55,27 +51,18 @@ export function itemOf(entry: Entry, { start, end }: Span, isRacy = false): Item
 
 export function entryOf({ path, stamp, linkId, rest }: Item): Entry {
   const [inode = '', size, mtimeNs = '', ctimeNs = ''] = stamp.split(' ')
-  const [type, mode, uid, gid, linkCount, device = '', xattrs, ...target] = rest.split(' ')
-  return {
+  return Object.assign(unpackMetadata(rest), {
     path,
-    type: typeAt(type),
-    mode: Number(mode),
-    uid: Number(uid),
-    gid: Number(gid),
     mtimeNs: BigInt(mtimeNs),
     ctimeNs: BigInt(ctimeNs),
     size: Number(size),
-    target: target.join(' '),
-    device: BigInt(device),
-    xattrs: xattrs ? xattrs.split(',').map(parseXattr) : [],
     inode: BigInt(inode),
-    linkCount: Number(linkCount),
     linkId,
-  }
+  })
 }
 
 export function typeOf({ rest }: Item): Entry['type'] {
-  return typeAt(rest[0])
+  return packedType(rest)
 }
 
 export function inodeOf({ stamp }: Item): bigint {
@@ -91,13 +78,4 @@ export function checkItemCount(count: number): void {
   if (count <= itemsMax) return
   const text = `a backup can hold at most ${itemsMax} files and directories; divide the data among several volumes`
   throw new CodedError('too-large', text)
-}
-
-function typeAt(digit: string | undefined): Entry['type'] {
-  return present(entryTypes[Number(digit)], 'the type of an item')
-}
-
-function parseXattr(text: string): Xattr {
-  const [name = '', value = ''] = text.split(':')
-  return [atob(name), Buffer.from(value, 'base64')]
 }

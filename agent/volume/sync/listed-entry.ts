@@ -1,15 +1,18 @@
 // Stores a scanned entry as compact text, until a pass reads its content.
 
 import type { ScannedEntry } from '../../base/tree-entry.ts'
+import { packMetadata, unpackMetadata } from '../files/packed-metadata.ts'
 import type { IndexEntry } from './index-file.ts'
 
 type Scanned = Omit<ScannedEntry, 'inode' | 'ctimeNs' | 'linkId'>
 
 type Stored = [
-  [path: string, type: Scanned['type'], size: number, linkCount: number, stamp: string | null],
-  [mode: number, uid: number, gid: number, mtimeNs: string, target: string, device: string],
-  [name: string, value: string][],
-  IndexEntry | null,
+  path: string,
+  size: number,
+  mtimeNs: string,
+  stamp: string | null,
+  metadata: string,
+  known: IndexEntry | null,
 ]
 
 export interface ListedEntry extends Scanned {
@@ -18,31 +21,18 @@ export interface ListedEntry extends Scanned {
 }
 
 export function encodeEntry(entry: Scanned, known?: IndexEntry): string {
-  return JSON.stringify([
-    [entry.path, entry.type, entry.size, entry.linkCount, entry.stamp ?? null],
-    [entry.mode, entry.uid, entry.gid, `${entry.mtimeNs}`, entry.target, `${entry.device}`],
-    entry.xattrs.map(([name, value]) => [name, Buffer.from(value).toString('base64')]),
-    known ?? null,
-  ] satisfies Stored)
+  const { path, size, mtimeNs, stamp = null } = entry
+  const stored: Stored = [path, size, `${mtimeNs}`, stamp, packMetadata(entry), known ?? null]
+  return JSON.stringify(stored)
 }
 
 export function decodeEntry(text: string): ListedEntry {
-  const [identity, metadata, xattrs, known]: Stored = JSON.parse(text)
-  const [path, type, size, linkCount, stamp] = identity
-  const [mode, uid, gid, mtimeNs, target, device] = metadata
-  return {
+  const [path, size, mtimeNs, stamp, metadata, known]: Stored = JSON.parse(text)
+  return Object.assign(unpackMetadata(metadata), {
     path,
-    type,
     size,
-    linkCount,
-    stamp: stamp ?? undefined,
-    mode,
-    uid,
-    gid,
     mtimeNs: BigInt(mtimeNs),
-    target,
-    device: BigInt(device),
-    xattrs: xattrs.map(([name, value]) => [name, Buffer.from(value, 'base64')]),
+    stamp: stamp ?? undefined,
     known: known ?? undefined,
-  }
+  })
 }

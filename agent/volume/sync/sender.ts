@@ -1,16 +1,15 @@
 // The primary's side of a round. Passes run beside the containers until few changes are left. The
 // last pass runs in a pause and writes to a local spool, so the pause never waits for the network.
 
-import { closeSync, openSync, statfsSync, unlinkSync } from 'node:fs'
+import { statfsSync } from 'node:fs'
 import { CodedError, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { steadyMs } from '../../../net/linux/clock.ts'
 import { makeRandomBytes } from '../../../net/secure/crypto.ts'
-import { writeFully } from '../../base/tree-files.ts'
 import { isNoSpace } from '../../storage/disk.ts'
 import type { BlockTagger } from '../files/block-tags.ts'
 import { spaceOf } from '../files/free-space.ts'
-import { readPadded } from '../files/tree-reader.ts'
+import { TemporaryFile } from '../files/temporary-file.ts'
 import { isScratchFull } from '../job-messages.ts'
 import type { Job } from '../job-thread.ts'
 import { openTagger } from './blocks.ts'
@@ -33,7 +32,6 @@ const shortPassMs = 100
 /** Passes are repeated while each takes at most this fraction of the time of the one before. */
 const convergence = 0.7
 const pausesMax = 3
-const spoolReadBytes = 256 * 1024
 
 export async function send(input: SendJob, job: Job): Promise<RoundResult> {
   let sender: Sender | undefined
@@ -122,52 +120,41 @@ class Sender {
       // holds the state of one moment, and an empty pause only lets the caller check the volumes.
       const isSettled = attempt > 1 && this.#lastPass.sizeBytes === 0
       const discardPass = this.#index.entries.mark()
-      const path = `${this.#input.stateDirectory}/spool`
-      const fd = openSync(path, 'w+', 0o600)
+      const spool = this.#openSpool()
       try {
-        unlinkSync(path)
         const timeout = await this.#job
-          .paused(() => (isSettled ? undefined : this.#spool(fd)))
+          .paused(() => (isSettled ? undefined : this.#fill(spool)))
           .catch((error: unknown) => {
             if (hasCode(error, 'timeout')) return error
             throw error
           })
         if (timeout === undefined) {
-          await this.#sendSpool(fd)
+          // The stream may still hold a part when the next one is read.
+          for (const part of spool.parts()) await this.#write(Buffer.from(part))
           return undefined
         }
         discardPass()
         if (attempt === pausesMax) return timeout
       } finally {
-        closeSync(fd)
+        spool.close()
       }
       await this.#sendPasses()
     }
   }
 
-  /** A read stream would read ahead, and could still use the descriptor after it has been closed. */
-  async #sendSpool(fd: number): Promise<void> {
-    const { sizeBytes } = this.#lastPass
-    for (let offset = 0; offset < sizeBytes; offset += spoolReadBytes) {
-      const chunk = Buffer.allocUnsafe(Math.min(spoolReadBytes, sizeBytes - offset))
-      readPadded(fd, chunk, offset)
-      await this.#write(chunk)
-    }
-  }
-
-  #spool(fd: number): undefined {
+  #openSpool(): TemporaryFile {
     const { stateDirectory } = this.#input
     // The containers need the disk too, so the spool takes at most a tenth of the free space.
     const limitBytes = Math.floor(spaceOf(statfsSync(stateDirectory)).freeBytes / 10)
-    for (const batch of this.#pass(true)) {
-      if (this.#lastPass.sizeBytes > limitBytes) {
-        throw noSpace(
-          stateDirectory,
-          `they exceed a tenth of the free space, ${formatBytes(limitBytes)}`,
-        )
-      }
-      writeFully(fd, batch)
-    }
+    return new TemporaryFile(stateDirectory, (totalBytes) => {
+      if (totalBytes <= limitBytes) return
+      const why = `they exceed a tenth of the free space, ${formatBytes(limitBytes)}`
+      throw noSpace(stateDirectory, why)
+    })
+  }
+
+  #fill(spool: TemporaryFile): undefined {
+    for (const batch of this.#pass(true)) spool.append(batch)
   }
 
   *#pass(isPaused: boolean): Generator<Buffer> {

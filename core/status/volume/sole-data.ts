@@ -1,12 +1,10 @@
 // Finds the data that exists on only one node. A drain, `leave`, `node rm` and a prune all warn with
 // this list.
 
-import { groupPolicyOf } from '../../control/volume/group-policy.ts'
-import { volumeUses } from '../../control/volume/volume-uses.ts'
+import type { NodeId } from '../../base/id.ts'
 import { hasLeft, type Node, nodeName } from '../../object/node.ts'
-import { backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import { describeVolume } from '../../object/volume/volume.ts'
-import { judgeBackup } from '../../schedule/usable-backup.ts'
+import { judgeBackup, targetNamesOf } from '../../schedule/usable-backup.ts'
 import { successorOf } from '../../schedule/volumes.ts'
 import { allTargets } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
@@ -139,28 +137,28 @@ interface TargetUser {
 }
 
 function targetUsers(view: View, { id, spec }: Node): readonly TargetUser[] {
-  const uses = volumeUses(view)
-  const scheduled = view.all('volume-group').flatMap((group) =>
-    groupPolicyOf(view, group, uses).backups.map(({ name, use }) => ({
+  const usersOf = (name: string, nodeId: NodeId, isLocal: boolean): readonly TargetUser[] =>
+    targetNamesOf(view, { name, nodeId }).map((targetName) => ({
       subject: name,
-      targetName: backupPolicyOf(use.task.serviceLabels).targetName,
-      isLocal: group.primaryId === id || group.lastMove?.fromNodeId === id,
-    })),
-  )
-  const manual = view.all('node').flatMap((node) =>
-    (node.data ?? [])
-      .filter(
-        ({ name, hasBackups }) => hasBackups && !scheduled.some((each) => each.subject === name),
-      )
-      .map(({ name }) => {
-        const labels = uses.find(({ names }) => names.includes(name))?.task.serviceLabels ?? {}
-        return {
-          subject: name,
-          targetName: backupPolicyOf(labels).targetName,
-          isLocal: node.id === id,
-        }
-      }),
-  )
+      targetName,
+      isLocal,
+    }))
+  const scheduled = view
+    .all('volume-group')
+    .flatMap(({ backups, primaryId, lastMove }) =>
+      backups.flatMap(({ name }) =>
+        usersOf(name, primaryId, primaryId === id || lastMove?.fromNodeId === id),
+      ),
+    )
+  const manual = view
+    .all('node')
+    .flatMap((node) =>
+      (node.data ?? [])
+        .filter(
+          ({ name, hasBackups }) => hasBackups && !scheduled.some((each) => each.subject === name),
+        )
+        .flatMap(({ name }) => usersOf(name, node.id, node.id === id)),
+    )
   const { targetName, survey } = view.cluster()?.stateBackup ?? {}
   const isLocal = spec.role === 'manager' || survey?.location.startsWith(`${id}:`) === true
   const state = targetName === undefined ? [] : [{ subject: stateSubject, targetName, isLocal }]
