@@ -138,6 +138,12 @@ export async function isEmptyDirectory(path: string, ignored?: string): Promise<
   return true
 }
 
+export async function hasMoreEntries(path: string, countMax: number): Promise<boolean> {
+  let count = 0
+  for await (const _ of await opendir(path, { bufferSize: 256 })) if (++count > countMax) break
+  return count > countMax
+}
+
 /** Lists a directory and those below it, or returns undefined if there are more than `countMax`. */
 export async function listDirectories(
   root: string,

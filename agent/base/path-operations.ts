@@ -11,6 +11,7 @@ import { placeOfPath } from './data-place.ts'
 import { isLocalData } from './local-data.ts'
 import { containsFile, observeDirectory } from './observe-directory.ts'
 import {
+  hasMoreEntries,
   isEmptyDirectory,
   listBelow,
   listDirectories,
@@ -49,6 +50,7 @@ const operations = {
   placeOfPath,
   readConfined,
   isEmptyDirectory,
+  hasMoreEntries,
   isLocalData,
   containsFile,
   listDirectories,

@@ -13,6 +13,7 @@ import { exchangedIdentity } from '../../../core/object/volume/restored-identity
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
 import { formatNames } from '../../../core/status/wording.ts'
 import type { Clock } from '../../base/clock.ts'
+import { accessPath } from '../../base/path-process.ts'
 import type { VolumeAccess } from '../contracts.ts'
 import type { BackupClient, BackupRequest } from './messages.ts'
 import type { Exchange, Staging } from './staging.ts'
@@ -34,6 +35,9 @@ export interface Destination extends BackupClient, Omit<Exchange, 'identify'> {
   /** The identity that the managers know. */
   readonly known: DataIdentity | undefined
 }
+
+/** An exchange renames each entry of the volume's root, which takes minutes for a million entries. */
+const quickEntriesMax = 100_000
 
 /** Throws `failed-precondition` if the volume is not a safe place for the requested files. */
 export async function inspectDestination(
@@ -57,6 +61,14 @@ export async function inspectDestination(
   }
   if (loss === 'unmounted') {
     const Warning = `The disk of ${describeVolume(name)} is not mounted, so the files go to the file system that contains its mount point. A disk that is mounted there later hides them.`
+    await send({ Warning })
+  }
+  const isCrowded = ([root = '']: readonly string[]): Promise<boolean> =>
+    accessPath('hasMoreEntries', [root, quickEntriesMax], { signal })
+  const isExchangedWhole = content === 'filled' && paths === undefined && tasks.length > 0
+  // Files that cannot be read must not prevent their replacement.
+  if (isExchangedWhole && (await parts.access.open([name], isCrowded, signal).catch(() => false))) {
+    const Warning = `The root of ${describeVolume(name)} has more than ${quickEntriesMax} entries, so its tasks may be stopped for minutes while the files are exchanged. To restore only some files, interrupt this command and use --path.`
     await send({ Warning })
   }
   const isPerNode = tasks.some(({ slot }) => slot === 0)
