@@ -80,8 +80,8 @@ export async function steerUpgrade(call: ClusterRequestContext): Promise<void> {
     const text = `this manager does not have the file with the SHA-256 hash "${sha256}"; upload the file first`
     throw new CodedError('failed-precondition', text)
   }
-  await backend.submit({ type: 'upgrade.change', change })
-  await showUpgrade(call)
+  const { warnings: Warnings } = await backend.submit({ type: 'upgrade.change', change })
+  sendJson(call, 200, { ...upgradeProgress(await readView(call)), Warnings })
 }
 
 function changeOf(view: View, action: string, request: UpgradeRequest): UpgradeChange {

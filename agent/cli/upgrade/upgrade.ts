@@ -12,7 +12,7 @@ import type { OpenAgentFile } from '../../upgrade/files/identify.ts'
 import type { NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
 import { firstNodes, hostnameOf } from './first-nodes.ts'
 import { followFirstNodes, followUpgrade, writeProgress } from './upgrade-output.ts'
@@ -34,7 +34,7 @@ const actions: Readonly<
 }
 
 export async function upgrade(context: CommandContext): Promise<number> {
-  const { api, args, flags } = context
+  const { api, args, flags, io } = context
   const action = actionOf(args, flags)
   if (action === 'show') {
     writeProgress(context, await supported(api.get<UpgradeProgress>('/skep/upgrade')))
@@ -54,7 +54,10 @@ export async function upgrade(context: CommandContext): Promise<number> {
   const isForAll = action === 'start' && request.Nodes.length === 0
   const isInterrupted =
     isForAll && (await upgradeFirstNodes(context, files, body)) === 'interrupted'
-  const progress = await supported(api.post<UpgradeProgress>(`/skep/upgrade/${action}`, { body }))
+  const progress = await supported(
+    api.post<UpgradeProgress & WarningsJson>(`/skep/upgrade/${action}`, { body }),
+  )
+  writeWarnings(io, progress)
   if (isInterrupted) return 130
   if (!flags.isOn('detach')) return await followUpgrade(context, progress, action === 'cancel')
   if (!flags.isOn('quiet')) writeProgress(context, progress)

@@ -4,6 +4,7 @@ import t from 'tap'
 import { clusterMetrics } from '../../../agent/api/skep/cluster-metrics.ts'
 import { delayOf } from '../../../core/alert/rules.ts'
 import { hourMs } from '../../../core/base/time.ts'
+import { changeUpgrade } from '../../../core/command/upgrade.ts'
 import { isNewerBuild } from '../../../core/object/upgrade.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { notesOf } from '../../../core/status/notes.ts'
@@ -459,4 +460,25 @@ t.test('builds are ordered by their version first', async (t) => {
       build.version,
     )
   }
+})
+
+t.test('a return to 0.3.0 warns about its limit if the cluster has backups', async (t) => {
+  const fleet = new Fleet(['m1', 'w1'], (agent) => void (agent.installed = fileOf('0.3.0')))
+  fleet.start([good])
+  fleet.finish()
+  const warningsOf = (change: object, hasBackups = true) => {
+    const { view } = fleet
+    const nodes = view.all('node').map((node) => ({ ...node, data: [{ name: 'db', hasBackups }] }))
+    const all = (kind: string) => (kind === 'node' ? nodes : view.all(kind))
+    const draft = { all, get: view.get.bind(view), cluster: () => view.cluster(), put: () => {} }
+    return changeUpgrade(draft, { change }).warnings
+  }
+  const start = (version: string) => ({
+    type: 'start',
+    files: [fileOf(version)],
+    isDowngradeAllowed: true,
+  })
+  t.match(warningsOf({ type: 'rollback' }), [/Version 0.3.0 .* 600,000 entries/])
+  t.match(warningsOf(start('0.3.0')), [/Version 0.3.0/])
+  t.same([warningsOf({ type: 'rollback' }, false), warningsOf(start('0.4.0'))], [[], []])
 })
