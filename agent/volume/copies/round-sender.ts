@@ -3,6 +3,7 @@
 
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
@@ -39,6 +40,9 @@ const convergence = 0.75
  * round, and both nodes must then read all files again while the tasks are down.
  */
 const stoppingRestMs = 5 * 60_000
+
+/** A stream's header is limited to 4 KiB, and a list of backups must never cost a last round. */
+const headerCharactersMax = 3_000
 
 /** A stopping node waits this long for a copy's node to answer. */
 const answerMsMax = 10_000
@@ -186,7 +190,10 @@ export class RoundSender {
         if (!isOutdated) return result
         throw new CodedError('unavailable', 'the data was restored or emptied during the update')
       }
-      const backups = kind === 'last' && { repositories: names.map(access.repositoriesOf) }
+      const repositories = kind === 'last' ? names.map(access.repositoriesOf) : undefined
+      const isSmall =
+        JSON.stringify([names, identities, repositories]).length <= headerCharactersMax
+      const backups = isSmall && defined({ repositories })
       const stream = await this.#open(nodeId, { purpose: 'round', identities, ...backups })
       try {
         return await sendRound({
