@@ -7,12 +7,7 @@ import { volumeCommand } from '../../object/volume/backup-commands.ts'
 import { restoreFailure, retentionFailure } from '../../object/volume/backup-survey.ts'
 import { type BackupPolicy, backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import type { BackupStatus, VolumeGroup } from '../../object/volume/volume-group.ts'
-import {
-  type BackupVerdict,
-  backupFaults,
-  judgeBackup,
-  mayRestore,
-} from '../../schedule/usable-backup.ts'
+import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
 import { isStopped } from '../../spec/stopped.ts'
 import { checkTarget } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
@@ -201,7 +196,7 @@ function failedJob(
   const dueMs = missedRunMs(schedule, lastMs, context)
   if (error === undefined && dueMs === undefined) return []
   const last =
-    mayRestore(verdict) || verdict.type === 'never'
+    verdict.type === 'usable' || verdict.type === 'never' || verdict.type === 'damaged'
       ? describeLast(job.noun, succeededAtMs, context)
       : `The volume has no usable backup (${backupFaults[verdict.type]}).`
   const node = nameOfNode(view, group.primaryId)

@@ -463,7 +463,9 @@ t.test('builds are ordered by their version first', async (t) => {
 })
 
 t.test('a return to 0.3.0 warns about its limit if the cluster has backups', async (t) => {
-  const fleet = new Fleet(['m1', 'w1'], (agent) => void (agent.installed = fileOf('0.3.0')))
+  const fleet = new Fleet(['m1', 'w1'], (agent) =>
+    Object.assign(agent, { installed: fileOf('0.3.0') }),
+  )
   fleet.start([good])
   fleet.finish()
   const warningsOf = (change: object, hasBackups = true) => {
