@@ -32,6 +32,6 @@ t.test('a backup does not count while a restore cannot read it', async (t) => {
   t.match(await download(), { code: 1, stderr: /damaged/ })
   await awaitProtection('n3', 'none')
   await inTarget('cd "$0"; cp -a good/. app/data')
-  t.has(await download(), { code: 0, stderr: '' })
+  t.match(await download(), { code: 0, stderr: /^Downloaded backup [^\n]*\n$/ })
   await awaitProtection('n3', 'manual backup')
 })
