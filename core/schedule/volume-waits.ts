@@ -24,15 +24,9 @@ import { constraintFor, isDistrustedFor, selectAdvice } from '../spec/trusted-no
 import { heldData } from '../spec/writers.ts'
 import { canSpread } from '../store/replica-sharing.ts'
 import type { View } from '../store/view.ts'
-import {
-  completeCopies,
-  groupOn,
-  hasLastChanges,
-  isNodeLost,
-  nameOfNode,
-  usableCopies,
-} from '../store/volume-groups.ts'
-import { judgeBackup } from './usable-backup.ts'
+import { beforeRestoreText, isCurrent, rankCopies, readyCopies } from '../store/volume-copies.ts'
+import { groupOn, hasLastChanges, isNodeLost, nameOfNode } from '../store/volume-groups.ts'
+import { judgeBackup, mayRestore } from './usable-backup.ts'
 import {
   choosePlaces,
   findAmbiguous,
@@ -246,7 +240,7 @@ function explainRemedies(
   const isAway = view.get('node', place.nodeId)?.status.state !== 'ready'
   const fromCopy = group && isAway ? explainCopy(view, group, wait) : undefined
   if (fromCopy !== undefined) return `${safeAdvice}\n${fromCopy}`
-  const [away] = volumes.flatMap(({ name }) => (group ? completeCopies(view, group, [name]) : []))
+  const [away] = volumes.flatMap(({ name }) => (group ? rankCopies(view, group, [name]) : []))
   const awayAdvice =
     away !== undefined && isNodeLost(view, away.nodeId)
       ? `Otherwise, bring back ${nameOfNode(view, away.nodeId)}, which has a copy.\n`
@@ -256,8 +250,8 @@ function explainRemedies(
     const chosen = choosePlaces(view, task, others) ?? []
     return chosen.length > 0 ? chosen : others
   })
-  const backup = volumes.find(
-    ({ name }) => judgeBackup(view, { name, nodeId: place.nodeId }).type === 'usable',
+  const backup = volumes.find(({ name }) =>
+    mayRestore(judgeBackup(view, { name, nodeId: place.nodeId })),
   )
   if (backup !== undefined && isNodeLost(view, place.nodeId)) {
     return `${safeAdvice}\n${awayAdvice}${precondition}, you can restore the backup on another node, WITHOUT THE CHANGES since that backup, by running "agent volume restore --node ${wait.home} ${shellWord(backup.name)}".`
@@ -277,10 +271,10 @@ function explainCopy(
   const names = wait.volumes.map(({ name }) => name)
   const grouped = names.filter((name) => group.names.includes(name))
   const [best] = [grouped, ...grouped.map((name) => [name])].flatMap((some) =>
-    usableCopies(view, group, some),
+    readyCopies(view, group, some),
   )
   const copy = group.copies.find(({ nodeId }) => nodeId === best?.nodeId)
-  if (copy === undefined) return undefined
+  if (best === undefined || copy === undefined) return undefined
   if (group.failoverSinceMs !== undefined)
     return `Otherwise it starts from a copy after the time in the label ${failoverLabel}.`
   const copied = copiedNames(copy, grouped)
@@ -288,14 +282,15 @@ function explainCopy(
   const changes = hasLastChanges(view, group, copy)
     ? 'which has the last changes'
     : 'WITHOUT THE CHANGES since that copy was updated'
-  const stored = lacking.filter(
-    (name) => judgeBackup(view, { name, nodeId: group.primaryId }).type === 'usable',
+  const stored = lacking.filter((name) =>
+    mayRestore(judgeBackup(view, { name, nodeId: group.primaryId })),
   )
   const lost = lacking.filter((name) => !stored.includes(name))
   const gap = lost.length === 0 ? '' : `, and WITHOUT THE DATA of its ${listVolumes(lost)}`
   const restore = stored.length === 0 ? '' : ` Then restore its ${listVolumes(stored)} there.`
   const holder = nameOfNode(view, copy.nodeId)
-  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${shellWord(holder)}".${restore}`
+  const caveat = isCurrent(best) ? '' : ` That copy ${beforeRestoreText}.`
+  return `${wait.precondition}, you can start the task from the copy on ${holder}, ${changes}${gap}, by running "agent volume mv --force ${shellWord(copied[0] ?? '')} ${shellWord(holder)}".${caveat}${restore}`
 }
 
 /** Returns a text such as "volumes a, b" or "volume a and its directory /srv/b". */

@@ -12,7 +12,7 @@ import type { OpenAgentFile } from '../../upgrade/files/identify.ts'
 import type { NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
 import { firstNodes, hostnameOf, isBefore040 } from './first-nodes.ts'
 import { followFirstNodes, followUpgrade, writeProgress } from './upgrade-output.ts'
@@ -37,7 +37,7 @@ const downgradeText =
   'Versions before 0.4.0 refuse API versions above 1.46, so restart long-running Docker clients afterwards. Their workers have no overlay path to a manager behind NAT, and do not copy pinned images from other workers. With autolock, tasks may wait for "agent unlock".'
 
 export async function upgrade(context: CommandContext): Promise<number> {
-  const { api, args, flags } = context
+  const { api, args, flags, io } = context
   const action = actionOf(args, flags)
   if (action === 'show') {
     writeProgress(context, await supported(api.get<UpgradeProgress>('/skep/upgrade')))
@@ -57,7 +57,10 @@ export async function upgrade(context: CommandContext): Promise<number> {
   const isForAll = action === 'start' && request.Nodes.length === 0
   const isInterrupted =
     isForAll && (await upgradeFirstNodes(context, files, body)) === 'interrupted'
-  const progress = await supported(api.post<UpgradeProgress>(`/skep/upgrade/${action}`, { body }))
+  const progress = await supported(
+    api.post<UpgradeProgress & WarningsJson>(`/skep/upgrade/${action}`, { body }),
+  )
+  writeWarnings(io, progress)
   if (isInterrupted) return 130
   const isBack = ({ From, To }: NodeProgress): boolean =>
     To !== '' && isBefore040(To) && !isBefore040(From)

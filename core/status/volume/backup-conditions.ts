@@ -196,7 +196,7 @@ function failedJob(
   const dueMs = missedRunMs(schedule, lastMs, context)
   if (error === undefined && dueMs === undefined) return []
   const last =
-    verdict.type === 'usable' || verdict.type === 'never'
+    verdict.type === 'usable' || verdict.type === 'never' || verdict.type === 'damaged'
       ? describeLast(job.noun, succeededAtMs, context)
       : `The volume has no usable backup (${backupFaults[verdict.type]}).`
   const node = nameOfNode(view, group.primaryId)

@@ -19,7 +19,8 @@ import { isBypassed } from '../../schedule/outside-data.ts'
 import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/usable-backup.ts'
 import { labelsOfVolume } from '../../spec/lifted-labels.ts'
 import type { View } from '../../store/view.ts'
-import { currentCopies, setAsideOn } from '../../store/volume-data.ts'
+import { isCurrent, rankCopies } from '../../store/volume-copies.ts'
+import { setAsideOn } from '../../store/volume-data.ts'
 import {
   endedBackupsOf,
   groupOn,
@@ -115,14 +116,10 @@ export function protectionOf(
 ): readonly ('copy' | 'backup' | 'manual backup')[] {
   if (isBypassed(view, { name, nodeId })) return []
   const group = groupOn(view, nodeId, [name])
-  const hasCopy = group?.wanted && currentCopies(view, group, name).length > 0
+  const hasCopy = group?.wanted && rankCopies(view, group, [name]).some(isCurrent)
   const copy = hasCopy ? (['copy'] as const) : []
-  const { type, atMs } = judgeBackup(view, { name, nodeId })
-  // The replacement of a node continues the scheduled backups of its predecessor.
-  const isInherited = [view.get('node', nodeId ?? '')?.replacement?.restored, group?.backups].every(
-    (all) => all?.some((each) => each.name === name),
-  )
-  const isManual = atMs === undefined && !isInherited
+  const { type } = judgeBackup(view, { name, nodeId })
+  const isManual = group?.backups.some((each) => each.name === name) !== true
   return type === 'usable' ? [...copy, isManual ? 'manual backup' : 'backup'] : copy
 }
 
@@ -152,7 +149,8 @@ function backupNotes(
         ]),
   ]
   const jobs = [...jobNotes('backup', backup), ...jobNotes('test restore', verify)]
-  if (type === 'usable' || type === 'bypassed' || (type === 'never' && backup)) return jobs
+  const isExplained = (type === 'never' && backup) || (type === 'damaged' && jobs.length > 0)
+  if (type === 'usable' || type === 'bypassed' || isExplained) return jobs
   return [{ Text: backupFaults[type], IsProblem: type === 'unusable-target' }, ...jobs]
 }
 
@@ -213,14 +211,21 @@ export function movingGroup(view: View, name: string, toNodeId: NodeId): VolumeG
  * Describes how far the volume has come on its way to the node. The result does not need the group,
  * which may be removed as soon as its move has ended.
  */
-export function moveJson(view: View, name: string, toNodeId: NodeId): MoveJson {
+export function moveJson(
+  view: View,
+  name: string,
+  toNodeId: NodeId,
+  Progress?: MoveJson['Progress'],
+): MoveJson {
   const To = nodeJson(view, toNodeId)
   const moving = movingGroup(view, name, toNodeId)
   if (moving?.move !== undefined) {
-    const { error } = moving.copies.find(({ nodeId }) => nodeId === toNodeId) ?? {}
+    // An error stays recorded until a round has ended, which can take hours.
+    const isSending = (Progress?.SentBytes ?? 0) > 0
+    const { error } = moving.copies.find(({ nodeId }) => nodeId === toNodeId && !isSending) ?? {}
     const Phase = `${phaseWords[moving.move.phase]}${error === undefined ? '' : `, retrying after an error: ${withNodeNames(view, moving, error)}`}`
     const Message = `The ${describeVolume(name)} is moving to ${To.Hostname}.`
-    return { State: 'moving', To, Phase, Message }
+    return { State: 'moving', To, Phase, Message, ...defined({ Progress }) }
   }
   const group = groupsOf(view, name).find(({ lastMove }) => lastMove?.toNodeId === toNodeId)
   const place = view.get('volume', name)?.places.find(({ nodeId }) => nodeId === toNodeId)
