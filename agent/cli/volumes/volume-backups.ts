@@ -1,6 +1,6 @@
 // Implements `volume backup`, `volume backups`, `volume forget` and `volume restore`.
 
-import { hasCode } from '../../../core/base/error.ts'
+import { hasCode, reasonOf } from '../../../core/base/error.ts'
 import { printableJson, sanitizeText } from '../../../core/base/text.ts'
 import { formatHumanDuration, minuteMs, parseTime } from '../../../core/base/time.ts'
 import { readBytes } from '../../../net/base/streams.ts'
