@@ -5,6 +5,7 @@
 //   sysvinit, OpenRC       a script in /etc/init.d        init-script.ts
 //   other, or a container  no service; the agent runs in the background until it is stopped
 
+import { hasSystemd } from '../base/systemd.ts'
 import {
   callScript,
   hasScript,
@@ -15,7 +16,7 @@ import {
   scriptSocketFlag,
 } from './init-script.ts'
 import { removeExemption } from './needrestart.ts'
-import { hasSystemd, isUnit, type ScriptInit, scriptInit, scriptPid } from './own-service.ts'
+import { isUnit, type ScriptInit, scriptInit, scriptPid } from './own-service.ts'
 import { unitName } from './service-unit.ts'
 import {
   hasUnit,

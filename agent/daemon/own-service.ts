@@ -3,8 +3,8 @@
 import { readFile, rename, writeFile } from 'node:fs/promises'
 import { existsSync, readFileSync } from '../../net/linux/kernel-files.ts'
 import { ignoreAbsent } from '../base/async-files.ts'
-import { runProgram } from '../base/child.ts'
 import { existsSync as existsAtStartup } from '../base/startup-files.ts'
+import { hasSystemd, systemctl } from '../base/systemd.ts'
 import { renewedUnit, unitName, unitPath } from './service-unit.ts'
 
 export type ScriptInit = 'sysvinit' | 'OpenRC'
@@ -13,14 +13,7 @@ export const scriptName = 'skep'
 export const scriptPath = `/etc/init.d/${scriptName}`
 export const pidPath = `/run/${scriptName}.pid`
 export const enabler = '/usr/sbin/update-rc.d'
-/** A slow machine can take more than 5 s to answer a query during its shutdown. */
-const stateMsMax = 15_000
 const reloadMsMax = 90_000
-
-/** Reports whether systemd is the running init system (see sd_booted(3)). */
-export function hasSystemd(): boolean {
-  return existsSync('/run/systemd/system')
-}
 
 let hasScripts: boolean | undefined
 
@@ -107,8 +100,4 @@ export async function renewUnit(): Promise<boolean> {
  */
 export function stopMarkOf(socketPath: string): string {
   return `${socketPath}.stop`
-}
-
-function systemctl(args: readonly string[], timeoutMs = stateMsMax): ReturnType<typeof runProgram> {
-  return runProgram(['systemctl', ...args], { input: '', timeoutMs, isQuiet: true })
 }

@@ -15,8 +15,8 @@ import {
 } from 'node:fs'
 import { dirname, resolve } from 'node:path'
 import { defaultStateDirectory } from '../base/daemon-flags.ts'
+import { hasSystemd } from '../base/systemd.ts'
 import { makeStateDirectory } from '../storage/foreign-files.ts'
-import { hasSystemd } from './own-service.ts'
 import { daemonEnvironment, unitName, unitPath, unitResultPath, unitText } from './service-unit.ts'
 
 const newPath = `${unitPath}.new`

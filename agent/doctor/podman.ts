@@ -10,6 +10,7 @@ import type { Finding } from '../../core/object/node.ts'
 import { inBackground } from '../base/async-files.ts'
 import type { Clock } from '../base/clock.ts'
 import { isListening } from '../base/sockets.ts'
+import { isDockerStopped } from '../base/systemd.ts'
 
 /** A socket-activated Docker responds only when it has started, which the agent does not wait for. */
 const pingMsMax = 5_000
@@ -18,7 +19,7 @@ const checkMs = 10 * minuteMs
 /** Reports whether the socket is Podman's, by its name or else by a header of its response. */
 export async function isPodman(socketPath: string): Promise<boolean> {
   if (basename(await realpath(socketPath).catch(() => '')) === 'podman.sock') return true
-  if (!(await isListening(socketPath))) return false
+  if ((await isDockerStopped(socketPath)) || !(await isListening(socketPath))) return false
   const { HttpClient } = await import('../cli/client/unix-http.ts')
   const client = new HttpClient({ type: 'unix', path: socketPath })
   try {

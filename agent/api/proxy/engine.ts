@@ -17,6 +17,7 @@ import { CodedError, type ErrorCode, reasonOf } from '../../../core/base/error.t
 import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import { dial } from '../../base/sockets.ts'
+import { checkDockerNotStopped } from '../../base/systemd.ts'
 import { pathForEngine } from '../http/version.ts'
 
 /** The versions that an engine reports. */
@@ -172,19 +173,13 @@ export class EngineProxy {
       )
     }
     const headers = [...options.headers]
-    if (typeof target === 'string') {
-      const createConnection = (): Duplex => dial({ path: target, allowHalfOpen: true })
-      return request({ ...options, headers, createConnection })
-    }
     return request({
       ...options,
       headers,
       createConnection: (_options, done) => {
-        const timeout = AbortSignal.timeout(engineTimeoutMs)
-        target.connect(timeout).then(
+        connect(target).then(
           (stream) => done(null, stream),
-          (error: Error) =>
-            done(timeout.aborted ? connectTimeout() : error, undefined as unknown as Duplex),
+          (error: Error) => done(error, undefined as unknown as Duplex),
         )
         return undefined
       },
@@ -245,6 +240,17 @@ export class EngineProxy {
     }
     return this.#known
   }
+}
+
+async function connect(target: string | RemoteEngine): Promise<Duplex> {
+  if (typeof target === 'string') {
+    await checkDockerNotStopped(target)
+    return dial({ path: target, allowHalfOpen: true })
+  }
+  const timeout = AbortSignal.timeout(engineTimeoutMs)
+  return await target.connect(timeout).catch((error: unknown) => {
+    throw timeout.aborted ? connectTimeout() : error
+  })
 }
 
 /** The error has no code, so that `unreachable` adds the name of the node to it. */

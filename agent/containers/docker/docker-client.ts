@@ -9,12 +9,13 @@
 // 93-194 ms and 14 MB.
 
 import { Readable } from 'node:stream'
-import type { Dispatcher, Pool } from 'undici'
+import type { buildConnector, Dispatcher, Pool } from 'undici'
 import { CodedError, type ErrorCode, reasonOf } from '../../../core/base/error.ts'
 import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { describeErrorCode } from '../../../core/base/system-faults.ts'
 import { readPrefix } from '../../../net/base/streams.ts'
 import { apiVersionMin, dockerVersionMax, isOlder } from '../../base/api-version.ts'
+import { checkDockerNotStopped } from '../../base/systemd.ts'
 
 export interface EngineRequest {
   readonly method: 'GET' | 'POST' | 'DELETE'
@@ -300,20 +301,27 @@ async function* readable(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8
 }
 
 async function open(socketPath: string): Promise<Opened> {
-  const [{ default: Pool }, { default: request }] = await Promise.all([
+  const [{ default: Pool }, { default: request }, { default: connectorOf }] = await Promise.all([
     import('undici/lib/dispatcher/pool.js'),
     import('undici/lib/api/api-request.js'),
+    import('undici/lib/core/connect.js'),
   ])
+  const dial = connectorOf({ socketPath })
+  const connect: buildConnector.connector = (options, done) => {
+    checkDockerNotStopped(socketPath)
+      .then(() => dial(options, done))
+      .catch((error: Error) => done(error, null))
+  }
   const origin = 'http://docker'
   return {
     quick: new Pool(origin, {
-      socketPath,
+      connect,
       connections: quickConnectionsMax,
       headersTimeout: quickTimeoutMs,
       bodyTimeout: quickTimeoutMs,
     }),
     slow: new Pool(origin, {
-      socketPath,
+      connect,
       connections: slowConnectionsMax,
       headersTimeout: 0,
       bodyTimeout: 0,
