@@ -52,7 +52,8 @@ export interface Executor {
   /**
    * Starts the container and resolves when it is running, without waiting for a health check.
    * Calling it again returns the same result. On failure, throws an error that has the code
-   * `engine` and the engine's message ("starting container failed: ...").
+   * `engine` and the engine's message ("starting container failed: ..."). The error has the detail
+   * `isGone` if the container or its network has been removed since `prepare`.
    */
   readonly start: (task: Task, signal: AbortSignal, options?: StartOptions) => Promise<Started>
   /**
@@ -303,6 +304,8 @@ export type ExecutorEvent =
   | { readonly type: 'exited'; readonly taskId: TaskId; readonly exit: Exit }
   /** The container exited and was restarted by something other than Skep, such as a user. */
   | { readonly type: 'restarted'; readonly taskId: TaskId; readonly started: Started }
+  /** The running container may have been disconnected from a network. */
+  | { readonly type: 'networksSeen'; readonly taskId: TaskId; readonly started: Started }
   | { readonly type: 'health'; readonly taskId: TaskId; readonly health: ContainerHealth }
   /** The engine's socket has become unreachable. */
   | { readonly type: 'lost'; readonly reason: string }

@@ -10,7 +10,11 @@ import type { HostTable } from '../../core/dispatch/host-table.ts'
 import type { MeshNode, TrustedIds } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
-import type { OperationName, OperationResult } from '../../core/machine/task-driver.ts'
+import {
+  isServing,
+  type OperationName,
+  type OperationResult,
+} from '../../core/machine/task-driver.ts'
 import type {
   ClusterIngressRow,
   RunningTask,
@@ -309,6 +313,10 @@ export class WorkerHost implements TaskControl {
     return this.#options.machine.running()
   }
 
+  servingTaskIds(): readonly TaskId[] {
+    return [...this.#options.machine.drivers.values()].filter(isServing).map(({ task }) => task.id)
+  }
+
   async restart(taskId: TaskId, stop: StopContainer): Promise<boolean> {
     if (!this.#running.has(taskId)) {
       this.#restarts.set(taskId, new RestartRequest(stop))
@@ -480,6 +488,8 @@ export class WorkerHost implements TaskControl {
         this.#devices.adopt(event.taskId)
         this.#options.usage?.started(event.taskId)
         return
+      case 'networksSeen':
+        return this.#dispatch({ ...event, nowMs })
       case 'health': {
         const { taskId, health } = event
         if (this.#health.excuse(taskId, health)) return
@@ -826,9 +836,11 @@ export class WorkerHost implements TaskControl {
 function explainFailure(error: unknown): {
   readonly message: string
   readonly cause?: FailureCause
+  readonly isGone?: boolean
 } {
   if (isDiskFull(error)) return { message: nodeDiskFull(error).message, cause: 'disk-full' }
   const detail = error instanceof CodedError ? error.detail : {}
+  if (detail['isGone'] === true) return { message: reasonOf(error), isGone: true }
   const isExcused = detail['isManagerAway'] === true || detail['isDeviceAbsent'] === true
   return { message: reasonOf(error), ...(isExcused ? { cause: 'machine' } : {}) }
 }

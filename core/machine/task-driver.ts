@@ -84,6 +84,8 @@ export type OperationResult =
       readonly message: string
       readonly isEngineLost: boolean
       readonly cause?: FailureCause
+      /** True if a start has found the container or its network removed, so the program has not run. */
+      readonly isGone?: boolean
     }
 
 /** The part of a task's status that explains a failure. */
@@ -121,9 +123,11 @@ export interface TaskDriver {
   /**
    * True if the node is restarting the task itself because no manager is reachable. The exited
    * container is removed before the restart. Also true if a container that has not started must be
-   * created again (task-network.ts).
+   * created again (task-network.ts, `isGone`).
    */
   readonly isRenewed?: boolean
+  /** True if the container was created again because it was gone. That is tried only once. */
+  readonly wasGone?: boolean
   /**
    * The history of the restarts that this node performed on its own while no manager was reachable.
    */
@@ -143,7 +147,7 @@ export interface TaskDriver {
   readonly isStopExpected?: boolean
   /** True if a client of the API has restarted the container. */
   readonly wasRestarted?: boolean
-  /** The reason why the task must be replaced: its restart has failed, or its device has returned. */
+  /** The reason why the task must be replaced: a failed restart, a returned device or a lost network. */
   readonly restartError?: string
   /** Describes the device that the container lacks, which excuses its exit (device-checks.ts). */
   readonly deviceLoss?: string | undefined
@@ -343,6 +347,8 @@ export function end(driver: TaskDriver, result: OperationResult, nowMs: number):
       if (operation === 'start' && idle.exit !== undefined) return settle(idle, nowMs)
       if (result.isEngineLost) return idle
       if (operation === 'stop' || operation === 'remove') return idle
+      if (result.isGone === true && idle.wasGone !== true && !mustEnd(idle))
+        return { ...idle, isRenewed: true, wasGone: true }
       if (idle.isDetached === true) return settle(fail(idle, detached, nowMs), nowMs)
       return settle(
         fail(idle, { error: result.message, ...defined({ cause: result.cause }) }, nowMs),
@@ -370,6 +376,22 @@ export function restarted(driver: TaskDriver, started: StartedFacts): TaskDriver
   if (!isRunning(driver)) return driver
   const { container, ports, addresses } = started
   return { ...driver, started, status: { ...driver.status, container, ports, addresses } }
+}
+
+/**
+ * Replaces a task whose running container has lost a network, as after `docker network disconnect`. The
+ * container is not connected again, because Docker may then give it another MAC address.
+ */
+export function networksSeen(driver: TaskDriver, started: StartedFacts): TaskDriver {
+  const { container, addresses = [], endpoints = [] } = driver.started ?? driver.status
+  const isKept = ({ networkId }: TaskEndpoint): boolean =>
+    started.endpoints?.some((each) => each.networkId === networkId) === true
+  const isWhole =
+    endpoints.every(isKept) && (addresses.length === 0 || started.addresses.length > 0)
+  if (isWhole || container?.id !== started.container.id || mustEnd(driver)) return driver
+  const error = 'the container was disconnected from one of its networks'
+  if (isReplaceable(driver.task)) return { ...driver, restartError: error }
+  return isEnded(driver.status.state) ? driver : { ...driver, status: { ...driver.status, error } }
 }
 
 /** Handles a change of the health status. `failedCheck` is the latest check, if that check failed. */
@@ -485,9 +507,10 @@ export function adopt(
   // An older agent may have started the container without reporting its storage.
   const { storage } = found.started ?? {}
   const isKnown = storage === undefined || equal(storage, driver.status.storage)
+  const checked = found.started === undefined ? driver : networksSeen(driver, found.started)
   const seen: TaskDriver = {
-    ...driver,
-    status: isKnown ? driver.status : { ...driver.status, storage },
+    ...checked,
+    status: isKnown ? checked.status : { ...checked.status, storage },
     isPrepared: true,
     health: found.health,
     ...defined({ started: found.started, exit: found.exit }),
@@ -654,9 +677,10 @@ export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
     ...fresh,
     isPrepared: false,
     isSeen: true,
-    // A task that has not ended gets a new container only because its network has changed.
+    // A task that has not ended gets a new container only if the old one could not start.
     status: isEnded(driver.status.state) ? restarted : driver.status,
     ...defined({ restarts: driver.restarts }),
+    ...(!isEnded(driver.status.state) && defined({ wasGone: driver.wasGone })),
   }
   // The task may have been told to stop while its container was being removed.
   return isEnded(driver.status.state) ? renewed : settle(renewed, nowMs)

@@ -84,7 +84,8 @@ export type WorkerEvent =
       readonly pid: number
     }
   | {
-      readonly type: 'restarted'
+      /** `networksSeen` describes a running container that may have been disconnected from a network. */
+      readonly type: 'restarted' | 'networksSeen'
       readonly nowMs: number
       readonly taskId: TaskId
       readonly started: StartedFacts

@@ -51,6 +51,7 @@ import {
   isRestartable,
   isRunning,
   listenersSeen,
+  networksSeen,
   newDriver,
   nextStep,
   type OperationName,
@@ -335,6 +336,9 @@ export class WorkerMachine {
         return
       case 'restarted':
         this.#update(event.taskId, (driver) => restarted(driver, event.started))
+        return
+      case 'networksSeen':
+        this.#update(event.taskId, (driver) => networksSeen(driver, event.started))
         return
       case 'restartRequested':
         for (const { task } of this.#driversOf([event.taskId]).filter(isRestartable))

@@ -2,17 +2,20 @@
 //
 //   down --(stream opened)--> up --(stream ended)--> down, wait 0.1 0.2 0.4 ... 2 s, try again
 //
-// Listeners receive `connected` when the stream opens and `lost` when it closes. Events can be
-// missed while the stream is closed, so a listener must list the containers again after
-// `connected`. The stream is filtered to exits, removals and health changes of this node's
-// containers. Without the filter, each run of a health check would wake the agent with three
-// events.
+// Listeners receive `connected` when the stream opens and `lost` when it closes, and again if
+// Docker turns out to be stopped. Events can be missed while the stream is closed, so a listener must
+// list the containers again after `connected`.
+//
+// The stream is filtered to exits, removals, health changes and disconnections.
+// Without the filter, each run of a health check would wake the agent with three events. A filter by
+// label would drop the disconnections, which have no labels.
 
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { type JsonRecord, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { Clock } from '../../base/clock.ts'
+import { dockerStoppedText } from '../../base/systemd.ts'
 import type { ContainerHealth } from '../executor.ts'
 import { parseJsonLines } from '../json-lines.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
@@ -34,6 +37,8 @@ export type EngineEvent =
       readonly containerId: string
       readonly health: ContainerHealth
     }
+  /** Docker also reports this for every container that exits, including those of other programs. */
+  | { readonly type: 'disconnected'; readonly containerId: string }
   | { readonly type: 'lost'; readonly reason: string }
   | { readonly type: 'connected' }
 
@@ -110,16 +115,15 @@ export class EngineEvents {
     // The engine may have been upgraded or reconfigured while the stream was down.
     if (this.#state !== 'up') this.#client.forgetEngine()
     const filters = {
-      type: ['container'],
-      event: ['die', 'destroy', 'health_status'],
-      label: [`${nodeLabel}=${this.#nodeId}`],
+      type: ['container', 'network'],
+      event: ['die', 'destroy', 'health_status', 'disconnect'],
     }
     const query = { since, filters }
     return (await this.#client.stream({ method: 'GET', path: '/events', query }, signal)).body
   }
 
   #down(reason: string): void {
-    if (this.#state === 'down') return
+    if (this.#state === 'down' && (reason !== dockerStoppedText || reason === this.#reason)) return
     this.#state = 'down'
     this.#reason = reason
     this.#log('warn', 'engine.lost', { reason })
@@ -132,6 +136,8 @@ export class EngineEvents {
     const action = text(line['Action'])
     const taskId = asId<TaskId>(attributes[taskLabel] ?? '')
     const containerId = text(actor['ID'])
+    if (action === 'disconnect')
+      this.emit({ type: 'disconnected', containerId: attributes['container'] ?? '' })
     if (attributes[nodeLabel] !== this.#nodeId || taskId === '') return
     if (action === 'die') {
       const exitCode = number(Number(attributes['exitCode']))

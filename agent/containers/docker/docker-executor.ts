@@ -459,8 +459,12 @@ class DockerExecutor {
   }
 
   async #start(task: Task, signal: AbortSignal, options?: StartOptions): Promise<Started> {
-    const id = await this.#idOf(task.id, signal)
-    const before = await this.#mustInspect(task.id, id, signal)
+    // A prune removes the container of a task that waits for its start, and the container's networks.
+    const before = await this.#ignoring('not-found', async () =>
+      this.#mustInspect(task.id, await this.#idOf(task.id, signal), signal),
+    )
+    if (before === undefined) throw missing(task.id, { isGone: true })
+    const { id } = before
     // Docker would restart an exited container, but a task runs only once unless a client restarts it.
     const isAgain = options?.isAgain === true && before.state === 'ended'
     if (before.state !== 'created' && !isAgain) return startedOf(before, this.#overlayOf)
@@ -487,6 +491,7 @@ class DockerExecutor {
         const reason = explainUlimitError(error.message, ulimits) ?? error.message
         throw new CodedError('engine', formatTaskFailure({ type: 'start', reason }), {
           cause: error,
+          detail: { isGone: error.code === 'not-found' },
         })
       }
     }
@@ -609,6 +614,9 @@ class DockerExecutor {
       if (event.type === 'died') queue.push(this.#exitedEvent(event.taskId, event, signal))
       else if (event.type === 'health')
         queue.push({ type: 'health', taskId: event.taskId, health: event.health })
+      else if (event.type === 'disconnected')
+        // If Docker does not respond, the networks are checked when the containers are listed again.
+        this.#checkNetworks(event.containerId, queue.push, signal).catch(() => undefined)
       else if (event.type !== 'destroyed') queue.push(event)
     })
     try {
@@ -616,6 +624,18 @@ class DockerExecutor {
     } finally {
       stop()
     }
+  }
+
+  async #checkNetworks(
+    containerId: string,
+    report: (event: ExecutorEvent) => void,
+    signal: AbortSignal,
+  ): Promise<void> {
+    if (!this.#containerIds.values().some((id) => id === containerId)) return
+    const found = await this.#inspects.run(() => this.#inspect(containerId, signal), signal)
+    if (found?.state !== 'running') return
+    const started = startedOf(found, this.#overlayOf)
+    report({ type: 'networksSeen', taskId: found.taskId, started })
   }
 
   /** Reports whether a container only has the labels of the task's container. */
@@ -773,8 +793,8 @@ function checkNoHostPorts([port]: ContainerConfig['ports']): void {
 
 const neverAborted = new AbortController().signal
 
-function missing(taskId: TaskId): CodedError {
-  return new CodedError('not-found', `task ${taskId} has no container on this node`)
+function missing(taskId: TaskId, detail: CodedError['detail'] = {}): CodedError {
+  return new CodedError('not-found', `task ${taskId} has no container on this node`, { detail })
 }
 
 /**

@@ -14,7 +14,10 @@ import {
   type ContainerFacts,
   end,
   exited,
+  networksSeen,
   newDriver,
+  nextStep,
+  renew,
 } from '../../../core/machine/task-driver.ts'
 import { type WorkerEvent, WorkerMachine, type WorkerMemory } from '../../../core/machine/worker.ts'
 import type { Task } from '../../../core/object/task.ts'
@@ -277,4 +280,48 @@ t.test('an unhealthy task that exits with 0 is not described as a non-zero exit'
     ...machine.step({ type: 'operationEnded', ...at, result: { type: 'stopped' } }),
   ]
   t.match(JSON.stringify(effects), '"task: dockerexec: unhealthy container"')
+})
+
+t.test('a container that is gone before its start is created again, but only once', async (t) => {
+  const { task } = runningTask()
+  const ready = { ...task, status: { state: 'ready', atMs: 0, message: 'prepared' } } as const
+  const gone = {
+    type: 'failed',
+    message: 'no container',
+    isEngineLost: false,
+    isGone: true,
+  } as const
+  const created = adopt(newDriver(ready), { state: 'created', health: 'none' }, 1)
+  const first = end(begin(created, 'start', 2), gone, 3)
+  t.strictSame(nextStep(first), { type: 'run', operation: 'remove' })
+  const renewed = renew(first, 4)
+  t.strictSame(nextStep(renewed), { type: 'run', operation: 'prepare' })
+  const prepared = end(begin(renewed, 'prepare', 5), { type: 'prepared', containerId: 'c' }, 6)
+  t.strictSame(nextStep(prepared), { type: 'run', operation: 'start' })
+  t.equal(end(begin(prepared, 'start', 7), gone, 8).status.state, 'failed')
+})
+
+t.test('a task whose container has lost a network is replaced, unless it runs once', async (t) => {
+  const { task } = runningTask()
+  const container = present(task.status.container, 'a container')
+  const endpoints = [{ networkId: asId<NetworkId>('back'), mac: '', addresses: ['10.0.1.2'] }]
+  const whole = { container, ports: [], addresses: ['10.0.1.2'], endpoints, hasHealthCheck: false }
+  const stored = { ...task, status: { ...task.status, addresses: whole.addresses, endpoints } }
+  const list = (of: Task, started: typeof whole) =>
+    adopt(newDriver(of), { state: 'running', health: 'none', started }, 1)
+  t.equal(nextStep(networksSeen(list(stored, whole), whole)).type, 'none')
+  for (const cut of [
+    { ...whole, endpoints: [] },
+    { ...whole, addresses: [] },
+  ]) {
+    // The second container was disconnected while the agent was not running.
+    for (const driver of [networksSeen(list(stored, whole), cut), list(stored, cut)]) {
+      t.strictSame(nextStep(driver), { type: 'run', operation: 'stop' })
+      const { status } = end(begin(driver, 'stop', 2), { type: 'stopped' }, 3)
+      t.has(status, { state: 'failed', cause: 'machine' })
+    }
+    const job = list({ ...stored, jobIteration: 1 }, cut)
+    t.equal(nextStep(job).type, 'none')
+    t.equal(job.status.error, 'the container was disconnected from one of its networks')
+  }
 })
