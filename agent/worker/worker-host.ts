@@ -165,7 +165,12 @@ export class WorkerHost implements TaskControl {
     this.#options = options
     this.#ends = new ContainerExitWatcher({
       clock: options.clock,
-      onEnd: (taskId, pid) => this.#processEnded(taskId, pid),
+      onEnd: (taskId, pid) => {
+        // No event reports an exit while the engine is away. The DNS sockets would then keep the
+        // container's network namespace alive, with the address that its successor gets.
+        options.overlay.ended(taskId)
+        this.#processEnded(taskId, pid)
+      },
     })
     this.#listeners = new ListenerWatch({
       clock: options.clock,
