@@ -6,6 +6,8 @@
 // refer to (Service.imageIds), and those of the revisions to which stacks would be rolled back. The
 // manager fetches missing images from other nodes, and also the manifests of the images that are in a
 // registry (service-manifests.ts). This file stores no state of its own.
+//
+// Skep cannot keep a prune on Docker's own socket from deleting such an image, so it reports the loss.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -15,7 +17,7 @@ import { namespaceLabel } from '../../core/object/name-scope.ts'
 import { isOnEachNode } from '../../core/object/node-scope.ts'
 import { revisionOf } from '../../core/object/stack-revision.ts'
 import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
-import { type ImageReference, parseImage } from '../../core/spec/image.ts'
+import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { contentOf } from '../../core/store/stack-history.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Clock } from '../base/clock.ts'
@@ -48,6 +50,8 @@ export function createServiceImages(options: {
   const closing = new AbortController()
   const { signal } = closing
   const missedAtMs = new Map<string, number>()
+  /** The needed images that this manager has had. */
+  const seenIds = new Set<string>()
   const manifests = new ServiceManifests(options)
   let cancel: (() => void) | undefined
 
@@ -64,6 +68,16 @@ export function createServiceImages(options: {
       else missedAtMs.set(id, clock.steadyMs())
     }
   }
+  const reportDeleted = async (wanted: ReadonlyMap<string, ImageReference>): Promise<void> => {
+    for (const id of seenIds) if (!wanted.has(id)) seenIds.delete(id)
+    const deleted: string[] = []
+    for (const [id, image] of wanted) {
+      const { digest: _id, ...named } = image
+      if (await images.has(image, signal)) seenIds.add(id)
+      else if (seenIds.has(id)) deleted.push(formatImage(named))
+    }
+    if (deleted.length > 0) log('error', 'image.deleted', { reason: deleted.join(', ') })
+  }
   const look = async (): Promise<void> => {
     const view = options.view()
     if (view === undefined) return options.isManager() ? undefined : images.keep(new Set())
@@ -75,6 +89,7 @@ export function createServiceImages(options: {
     // nodes whose tasks need it.
     const isMetered = view.cluster()?.spec.labels[trafficProfileLabel] === 'metered'
     if (!isMetered) await fetchMissing(wanted)
+    await reportDeleted(wanted)
   }
   /** The nodes are asked only for a digest that a service has, so a new image waits for no node. */
   const askForManifest = async (image: ImageReference, asker: AbortSignal): Promise<void> => {

@@ -142,6 +142,13 @@ export const errorEvents = {
     endsWith: ['hosts.recovered', 'cluster.left'],
   },
   'http.failed': bug('an API request failed unexpectedly'),
+  'image.deleted': {
+    text: 'an image that services need to start or roll back was deleted, for example by "docker image prune", and is in no registry',
+    remedy:
+      'build, push or load the image again; this problem clears when the image is back or no longer needed, or when you restart the agent',
+    // The images are checked every minute, after any transfers.
+    quietMs: 150_000,
+  },
   'ingress.failed': { coveredBy: 'port' },
   'ingress.full': {
     text: 'clients lost connections because a port was full',

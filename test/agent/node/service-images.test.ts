@@ -16,10 +16,11 @@ t.test('images that services and their previous specs use are fetched and kept',
   let [isManager, isOpen] = [true, true]
   const here = new Set([idOf('1')])
   const asked: string[] = []
+  const errors: unknown[] = []
   let kept: ReadonlySet<string> | undefined
   const parts = createServiceImages({
     clock,
-    log: () => undefined,
+    log: (level, _event, fields) => level === 'error' && errors.push(fields?.['reason']),
     isManager: () => isManager,
     view: () =>
       isOpen
@@ -78,6 +79,16 @@ t.test('images that services and their previous specs use are fetched and kept',
   services = [{ imageIds: { 'web:4': idOf('5') }, earlierImageIds: { '0 web:4': idOf('4') } }]
   await look()
   t.same(kept, new Set([idOf('5'), idOf('4')]), 'the build that a rollback restores is kept')
+
+  t.strictSame(errors, [], 'an image that this manager has never had is not reported')
+  here.add(idOf('5'))
+  await look()
+  here.delete(idOf('5'))
+  await look()
+  t.strictSame(errors, ['web:4'], 'an image that a prune has deleted is reported')
+  here.add(idOf('5'))
+  await look()
+  t.equal(errors.length, 1)
 
   isOpen = false
   kept = undefined
