@@ -89,7 +89,7 @@ export const agentCapabilities = {
   'quoted-devices-label': level(5, 'device names with colons or commas'),
   'update-label': level(4, 'automatic image updates'),
 
-  // core/schedule/features.ts says which tasks need these settings, and which runtimes have them.
+  // core/schedule/features.ts says which runtimes announce these, and which tasks need them.
   /** The machine runs 32-bit programs, and the agent pulls the platform that a task names. */
   '32-bit-images': plugin,
   /** As the leader, the node can change the pool, and has the fallback of the default pool. */

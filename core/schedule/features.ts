@@ -1,6 +1,7 @@
 // Lists the container settings that only some nodes support, and decides whether a node supports
 // the settings of a task. To keep a new setting away from released agents, add a row whose
-// `released` list is empty, and a row in core/object/agent-capability.ts.
+// `released` list is empty, and a row in core/object/agent-capability.ts. A capability that no task
+// needs belongs in `announcements` instead.
 //
 // An agent reports the features that released agents lack among its engine's plugins. A released
 // manager relays and stores the plugins, whereas it would drop a new field of the description.
@@ -69,140 +70,6 @@ const features: readonly Feature[] = [
     label: 'copies and backups of volumes',
     key: 'volumes',
     isUsed: ({ serviceLabels }) => wantsGroup(serviceLabels),
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'volume-regrouping',
-    label: 'copies that outlast changes to other volumes',
-    key: 'volumes',
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'data-identity',
-    label: 'the identity of data',
-    key: 'volumes',
-    // A released agent may still run every task.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'selective-restore',
-    label: 'restores of single paths and from other volumes',
-    key: 'volumes',
-    // No task needs it.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'copied-files',
-    label: "copies of the project's writable files",
-    key: 'volumes',
-    // To a task, the copy is an ordinary bind mount.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'cluster-socket',
-    label: "the cluster's API at Docker's socket",
-    key: 'volumes',
-    // A released agent with Docker can run the task. host-paths.ts prefers the other nodes.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'host-access',
-    label: 'commands on the host',
-    key: 'labels',
-    // No task needs it.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'web-ui',
-    label: 'the permanent address of the web UI',
-    key: 'labels',
-    // Only managers need it, and no task does.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'address-pool',
-    label: 'changes of the address pool',
-    key: 'networks',
-    // Only managers need it, and no task does.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'networks-without-tap',
-    label: 'overlay networks without /dev/net/tun',
-    key: 'networks',
-    // The need depends on the node's kernel, so `networkFault` asks for it.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'stopped-mounts',
-    label: 'copies from the mounts of stopped containers',
-    key: 'volumes',
-    // No task needs this in order to run, so `checkCopy` asks for it.
-    isUsed: () => false,
-    runtimes: both,
-    released: ['docker'],
-  },
-  {
-    name: 'early-checks',
-    label: 'early health checks',
-    key: 'healthcheck',
-    // An older agent can run the task, and only checks it later.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'kept-stacks',
-    label: 'keeping a stack after a restore',
-    key: 'deploy',
-    // An older agent can run the task, and takes the restored version.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: 'layer-deltas',
-    label: 'deltas of layers',
-    key: 'image',
-    // Any other node can run the task, and receives whole layers.
-    isUsed: () => false,
-    runtimes: ['embedded'],
-    released: [],
-  },
-  {
-    name: 'port-checks',
-    label: 'checks of the ports on which a task listens',
-    key: 'ports',
-    // An older agent can run the task, and only lacks the diagnosis.
-    isUsed: () => false,
-    runtimes: both,
-    released: [],
-  },
-  {
-    name: '32-bit-images',
-    label: '32-bit images',
-    key: 'platform',
-    // The need depends on the node's architecture, so `hasPlatform` asks for it.
-    isUsed: () => false,
     runtimes: both,
     released: [],
   },
@@ -462,6 +329,25 @@ const features: readonly Feature[] = [
   },
 ]
 
+/** The capabilities that an agent announces although no task needs them, and the runtimes that do so. */
+const announcements: Partial<Record<CapabilityOf<'plugin'>, readonly Runtime[]>> = {
+  '32-bit-images': both,
+  'address-pool': both,
+  'cluster-socket': both,
+  'copied-files': both,
+  'data-identity': both,
+  'early-checks': both,
+  'host-access': both,
+  'kept-stacks': both,
+  'layer-deltas': ['embedded'],
+  'networks-without-tap': both,
+  'port-checks': both,
+  'selective-restore': both,
+  'stopped-mounts': ['embedded'],
+  'volume-regrouping': both,
+  'web-ui': both,
+}
+
 /**
  * Returns the entries that this agent adds to the plugins in its node's description. `machine` is false
  * for each feature that the machine rules out.
@@ -470,13 +356,15 @@ export function reportedFeatures(
   runtime: Runtime,
   machine: Partial<Record<CapabilityOf<'plugin'>, boolean>> = {},
 ): readonly EnginePlugin[] {
-  return features
-    .filter((feature) => feature.released === undefined || machine[feature.name] !== false)
-    .filter(
-      ({ runtimes, released = runtimes }) =>
-        runtimes.includes(runtime) && !released.includes(runtime),
-    )
-    .map(({ name }) => ({ type: featurePluginType, name }))
+  const ruledOut = Object.entries(machine).flatMap(([name, has]) => (has ? [] : name))
+  const needed = features.filter(
+    ({ runtimes, released = runtimes }) =>
+      runtimes.includes(runtime) && !released.includes(runtime),
+  )
+  const announced = Object.entries(announcements).filter(([, all]) => all.includes(runtime))
+  return [...needed.map(({ name }) => name), ...announced.map(([name]) => name)]
+    .filter((name) => !ruledOut.includes(name))
+    .map((name) => ({ type: featurePluginType, name }))
 }
 
 /** Reports whether the task uses a setting that some nodes do not support. */
