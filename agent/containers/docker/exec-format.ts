@@ -20,11 +20,12 @@ export async function explainExecFormat(
 ): Promise<string | undefined> {
   if (state !== 'ended' || exit.error !== undefined) return undefined
   if (!exitCodes.includes(exit.exitCode)) return undefined
+  let reason: string | undefined
   try {
     const path = `/images/${imageId}/json`
     const { Os, Architecture, Variant } = record(await client.call({ method: 'GET', path }, signal))
     const platform = { os: Os, architecture: Architecture, variant: Variant }
-    const reason = explainForeignImage(platformOf({ platform }))
+    reason = explainForeignImage(platformOf({ platform }))
     if (reason === undefined) return undefined
     // An emulated program can fail with the same exit codes.
     const query = logQuery({ stdout: true, stderr: true, follow: false, tail: 1 })
@@ -38,8 +39,10 @@ export async function explainExecFormat(
       }
     }
   } catch (error) {
-    // The explanation is optional. For example, the log driver "none" has no log to read.
     if (!(error instanceof CodedError) || signal.aborted) throw error
+    // Docker responds with this status if the log driver, such as "none", has no log to read.
+    if (reason !== undefined && error.detail['status'] === 501)
+      return `possibly an exec format error, which the log driver does not show: ${reason}`
   }
   return undefined
 }

@@ -58,6 +58,11 @@ t.test('the error of a task names both platforms', async (t) => {
   t.match(await builtIn.mustCli('service', 'ps', 'plain'), /"the image is for linux\/s390x, but/)
 })
 
+t.test('the error names both platforms even if there is no log', async (t) => {
+  for (const error of await errorsOf('mute', '--log-driver=none', 'localhost/app:1', 'true'))
+    t.match(error, /exec format error.*: the image is for linux\/s390x/)
+})
+
 t.test('a program that the node can execute runs, and keeps its own error', async (t) => {
   for (const error of await errorsOf(
     'runs',
