@@ -42,7 +42,7 @@ export class DockerLayers {
     name: string,
     { digest, signal }: { readonly digest?: string | undefined; readonly signal: AbortSignal },
   ): Promise<ExportedImage> {
-    const { id } = await this.#inspect(name, signal)
+    const { id, diffIds } = await this.#inspect(name, signal)
     const path = await this.#newPath()
     const ending = new AbortController()
     const shared = this.#exports.get(id) ?? {
@@ -68,7 +68,10 @@ export class DockerLayers {
       return { source, layers, hasManifest, manifests: chain?.documents ?? [], close }
     } catch (error) {
       close()
-      throw error
+      if (diffIds.length > 0 || !hasCode(error, 'engine')) throw error
+      const text =
+        'Docker cannot export an image without layers; add a file to the image, or push it to a registry'
+      throw new CodedError('engine', text, { cause: error })
     }
   }
 

@@ -47,3 +47,26 @@ for (const line of failures) {
     t.match(asked.at(-1), /^DELETE .*app%3A1$/)
   })
 }
+
+t.test('the failed export of an image without layers names the remedy', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'skep-exchange-'))
+  const engine = createServer((request, response) => {
+    const isExport = request.url?.endsWith('/get')
+    response.writeHead(isExport ? 500 : 200, { 'api-version': '1.44' })
+    response.end(JSON.stringify(isExport ? { message: 'empty export - not implemented' } : {}))
+  }).listen(join(directory, 's'))
+  await once(engine, 'listening')
+  const client = new DockerClient(join(directory, 's'))
+  t.teardown(async () => {
+    await client.close()
+    engine.close()
+    rmSync(directory, { recursive: true })
+  })
+  const images = createDockerImageExchange(client, { disk: realDisk, directory })
+  await t.rejects(
+    images.export(present(parseImage('app:1'), 'an image'), AbortSignal.timeout(30_000)),
+    {
+      message: /without layers; add a file/,
+    },
+  )
+})
