@@ -6,12 +6,14 @@
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
+import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import type {
-  MachineState,
-  NetworkDescription,
-  NodeDescription,
-  PathReport,
+import {
+  type MachineState,
+  type NetworkDescription,
+  type NodeDescription,
+  type PathReport,
+  survivingTasksMax,
 } from '../../core/object/node.ts'
 import type { UnansweredTask } from '../../core/object/port-check.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
@@ -47,6 +49,8 @@ export interface DescriptionKeeperOptions {
   readonly paths?: () => PathReport
   /** Returns the state of this node's floating addresses. */
   readonly floating?: () => NodeDescription['floating']
+  /** Returns the tasks that serve. The kernel reports their exits even while the engine is away. */
+  readonly servingTaskIds?: () => readonly TaskId[]
   /** Returns the port for peer connections, once the node is listening. */
   readonly listenPort: () => number | undefined
   /** Called when the description has changed. */
@@ -83,6 +87,8 @@ export class DescriptionKeeper {
   /** The last queued query to the engine. Queries run one at a time. */
   #lastQuestion: Promise<void> = Promise.resolve()
   #fault: string | undefined
+  #survivingTaskIds: readonly TaskId[] = []
+  #lossReason = ''
   #network: NetworkDescription | undefined
   #isNetworkUnread = false
   #machine: MachineState | undefined
@@ -123,6 +129,7 @@ export class DescriptionKeeper {
       network: this.#network,
       ...defined({ paths: this.#options.paths?.() }),
       ...this.#ports,
+      ...(this.#survivingTaskIds.length > 0 && { survivingTaskIds: this.#survivingTaskIds }),
       ...defined({ floating: this.#options.floating?.() }),
     }
     return { description, fault: this.#fault }
@@ -179,11 +186,18 @@ export class DescriptionKeeper {
    * a delay, because the engine may just be restarting while its containers keep running.
    */
   engineLost(reason: string): void {
-    const { clock, onChange } = this.#options
-    this.#cancelFault ??= clock.after(engineMsMax, () => {
-      this.#fault = `the container engine is not responding: ${reason}`
-      onChange()
-    })
+    this.#lossReason = reason
+    this.#cancelFault ??= this.#options.clock.after(engineMsMax, () => this.#followFault())
+  }
+
+  /** Reports the fault and the tasks that survive it, until the engine is found. */
+  #followFault(): void {
+    const { clock, servingTaskIds, onChange } = this.#options
+    const before = [this.#fault, this.#survivingTaskIds]
+    this.#fault = `the container engine is not responding: ${this.#lossReason}`
+    this.#survivingTaskIds = servingTaskIds?.().slice(0, survivingTasksMax) ?? []
+    this.#cancelFault = clock.after(machineCheckMs, () => this.#followFault())
+    if (!equal(before, [this.#fault, this.#survivingTaskIds])) onChange()
   }
 
   /**
@@ -280,6 +294,7 @@ export class DescriptionKeeper {
         }
         const isChanged = this.#fault !== undefined || !equal(this.#engine, next)
         this.#fault = undefined
+        this.#survivingTaskIds = []
         this.#engine = next
         if (isChanged) onChange()
         void this.hardware.refresh()

@@ -171,6 +171,7 @@ export class NodeWorker {
       readNetwork: () => readNetwork(parts.identity()),
       ports: () => traffic.status(),
       unansweredTasks: () => traffic.failures().unanswered,
+      servingTaskIds: () => this.host.servingTaskIds(),
       paths: () => this.paths.report,
       machine: options.machine,
       watchMachine: options.watchMachine,

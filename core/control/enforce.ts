@@ -10,6 +10,7 @@ import { defined } from '../base/defined.ts'
 import type { ServiceId } from '../base/id.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
+import { survivorsOf } from '../object/node.ts'
 import { isOneOff } from '../object/one-off.ts'
 import type { Service } from '../object/service.ts'
 import { isUp, isWaitingVersion, isWanted, type Task } from '../object/task.ts'
@@ -23,7 +24,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { mustLeave } from '../spec/trusted-nodes.ts'
 import { groupOn } from '../store/volume-groups.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
-import { keptUntilMs } from './dropouts.ts'
+import { isIrreplaceable, keptUntilMs, survivorCheckMs } from './dropouts.ts'
 import { putTask } from './new-tasks.ts'
 import { isUnschedulable, putShutdown, slotsOf, type TaskSlot, unendedOf } from './slots.ts'
 import { groupsOfStack } from './stack-home.ts'
@@ -118,6 +119,11 @@ export function orphanLost(pass: ControlPass, serviceId: ServiceId): void {
       service && node && isUp(task) ? keptUntilMs(pass.draft, service, node) : -Infinity
     if (pass.draft.nowMs < keptMs) {
       pass.wake(keptMs)
+      continue
+    }
+    const isSurvivor = node !== undefined && isUp(task) && survivorsOf(node).includes(task.id)
+    if (isSurvivor && isIrreplaceable(pass.draft, task)) {
+      pass.wake(pass.draft.nowMs + survivorCheckMs)
       continue
     }
     if (node !== undefined && isLeased(task)) {

@@ -8,7 +8,7 @@ import { supports } from '../object/agent-capability.ts'
 import { trustedNodesOf } from '../object/cluster.ts'
 import { ingressOverrides } from '../object/ingress-labels.ts'
 import { nodeNetworkOf } from '../object/network.ts'
-import type { Node } from '../object/node.ts'
+import { isCutOff, type Node } from '../object/node.ts'
 import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
 import { mayAffectHosts } from '../proxy-labels/foreign-routes.ts'
@@ -142,7 +142,7 @@ function commonChange(view: View, applied: readonly Applied[]): MeshChange {
     } else if (object?.kind === 'node') {
       const [was, is] = [nodeOf(before), nodeOf(after)]
       const hasMoved = was === undefined || is === undefined || !equal(meshNode(was), meshNode(is))
-      if (!hasMoved && was.status.state === is.status.state) continue
+      if (!hasMoved && was.status.state === is.status.state && is.status.state !== 'down') continue
       for (const task of view.tasksOfNode(object.id)) touched.set(task.id, task.serviceId)
     }
   }
@@ -205,11 +205,11 @@ type AssignedTask = Task & { readonly nodeId: NodeId }
 
 /**
  * Reports whether a task should receive traffic. It must be running, healthy, not shutting down,
- * and on a node that is not down.
+ * and not cut off.
  */
 function isServingTask(view: View, task: Task | TaskId): task is AssignedTask {
   if (typeof task === 'string' || task.nodeId === undefined || !isUp(task)) return false
-  return view.get('node', task.nodeId)?.status.state !== 'down'
+  return !isCutOff(view.get('node', task.nodeId), task.id)
 }
 
 function meshTask(task: AssignedTask): MeshTask {

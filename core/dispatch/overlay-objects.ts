@@ -19,7 +19,7 @@ import {
   resolvesToContainers,
 } from '../object/name-scope.ts'
 import { mtuOption, type Network } from '../object/network.ts'
-import type { NetworkDescription, Node } from '../object/node.ts'
+import { isCutOff, type NetworkDescription, type Node, survivorsOf } from '../object/node.ts'
 import { isLocalNetwork } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isStarted, mayRun, shownSlot, type Task, taskName } from '../object/task.ts'
@@ -59,7 +59,7 @@ export function overlayNodeOf(view: View, node: Node): OverlayNode {
     key: node.keys.worker,
     hasAes: network?.hasAes ?? false,
     isManager: node.spec.role === 'manager' && node.managerAddress !== undefined,
-    isDown: node.status.state === 'down',
+    isDown: node.status.state === 'down' && survivorsOf(node).length === 0,
     ...(isMetered ? { isMetered } : {}),
   }
 }
@@ -142,8 +142,8 @@ function taskEndpoint(
  * Reports whether new connections may go to a task on this node. A restarting agent forwards no
  * overlay traffic, so other replicas are preferred. If there are none, clients wait for the agent.
  */
-function getsConnections(view: View, node: Node, { serviceId }: Task): boolean {
-  if (!isRestarting(node)) return node.status.state !== 'down'
+function getsConnections(view: View, node: Node, { id, serviceId }: Task): boolean {
+  if (!isRestarting(node)) return !isCutOff(node, id)
   const isAvailable = ({ nodeId, status, desiredState }: Task): boolean =>
     status.state === 'running' &&
     desiredState === 'running' &&

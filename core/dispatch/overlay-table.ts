@@ -13,6 +13,7 @@ import { equal } from '../base/equal.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
 import { Groups } from '../base/maps.ts'
 import { isRestarting } from '../object/agent-restart.ts'
+import { type Node, survivorsOf } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { timingOf } from '../object/traffic-profile.ts'
 import type { Applied } from '../store/change.ts'
@@ -62,8 +63,8 @@ export class OverlayTable {
    * about these relays, and the relays are told about every node that shares a network with another.
    */
   readonly #relays = new Set<NodeId>()
-  /** The nodes whose agents are restarting. */
-  readonly #restarting = new Set<NodeId>()
+  /** The nodes on which only some endpoints may serve, because their agent or engine is away. */
+  readonly #impaired = new Set<NodeId>()
   readonly #memberships = new Map<NodeId, Set<NetworkId>>()
   /** For each node with a session, the other nodes that it has been told about. */
   readonly #sent = new Map<NodeId, Map<NodeId, OverlayNode>>()
@@ -75,7 +76,7 @@ export class OverlayTable {
   constructor(view: View) {
     this.#view = view
     for (const node of view.all('node')) this.#setNode(node.id, overlayNodeOf(view, node))
-    for (const { id } of view.all('node').filter(isRestarting)) this.#restarting.add(id)
+    for (const { id } of view.all('node').filter(isImpaired)) this.#impaired.add(id)
     for (const network of view.all('network'))
       this.#entry(network.id).network = overlayNetworkOf(network)
     const deltas = new Map<NetworkId, Delta>()
@@ -133,9 +134,9 @@ export class OverlayTable {
   ): void {
     const node = this.#view.get('node', id)
     const had = this.#nodes.get(id)
-    const wasRestarting = this.#restarting.delete(id)
-    if (node !== undefined && isRestarting(node)) this.#restarting.add(id)
-    if (wasRestarting !== this.#restarting.has(id)) this.#touchEndpoints(id, changes.deltas)
+    const wasImpaired = this.#impaired.delete(id)
+    if (node !== undefined && isImpaired(node)) this.#impaired.add(id)
+    if (wasImpaired || this.#impaired.has(id)) this.#touchEndpoints(id, changes.deltas)
     if (node === undefined) {
       this.#setNode(id, undefined)
       this.#sent.delete(id)
@@ -531,4 +532,8 @@ function split<Id extends string, Item>(
     else set.push(item)
   }
   return [set, removed]
+}
+
+function isImpaired(node: Node): boolean {
+  return isRestarting(node) || survivorsOf(node).length > 0
 }

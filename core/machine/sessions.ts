@@ -26,6 +26,7 @@ import {
   nodeName,
   shutDownMessage,
   silentMessage,
+  survivorsOf,
 } from '../object/node.ts'
 import { isEnded, type Task, type TaskReport } from '../object/task.ts'
 import { timingOf } from '../object/traffic-profile.ts'
@@ -94,7 +95,7 @@ export class Sessions {
   }
 
   /**
-   * Called when this manager becomes the leader. Every node that was ready or unknown gets a fresh
+   * Called when this manager becomes the leader. Every node that may run tasks gets a fresh
    * grace period to open a session. A node that is restarting gets a fresh grace period for the
    * restart, because the previous leader's clock may have been very inaccurate.
    */
@@ -104,7 +105,9 @@ export class Sessions {
     this.#assigner.begin(nowMs)
     const watched = store.newest
       .all('node')
-      .filter((node) => node.status.state === 'ready' || node.status.state === 'unknown')
+      .filter(
+        (node) => ['ready', 'unknown'].includes(node.status.state) || survivorsOf(node).length > 0,
+      )
       .filter((node) => node.memberId !== raft.id)
     const restarting = store.newest.all('node').filter(isRestarting)
     const isRestored =

@@ -2,7 +2,7 @@
 // the `description`, and the managers maintain the `status`.
 
 import { parseBug } from '../base/bugs.ts'
-import type { CredentialId, NodeId } from '../base/id.ts'
+import type { CredentialId, NodeId, TaskId } from '../base/id.ts'
 import { hourMs } from '../base/time.ts'
 import type { FloatingReport } from './floating-address.ts'
 import type { Labels, Meta } from './meta.ts'
@@ -239,6 +239,8 @@ export interface NodeDescription {
   readonly unreachableNodes?: readonly NodeId[]
   /** The containers that run where only a task should. Absent if there are none. */
   readonly secondWriters?: readonly SecondWriter[]
+  /** The tasks that still serve although the node's engine is away. Absent if there are none. */
+  readonly survivingTaskIds?: readonly TaskId[]
   /** The published ports on which the node cannot listen. Absent if there are none. */
   readonly deafPorts?: readonly UnavailablePort[]
   /** The tasks, on any node, that do not answer this node's proxy. Absent if there are none. */
@@ -268,6 +270,24 @@ export interface NodeDescription {
   readonly paths?: PathReport
   /** Absent if the agent is too old to upgrade itself. */
   readonly executable?: ExecutableReport
+}
+
+/** Docker runs far fewer containers on one machine. Further tasks would count as lost. */
+export const survivingTasksMax = 500
+
+/** Reports whether a node is connected but has itself reported that it cannot run tasks. */
+export function hasFault({ status }: Pick<Node, 'status'>): boolean {
+  return status.state === 'down' && status.downAtMs === undefined
+}
+
+/** Returns the tasks that still serve on a node that is down only because its engine is away. */
+export function survivorsOf(node: Node): readonly TaskId[] {
+  return (hasFault(node) && node.description?.survivingTaskIds) || []
+}
+
+/** Reports whether a task that was last reported as running is out of reach, because its node is down. */
+export function isCutOff(node: Node | undefined, id: TaskId): boolean {
+  return node?.status.state === 'down' && !survivorsOf(node).includes(id)
 }
 
 /** `agent status` mentions a dropout for this long. A dropout within this time continues a series. */

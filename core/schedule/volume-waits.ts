@@ -3,7 +3,7 @@
 import { asId, type NodeId } from '../base/id.ts'
 import { shellWord } from '../base/shell-word.ts'
 import { isRestarting } from '../object/agent-restart.ts'
-import { type Node, nodeName } from '../object/node.ts'
+import { hasFault, type Node, nodeName } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import { isOneOff } from '../object/one-off.ts'
 import type { Task } from '../object/task.ts'
@@ -179,6 +179,9 @@ function explainPlace(
   }
   if (isRestarting(node)) {
     return `waits for ${name} (restarting), ${which}. The task starts automatically when the agent of ${name} is running again.`
+  }
+  if (hasFault(node)) {
+    return `waits for ${name} (down), ${which}. The task starts automatically when the container engine of ${name} is running again.`
   }
   const { state } = node.status
   if (state !== 'ready') {

@@ -4,6 +4,7 @@ import { nodesOfAny } from '../control/absence.ts'
 import { notRestartedMessage } from '../object/agent-restart.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import {
+  hasFault,
   hasLeft,
   type Node,
   nodeName,
@@ -72,11 +73,6 @@ export function isUnexpectedlyDown(node: Node): boolean {
 
 export function downSinceMs({ status, updatedAtMs }: Node): number {
   return status.downAtMs ?? updatedAtMs
-}
-
-/** Reports whether a node is reachable but has itself reported that it cannot run tasks. */
-function hasFault({ status }: Node): boolean {
-  return status.state === 'down' && status.downAtMs === undefined
 }
 
 /** Maps the nodes of each global service that has no node left to the name of its stack, or else its own. */

@@ -10,7 +10,7 @@ import { isUnderWay, updateConfigOf } from '../control/update-settings.ts'
 import { isWithheldOn, serviceOn } from '../control/version/node-version.ts'
 import { slotStateOf } from '../control/version/slot-state.ts'
 import { fullRestart } from '../object/defaults.ts'
-import { isAvailable, nodeName } from '../object/node.ts'
+import { isAvailable, type Node, nodeName, survivorsOf } from '../object/node.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { isUp, isWanted, type Task } from '../object/task.ts'
@@ -125,7 +125,11 @@ function wantedCountOf({ view, service, skipped }: Subject, slots: readonly Task
 }
 
 function isServing(view: View, task: Task): boolean {
-  return isUp(task) && view.get('node', task.nodeId ?? '')?.status.state === 'ready'
+  return isUp(task) && isReachable(view.get('node', task.nodeId ?? ''), task)
+}
+
+function isReachable(node: Node | undefined, { id }: Task): boolean {
+  return node !== undefined && (node.status.state === 'ready' || survivorsOf(node).includes(id))
 }
 
 function deviationOf(subject: Subject, slot: TaskSlot): Deviation | undefined {
@@ -141,7 +145,7 @@ function deviationOf(subject: Subject, slot: TaskSlot): Deviation | undefined {
   if (hasExited && slotStateOf(view, service, slot, nowMs).type === 'proved') return undefined
   if (active.length === 0) return { text: `${name} has stopped and has not been replaced` }
   const node = view.get('node', task.nodeId ?? '')
-  if (task.nodeId !== undefined && node?.status.state !== 'ready') {
+  if (task.nodeId !== undefined && !isReachable(node, task)) {
     const where = node === undefined ? 'a removed node' : nodeName(node)
     const text = `${shortName(task)} is assigned to ${where}, which is not available`
     return { text, lostNodeId: task.nodeId }

@@ -3,7 +3,7 @@
 import { nodesOfAny } from '../control/absence.ts'
 import { hasCompleted, slotsOf } from '../control/slots.ts'
 import { isDueOn, offeredOn } from '../control/version/node-version.ts'
-import { isAvailable } from '../object/node.ts'
+import { isAvailable, isCutOff } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
@@ -24,8 +24,7 @@ export function countTasks(view: View, service: Service): ServiceCounts {
       if (state === 'complete' && !isOwed(view, service, task.nodeId)) completed++
     }
     // The controllers normally end the tasks of a lost node, but a bug may have stopped them.
-    if (state === 'running' && view.get('node', task.nodeId ?? '')?.status.state !== 'down')
-      running++
+    if (state === 'running' && !isCutOff(view.get('node', task.nodeId ?? ''), task.id)) running++
     const isAwaited = task.desiredState === 'complete' && state !== 'complete'
     if (task.desiredState === 'running' || isAwaited) desiredGlobal++
   }

@@ -18,7 +18,7 @@
 
 import { formatIp, hostMac, parseIp, parseNodeAddress } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { NodeId } from '../../core/base/id.ts'
+import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import { estimateSize } from '../../core/base/size.ts'
 import { sanitizeText } from '../../core/base/text.ts'
@@ -51,6 +51,7 @@ import {
   pathKinds,
   reportedPaths,
   surroundingsMax,
+  survivingTasksMax,
   type UnavailablePort,
   unavailablePortsMax,
   unreachableNodesMax,
@@ -421,6 +422,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   outsideAddresses: optional(readOutsideAddresses),
   unreachableNodes: optional(list(id<NodeId>, unreachableNodesMax, 'node')),
   secondWriters: optional(secondWriters),
+  survivingTaskIds: optional(list(id<TaskId>, survivingTasksMax, 'task')),
   deafPorts: optional(list(unavailablePort, unavailablePortsMax)),
   unansweredTasks: optional(unansweredTasks),
   missingAddresses: optional(ipAddresses(missingAddressesMax)),

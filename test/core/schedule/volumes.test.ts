@@ -142,7 +142,7 @@ function placeOf(store: Store, id: string): string {
 t.test(
   'a task is scheduled on the node of its volumes, or is pending with an explanation',
   async (t) => {
-    const away = { status: { state: 'down' } } as const
+    const away = { status: { state: 'down', downAtMs: 0 } } as const
     const drained = { spec: { labels: {}, role: 'worker', availability: 'drain' } } as const
     const rows: readonly {
       readonly name: string
