@@ -81,7 +81,7 @@ export class Oracle {
     this.#lastStepMs = this.#world.nowMs + ('forS' in step ? step.forS * 1_000 : 0)
     if (!isAccepted) return
     const outage = { fromMs: this.#world.nowMs, toMs: this.#lastStepMs }
-    if ('forS' in step && step.do !== 'pause')
+    if ('forS' in step)
       for (const node of 'node' in step ? [step.node] : this.#world.nodes)
         this.#outages.set(node, outage)
     this.#hasSeenFlaw ||= 'flaw' in step
@@ -283,7 +283,7 @@ export class Oracle {
       ) ||
       (version.number < last.number && (returnSinceMs > 0 || this.#hasSeenFlaw))
     const isOpen = nowMs < (this.#openAtMs.get(node) ?? -Infinity) + 60_000
-    // A box that has lost its power or its link after its admission finishes when it returns.
+    // A box that has lost its power or its link, or was paused, after its admission finishes when it returns.
     const { fromMs = 0, toMs = 0 } = this.#outages.get(node) ?? {}
     const isInterrupted =
       nowMs < toMs + 200_000 && fromMs < Math.max(sinceMs, this.#openAtMs.get(node) ?? 0) + 200_000
