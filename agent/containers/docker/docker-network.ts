@@ -18,7 +18,7 @@ import { type JsonRecord, list, record, text, texts } from '../../../core/base/l
 import type { LanPlace, LanSettings } from '../../../core/object/lan.ts'
 import { lanDriver, lanSideOf, parentOption } from '../../../core/object/lan.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
-import { Netlink } from '../../../net/linux/netlink/netlink.ts'
+import { withNetlink } from '../../../net/linux/netlink/netlink.ts'
 import { compareVersions } from '../../base/api-version.ts'
 import type { Forwarding } from '../../firewall/forwarding.ts'
 import type { NetworkPlan } from '../executor.ts'
@@ -424,14 +424,11 @@ function addressOf({ subnet, gateway }: NetworkPlan['subnets'][number]): string 
  * skipped, because the overlay code must recreate it first.
  */
 function addAddresses(bridge: string, addresses: readonly string[]): boolean {
-  const netlink = new Netlink()
-  try {
+  return withNetlink((netlink) => {
     const index = netlink.link(bridge)?.index
     if (index === undefined) return false
     return addresses.filter((cidr) => netlink.ensureAddress({ index, cidr })).length > 0
-  } finally {
-    netlink.close()
-  }
+  })
 }
 
 function gatewayOf(
