@@ -357,7 +357,7 @@ export function reportedFeatures(
   runtime: Runtime,
   machine: Partial<Record<CapabilityOf<'plugin'>, boolean>> = {},
 ): readonly EnginePlugin[] {
-  const ruledOut = Object.entries(machine).flatMap(([name, has]) => (has ? [] : name))
+  const ruledOut = Object.entries(machine).flatMap(([name, has]) => (has === false ? name : []))
   const needed = features.filter(
     ({ runtimes, released = runtimes }) =>
       runtimes.includes(runtime) && !released.includes(runtime),
