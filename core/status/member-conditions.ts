@@ -28,9 +28,9 @@ export function findMemberConditions(
   // upgrade-conditions.ts has one entry for a whole batch.
   const upgrade = view.get('upgrade', upgradeId)
   const batch = unknown.filter((node) => isRestarting(node) && trialOf(upgrade, node.id))
-  const voters = votersOf(view, context)
+  const voterIds = votersOf(view, context).map(({ id }) => id)
   const isMidway = (node: Node): boolean =>
-    node.spec.role === 'manager' ? !voters.includes(node) : node.memberId !== undefined
+    node.spec.role === 'manager' ? !voterIds.includes(node.id) : node.memberId !== undefined
   const needingLeader = [
     ...inService.filter(hasLeft).map(nodeLeft),
     ...nodes.flatMap((node) => replacing(view, node)),

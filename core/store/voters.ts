@@ -33,9 +33,11 @@ export function countManagers(
   voting: Voting,
   isComing: (node: Node) => boolean = () => false,
 ): { readonly count: number; readonly remark: string } {
-  const voters = votersOf(view, voting)
+  const voterIds = votersOf(view, voting).map(({ id }) => id)
   const managers = view.all('node').filter(({ spec }) => spec.role === 'manager')
-  const names = managers.filter((node) => !voters.includes(node) && !isComing(node)).map(nodeName)
+  const names = managers
+    .filter((node) => !voterIds.includes(node.id) && !isComing(node))
+    .map(nodeName)
   const remark = ` Managers whose promotion has not finished do not count: ${names.join(', ')}.`
   return { count: managers.length - names.length, remark: names.length === 0 ? '' : remark }
 }

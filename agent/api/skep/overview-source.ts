@@ -229,8 +229,9 @@ function withMachineOf(view: View, own: Node, fresh: Node): View {
   const { fullDisk: _disk, findings: _findings, ...lasting } = own.description
   const { fullDisk, findings } = fresh.description ?? {}
   const description = { ...lasting, ...(fullDisk && { fullDisk }), ...(findings && { findings }) }
+  const examined = { ...own, description }
   const all = (kind: Parameters<View['all']>[0]) =>
-    view.all(kind).map((object) => (object === own ? { ...own, description } : object))
+    view.all(kind).map((object) => (object === own ? examined : object))
   return { ...view, all: all as View['all'] }
 }
 

@@ -192,7 +192,7 @@ function blockage(context: UpgradeContext): Upgrade['blocked'] {
     node.memberId !== undefined &&
     (isReachable(node.memberId)
       ? node.description?.executable?.attempt?.state === 'trial'
-      : voters.includes(node))
+      : voters.some(({ id }) => id === node.id))
   const nodeIds = view
     .all('node')
     .filter(isMissing)
