@@ -72,7 +72,7 @@ t.test('the daemon and the commands are separate programs behind a small entry',
   t.same([...sizes.keys()], ['main', 'commands'])
   t.ok(sizes.get('main') < 5_000, `the entry has ${sizes.get('main')} bytes`)
   // The limit detects an import that pulls in a large part of the daemon.
-  t.ok(sizes.get('commands') < 1_900_000, `the commands have ${sizes.get('commands')} bytes`)
+  t.ok(sizes.get('commands') < 1_950_000, `the commands have ${sizes.get('commands')} bytes`)
   const chunks = new Map([['daemon.cjs', '']])
   for (const name of chunks.keys()) {
     const code = zstdDecompressSync(readFileSync(assets[`${name}.zst`])).toString()

@@ -1,0 +1,21 @@
+// A node whose engine is away is down, but names the tasks that still serve. Such a task keeps its traffic
+// for as long as no replacement could run.
+
+import type { Task } from '../object/task.ts'
+import { filters } from '../schedule/filters.ts'
+import { usageOf } from '../schedule/node-usage.ts'
+import { decideRestart } from '../schedule/restart-policy.ts'
+import type { Draft } from '../store/draft.ts'
+
+/** A change of another node can make room for a replacement, and wakes no controller of this task. */
+export const survivorCheckMs = 15_000
+
+/** Reports whether no replacement would run if the task of a node that is down were given up. */
+export function isIrreplaceable(draft: Draft, task: Task): boolean {
+  const lost = { ...task, status: { ...task.status, state: 'orphaned' } } as const
+  if (task.slot === 0 || !decideRestart(lost, draft.nowMs).isAllowed) return true
+  return !draft.all('node').some((node) => {
+    const usage = usageOf(draft, node)
+    return filters.every(({ passes }) => passes(usage, task, draft))
+  })
+}
