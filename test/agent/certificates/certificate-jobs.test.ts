@@ -124,7 +124,12 @@ class Manager {
 
   /** Waits in real time until the condition holds. */
   async until(what: string, isSo: () => boolean): Promise<void> {
-    const describe = (): string => [...this.commands, ...this.lines].join('\n')
+    const describe = (): string =>
+      [
+        ...this.commands,
+        ...this.lines,
+        ...[...this.#timers].map(({ atMs }) => `timer in ${atMs - this.cluster.nowMs} ms`),
+      ].join('\n')
     await waitFor({ what, timeoutMs: 60_000, everyMs: 5, describe }, isSo)
   }
 
