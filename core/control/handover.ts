@@ -19,6 +19,7 @@
 import { displacedTasks, sharesAddress } from '../allocate/slot-addresses.ts'
 import { defined } from '../base/defined.ts'
 import { memoized } from '../base/maps.ts'
+import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import {
   isEnded,
@@ -141,7 +142,7 @@ function startWhenAllowed(
   pass: ControlPass,
   { service, slot, task, summary }: Omit<Handover, 'newest'> & { readonly task: Task },
 ): void {
-  if (awaitsDependencies(pass, { service, slot, task })) return
+  if (awaitsDependencies(pass, { service, slot, task, summary })) return
   if (task.status.state === 'ready') {
     if (waitsForOtherSlot(pass, { service, slot, task, summary })) return
     endOlder(pass, slot, task)
@@ -187,7 +188,7 @@ function followsOtherVersion(service: Service, { number, tasks }: TaskSlot, task
  */
 function awaitsDependencies(
   pass: ControlPass,
-  { service, slot, task }: Omit<Handover, 'newest' | 'summary'> & { readonly task: Task },
+  { service, slot, task, summary }: Omit<Handover, 'newest'> & { readonly task: Task },
 ): boolean {
   if (task.hold === undefined) {
     // A dependency may have restarted while the task was waiting for its image or for room.
@@ -220,7 +221,10 @@ function awaitsDependencies(
     else if (isHeldBack === true) pass.draft.put<Task>(due)
     return true
   }
-  wakeAfterScheduling(pass, task)
+  const isTold = status.state === 'ready'
+  // Another pass would examine all boxes of the fleet, and nothing but its turn limits a box.
+  const isAtOnce = isTold && hold.next === 'ready' && isOnEachNode(service.spec.labels)
+  if (!isAtOnce) wakeAfterScheduling(pass, task)
   if (hold.next !== 'ready' && slot.active.length > 1) {
     // The task should run alongside its predecessor. However, the scheduler placed it on the
     // assumption that the predecessor stops first, so the task must be scheduled again.
@@ -229,8 +233,13 @@ function awaitsDependencies(
     return true
   }
   const { error: _wait, ...plain } = status
-  const isTold = status.state === 'ready'
-  pass.draft.put<Task>({ ...rest, status: isTold ? plain : status, desiredState: hold.next })
+  const freed = pass.draft.put<Task>({
+    ...rest,
+    status: isTold ? plain : status,
+    desiredState: hold.next,
+  })
+  const [next] = isAtOnce ? slotsOf(slot.tasks.map((each) => (each === task ? freed : each))) : []
+  if (next !== undefined) startWhenAllowed(pass, { service, slot: next, task: freed, summary })
   return true
 }
 
