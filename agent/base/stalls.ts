@@ -25,7 +25,7 @@ export class RecentStalls {
 export const lagMsMin = 100
 
 /** Adds up the delays of a periodic timer. While timers are overdue, sockets are not polled either. */
-export class LagMeter {
+class LagMeter {
   #endedMs = 0
   #dueMs = Infinity
 

@@ -108,7 +108,7 @@ export interface OverlayKeeperOptions {
  * an MTU of 1500, with some margin. A local network has the same MTU, which also fits through the
  * cellular, PPPoE and VPN uplinks that often drop larger packets without notice.
  */
-export const defaultMtu = 1380
+const defaultMtu = 1380
 /**
  * An unused network is kept for this long, because a replacement task may need it again
  * immediately.

@@ -19,7 +19,7 @@ import { proxySettingsOf } from './proxy-rules.ts'
 
 export interface RegistryHttpOptions extends RegistrySettings, ConnectionSettings {}
 
-export const dockerSettingsPath = '/etc/docker/daemon.json'
+const dockerSettingsPath = '/etc/docker/daemon.json'
 
 /**
  * Merges the command-line flags with the file. As in dockerd, proxies in the file override the

@@ -33,7 +33,7 @@ export const tokensMax = 1_000
 /** The number of removed tokens that are remembered. An older one is reported as invalid. */
 export const removedTokensMax = 200
 /** A machine may retry indefinitely, so its rejection is written to the log only this often. */
-export const rejectionIntervalMs = 5 * minuteMs
+const rejectionIntervalMs = 5 * minuteMs
 export const durationDaysMax = 36_500
 
 /** Returns the tokens that have not been removed, sorted by name. */

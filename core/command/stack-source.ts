@@ -33,7 +33,7 @@ import type { CommandAnswer } from './command.ts'
 type Of<Type> = Extract<SourceCommand, { readonly type: Type }>
 
 /** The leader polls all sources, and deploys them one at a time. */
-export const followedStacksMax = 50
+const followedStacksMax = 50
 const intervalMsMin = 10_000
 const intervalMsMax = 30 * dayMs
 /** The spec is rewritten with every step of a deployment. */

@@ -5,7 +5,7 @@
 //
 // A winner keeps sending its mark until its container answers, so the address is never undefended.
 
-export const contestStages = { probing: 0, starting: 1, running: 2 } as const
+const contestStages = { probing: 0, starting: 1, running: 2 } as const
 
 export const contestRankBytes = 4
 const magic = 0x4c

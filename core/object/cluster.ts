@@ -128,7 +128,7 @@ export const defaultAcme: AcmeSettings = {
 const publicAuthorities = ['letsencrypt.org', 'pki.goog', 'zerossl.com', 'ssl.com']
 
 /** Returns the domain of a well-known public CA if the directory URL belongs to one. */
-export function publicAuthorityOf(directoryUrl: string | undefined): string | undefined {
+function publicAuthorityOf(directoryUrl: string | undefined): string | undefined {
   const host = /^https:\/\/([^/:?]*?)\.?(?:[/:?]|$)/.exec(directoryUrl ?? '')?.[1] ?? ''
   return publicAuthorities.find((domain) => `.${host.toLowerCase()}`.endsWith(`.${domain}`))
 }

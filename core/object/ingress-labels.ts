@@ -7,7 +7,7 @@ import { notADuration, nsPerMs, readDuration } from '../base/time.ts'
 import { defaultIngressPolicy, type IngressPolicy } from './ingress-policy.ts'
 import type { Labels } from './meta.ts'
 
-export const ingressPrefix = 'skep.ingress.'
+const ingressPrefix = 'skep.ingress.'
 const trustedProxiesMax = 64
 const clientConnectionsMax = 1_000_000
 

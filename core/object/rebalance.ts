@@ -4,7 +4,7 @@
 import type { Service } from './service.ts'
 
 /** The service label that enables automatic rebalancing whenever nodes join or return. */
-export const rebalanceLabel = 'skep.rebalance'
+const rebalanceLabel = 'skep.rebalance'
 
 /** Reports whether the service should be rebalanced, because of its label or a one-time request. */
 export function isRebalanced({ spec, isRebalancing }: Service): boolean {

@@ -39,7 +39,7 @@ export type TemplateTask = Pick<
 type NamedTask = Omit<TemplateTask, 'spec'>
 
 /** The name of the template driver that enables templates in a secret or config. */
-export const templateDriver = 'golang'
+const templateDriver = 'golang'
 
 const functions: Readonly<Record<string, TemplateFunction>> = {
   join: (separator, ...texts) => texts.map(String).join(String(separator)),

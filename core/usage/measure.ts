@@ -8,14 +8,7 @@
  * The kernel's cumulative counters, which are shown as rates. CPU time is in seconds, so its rate
  * is a number of processors.
  */
-export const counterMeasures = [
-  'Cpu',
-  'Received',
-  'Sent',
-  'Read',
-  'Written',
-  'Connections',
-] as const
+const counterMeasures = ['Cpu', 'Received', 'Sent', 'Read', 'Written', 'Connections'] as const
 /** The gauges, which measure the bytes in use at one moment. */
 export const levels = ['Memory', 'Disk'] as const
 /**

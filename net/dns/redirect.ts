@@ -39,7 +39,7 @@ export const passMark = 0x5344_4e53
 export const redirectPriority = -105
 
 /** The address of Docker's embedded resolver inside a container. */
-export const engineResolver = '127.0.0.11'
+const engineResolver = '127.0.0.11'
 /** The addresses of Docker's resolver and of the agent's resolver inside a container. */
 export const usualResolvers: readonly string[] = [engineResolver, '127.0.0.53']
 

@@ -24,9 +24,6 @@ export interface ResolvConf {
   readonly search: readonly string[]
 }
 
-/** The configuration of a host that has no resolv.conf. */
-export const noResolvConf: ResolvConf = { resolvers: [], search: [] }
-
 /**
  * Parses the `nameserver`, `search` and `domain` lines. Invalid values are ignored, as they are by
  * the C library.

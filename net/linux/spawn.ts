@@ -10,7 +10,6 @@ import { openTmpfs } from './mount.ts'
 const MFD_CLOEXEC = 1
 /** Makes the memfd executable, even if vm.memfd_noexec sets a different default. */
 const MFD_EXEC = 16
-const F_DUPFD = 0
 const F_DUPFD_CLOEXEC = 1030
 /** These system call numbers are the same on all architectures. */
 const pidfdOpen = 434n
@@ -61,23 +60,6 @@ export function spawnProgram({ path, title = path, descriptors }: Spawned): numb
   }
 }
 
-/**
- * Calls `spawn` with duplicates of the descriptors, which the programs that it starts inherit under
- * the same numbers. Unlike `Spawned.descriptors`, there may be any number of them.
- */
-export function withInheritable<T>(
-  fds: readonly number[],
-  spawn: (copies: readonly number[]) => T,
-): T {
-  const copies: number[] = []
-  try {
-    for (const fd of fds) copies.push(copyOf(fd, F_DUPFD))
-    return spawn(copies)
-  } finally {
-    for (const copy of copies) closeFd(copy)
-  }
-}
-
 /** Blocks until a child process has exited. Use it only for programs that exit immediately. */
 export function waitForEnd(pid: number): void {
   checked(`wait for process ${pid}`, libc().waitpid(pid, null, 0))
@@ -123,8 +105,8 @@ function raise(fd: number): number {
   }
 }
 
-function copyOf(fd: number, command = F_DUPFD_CLOEXEC): number {
-  const copy = libc().fcntl(fd, command, BigInt(copiesFrom))
+function copyOf(fd: number): number {
+  const copy = libc().fcntl(fd, F_DUPFD_CLOEXEC, BigInt(copiesFrom))
   return checked(`copy of descriptor ${fd}`, copy)
 }
 

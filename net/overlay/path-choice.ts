@@ -93,7 +93,7 @@ export function nextPingMs(
 }
 
 /** Reports whether `kind` is less preferred than `than`. */
-export function isWorse(kind: PathKind, than: PathKind): boolean {
+function isWorse(kind: PathKind, than: PathKind): boolean {
   return pathsByPreference.indexOf(kind) > pathsByPreference.indexOf(than)
 }
 

@@ -55,7 +55,7 @@ import { readTenure, type Tenure } from './tenure.ts'
  * requests and streams. A `ports` connection carries the traffic of published ports, and uses raw
  * system calls instead of Node's sockets.
  */
-export const connectionClasses = ['control', 'bulk', 'ports'] as const
+const connectionClasses = ['control', 'bulk', 'ports'] as const
 export type ConnectionClass = (typeof connectionClasses)[number]
 
 /**

@@ -94,7 +94,7 @@ type Outcome = Pick<Exchange, 'taskId' | 'localAnswer'> & {
 }
 
 /** Observes one response on its way to the client, and writes the line when the request is over. */
-export class AccessEntry implements ResponseSink {
+class AccessEntry implements ResponseSink {
   readonly #log: AccessLog
   readonly #response: ResponseSink
   readonly #upstream: string

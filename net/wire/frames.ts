@@ -53,7 +53,7 @@ export interface MuxFrame {
 export const recordTargetBytes = 16 * 1024
 
 export const frameHeaderBytes = 7
-export const framePayloadBytesMax = 65_535
+const framePayloadBytesMax = 65_535
 const partBit = 0x80
 const numbers: ReadonlyMap<string, number> = new Map(
   frameTypes.map((type, number) => [type, number]),

@@ -38,7 +38,7 @@ export interface SendQueueLimits {
  * The limits of the send queue for one peer. They leave room for a few Raft append messages of the
  * maximum size, or for many small messages.
  */
-export const sendQueueLimits: SendQueueLimits = { messagesMax: 1_024, bytesMax: 12 * 1024 * 1024 }
+const sendQueueLimits: SendQueueLimits = { messagesMax: 1_024, bytesMax: 12 * 1024 * 1024 }
 
 /** The size limit of an urgent message, which keeps it from delaying other messages. */
 export const urgentBytesMax = 4 * 1024

@@ -32,7 +32,7 @@ export interface RequestContext {
  * The timeout for request bodies that the agent reads itself. It does not apply to bodies that are
  * forwarded to the engine, because those uploads can take hours.
  */
-export const bodyTimeoutMs = 30_000
+const bodyTimeoutMs = 30_000
 
 /** Sends a JSON response. */
 export function sendJson(

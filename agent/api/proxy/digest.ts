@@ -100,6 +100,6 @@ export function withTag(image: string): string {
 }
 
 /** Returns Docker's warning for a digest that could not be resolved. */
-export function formatDigestWarning(image: string): string {
+function formatDigestWarning(image: string): string {
   return `image ${image} could not be accessed on a registry to record\nits digest. Each node will access ${image} independently,\npossibly leading to different nodes running different\nversions of the image.\n`
 }

@@ -12,7 +12,7 @@ import { type EngineAnswer, engineErrorOf } from './engine.ts'
  * The label that marks a bridge network that the agent created for a cluster network. Its value is
  * the ID of the cluster network.
  */
-export const helperLabel = 'skep.network'
+const helperLabel = 'skep.network'
 
 export interface EngineNetwork {
   readonly id: string

@@ -14,7 +14,7 @@ import { engineErrorOf } from './engine.ts'
 import { passThrough } from './pass-through.ts'
 
 /** Reports whether the client expects a feature of this API version, which the engine lacks. */
-export async function lacksVersion(call: ClusterRequestContext, version: string): Promise<boolean> {
+async function lacksVersion(call: ClusterRequestContext, version: string): Promise<boolean> {
   if (isOlder(call.version, version)) return false
   const facts = await call.api.engine.facts()
   return facts !== undefined && isOlder(facts.apiVersion, version)

@@ -8,7 +8,7 @@ import { invalid } from './invalid.ts'
 import { cut } from './key-value.ts'
 
 /** The address on which a node listens by default. */
-export const defaultListenAddress = '0.0.0.0:2377'
+const defaultListenAddress = '0.0.0.0:2377'
 
 /** Parses `host[:port]` and returns `host:port`. A missing host or port gets its default. */
 export function parseNodeAddress(text: string): string {

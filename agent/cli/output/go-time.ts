@@ -17,7 +17,7 @@ const parts =
   /January|Jan|Monday|Mon|MST|2006|-07:00|-0700|-07|Z07:00|Z0700|[.,](?:0+|9+)(?!\d)|0[1-6]|15|PM|pm|_2|[1-5]/g
 
 /** Formats an RFC 3339 time according to a Go time layout. */
-export function formatTimeAs(time: string, layout: string): string {
+function formatTimeAs(time: string, layout: string): string {
   const { year, month, day, hour, minute, second, fraction, zone, weekday } = partsOf(time)
   const two = (number: number): string => String(number).padStart(2, '0')
   const hour12 = hour % 12 || 12

@@ -31,7 +31,7 @@ function scaled(
  * Formats a number like C's %.Ng, with N significant digits, no trailing zeros, and an exponent for
  * very large or small values.
  */
-export function formatSignificant(value: number, digits: number): string {
+function formatSignificant(value: number, digits: number): string {
   if (value === 0) return '0'
   const exponent = Number(value.toExponential(digits - 1).split('e')[1])
   if (exponent < -4 || exponent >= digits) {

@@ -176,7 +176,7 @@ function getObject(api: ApiClient, kind: DataObjectKind, name: string) {
 }
 
 /** Formats a secret or a config for `inspect --pretty`, in Docker's layout. */
-export function formatObject(object: ObjectJson, kind: DataObjectKind): string {
+function formatObject(object: ObjectJson, kind: DataObjectKind): string {
   const spec = object.Spec ?? {}
   const labelText = formatLabelRows('Labels', spec.Labels)
   const [created, updated] = [object.CreatedAt, object.UpdatedAt].map(formatPrettyTime)

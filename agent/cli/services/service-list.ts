@@ -104,7 +104,7 @@ export function writeServices(
 }
 
 /** Returns the fields that a list shows for a service. */
-export function serviceFields(service: ServiceJson): Readonly<Record<string, unknown>> {
+function serviceFields(service: ServiceJson): Readonly<Record<string, unknown>> {
   return {
     ID: truncateId(service.ID),
     Name: service.Spec?.Name ?? '',

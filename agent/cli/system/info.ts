@@ -66,7 +66,7 @@ function list(values: readonly string[] | null | undefined): string {
 }
 
 /** Formats the Server section of `info`. */
-export function formatInfo(info: InfoJson): string {
+function formatInfo(info: InfoJson): string {
   const plugins = info.Plugins ?? {}
   const authorization = list(plugins.Authorization)
   const lines = [

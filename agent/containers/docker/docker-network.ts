@@ -78,7 +78,7 @@ const requiredOptions: Readonly<Record<string, string>> = {
 }
 
 /** Builds the body of POST /networks/create for the Docker network that represents an overlay. */
-export function helperRequest(plan: NetworkPlan, options: HelperName): JsonRecord {
+function helperRequest(plan: NetworkPlan, options: HelperName): JsonRecord {
   const { id, subnets, isInternal, bridge, mtu } = plan
   return {
     Name: options.name,

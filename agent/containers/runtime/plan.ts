@@ -175,7 +175,7 @@ function filterOf(
  * Merges environment variables. If a name occurs several times, its last value is used, at the
  * position of its first occurrence. A name without a value removes the variable.
  */
-export function joinEnv(all: readonly string[]): readonly string[] {
+function joinEnv(all: readonly string[]): readonly string[] {
   const values = new Map<string, string | undefined>()
   for (const each of all) {
     const at = each.indexOf('=')

@@ -21,7 +21,7 @@ import { dataNeeds, networkNeeds, serviceNeeds } from './needs.ts'
 import type { Scope } from './scope.ts'
 
 /** Every change by a deploy key is compared with all grants of its stack. */
-export const grantsMax = 1_000
+const grantsMax = 1_000
 
 /** A service, network, secret or config. */
 export type StackMember = ObjectOf<NamedKind>

@@ -16,7 +16,7 @@ import { hasLeftRevision, isFleet } from './node-states.ts'
 import { isFrozenOn, isOutsidePilot, targetOn } from './node-version.ts'
 
 /** The history keeps this many revisions for the nodes that run them. */
-export const revisionsInUseMax = 10
+const revisionsInUseMax = 10
 
 /** What one node runs of one service. */
 interface Evidence {

@@ -7,7 +7,7 @@ import type { Labels } from '../meta.ts'
 import { isDirectoryName } from './volume.ts'
 
 export const copiesLabel = 'skep.volume.copies'
-export const intervalLabel = 'skep.volume.interval'
+const intervalLabel = 'skep.volume.interval'
 export const failoverLabel = 'skep.volume.failover'
 export const pauseLabel = 'skep.volume.pause'
 export const backupScheduleLabel = 'skep.backup.schedule'

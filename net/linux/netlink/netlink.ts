@@ -315,13 +315,8 @@ export class Netlink {
       .filter((neighbor) => index === undefined || neighbor.index === index)
   }
 
-  /** Adds or replaces a neighbor entry, which is permanent by default. */
-  setNeighbor(neighbor: NeighborEntry): void {
-    this.setNeighbors([neighbor])
-  }
-
   /**
-   * Adds or replaces many neighbor entries in batches. If an entry fails, the earlier entries
+   * Adds or replaces neighbor entries, which are permanent by default. If an entry fails, the earlier entries
    * remain.
    */
   setNeighbors(neighbors: readonly NeighborEntry[]): void {
@@ -349,12 +344,7 @@ export class Netlink {
       .filter((entry) => entry.master === bridge)
   }
 
-  /** Adds a permanent forwarding entry, and replaces any existing entry for the MAC address. */
-  setFdb(entry: ForwardingEntry): void {
-    this.setFdbs([entry])
-  }
-
-  /** Adds many forwarding entries in batches. If an entry fails, the earlier entries remain. */
+  /** Adds or replaces permanent forwarding entries. If an entry fails, the earlier entries remain. */
   setFdbs(entries: readonly ForwardingEntry[]): void {
     const requests = entries.map((entry) =>
       requestOf(RTM_NEWNEIGH, createOrReplace, encodeFdb(entry)),

@@ -31,8 +31,6 @@ import {
 const F_DUPFD_CLOEXEC = 1030
 const SOL_SOCKET = 1
 const SO_BINDTODEVICE = 25
-const SO_TYPE = 3
-const SO_RCVBUFFORCE = 33
 const SIOCOUTQ = 0x5411n
 const TCP_INFO = 11
 const TCP_CA_RECOVERY = 3
@@ -235,18 +233,6 @@ export function openTcpListener(address: SocketAddress & SocketOptions): number 
  */
 export function listen(fd: number, backlog: number): void {
   checked(`listen with descriptor ${fd}`, libc().listen(fd, backlog))
-}
-
-/**
- * Enlarges the receive buffer of a UDP socket beyond the system's limit. It does nothing for a TCP
- * socket, or without CAP_NET_ADMIN.
- */
-export function enlargeDatagramBuffer(fd: number, sizeBytes: number): void {
-  const [value, length] = [Buffer.alloc(4), Buffer.of(4, 0, 0, 0)]
-  libc().getsockopt(fd, SOL_SOCKET, SO_TYPE, value, length)
-  if (value.readInt32LE() !== SOCK_DGRAM) return
-  value.writeInt32LE(sizeBytes)
-  libc().setsockopt(fd, SOL_SOCKET, SO_RCVBUFFORCE, value, value.length)
 }
 
 /**

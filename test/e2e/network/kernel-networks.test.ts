@@ -121,7 +121,7 @@ t.test(
       { index: bridge.index, ip: '10.0.1.9', mac: '02:42:0a:00:01:09' },
       { index: bridge.index, ip: 'fd00:1::9', mac: '02:42:0a:00:01:09' },
     ])
-    netlink.setFdb({ index: tap.index, mac: '02:42:0a:00:01:09' })
+    netlink.setFdbs([{ index: tap.index, mac: '02:42:0a:00:01:09' }])
     for (const version of [4, 6] as const) {
       const destination = version === 4 ? '0.0.0.0/0' : '::/0'
       netlink.addRule({ version, table: 21_323, inputInterface: 'sk-1', mark: 0x534b })
@@ -290,7 +290,7 @@ t.test(
     const first = openTap({ name: 'st-2', mtu: 1380, isPersistent: true })
     netlink.setLink({ index: first.index, isUp: true })
     netlink.addAddress({ index: first.index, cidr: '10.5.0.1/24' })
-    netlink.setNeighbor({ index: first.index, ip: '10.5.0.2', mac: '02:42:0a:05:00:02' })
+    netlink.setNeighbors([{ index: first.index, ip: '10.5.0.2', mac: '02:42:0a:05:00:02' }])
     closeTap(first)
     t.equal(netlink.link('st-2')?.hasCarrier, false, 'the device remains without a carrier')
 

@@ -71,9 +71,9 @@ export interface LaunchPlan {
  * that notifies the agent. If the launcher receives more descriptors, it keeps them open but does
  * not use them.
  */
-export const networkDescriptor = 3
-export const inputDescriptor = 4
-export const notifyDescriptor = 5
+const networkDescriptor = 3
+const inputDescriptor = 4
+const notifyDescriptor = 5
 
 const CLONE_NEWCGROUP = 0x200_0000
 const CLONE_NEWUTS = 0x400_0000

@@ -71,7 +71,7 @@ const defaultPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bi
  * The signals that Node or the launcher ignores. These signals are reset to their default handlers
  * before a container's program starts, because programs expect the defaults.
  */
-export const ignoredSignals = [1, 2, 3, 13, 15, 25, 32, 33] as const
+const ignoredSignals = [1, 2, 3, 13, 15, 25, 32, 33] as const
 
 /** Sets the handlers of `ignoredSignals` to the default (0) or to ignore (1). */
 export function setSignals(program: ProgramBuilder, handler: 0 | 1): void {

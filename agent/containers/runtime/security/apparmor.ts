@@ -18,7 +18,7 @@ import { existsSync } from '../../../base/startup-files.ts'
 import type { ResolvedConfig } from '../container.ts'
 import type { ProcessProfile } from '../launcher/process-program.ts'
 
-export const defaultProfile = 'skep-default'
+const defaultProfile = 'skep-default'
 /** Some users request Docker's default profile by name. They get `defaultProfile` instead. */
 const dockersProfile = 'docker-default'
 
@@ -170,7 +170,7 @@ async function load(parser: string): Promise<string | undefined> {
   return await promise
 }
 
-export function profileText({ hasAbi }: { readonly hasAbi: boolean }): string {
+function profileText({ hasAbi }: { readonly hasAbi: boolean }): string {
   return `${hasAbi ? 'abi <abi/3.0>,\n' : ''}
 profile ${defaultProfile} flags=(attach_disconnected, mediate_deleted) {
   capability,
