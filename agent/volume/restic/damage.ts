@@ -7,10 +7,11 @@
 // If the fault was the server's or the link's, the pack is readable again later, and loses its marks.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { noteBuffer } from '../../../net/native/gc-pressure.ts'
-import { createIdHash } from './keys.ts'
+import { BlobIndex } from './blob-index.ts'
+import type { Lock } from './lock.ts'
+import { readHeader } from './pack-header.ts'
 import type { Pack } from './pack-table.ts'
-import type { Packs } from './packs.ts'
+import { Packs } from './packs.ts'
 import { fileName, listFiles, repairAdvice } from './repository.ts'
 
 /** Every backup downloads a sample, so the sample must be affordable on a metered link. */
@@ -50,9 +51,8 @@ export async function finishReading(packs: Packs): Promise<void> {
 }
 
 /**
- * Removes the marks of the packs that match their checksums. New backups then rely on such a pack, so
- * all of it is read. The first failure ends the search, because real damage would otherwise make every
- * job download all damaged packs.
+ * Removes the marks of the packs that are intact. The first failure ends the search, because real damage
+ * would otherwise make every job download all damaged packs.
  */
 async function clearMarks(packs: Packs, countMax: number): Promise<void> {
   const { index, lock } = packs
@@ -60,14 +60,7 @@ async function clearMarks(packs: Packs, countMax: number): Promise<void> {
   const marked = index.packs.select('damaged').filter(({ storedBytes }) => storedBytes > 0)
   try {
     for (const { id, storedBytes } of marked.take(countMax)) {
-      const hash = createIdHash()
-      for (let offset = 0; offset < storedBytes; offset += sampleBytes) {
-        await lock.renew()
-        const sizeBytes = Math.min(sampleBytes, storedBytes - offset)
-        hash.update(await store.read(fileName('data', id), { offset, sizeBytes }))
-        noteBuffer(sizeBytes)
-      }
-      if (hash.digest('hex') !== id) return
+      if (!(await isPackIntact(lock, id, storedBytes))) return
       index.packs.unmark(id)
       await store.remove(fileName('checked', id))
       await store.remove(fileName('damaged', id))
@@ -75,6 +68,23 @@ async function clearMarks(packs: Packs, countMax: number): Promise<void> {
   } catch (error) {
     // A mark that stays is harmless, so an archived pack or a key that cannot delete fails no job.
     if (!(error instanceof CodedError)) throw error
+  }
+}
+
+/**
+ * Checks every blob that the pack's header lists, because backups will rely on all of them. The checksum of
+ * the file would not reveal a blob that faulty memory had changed before the pack was stored.
+ */
+async function isPackIntact(lock: Lock, id: string, storedBytes: number): Promise<boolean> {
+  const blobs = await readHeader(lock.repository, id, storedBytes)
+  // The repository's index prefers the copies of these blobs in other packs.
+  const index = new BlobIndex()
+  try {
+    const number = index.packs.add(id, storedBytes)
+    index.packs.mark(id, 'isDamaged')
+    return await new Packs(lock, index).check(blobs.map((blob) => index.put(blob, number)))
+  } finally {
+    index.close()
   }
 }
 

@@ -3,6 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import t, { type Test } from 'tap'
+import { idOf } from '../../../../agent/volume/restic/keys.ts'
 import { withLock } from '../../../../agent/volume/restic/lock.ts'
 import { Packs } from '../../../../agent/volume/restic/packs.ts'
 import { openRepository } from '../../../../agent/volume/restic/repository.ts'
@@ -142,4 +143,20 @@ t.test('a backup and a restore warn about the same damage in the same words', as
   await site.backUp()
   await site.restore()
   t.same([site.warnings.length, new Set(site.warnings).size], [2, 1])
+})
+
+t.test('a pack keeps its mark if a blob was damaged before the pack got its name', async (t) => {
+  const site = openQuickSite(t)
+  await site.backUp()
+  // Faulty memory has changed one bit.
+  await withLock(await openRepository(site.access), 'exclusive', async (lock) => {
+    const packs = await Packs.open(lock)
+    await packs.append('data', idOf(Buffer.from('rows')), Buffer.from('rowS'))
+    await packs.flush()
+  })
+  fs.writeFileSync(`${site.directory}/file`, 'rows')
+  await site.backUp()
+  await site.backUp()
+  t.equal((await site.access.store.list('damaged')).length, 1)
+  t.same(describeTree(await site.restore()), describeTree(site.directory))
 })
