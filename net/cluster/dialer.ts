@@ -174,7 +174,10 @@ function pause(exhausted: Promise<void>, { timers, signal }: DialOptions): Promi
   const { promise, resolve } = Promise.withResolvers<unknown>()
   const cancel = timers.after(connectTimeoutMs, () => resolve(undefined))
   signal.addEventListener('abort', resolve, { once: true })
-  return Promise.race([promise, exhausted]).finally(cancel)
+  return Promise.race([promise, exhausted]).finally(() => {
+    cancel()
+    signal.removeEventListener('abort', resolve)
+  })
 }
 
 function isRefusal({ detail }: CodedError): boolean {

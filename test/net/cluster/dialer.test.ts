@@ -1,5 +1,6 @@
 // Tests when each of a node's addresses is dialed, and which result or error is returned.
 
+import { getEventListeners } from 'node:events'
 import t from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
 import { dialFirst } from '../../../net/cluster/dialer.ts'
@@ -114,3 +115,18 @@ t.test('no tunnel is opened to a member that has refused', async (t) => {
   t.same(await pass(5_000), ['a'])
   await t.rejects(first, { code: 'permission-denied' })
 })
+
+t.test(
+  'a dial through the tunnel leaves no listener, which would keep its signal alive',
+  async (t) => {
+    const { first, attempts, pass } = dialAll('a', 'tunnel')
+    attempts[0]?.fail(silent)
+    t.same(await pass(0), ['a', 'tunnel'])
+    attempts[1]?.fail(silent)
+    await t.rejects(first)
+    t.same(
+      attempts.flatMap(({ signal }) => getEventListeners(signal, 'abort')),
+      [],
+    )
+  },
+)
