@@ -13,7 +13,6 @@ import { supports } from '../object/agent-capability.ts'
 import type { AgentFile } from '../object/agent-file.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import {
-  isNewerBuild,
   isOnTrial,
   monitorMsDefault,
   monitorMsMax,
@@ -34,20 +33,7 @@ export function changeUpgrade(
   const { isUrgent: was, ...upgrade } = changedUpgrade(draft, change)
   const isUrgent = change.isUrgent ?? (change.type === 'resume' ? was : undefined)
   draft.put<Upgrade>(packUpgrade({ ...upgrade, ...defined({ isUrgent }) }))
-  return { id: upgradeId, warnings: change.type === 'cancel' ? [] : backupWarnings(draft, upgrade) }
-}
-
-function backupWarnings(view: View, upgrade: UpgradeState): readonly string[] {
-  const { files, replacements, rollbackOf = Infinity } = upgrade
-  const restored = Object.values(replacements).filter(({ serial }) => serial >= rollbackOf)
-  const old = [...files, ...restored.map(({ previous }) => previous)].find((file) =>
-    isNewerBuild({ version: '0.4.0', commitSeconds: 0 }, file),
-  )
-  const hasBackups = view.all('node').some(({ data }) => data?.some((each) => each.hasBackups))
-  if (old === undefined || !hasBackups) return []
-  return [
-    `Version ${old.version} reports a backup as damaged if one directory has more than 600,000 entries. Such a backup is intact, so restore it with version 0.4.0 or later, or with restic.`,
-  ]
+  return { id: upgradeId, warnings: [] }
 }
 
 /** Returns the upgrade after the change. Throws if the change is not possible. */

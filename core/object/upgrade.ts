@@ -197,6 +197,10 @@ export function isNewerBuild(build: Build, other: Build): boolean {
   )
 }
 
+export function isBefore040(version = '0.0.0'): boolean {
+  return isNewerBuild({ version: '0.4.0-0', commitSeconds: 0 }, { version, commitSeconds: 0 })
+}
+
 /** Compares versions by the precedence rules of Semantic Versioning 2.0.0, section 11. */
 function compareVersions(one: string, other: string): number {
   const split = (version: string): readonly string[] => /^([^-+]*)-?([^+]*)/.exec(version) ?? []

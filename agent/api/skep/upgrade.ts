@@ -21,7 +21,7 @@ import { nsPerMs } from '../../../core/base/time.ts'
 import { changedUpgrade } from '../../../core/command/upgrade.ts'
 import { type AgentFile, agentFileBytesMax } from '../../../core/object/agent-file.ts'
 import type { UpgradeChange } from '../../../core/object/upgrade.ts'
-import { upgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import { downgradeWarnings, upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { findNode } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
@@ -80,8 +80,11 @@ export async function steerUpgrade(call: ClusterRequestContext): Promise<void> {
     const text = `this manager does not have the file with the SHA-256 hash "${sha256}"; upload the file first`
     throw new CodedError('failed-precondition', text)
   }
-  const { warnings: Warnings } = await backend.submit({ type: 'upgrade.change', change })
-  sendJson(call, 200, { ...upgradeProgress(await readView(call)), Warnings })
+  await backend.submit({ type: 'upgrade.change', change })
+  const changed = await readView(call)
+  const progress = upgradeProgress(changed)
+  const Warnings = change.type === 'cancel' ? [] : downgradeWarnings(changed, progress.Nodes)
+  sendJson(call, 200, { ...progress, Warnings })
 }
 
 function changeOf(view: View, action: string, request: UpgradeRequest): UpgradeChange {

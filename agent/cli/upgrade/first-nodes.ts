@@ -2,7 +2,7 @@
 // command therefore upgrades a few nodes first, so that a new leader can upgrade the rest in batches.
 
 import type { AgentFile } from '../../../core/object/agent-file.ts'
-import { isNewerBuild } from '../../../core/object/upgrade.ts'
+import { isBefore040 } from '../../../core/object/upgrade.ts'
 import type { NodeJson } from '../api-json.ts'
 
 /** Batches would save at most two trials with fewer workers. */
@@ -30,8 +30,4 @@ export function firstNodes(
 
 export function hostnameOf({ ID, Description }: NodeJson): string {
   return Description?.Hostname ?? ID
-}
-
-export function isBefore040(version = '0.0.0'): boolean {
-  return isNewerBuild({ version: '0.4.0-0', commitSeconds: 0 }, { version, commitSeconds: 0 })
 }

@@ -6,7 +6,7 @@ import { absolutePath } from '../../../core/compose/resolve.ts'
 import { toWindows } from '../../../core/compose/windows-paths.ts'
 import { manualProcedure } from '../../../core/control/upgrade/upgrade-plan.ts'
 import type { AgentFile } from '../../../core/object/agent-file.ts'
-import type { NodeProgress, UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import type { UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { formatBytes, formatNames } from '../../../core/status/wording.ts'
 import type { OpenAgentFile } from '../../upgrade/files/identify.ts'
 import type { NodeJson } from '../api-json.ts'
@@ -14,7 +14,7 @@ import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
-import { firstNodes, hostnameOf, isBefore040 } from './first-nodes.ts'
+import { firstNodes, hostnameOf } from './first-nodes.ts'
 import { followFirstNodes, followUpgrade, writeProgress } from './upgrade-output.ts'
 
 type Action = 'show' | 'start' | 'resume' | 'rollback' | 'cancel'
@@ -32,9 +32,6 @@ const actions: Readonly<
   rollback: { words: 'with --rollback', flags: ['rollback', 'detach', 'monitor', 'now'] },
   cancel: { words: 'with --cancel', flags: ['cancel', 'detach'] },
 }
-
-const downgradeText =
-  'Versions before 0.4.0 refuse API versions above 1.46, so restart long-running Docker clients afterwards. Their workers have no overlay path to a manager behind NAT, and do not copy pinned images from other workers. With autolock, tasks may wait for "agent unlock".'
 
 export async function upgrade(context: CommandContext): Promise<number> {
   const { api, args, flags, io } = context
@@ -62,9 +59,6 @@ export async function upgrade(context: CommandContext): Promise<number> {
   )
   writeWarnings(io, progress)
   if (isInterrupted) return 130
-  const isBack = ({ From, To }: NodeProgress): boolean =>
-    To !== '' && isBefore040(To) && !isBefore040(From)
-  if (action !== 'cancel' && progress.Nodes.some(isBack)) writeWarning(context.io, downgradeText)
   if (!flags.isOn('detach')) return await followUpgrade(context, progress, action === 'cancel')
   if (!flags.isOn('quiet')) writeProgress(context, progress)
   return 0

@@ -4,10 +4,10 @@ import t from 'tap'
 import { clusterMetrics } from '../../../agent/api/skep/cluster-metrics.ts'
 import { delayOf } from '../../../core/alert/rules.ts'
 import { hourMs } from '../../../core/base/time.ts'
-import { changeUpgrade } from '../../../core/command/upgrade.ts'
 import { isNewerBuild } from '../../../core/object/upgrade.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { notesOf } from '../../../core/status/notes.ts'
+import { downgradeWarnings, upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { Agent, Fleet, fileOf } from './fleet.ts'
 
 const good = fileOf('2.0.0')
@@ -474,25 +474,24 @@ t.test('builds are ordered by their version first', async (t) => {
   }
 })
 
-t.test('a return to 0.3.0 warns about its limit if the cluster has backups', async (t) => {
-  const fleet = new Fleet(['m1', 'w1'], (agent) =>
-    Object.assign(agent, { installed: fileOf('0.3.0') }),
-  )
+t.test('only a return to a version before 0.4.0 names what that version lacks', async (t) => {
+  const warningsOf = (nodes, hasBackups = true) =>
+    downgradeWarnings({ all: () => [{ data: [{ name: 'db', hasBackups }] }] }, nodes)
+  const fleet = new Fleet(['m1', 'w1'], (agent) => {
+    agent.installed = fileOf('0.3.0')
+  })
   fleet.start([good])
   fleet.finish()
-  const warningsOf = (change: object, hasBackups = true) => {
-    const { view } = fleet
-    const nodes = view.all('node').map((node) => ({ ...node, data: [{ name: 'db', hasBackups }] }))
-    const all = (kind: string) => (kind === 'node' ? nodes : view.all(kind))
-    const draft = { all, get: view.get.bind(view), cluster: () => view.cluster(), put: () => {} }
-    return changeUpgrade(draft, { change }).warnings
-  }
-  const start = (version: string) => ({
-    type: 'start',
-    files: [fileOf(version)],
-    isDowngradeAllowed: true,
-  })
-  t.match(warningsOf({ type: 'rollback' }), [/Version 0.3.0 .* 600,000 entries/])
-  t.match(warningsOf(start('0.3.0')), [/Version 0.3.0/])
-  t.same([warningsOf({ type: 'rollback' }, false), warningsOf(start('0.4.0'))], [[], []])
+  t.same(warningsOf(upgradeProgress(fleet.view).Nodes), [])
+  fleet.change({ type: 'rollback' })
+  const { Nodes } = upgradeProgress(fleet.view)
+  t.match(warningsOf(Nodes), [/above 1.46/, /Version 0.3.0 .* 600,000 entries/])
+  t.same(warningsOf(Nodes, false), warningsOf(Nodes).slice(0, 1))
+  for (const [From, To, count] of [
+    ['0.4.0', '0.3.0', 2],
+    ['0.5.0', '0.4.0', 0],
+    ['0.3.0', '0.2.0', 0],
+    ['0.4.0', '', 0],
+  ] as const)
+    t.equal(warningsOf([{ From, To }]).length, count, `${From} to ${To}`)
 })

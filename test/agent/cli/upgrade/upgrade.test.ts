@@ -27,20 +27,13 @@ t.test('the output for 100 nodes is brief, and includes every failure of a batch
   t.match(err, /failed on w52, w53, w54 and \d+ others.*--skip NODE for each failed node/)
 })
 
-t.test('only a return to a version before 0.4.0 names what that version lacks', async (t) => {
-  for (const [From, To, isWarned] of [
-    ['0.4.0', '0.3.0', true],
-    ['0.5.0', '0.4.0', false],
-    ['0.3.0', '0.2.0', false],
-    ['0.4.0', '', false],
-  ] as const) {
-    const server = await startApiServer({
-      'POST /skep/upgrade': () => ({ body: { Nodes: [{ From, To }] } }),
-    })
-    t.teardown(server.close)
-    const { exitCode, err } = await run(['-H', server.host, 'upgrade', '--rollback', '-d', '-q'])
-    t.same([exitCode, err.includes('1.46')], [0, isWarned], `${From} to ${To}`)
-  }
+t.test("the command prints the manager's warnings, even with --quiet", async (t) => {
+  const server = await startApiServer({
+    'POST /skep/upgrade': () => ({ body: { Nodes: [], Warnings: ['Version 0.3.0 is old.'] } }),
+  })
+  t.teardown(server.close)
+  const result = await run(['-H', server.host, 'upgrade', '--rollback', '-d', '-q'])
+  t.match(result, { exitCode: 0, err: /Version 0.3.0 is old/ })
 })
 
 const first = ['w00', 'w03', 'm1']
