@@ -37,7 +37,11 @@ export interface VolumeAccess {
   /** Records that the data has a backup, so that a replacement is no longer accepted silently. */
   readonly markBackedUp: (name: string) => Promise<void>
   /** Records whether the data's latest backup has turned out to be unreadable. */
-  readonly markBackupDamaged: (name: string, isDamaged: boolean) => Promise<void>
+  readonly markBackupDamaged: (
+    name: string,
+    targetName: string,
+    isDamaged: boolean,
+  ) => Promise<void>
   /** Records what a job has found in a repository of the volume. */
   readonly noteRepository: (name: string, seen: SeenRepository) => Promise<void>
   /** Returns the backups for the next primary, which records them with `inheritRepositories`. */

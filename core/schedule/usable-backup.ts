@@ -77,7 +77,9 @@ export function judgeBackup(
       : judgeScheduled(view, place, status, atMs)
   const isStored = verdict.type === 'usable' || verdict.type === 'empty'
   if (isStored && isBypassed(view, place)) return { type: 'bypassed' }
-  const isDamaged = verdict.type === 'usable' && dataOn(view, nodeId, name)?.isBackupDamaged
+  const isDamaged =
+    verdict.type === 'usable' &&
+    dataOn(view, nodeId, name)?.damagedTargets?.includes(verdict.targetName)
   return isDamaged ? { type: 'damaged' } : verdict
 }
 

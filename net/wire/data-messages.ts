@@ -41,7 +41,7 @@ export const dataFields: Shape<Omit<DataReport, 'name'>> = {
   loss: optional(oneOf(...dataLosses)),
   hasOtherFiles: optional(flag),
   hasBackups: optional(flag),
-  isBackupDamaged: optional(flag),
+  damagedTargets: optional(list(text(256), seenRepositoriesMax)),
   repositories: optional(readSeenRepositories),
   wasReplaced: optional(flag),
   setAside: optional(

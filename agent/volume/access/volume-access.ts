@@ -6,7 +6,11 @@ import { equal } from '../../../core/base/equal.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import type { Task } from '../../../core/object/task.ts'
-import { handedOver, withSeenRepository } from '../../../core/object/volume/backup-evidence.ts'
+import {
+  handedOver,
+  withDamage,
+  withSeenRepository,
+} from '../../../core/object/volume/backup-evidence.ts'
 import { withPredecessor } from '../../../core/object/volume/data-identity.ts'
 import { factsOf } from '../../../core/object/volume/data-record.ts'
 import { isSourceOf } from '../../../core/object/volume/reservation.ts'
@@ -88,11 +92,15 @@ class NodeVolumeAccess implements VolumeAccess {
       .change(name, (record) => ({ ...record, hasBackups: true }))
       .catch(() => undefined)
 
-  readonly markBackupDamaged: VolumeAccess['markBackupDamaged'] = async (name, isBackupDamaged) => {
-    const { identity, isBackupDamaged: was = false } = this.#keeper.data.records.get(name) ?? {}
-    if (identity === undefined || was === isBackupDamaged) return
+  readonly markBackupDamaged: VolumeAccess['markBackupDamaged'] = async (
+    name,
+    target,
+    isDamaged,
+  ) => {
+    const { identity, damagedTargets = [] } = this.#keeper.data.records.get(name) ?? {}
+    if (identity === undefined || damagedTargets.includes(target) === isDamaged) return
     await this.#keeper.data
-      .change(name, (record) => ({ ...record, isBackupDamaged }))
+      .change(name, (record) => withDamage(record, target, isDamaged))
       .catch(() => undefined)
   }
 
@@ -110,7 +118,7 @@ class NodeVolumeAccess implements VolumeAccess {
   ) => {
     if (equal(repositories, this.#keeper.data.records.get(name)?.repositories ?? [])) return
     await this.#keeper.data
-      .change(name, ({ isBackupDamaged: _earlier, ...record }) => ({ ...record, repositories }))
+      .change(name, ({ damagedTargets: _earlier, ...record }) => ({ ...record, repositories }))
       .catch(() => undefined)
   }
 

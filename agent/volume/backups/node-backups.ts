@@ -236,7 +236,8 @@ export class NodeBackups {
     }
     const markDamaged = async (isDamaged: boolean): Promise<void> => {
       if (request.source !== undefined) return
-      for (const { name } of request.backups) await access.markBackupDamaged(name, isDamaged)
+      for (const { name, policy } of request.backups)
+        await access.markBackupDamaged(name, policy.targetName, isDamaged)
     }
     try {
       const outcome = await runOperation(this.#parts, request, { ...client, send })

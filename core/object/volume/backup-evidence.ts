@@ -40,12 +40,22 @@ export function isEmptyBackup({ sizeBytes, stamp }: SizedBackup): boolean {
  * writes in the next epoch, and no other node can delete a backup in between.
  */
 export function handedOver(record: DataRecord | undefined): readonly SeenRepository[] {
-  const { identity, repositories = [], isBackupDamaged } = record ?? {}
+  const { identity, repositories = [], damagedTargets = [] } = record ?? {}
   return repositories.flatMap(({ location, evidence }) =>
-    evidence === undefined || evidence.epoch !== identity?.epoch || isBackupDamaged
+    evidence === undefined || evidence.epoch !== identity?.epoch || damagedTargets.length > 0
       ? []
       : { location, evidence: { ...evidence, epoch: evidence.epoch + 1 } },
   )
+}
+
+/** Returns the record of a volume after a job has found the latest backup at a target damaged, or whole. */
+export function withDamage(record: DataRecord, targetName: string, isDamaged: boolean): DataRecord {
+  const { damagedTargets = [], ...rest } = record
+  const all = [
+    ...(isDamaged ? [targetName] : []),
+    ...damagedTargets.filter((each) => each !== targetName),
+  ]
+  return all.length === 0 ? rest : { ...rest, damagedTargets: all.slice(0, seenRepositoriesMax) }
 }
 
 /** Returns the record of a volume after a job has looked at one of its repositories. */

@@ -206,7 +206,7 @@ export function reportOf(name: string, record: DataRecord): DataReport | undefin
     loss,
     hasOtherFiles,
     hasBackups,
-    isBackupDamaged: record.isBackupDamaged,
+    damagedTargets: record.damagedTargets,
     repositories,
     wasReplaced,
     setAside,

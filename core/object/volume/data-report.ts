@@ -28,8 +28,8 @@ export interface DataReport {
   readonly hasOtherFiles?: boolean
   /** True if a backup has ever been made from this data on this node. */
   readonly hasBackups?: boolean
-  /** True from a job that could not read the latest backup, until one has stored or read a whole backup. */
-  readonly isBackupDamaged?: boolean
+  /** The targets at which a job could not read the latest backup, until one has stored or read a whole backup there. */
+  readonly damagedTargets?: readonly string[]
   /** What this node's jobs have found of those backups, starting with the latest job. */
   readonly repositories?: readonly SeenRepository[]
   /** True for a day after the node has accepted a replacement of data without copies or backups. */

@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import { hourMs } from '../../../core/base/time.ts'
+import { withDamage } from '../../../core/object/volume/backup-evidence.ts'
 import { missingRepositoryText } from '../../../core/object/volume/backup-survey.ts'
 import {
   type BackupFault,
@@ -145,7 +146,9 @@ t.test('a backup that cannot be read is no protection, but is still worth a try'
     const site = backedUp({ isScheduled })
     const { cluster, place } = site
     const { data } = cluster.worker(place.nodeId).disk
-    data.set('data', { ...data.get('data'), isBackupDamaged: true })
+    const { targetName } = judgeBackup(cluster.view, place)
+    // A whole backup at another target proves nothing about this one.
+    data.set('data', withDamage(withDamage(data.get('data'), targetName, true), 'other', false))
     site.settle()
     t.strictSame([judgeBackup(cluster.view, place).type, site.protection()], ['damaged', []])
     t.ok(mayRestore(judgeBackup(cluster.view, place)))

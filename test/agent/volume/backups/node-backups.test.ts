@@ -42,7 +42,8 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
       open: (_, work) => work([`${root}/volume`]),
       paused: (_, work, signal) => work(signal).finally(state.onPause),
       markBackedUp: async () => undefined,
-      markBackupDamaged: async (_, isDamaged) => void Object.assign(state, { isDamaged }),
+      markBackupDamaged: async (_name, _target, isDamaged) =>
+        void Object.assign(state, { isDamaged }),
       noteRepository: async () => undefined,
     },
     directories: new BackupDirectories({}),
