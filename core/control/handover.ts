@@ -94,7 +94,8 @@ export function handOver(pass: ControlPass, service: Service): void {
     if (latest !== undefined) dropLostStandIns(pass, slot, latest)
     if (isFree && newest.desiredState === 'ready')
       startWhenAllowed(pass, { service, slot, task: newest, summary })
-    const before = slot.active.at(-2)
+    // The newest task may just have stopped this one.
+    const before = pass.draft.get('task', slot.active.at(-2)?.id ?? '')
     // Only a waiting task may share the room of its successor, so it must have a node first.
     if (
       isFree &&

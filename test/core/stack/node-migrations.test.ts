@@ -4,10 +4,12 @@
 
 import t from 'tap'
 import { below, numberedRandom } from '../../../core/base/random.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { countTasks } from '../../../core/status/task-counts.ts'
 import { chance, pick } from '../../support/fuzz/corrupt.ts'
 import { seeds } from '../../support/seeds.ts'
-import { Fleet, release } from './support/fleet.ts'
+import { networkSpec } from '../command/access/support.ts'
+import { everywhere, Fleet, release } from './support/fleet.ts'
 import { outcomeOf } from './support/outcome.ts'
 import { Shops, shopWithDatabase } from './support/shops.ts'
 
@@ -182,3 +184,29 @@ t.test(
     )
   },
 )
+
+t.test('a box does not start an old version whose successor stops waiting too', async (t) => {
+  const onBoxes = (image: string, dependsOn?: string) => {
+    const { labels, task, ...rest } = everywhere(image, dependsOn)
+    return {
+      ...rest,
+      labels: { ...labels, 'io.skep.stack.each-node': 'true', 'skep.ingress.scope': 'node' },
+      task: { ...task, networks: [{ target: 'shop_net' }] },
+    }
+  }
+  const shop = (version: number) => ({
+    db: onBoxes(`well:5000_${version}`),
+    web: onBoxes(`good:0_${version}`, 'shop_db:healthy'),
+  })
+  const networks = [{ ...networkSpec('shop_net'), driver: { name: 'bridge', options: {} } }]
+  const fleet = new Fleet()
+  fleet.cluster.plugins = reportedFeatures('docker')
+  fleet.join('a').run(1).settle(shop(1), { networks }).run(60).deploy(shop(2), { networks })
+  fleet.run(2).kill('a', 'web')
+  const seen = new Set<string>()
+  for (let step = 0; step < 200; step++) {
+    fleet.cluster.advance(50)
+    seen.add(fleet.actual().join())
+  }
+  t.same([...seen], ['', 'good:0_2'])
+})
