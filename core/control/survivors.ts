@@ -1,8 +1,10 @@
 // A node whose engine is away is down, but names the tasks that still serve. Such a task keeps its traffic
 // for as long as no replacement could run.
 
+import { asId, type TaskId } from '../base/id.ts'
 import type { Task } from '../object/task.ts'
 import { filters } from '../schedule/filters.ts'
+import { lanWait } from '../schedule/lan.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
 import type { Draft } from '../store/draft.ts'
@@ -14,6 +16,8 @@ export const survivorCheckMs = 15_000
 export function isIrreplaceable(draft: Draft, task: Task): boolean {
   const lost = { ...task, status: { ...task.status, state: 'orphaned' } } as const
   if (task.slot === 0 || !decideRestart(lost, draft.nowMs).isAllowed) return true
+  // The replacement would wait for the LAN address of this task.
+  if (lanWait(draft, { ...task, id: asId<TaskId>('') }) !== undefined) return true
   return !draft.all('node').some((node) => {
     const usage = usageOf(draft, node)
     return filters.every(({ passes }) => passes(usage, task, draft))

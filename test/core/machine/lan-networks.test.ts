@@ -77,6 +77,19 @@ for (const [labels, isMoved] of [
   })
 }
 
+t.test('a replica keeps its address and its traffic while only its engine is away', async (t) => {
+  const { cluster, holders, net } = openSite()
+  const id = makeService(cluster, serviceSpec('dns', [net]))
+  cluster.advance(5_000)
+  const taskIds = living(cluster, id).map((task) => task.id)
+  cluster.reportEngine(holders()[0] ?? '', taskIds)
+  cluster.advance(60_000)
+  t.same(
+    cluster.view.tasksOfService(id).map(({ status }) => status.state),
+    ['running'],
+  )
+})
+
 t.test("the wait for a lost node's address is a problem from its start", async (t) => {
   const { cluster, holders, net } = openSite()
   makeService(cluster, serviceSpec('dns', [net], { labels: fixed }))
