@@ -4,6 +4,7 @@
 import { asId, type TaskId } from '../base/id.ts'
 import type { Task } from '../object/task.ts'
 import { filters } from '../schedule/filters.ts'
+import { countExcluded, guestsOf } from '../schedule/guests.ts'
 import { lanWait } from '../schedule/lan.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
@@ -18,8 +19,13 @@ export function isIrreplaceable(draft: Draft, task: Task): boolean {
   if (task.slot === 0 || !decideRestart(lost, draft.nowMs).isAllowed) return true
   // The replacement would wait for the LAN address of this task.
   if (lanWait(draft, { ...task, id: asId<TaskId>('') }) !== undefined) return true
+  // The tasks that have joined this task's network receive their traffic through it.
+  const group = { owner: task, guests: guestsOf(draft, task) }
   return !draft.all('node').some((node) => {
     const usage = usageOf(draft, node)
-    return filters.every(({ passes }) => passes(usage, task, draft))
+    return (
+      filters.every(({ passes }) => passes(usage, task, draft)) &&
+      countExcluded(draft, usage, group) === 0
+    )
   })
 }

@@ -70,7 +70,7 @@ export function isUnansweredFor(node: Node, tasks: readonly Task[]): boolean {
 }
 
 /** Counts the guests that could not run on the node together with the owner. */
-function countExcluded(view: View, usage: NodeUsage, { owner, guests }: Group): number {
+export function countExcluded(view: View, usage: NodeUsage, { owner, guests }: Group): number {
   // The group's present tasks are left out, so that the count does not depend on where they run.
   const isMember = ({ serviceId, slot }: Task): boolean =>
     [owner, ...guests].some((task) => task.serviceId === serviceId && task.slot === slot)

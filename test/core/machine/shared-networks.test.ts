@@ -205,3 +205,18 @@ t.test('after any sequence of events, one guest runs in the network of its owner
     t.match(guests(cluster).join(), /^n\d true$/, `seed ${seed}`)
   }
 })
+
+t.test('an owner stays with a guest that has a volume while their engine is away', async (t) => {
+  const cluster = open()
+  const mounts = [{ type: 'volume', source: 'data', target: '/data' }] as const
+  const ids = [
+    create(cluster, vpn({ placement: { constraints: ['node.role==worker'] } })),
+    create(cluster, app({ container: { image: 'good', mounts } })),
+  ]
+  cluster.advance(5_000)
+  const serving = () => ids.flatMap((id) => running(cluster, id)).map(({ id }) => id)
+  const before = serving()
+  cluster.reportEngine(present(cluster.view.get('task', before[1] ?? '')?.nodeId, 'a node'), before)
+  cluster.advance(60_000)
+  t.same(serving(), before)
+})
