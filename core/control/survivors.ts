@@ -6,7 +6,7 @@ import type { Task } from '../object/task.ts'
 import { filters } from '../schedule/filters.ts'
 import { countExcluded, guestsOf } from '../schedule/guests.ts'
 import { lanWait } from '../schedule/lan.ts'
-import { usageOf } from '../schedule/node-usage.ts'
+import { type NodeUsage, usageOf, withTask } from '../schedule/node-usage.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
 import type { Draft } from '../store/draft.ts'
 
@@ -21,11 +21,23 @@ export function isIrreplaceable(draft: Draft, task: Task): boolean {
   if (lanWait(draft, { ...task, id: asId<TaskId>('') }) !== undefined) return true
   // The tasks that have joined this task's network receive their traffic through it.
   const group = { owner: task, guests: guestsOf(draft, task) }
-  return !draft.all('node').some((node) => {
-    const usage = usageOf(draft, node)
-    return (
-      filters.every(({ passes }) => passes(usage, task, draft)) &&
-      countExcluded(draft, usage, group) === 0
-    )
-  })
+  return !roomLeft(draft, task).some(
+    (usage) => fits(draft, usage, task) && countExcluded(draft, usage, group) === 0,
+  )
+}
+
+/** Returns the usage of all nodes, once the neighbours that this pass has given up have been replaced. */
+function roomLeft(draft: Draft, { nodeId }: Task): readonly NodeUsage[] {
+  const usages = draft.all('node').map((node) => usageOf(draft, node))
+  for (const other of nodeId === undefined ? [] : draft.tasksOfNode(nodeId)) {
+    const { state, atMs } = other.status
+    if (other.slot === 0 || state !== 'orphaned' || atMs !== draft.nowMs) continue
+    const usage = usages.find((each) => fits(draft, each, other))
+    if (usage !== undefined) usages[usages.indexOf(usage)] = withTask(usage, other)
+  }
+  return usages
+}
+
+function fits(draft: Draft, usage: NodeUsage, task: Task): boolean {
+  return filters.every(({ passes }) => passes(usage, task, draft))
 }

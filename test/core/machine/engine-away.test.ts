@@ -7,6 +7,7 @@ import type { ServiceSpec, TaskSpec } from '../../../core/object/service.ts'
 import { isUp } from '../../../core/object/task.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { countTasks } from '../../../core/status/task-counts.ts'
+import { create, open as openWorkers, running, spec } from './support/one-service.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
 const data = {
@@ -27,7 +28,7 @@ function open(task: Partial<TaskSpec>, mode: ServiceSpec['mode'] = one) {
     ipam: { driver: { name: 'default', options: {} }, configs: [] },
   }
   const target = asId<NetworkId>(cluster.submit({ type: 'network.create', spec: network }).id)
-  const create = (name: string, role: string, fields = {}, more = {}): ServiceId => {
+  const add = (name: string, role: string, fields = {}, more = {}): ServiceId => {
     const placement = { constraints: [`node.role==${role}`] }
     const common = {
       container: { image: 'good' },
@@ -35,12 +36,12 @@ function open(task: Partial<TaskSpec>, mode: ServiceSpec['mode'] = one) {
       forceUpdate: 0,
       placement,
     }
-    const spec = { name, labels: {}, mode: one, task: { ...common, ...more }, ...fields }
-    return asId<ServiceId>(cluster.submit({ type: 'service.create', spec }).id)
+    const wanted = { name, labels: {}, mode: one, task: { ...common, ...more }, ...fields }
+    return asId<ServiceId>(cluster.submit({ type: 'service.create', spec: wanted }).id)
   }
-  create('client', 'manager')
+  add('client', 'manager')
   const port = { protocol: 'tcp', targetPort: 80, publishedPort: 8080, publishMode: 'ingress' }
-  const id = create('db', 'worker', { mode, endpoint: { mode: 'vip', ports: [port] } }, task)
+  const id = add('db', 'worker', { mode, endpoint: { mode: 'vip', ports: [port] } }, task)
   cluster.advance(5_000)
   const taskId = present(cluster.view.tasksOfService(id).find(isUp), 'a task').id
   cluster.startWorker('n3')
@@ -119,4 +120,29 @@ t.test('a node that falls silent during a change of the leader loses its tasks',
   cluster.changeLeader()
   cluster.advance(60_000)
   t.strictSame([state(), ...traffic()], ['orphaned', false, false])
+})
+
+const onWorkers = { placement: { constraints: ['node.role==worker'] } }
+
+t.test('only as many tasks are given up as the other nodes have room for', async (t) => {
+  const cluster = openWorkers('n2')
+  const resources = { reservations: { memoryBytes: 2 * 2 ** 30 } }
+  const mode = { type: 'replicated', replicas: 3 } as const
+  const id = create(cluster, spec('good', { ...onWorkers, resources }, { mode }))
+  cluster.advance(5_000)
+  cluster.startWorker('n3')
+  const large = { reservations: { memoryBytes: 5 * 2 ** 30 } }
+  create(cluster, spec('good', { ...onWorkers, resources: large }, { name: 'large' }))
+  cluster.advance(5_000)
+  cluster.reportEngine(
+    'n2',
+    running(cluster, id).map((task) => task.id),
+  )
+  cluster.advance(60_000)
+  t.strictSame(
+    running(cluster, id)
+      .map(({ nodeId }) => nodeId)
+      .sort(),
+    ['n2', 'n2', 'n3'],
+  )
 })
