@@ -52,6 +52,7 @@ import {
   wakeAfterScheduling,
 } from './slots.ts'
 import { isRolledBack } from './source-deployment.ts'
+import { isUnstoppable } from './survivors.ts'
 import { isDirty } from './task-change.ts'
 import { nextStateOf, updateConfigOf } from './update-settings.ts'
 import { isFrozenOn, serviceOn } from './version/node-version.ts'
@@ -145,6 +146,7 @@ function startWhenAllowed(
 ): void {
   if (awaitsDependencies(pass, { service, slot, task, summary })) return
   if (task.status.state === 'ready') {
+    if (slot.active.some((other) => isUnstoppable(pass.draft, other))) return
     if (waitsForOtherSlot(pass, { service, slot, task, summary })) return
     endOlder(pass, slot, task)
   }

@@ -2,7 +2,9 @@
 // for as long as no replacement could run.
 
 import { asId, type TaskId } from '../base/id.ts'
-import type { Task } from '../object/task.ts'
+import { isLeased } from '../object/lease.ts'
+import { survivorsOf } from '../object/node.ts'
+import { isUp, type Task } from '../object/task.ts'
 import { filters } from '../schedule/filters.ts'
 import { countExcluded, guestsOf } from '../schedule/guests.ts'
 import { lanWait } from '../schedule/lan.ts'
@@ -24,6 +26,12 @@ export function isIrreplaceable(draft: Draft, task: Task): boolean {
   return !roomLeft(draft, task).some(
     (usage) => fits(draft, usage, task) && countExcluded(draft, usage, group) === 0,
   )
+}
+
+/** Reports whether a successor must wait for the task's engine, because only that engine can end a task with a lease. */
+export function isUnstoppable(draft: Draft, task: Task): boolean {
+  const node = isLeased(task) && isUp(task) ? draft.get('node', task.nodeId ?? '') : undefined
+  return node !== undefined && survivorsOf(node).includes(task.id)
 }
 
 /** Returns the usage of all nodes, once the neighbours that this pass has given up have been replaced. */

@@ -7,7 +7,14 @@ import type { ServiceSpec, TaskSpec } from '../../../core/object/service.ts'
 import { isUp } from '../../../core/object/task.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { countTasks } from '../../../core/status/task-counts.ts'
-import { create, open as openWorkers, running, spec } from './support/one-service.ts'
+import {
+  create,
+  open as openWorkers,
+  places,
+  running,
+  spec,
+  update,
+} from './support/one-service.ts'
 import { SmallCluster } from './support/small-cluster.ts'
 
 const data = {
@@ -145,4 +152,30 @@ t.test('only as many tasks are given up as the other nodes have room for', async
       .sort(),
     ['n2', 'n2', 'n3'],
   )
+})
+
+/** Runs a task with a lease on n2, whose engine then goes away. n3 could take the task. */
+function openLeased() {
+  const cluster = openWorkers('n2')
+  const version = (image: string): ServiceSpec =>
+    spec(image, onWorkers, { labels: { 'skep.on-disconnect': 'stop' } })
+  const id = create(cluster, version('good:1'))
+  cluster.advance(15_000)
+  cluster.startWorker('n3')
+  cluster.reportEngine(
+    'n2',
+    running(cluster, id).map((task) => task.id),
+  )
+  cluster.advance(20_000)
+  return { cluster, id, version }
+}
+
+t.test('an update leaves a task with a lease serving until its engine can stop it', async (t) => {
+  const { cluster, id, version } = openLeased()
+  update(cluster, id, version('good:2'))
+  cluster.advance(120_000)
+  t.strictSame(places(cluster, id), ['good:1@n2'])
+  cluster.reportEngine('n2')
+  cluster.advance(30_000)
+  t.strictSame(places(cluster, id), ['good:2@n3'])
 })
