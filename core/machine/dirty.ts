@@ -7,7 +7,7 @@ import { allDependencies } from '../control/dependencies.ts'
 import { supports } from '../object/agent-capability.ts'
 import { isOnlyAlertChange } from '../object/cluster.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
-import type { Node } from '../object/node.ts'
+import { hasFault, type Node } from '../object/node.ts'
 import { nodeSecretLabel } from '../object/node-secrets.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { isRebalanced, returnsDisplaced } from '../object/rebalance.ts'
@@ -197,6 +197,7 @@ function concernsTasks(before: Node | undefined, after: Node): boolean {
     !equal(before.spec, after.spec) ||
     before.trustedNodes !== after.trustedNodes ||
     before.status.state !== after.status.state ||
+    hasFault(before) !== hasFault(after) ||
     !equal(before.description, after.description)
   )
 }

@@ -179,3 +179,10 @@ t.test('an update leaves a task with a lease serving until its engine can stop i
   cluster.advance(30_000)
   t.strictSame(places(cluster, id), ['good:2@n3'])
 })
+
+t.test('a task with a lease is replaced if its node fails after its engine', async (t) => {
+  const { cluster, id } = openLeased()
+  cluster.switchOff('n2')
+  cluster.advance(60_000)
+  t.strictSame(places(cluster, id), ['good:1@n3'])
+})
