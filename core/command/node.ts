@@ -25,6 +25,7 @@ import {
   type Node,
   type NodeDescription,
   nodeName,
+  survivorsOf,
   troubleKeyOf,
 } from '../object/node.ts'
 import { continueAdvice } from '../object/node-replacement.ts'
@@ -268,6 +269,12 @@ export function removeNode(
   }
   if (!command.force && (node.status.state === 'ready' || isRestarting(node))) {
     throw new CodedError('failed-precondition', `node ${node.id} is not down and can't be removed`)
+  }
+  if (!command.force && survivorsOf(node).length > 0) {
+    throw new CodedError(
+      'failed-precondition',
+      `node ${nodeName(node)} still runs tasks, and cannot stop them without its container engine, so their replacements would run beside them; start the engine and drain the node, switch the machine off, or add --force`,
+    )
   }
   rememberRemoved(draft, node.id)
   releaseNodeVolumes(draft, node)

@@ -186,3 +186,11 @@ t.test('a task with a lease is replaced if its node fails after its engine', asy
   cluster.advance(60_000)
   t.strictSame(places(cluster, id), ['good:1@n3'])
 })
+
+t.test('a node whose tasks still serve is removed only by force', async (t) => {
+  const { cluster } = openLeased()
+  const remove = (force: boolean) =>
+    cluster.submit({ type: 'node.remove', id: cluster.worker('n2').id, force })
+  t.throws(() => remove(false), { code: 'failed-precondition', message: /still runs tasks/ })
+  t.doesNotThrow(() => remove(true))
+})
