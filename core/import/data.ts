@@ -30,6 +30,8 @@ export interface Candidate {
   readonly tasks: readonly SeenTask[]
   /** The nodes on which Skep may run the service. */
   readonly allowed: readonly SeenNode[]
+  /** All nodes that satisfy the constraints. The scheduler also counts the volumes of drained and absent ones. */
+  readonly matching: readonly SeenNode[]
 }
 
 /** Returns the nodes to which the service must be constrained to find its data, if that is needed. */
@@ -38,12 +40,12 @@ export function findHomes(
   service: Candidate,
 ): readonly SeenNode[] | undefined {
   const { swarm, cluster, nodeOf, volumes, obstacles, notes } = context
-  const { spec, tasks, allowed } = service
+  const { spec, tasks, allowed, matching } = service
   const mounts = tasks.flatMap((task) => checkedMounts(context, service, task))
   const count = spec.mode.type === 'replicated' ? spec.mode.replicas : 0
   if (count === 0) return undefined
   const holders = (name: string): readonly SeenNode[] =>
-    allowed.filter(({ id }) => volumes.some((each) => each.name === name && each.nodeId === id))
+    matching.filter(({ id }) => volumes.some((each) => each.name === name && each.nodeId === id))
   const names = (tasks.length === 0 ? (spec.task.container.mounts ?? []) : mounts)
     .filter((mount) => isLocalVolume(context, mount))
     .map(({ source = '' }) => source)
@@ -69,7 +71,7 @@ export function findHomes(
     allowed.length > homes.length ? writtenData(spec.task).find(isDirectoryName) : undefined
   const data = spread ?? directory ?? names[0]
   if (data === undefined || homes.length === 0) return undefined
-  const isBound = (spread ?? directory) !== undefined && allowed.length > homes.length
+  const isBound = (spread ?? directory) !== undefined && matching.length > homes.length
   const how = isBound
     ? ` It gets a constraint, which the next deployment removes.${spread === undefined ? ` Add the label ${pinLabel}=true to its file to keep it there.` : ''}`
     : ''

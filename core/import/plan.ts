@@ -88,12 +88,10 @@ function candidateOf(context: PlanContext, service: SeenService): Candidate | un
   })
   const spec = withAssignedPorts(withConstraints(service.spec, constraints), service)
   const labelled = new Map([...cluster.nodes, ...nodeOf.values()].map((node) => [node.id, node]))
-  const allowed = [...labelled.values()].filter(
-    (node) =>
-      node.isReady &&
-      node.spec.availability === 'active' &&
-      matchesNode(parseConstraints(constraints), node),
+  const matching = [...labelled.values()].filter((node) =>
+    matchesNode(parseConstraints(constraints), node),
   )
+  const allowed = matching.filter((node) => node.isReady && node.spec.availability === 'active')
   const own = swarm.tasks.filter(({ serviceId }) => serviceId === service.id)
   const tasks = [...Map.groupBy(own, ({ slot, nodeId }) => slot || nodeId).values()].flatMap(
     (slot) => slot.slice(0, 1),
@@ -103,7 +101,7 @@ function candidateOf(context: PlanContext, service: SeenService): Candidate | un
       `No active node of Skep satisfies the constraints of ${name} (${constraints.join(', ')}). Give the nodes the roles that they have in Swarm, with "agent node promote" or "agent node demote".`,
     )
   }
-  return { spec, tasks, allowed }
+  return { spec, tasks, allowed, matching }
 }
 
 function planService(
@@ -124,8 +122,8 @@ function planService(
   const added =
     homes?.length === 1
       ? homes.map(({ hostname }) => `node.hostname==${hostname}`)
-      : service.allowed
-          .filter((node) => !isUsable(node))
+      : service.matching
+          .filter(({ hostname }) => homes?.every((home) => home.hostname !== hostname))
           .map(({ hostname }) => `node.hostname!=${hostname}`)
           .sort()
   const running = withConstraints(service.spec, [...(task.placement?.constraints ?? []), ...added])

@@ -568,9 +568,25 @@ t.test('a constraint is added only if the data could be on several nodes', async
   const history = { tasks: [older, rejected, task('shop_x', 'old2', 'failed')] }
   const both = ['data@n1', 'data@n2']
   const slots = { tasks: [task('shop_x', 'old2'), task('shop_x', 'old1', 'running', { Slot: 2 })] }
+  const drained = { Spec: { Availability: 'drain' } }
   const three = (prefix: string): Lists => ({ nodes: [1, 2, 3].map((at) => node(prefix + at)) })
   const cases: readonly (readonly [Site, readonly string[] | undefined])[] = [
     [twoReplicas, undefined],
+    [
+      {
+        swarm: { ...twoReplicas.swarm, ...three('old') },
+        skep: { nodes: [node('new1'), node('new2'), node('new3', drained)] },
+        volumes: [...both, 'data@n3'],
+      },
+      ['node.hostname!=n3'],
+    ],
+    [
+      alone(x(volume('data')), {
+        skep: { nodes: [node('new1', drained), node('new2')] },
+        volumes: both,
+      }),
+      ['node.hostname==n2'],
+    ],
     [
       { ...twoReplicas, swarm: { ...twoReplicas.swarm, ...three('old') }, skep: three('new') },
       ['node.hostname!=n3'],
