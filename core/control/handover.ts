@@ -52,6 +52,7 @@ import {
   wakeAfterScheduling,
 } from './slots.ts'
 import { isRolledBack } from './source-deployment.ts'
+import { isUnstoppable } from './survivors.ts'
 import { isDirty } from './task-change.ts'
 import { nextStateOf, updateConfigOf } from './update-settings.ts'
 import { isFrozenOn, serviceOn } from './version/node-version.ts'
@@ -94,7 +95,8 @@ export function handOver(pass: ControlPass, service: Service): void {
     if (latest !== undefined) dropLostStandIns(pass, slot, latest)
     if (isFree && newest.desiredState === 'ready')
       startWhenAllowed(pass, { service, slot, task: newest, summary })
-    const before = slot.active.at(-2)
+    // The newest task may just have stopped this one.
+    const before = pass.draft.get('task', slot.active.at(-2)?.id ?? '')
     // Only a waiting task may share the room of its successor, so it must have a node first.
     if (
       isFree &&
@@ -144,6 +146,7 @@ function startWhenAllowed(
 ): void {
   if (awaitsDependencies(pass, { service, slot, task, summary })) return
   if (task.status.state === 'ready') {
+    if (slot.active.some((other) => isUnstoppable(pass.draft, other))) return
     if (waitsForOtherSlot(pass, { service, slot, task, summary })) return
     endOlder(pass, slot, task)
   }
