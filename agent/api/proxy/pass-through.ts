@@ -10,7 +10,7 @@
 //
 // Nothing is buffered outside the two sockets, so a slow reader slows down the writer.
 
-import type { IncomingMessage, ServerResponse } from 'node:http'
+import type { ClientRequest, IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { CodedError } from '../../../core/base/error.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
@@ -109,13 +109,28 @@ export async function passThrough(
     // Send the headers first, because the engine may have to respond before the client sends the
     // body.
     call.flushHeaders()
-    request.pipe(call)
+    forwardBody(request, call)
   } else {
     // Send the request in one write. A second write would fail if the engine responds and closes
     // immediately.
     call.end()
   }
   return promise
+}
+
+/**
+ * Works like `pipe`, but ends the request together with its last bytes. The engine may respond and close
+ * as soon as it has them, and a separate empty write would then fail before the response is read.
+ */
+function forwardBody(request: IncomingMessage, call: ClientRequest): void {
+  let leftBytes = Number(request.headers['content-length'] ?? Infinity)
+  request.on('data', (bytes: Buffer) => {
+    leftBytes -= bytes.length
+    if (leftBytes === 0) call.end(bytes)
+    else if (!call.write(bytes)) request.pause()
+  })
+  call.on('drain', () => request.resume())
+  request.on('end', () => call.writableEnded || call.end())
 }
 
 /** The engine's response, as relayed to the client. */
