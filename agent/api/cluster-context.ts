@@ -84,5 +84,5 @@ export function stackParam(call: ClusterRequestContext): string {
     )
   }
   if (own === undefined || own === stack) return stack
-  throw new CodedError('forbidden', `this key can use only stack ${own}`)
+  throw new CodedError('forbidden', `this key is for stack ${own}: use a key for stack ${stack}`)
 }

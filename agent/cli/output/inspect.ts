@@ -1,6 +1,7 @@
 // Prints the output of `inspect` commands in Docker's formats: indented JSON, single-line JSON, or
 // a template.
 
+import { CodedError } from '../../../core/base/error.ts'
 import type { Template } from '../../../core/template/template-parse.ts'
 import type { CliOutput } from '../cli-io.ts'
 import { exitError, messageOf } from '../command.ts'
@@ -45,6 +46,7 @@ export async function inspectAll(
   const template = isTemplate ? inspectTemplate(format, badExitCode) : undefined
   const found: string[] = []
   const errors: string[] = []
+  let needsManager = false
   for (const name of inspection.names) {
     try {
       const { value, text, type = inspection.type } = await inspection.find(name)
@@ -53,12 +55,13 @@ export async function inspectAll(
       )
     } catch (error) {
       errors.push(messageOf(error))
+      needsManager ||= error instanceof CodedError && error.detail['needsManager'] === true
     }
   }
   if (template !== undefined) output.writeVerbatim(found.length === 0 ? '\n' : found.join(''))
   else if (format === 'json') output.writeVerbatim(`${compactJson(`[${found.join(',')}]`)}\n`)
   else output.writeVerbatim(found.length === 0 ? '[]\n' : `${indentJson(`[${found.join(',')}]`)}\n`)
-  if (errors.length > 0) throw exitError(errors.join('\n'), 1)
+  if (errors.length > 0) throw exitError(errors.join('\n'), 1, { needsManager })
 }
 
 function inspectTemplate(format: string, badExitCode: number): Template {
