@@ -54,6 +54,16 @@ export class ContainerExitWatcher {
     this.#watches.set(taskId, stop)
   }
 
+  /** Kills the main process, and with it the container, without the engine. The PID is checked again first. */
+  kill(taskId: TaskId, { id, pid }: ContainerStatus): void {
+    if (!this.#watches.has(taskId) || !readTextIfAny(`/proc/${pid}/cgroup`).includes(id)) return
+    try {
+      process.kill(pid, 'SIGKILL')
+    } catch {
+      // The process has just exited.
+    }
+  }
+
   close(): void {
     for (const taskId of this.#watches.keys()) this.#forget(taskId)
   }

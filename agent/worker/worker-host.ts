@@ -28,7 +28,7 @@ import { isLanSide } from '../../core/object/lan.ts'
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
 import type { RefusingTask } from '../../core/object/port-check.ts'
 import { hasNewVolumes } from '../../core/object/prior-health.ts'
-import type { FailureCause, Task, TaskReport } from '../../core/object/task.ts'
+import { type FailureCause, isEnded, type Task, type TaskReport } from '../../core/object/task.ts'
 import type { SecondWriter } from '../../core/object/volume/second-writer.ts'
 import type { StorageOrders } from '../../core/object/volume/storage-order.ts'
 import type { NodeVolumes } from '../../core/object/volume/volume.ts'
@@ -285,8 +285,22 @@ export class WorkerHost implements TaskControl {
    * on an expired lease are stopped.
    */
   setLease(isGood: boolean): void {
+    if (this.#isLeaseGood && !isGood) this.#killLeasedLater()
     this.#isLeaseGood = isGood
     this.#dispatch({ type: isGood ? 'leaseRenewed' : 'leaseEnded', nowMs: this.#nowMs() })
+  }
+
+  /** The managers replace a leased task after its grace period, even if a stopped or hanging engine has not ended it. */
+  #killLeasedLater(): void {
+    const { machine, clock, leaseOverMs } = this.#options
+    for (const { task, status } of machine.drivers.values()) {
+      const { container } = status
+      if (!isLeased(task) || container === undefined || isEnded(status.state)) continue
+      const graceMs = stopGraceMsOf(task)
+      clock.after(Math.max(0, graceMs - leaseOverMs()) + 1, () => {
+        if (leaseOverMs() >= Math.max(1, graceMs)) this.#ends.kill(task.id, container)
+      })
+    }
   }
 
   /** Notifies the worker state machine that this node's manager was locked or unlocked. */

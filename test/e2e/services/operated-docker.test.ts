@@ -83,6 +83,17 @@ t.test('the first connections may start a Docker that has not run yet', async ()
   await awaitTraffic()
 })
 
+t.test('a request succeeds although Docker closes its connection immediately', async (t) => {
+  const request = {
+    method: 'POST',
+    path: `/containers/${await containerOf('db')}/exec`,
+    body: { Cmd: ['true'] },
+  }
+  const statuses = new Set<number>()
+  for (let count = 0; count < 60; count++) statuses.add((await worker.request(request)).status)
+  t.same([...statuses], [201])
+})
+
 t.test('a task that waits for its restart survives a prune', async (t) => {
   await manager.mustCli('network', 'create', '--driver=overlay', 'jobs')
   await create('job', 'worker', '--network=jobs', '--restart-delay=6s', shell, 'true')
@@ -127,4 +138,17 @@ t.test('a stopped Docker gets no connection, and its database keeps serving', as
   await engine.start()
   setState('active')
   await awaitTraffic()
+})
+
+t.test('a task with a lease ends when its node is cut off while Docker is stopped', async (t) => {
+  await create('leased', 'worker', '--label=skep.on-disconnect=stop', shell, 'sleep', '1000')
+  const pid = await docker('inspect', '--format={{.State.Pid}}', await containerOf('leased'))
+  const isAlive = async (): Promise<boolean> =>
+    (await host.run(['grep', '-q', 'sleep', `/proc/${pid}/cmdline`])).code === 0
+  await awaitTasks('leased', /^Running /)
+  setState('inactive')
+  await engine.stop()
+  t.ok(await isAlive())
+  await manager.stop()
+  await waitFor({ what: 'the end of the task', timeoutMs: 60_000 }, async () => !(await isAlive()))
 })
