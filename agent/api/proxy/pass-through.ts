@@ -124,13 +124,17 @@ export async function passThrough(
  */
 function forwardBody(request: IncomingMessage, call: ClientRequest): void {
   let leftBytes = Number(request.headers['content-length'] ?? Infinity)
-  request.on('data', (bytes: Buffer) => {
+  const forward = (bytes: Buffer): void => {
     leftBytes -= bytes.length
     if (leftBytes === 0) call.end(bytes)
     else if (!call.write(bytes)) request.pause()
-  })
+  }
+  request.on('data', forward)
+  request.on('end', () => call.writableEnded || call.destroyed || call.end())
   call.on('drain', () => request.resume())
-  request.on('end', () => call.writableEnded || call.end())
+  // The rest of a body that the engine does not want is discarded.
+  const discard = (): void => void request.off('data', forward).resume()
+  call.on('close', discard).on('response', (answer) => answer.on('end', discard))
 }
 
 /** The engine's response, as relayed to the client. */
