@@ -142,10 +142,10 @@ t.test('a stopped Docker gets no connection, and its database keeps serving', as
 
 t.test('a task with a lease ends when its node is cut off while Docker is stopped', async (t) => {
   await create('leased', 'worker', '--label=skep.on-disconnect=stop', shell, 'sleep', '1000')
+  await awaitTasks('leased', /^Running /)
   const pid = await docker('inspect', '--format={{.State.Pid}}', await containerOf('leased'))
   const isAlive = async (): Promise<boolean> =>
     (await host.run(['grep', '-q', 'sleep', `/proc/${pid}/cmdline`])).code === 0
-  await awaitTasks('leased', /^Running /)
   setState('inactive')
   await engine.stop()
   t.ok(await isAlive())
