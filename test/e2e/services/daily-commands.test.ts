@@ -146,7 +146,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.equal(await must('exec', ...print), '{{ulm\n')
       t.equal(await must('service', 'run', '--rm', '-T', ...print), '{{ulm\n')
       const [, remedy = ''] = /: agent (.*)/.exec((await label('rom')).stderr) ?? []
-      await worker.mustCli(...remedy.split(' '))
+      await must(...remedy.split(' '))
       await until('the new value', async () => (await cli('exec', ...print)).stdout === 'rom\n')
       await must('service', 'rm', 'till')
     })
