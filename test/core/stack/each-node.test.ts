@@ -157,7 +157,10 @@ t.test('a new image for a metered fleet names the reason for whole layers', asyn
   }
   const next = onEachNode(`good:2@sha256:${'a'.repeat(64)}`)
   t.notMatch(warningsOf(next), /whole/)
-  cluster.view.cluster().spec.labels[trafficProfileLabel] = 'metered'
+  const { version, spec } = cluster.view.cluster()
+  const labels = { [trafficProfileLabel]: 'metered' }
+  const keys = { rotate: {}, freshUnlockKey: new Uint8Array(32), isUnlockKeyRotated: false }
+  cluster.submit({ type: 'cluster.update', version, spec: { ...spec, labels }, ...keys })
   const manager = cluster.view.all('node').find(isManager).description.hostname
   setRuntime(manager, 'docker')
   t.match(warningsOf(next), /whole, because the manager runs Docker/)
