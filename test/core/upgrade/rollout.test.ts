@@ -485,10 +485,10 @@ t.test('only a return to a version before 0.4.0 names what that version lacks', 
   t.same(warningsOf(upgradeProgress(fleet.view).Nodes), [])
   fleet.change({ type: 'rollback' })
   const { Nodes } = upgradeProgress(fleet.view)
-  t.match(warningsOf(Nodes), [/above 1.46/, /Version 0.3.0 .* 600,000 entries/])
-  t.same(warningsOf(Nodes, false), warningsOf(Nodes).slice(0, 1))
+  t.match(warningsOf(Nodes), [/above 1.46/, /behind NAT/, /Version 0.3.0 .* 600,000 entries/])
+  t.same(warningsOf(Nodes, false), warningsOf(Nodes).slice(0, 2))
   for (const [From, To, count] of [
-    ['0.4.0', '0.3.0', 2],
+    ['0.4.0', '0.3.0', 3],
     ['0.5.0', '0.4.0', 0],
     ['0.3.0', '0.2.0', 0],
     ['0.4.0', '', 0],
