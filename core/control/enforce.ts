@@ -10,7 +10,6 @@ import { defined } from '../base/defined.ts'
 import type { ServiceId } from '../base/id.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
-import { survivorsOf } from '../object/node.ts'
 import { isOneOff } from '../object/one-off.ts'
 import type { Service } from '../object/service.ts'
 import { isUp, isWaitingVersion, isWanted, type Task } from '../object/task.ts'
@@ -28,7 +27,7 @@ import { keptUntilMs } from './dropouts.ts'
 import { putTask } from './new-tasks.ts'
 import { isUnschedulable, putShutdown, slotsOf, type TaskSlot, unendedOf } from './slots.ts'
 import { groupsOfStack } from './stack-home.ts'
-import { isIrreplaceable, survivorCheckMs } from './survivors.ts'
+import { isIrreplaceable, isSurvivor, survivorCheckMs } from './survivors.ts'
 import { nextStateOf, retryAtMs } from './update-settings.ts'
 import { servingOf } from './version/trial.ts'
 
@@ -122,8 +121,7 @@ export function orphanLost(pass: ControlPass, serviceId: ServiceId): void {
       pass.wake(keptMs)
       continue
     }
-    const isSurvivor = node !== undefined && isUp(task) && survivorsOf(node).includes(task.id)
-    if (isSurvivor && isIrreplaceable(pass.draft, task)) {
+    if (isSurvivor(pass.draft, task) && isIrreplaceable(pass.draft, task)) {
       pass.wake(pass.draft.nowMs + survivorCheckMs)
       continue
     }

@@ -30,7 +30,12 @@ export function isIrreplaceable(draft: Draft, task: Task): boolean {
 
 /** Reports whether a successor must wait for the task's engine, because only that engine can end a task with a lease. */
 export function isUnstoppable(draft: Draft, task: Task): boolean {
-  const node = isLeased(task) && isUp(task) ? draft.get('node', task.nodeId ?? '') : undefined
+  return isLeased(task) && isSurvivor(draft, task)
+}
+
+/** Reports whether the task still serves on a node whose engine is away. */
+export function isSurvivor(draft: Draft, task: Task): boolean {
+  const node = isUp(task) ? draft.get('node', task.nodeId ?? '') : undefined
   return node !== undefined && survivorsOf(node).includes(task.id)
 }
 
