@@ -111,7 +111,7 @@ export function handOver(pass: ControlPass, service: Service): void {
 
 /**
  * Starts the prepared successor of a task that has stopped on a box, without examining the other boxes. A box
- * without a manager does the same by itself (core/machine/task-handover.ts).
+ * without a manager does the same locally (core/machine/task-handover.ts).
  */
 export function handOverOn(pass: ControlPass, { serviceId, nodeId }: Task): void {
   const { draft } = pass
@@ -226,8 +226,8 @@ function awaitsDependencies(
   }
   const isTold = status.state === 'ready'
   // Another pass would examine all boxes of the fleet, and nothing but its turn limits a box.
-  const isAtOnce = isTold && hold.next === 'ready' && isOnEachNode(service.spec.labels)
-  if (!isAtOnce) wakeAfterScheduling(pass, task)
+  const isImmediate = isTold && hold.next === 'ready' && isOnEachNode(service.spec.labels)
+  if (!isImmediate) wakeAfterScheduling(pass, task)
   if (hold.next !== 'ready' && slot.active.length > 1) {
     // The task should run alongside its predecessor. However, the scheduler placed it on the
     // assumption that the predecessor stops first, so the task must be scheduled again.
@@ -241,7 +241,9 @@ function awaitsDependencies(
     status: isTold ? plain : status,
     desiredState: hold.next,
   })
-  const [next] = isAtOnce ? slotsOf(slot.tasks.map((each) => (each === task ? freed : each))) : []
+  const [next] = isImmediate
+    ? slotsOf(slot.tasks.map((each) => (each === task ? freed : each)))
+    : []
   if (next !== undefined) startWhenAllowed(pass, { service, slot: next, task: freed, summary })
   return true
 }

@@ -59,7 +59,7 @@ export function wholeLayerWarnings(view: View, { steps }: StackPlan): readonly s
   const lacks = (node: Node): boolean => !supports(node, 'layer-deltas')
   const lacking = managers.every(lacks) ? managers : boxes.filter(lacks)
   const byRuntime = Map.groupBy(lacking, ({ description }) => description?.runtime === 'docker')
-  // A deployment pins an image unless the manager cannot reach its registry, or is told not to ask.
+  // A deployment pins an image unless the manager cannot reach its registry, or resolving is disabled.
   const [unknown] = changed.filter(
     ({ spec, imageId }) =>
       imageId === undefined &&

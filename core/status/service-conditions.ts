@@ -393,7 +393,7 @@ function tasksWait(
     serviceId: service.id,
   } as const
   const isPending = task.status.state === 'pending'
-  // The task of a lost node does not stop by itself.
+  // The task of a lost node does not stop automatically.
   const holder =
     reason?.type === 'stop'
       ? missed.find(({ id }) => view.tasksOfNode(id).some((each) => taskName(each) === reason.task))

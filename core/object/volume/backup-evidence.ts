@@ -36,7 +36,7 @@ export function isEmptyBackup({ sizeBytes, stamp }: SizedBackup): boolean {
 }
 
 /**
- * Returns what a primary whose tasks have stopped tells its successor about the backups. That node
+ * Returns what a primary whose tasks have stopped reports to its successor about the backups. That node
  * writes in the next epoch, and no other node can delete a backup in between.
  */
 export function handedOver(record: DataRecord | undefined): readonly SeenRepository[] {

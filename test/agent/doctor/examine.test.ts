@@ -120,7 +120,7 @@ t.test('each problem is reported with a suggested fix', async (t) => {
   }
 })
 
-t.test('a kernel without NAT is told that Skep holds port 53', async (t) => {
+t.test('on a kernel without NAT, doctor reports that Skep holds port 53', async (t) => {
   const findings = examine({ ...well, missingNftParts: ['nft_nat'], runtime: 'docker' })
   t.match(formatFindings(findings), 'a DNS server cannot listen on port 53 of all addresses')
 })

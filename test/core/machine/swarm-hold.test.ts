@@ -119,6 +119,6 @@ t.test('a release ends the restart delays of the services that networks connect'
   t.strictSame(
     restarts().map((count, at) => count - (before[at] ?? 0)),
     [3, 3, 0],
-    'they try at once, again at once, and again after 5 seconds',
+    'they try twice immediately, and again after 5 seconds',
   )
 })

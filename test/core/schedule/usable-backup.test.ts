@@ -141,7 +141,7 @@ t.test(
   },
 )
 
-t.test('a backup that cannot be read is no protection, but is still worth a try', async (t) => {
+t.test('an unreadable backup does not count as protection, but is still tried', async (t) => {
   for (const isScheduled of [true, false]) {
     const site = backedUp({ isScheduled })
     const { cluster, place } = site

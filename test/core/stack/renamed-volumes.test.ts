@@ -31,7 +31,7 @@ t.test(
   },
 )
 
-t.test('a deploy key is told that a renamed service leaves its replica volume', async (t) => {
+t.test('a deploy key is warned if a renamed service leaves its replica volume', async (t) => {
   const mounts = [{ type: 'volume', source: 'shop_db.data.{{.Task.Slot}}', target: '/data' }]
   const db = { container: { mounts } }
   const site = new Site().settle({ db })

@@ -130,7 +130,7 @@ t.test('a word that names both a stack and a service of the project is refused',
   t.strictSame([changes, (await cli('stack stop -p db')).changes], [[], ['db_main']])
 })
 
-t.test('stack rm --volumes tells a deploy key that it may not delete volumes', async (t) => {
+t.test('stack rm --volumes reports that a deploy key may not delete volumes', async (t) => {
   const own = { Labels: { [namespace]: 'shop' } }
   const mounts = [{ Type: 'volume', Source: 'shop_data', Target: '/d', VolumeOptions: own }]
   const routes = {
