@@ -12,6 +12,7 @@ import { recheckMs } from '../control/version/trial.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import { type Rollout, revisionOf, type StackHistory } from '../object/stack-revision.ts'
+import { isUp } from '../object/task.ts'
 import { isStopped } from '../spec/stopped.ts'
 import type { Draft } from '../store/draft.ts'
 import { contentOf } from '../store/stack-history.ts'
@@ -53,7 +54,13 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
       draft.nowMs,
       draft.nowMs < rollout.sinceMs + limitMs ? Infinity : limitMs,
     )
-    if (!isOnEachNode(service.spec.labels) || draft.nowMs < rollout.sinceMs + startMsMax)
+    if (verdict.type === 'good' && rollout.failure !== undefined && isUnsteady(draft, service))
+      return { type: 'unproven' }
+    if (
+      verdict.type === 'good' ||
+      !isOnEachNode(service.spec.labels) ||
+      draft.nowMs < rollout.sinceMs + startMsMax
+    )
       return verdict
     // Even without a time limit, a fleet does not wait for ever for a few nodes that do not start.
     const late = judgeService(draft, service, draft.nowMs, Math.min(limitMs, startMsMax))
@@ -105,6 +112,16 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
     },
     failure: failed?.reason ?? (late && lateText(late, timeoutMs)),
   }
+}
+
+/**
+ * Reports whether a slot that speaks for the version has crashed, and has not been seen to run for long since.
+ * Such a slot shows no recovery, even if the slots that had failed are now absent.
+ */
+function isUnsteady(draft: Draft, service: Service): boolean {
+  return slotStatesOf(draft, service, draft.nowMs).some(
+    ({ type, task }) => type === 'proved' && isUp(task) && Boolean(task.restarts?.failures),
+  )
 }
 
 /** A service that waits for another one of the rollout is not late itself. */

@@ -43,6 +43,23 @@ t.test('all revisions with a crashing version fail together, and recover togethe
   t.equal(site.history.good, 3)
 })
 
+t.test('the loss of the only node with three crashes is no recovery', async (t) => {
+  const site = new Site()
+  const { cluster } = site
+  for (const image of ['good:1', 'good:2'])
+    site.settle({ web: { image, rest: { mode: { type: 'global' } } } })
+  const crash = (node: string): void => {
+    cluster.kill('shop_web.0', 1, node)
+    site.run(12)
+  }
+  for (const node of ['w1', 'w1', 'w1']) crash(node)
+  t.equal(verdictsOf(site), 'good failed!')
+  cluster.switchOff('w1')
+  for (const node of ['n1', 'n1']) crash(node)
+  t.equal(verdictsOf(site), 'good failed!')
+  t.equal(verdictsOf(site.run(60)), 'good good', 'the other node has run for 30 seconds')
+})
+
 t.test('a revision that had failed does not recover with another one', async (t) => {
   const site = deployed([1, 7])
   site.settle({ web: 'crash:1000', db: 'good:7' })
