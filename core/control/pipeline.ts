@@ -152,9 +152,8 @@ function control(pass: ControlPass, id: ServiceId): void {
   const { draft } = pass
   if (draft.get('service', id) === undefined) orphanLost(pass, id)
   // The downloads of a service have an ID of their own, and last as long as that service.
-  const otherId = downloadsIdOf(id)
-  if (draft.get('service', otherId) === undefined) endLingering(pass, id)
-  if (draft.get('service', id) === undefined && dropDownloads(draft, id)) reapTasks(pass, otherId)
+  if (draft.get('service', downloadsIdOf(id)) === undefined) endLingering(pass, id)
+  if (draft.get('service', id) === undefined) dropDownloads(draft, id)
   reapTasks(pass, id)
 }
 

@@ -143,12 +143,21 @@ function roleOf(pass: ControlPass, service: Service, state: SlotState): Role {
   if (slot.active.length > 1 || state.tries.some(isUndecided)) return 'moving'
   if (hasProved) return 'done'
   if (slot.active.length === 0) return 'spent'
-  if (state.type !== 'watching') return 'moving'
+  return hasLeftPlace(pass, service, state) ? 'watched' : 'moving'
+}
+
+/** As in Swarm, a slot stops counting against `parallelism` once its new task has served for the update's delay. */
+export function hasLeftPlace(
+  pass: ControlPass,
+  service: Service,
+  { type, task }: SlotState,
+): boolean {
+  if (type !== 'watching') return false
   const startMs = Math.min(
     trialStartMs(task),
     isAwaitingHealth(task.status.message) ? (task.status.runningSinceMs ?? 0) : Infinity,
   )
-  return isDue(pass, startMs + updateConfigOf(service).delayNs / nsPerMs) ? 'watched' : 'moving'
+  return isDue(pass, startMs + updateConfigOf(service).delayNs / nsPerMs)
 }
 
 /** Reports whether this update has taken the slot's old task away. From then on, no circumstance excuses the slot. */

@@ -27,19 +27,9 @@ import { isFrozenOn, isHeldOn, isOutsidePilot, targetOn } from '../version/node-
 import { downloadMsMax } from '../version/slot-state.ts'
 import { silenceCheckMs } from '../version/trial.ts'
 import { type Box, boxesOf, isSlow, obstacleOf, waitOn } from './boxes.ts'
-import {
-  downloadsIdOf,
-  dropDownloads,
-  errorOf,
-  fetchImage,
-  hasArrived,
-  isMissing,
-} from './downloads.ts'
+import { dropDownloads, errorOf, fetchImage, hasArrived, isMissing } from './downloads.ts'
 import { fleetServicesOf, withAdmitted } from './records.ts'
 import { isTroubled, parallelismOf, type Wave, waveOf } from './waves.ts'
-
-/** While many boxes are on trial, the next ones are admitted in groups, because each admission rewrites the services. */
-const grouping = { trialsMin: 4, pauseMs: 5_000 }
 
 /**
  * The order in which boxes are admitted. A version starts where it has been tried, so that a repetition does not
@@ -55,7 +45,7 @@ interface Fleet {
   readonly waves: ReadonlyMap<Service, Wave>
 }
 
-/** Returns the IDs under which the controllers have work because of this pass. */
+/** Returns the services for which the controllers have work because of this pass. */
 export function admitBoxes(pass: ControlPass, stack: string): readonly ServiceId[] {
   const { draft } = pass
   const services = fleetServicesOf(draft, stack)
@@ -80,10 +70,8 @@ export function admitBoxes(pass: ControlPass, stack: string): readonly ServiceId
   const isUntried = admitted.some(({ due }) => due.some((each) => !waves.get(each)?.hasProof))
   if (history !== undefined && phaseOf(history.rollout).type === 'watching' && isUntried)
     putHistory(draft, stack, { ...history, rollout: { ...history.rollout, sinceMs: draft.nowMs } })
-  return services.flatMap((service) => [
-    ...(draft.get('service', service.id) === service ? [] : [service.id]),
-    ...(dropDownloads(draft, service.id, downloads) ? [downloadsIdOf(service.id)] : []),
-  ])
+  for (const { id } of services) dropDownloads(draft, id, downloads)
+  return services.flatMap((each) => (draft.get('service', each.id) === each ? [] : each.id))
 }
 
 /** Returns the waves in which the box needs a place. A box outside a pilot catches up with a version that has had them. */
@@ -128,15 +116,6 @@ function isRestored({ node, due }: Box): boolean {
 function chooseBoxes(fleet: Fleet): readonly Box[] {
   const { pass, services } = fleet
   const { draft } = pass
-  const nextMs = Math.max(
-    ...[...fleet.waves].map(([{ updatedAtMs }, { trialCount }]) =>
-      trialCount > grouping.trialsMin ? updatedAtMs + grouping.pauseMs : 0,
-    ),
-  )
-  if (nextMs > draft.nowMs) {
-    pass.wake(nextMs)
-    return []
-  }
   const able = fleet.boxes.filter((box) => mayPrepare(fleet, box))
   const ranks = new Map(able.map((box) => [box, rankOf(fleet, box)]))
   // The first test waits for a better box that is about to be ready, and a repetition waits for its boxes
@@ -148,15 +127,16 @@ function chooseBoxes(fleet: Fleet): readonly Box[] {
   )
   const rankMax = firstRank === rank.repair ? rank.ordinary : firstRank
   const isInTurn = (box: Box): boolean => box.broken.length > 0 || (ranks.get(box) ?? 0) <= rankMax
-  const counts = new Map([...fleet.waves].map(([service, { trialCount }]) => [service, trialCount]))
+  const added = new Map<Service, number>()
   const hasPlace = (box: Box): boolean => {
     const limit = parallelismOf(box.due, services)
     // The service has nothing to lose on a box on which its old version fails.
     const waves = wavesOf(fleet, box).filter(([service]) => !box.broken.includes(service))
-    const isFull = ([service, { size }]: readonly [Service, Wave]): boolean =>
-      limit < Infinity && (counts.get(service) ?? 0) >= Math.min(size, limit)
+    const isFull = ([service, wave]: readonly [Service, Wave]): boolean =>
+      limit < Infinity &&
+      (added.get(service) ?? 0) >= Math.min(wave.size - wave.trialCount, limit - wave.movingCount)
     if (waves.some(isFull) || !isHeard(pass, box)) return false
-    for (const [service] of waves) counts.set(service, (counts.get(service) ?? 0) + 1)
+    for (const [service] of waves) added.set(service, (added.get(service) ?? 0) + 1)
     return true
   }
   return able

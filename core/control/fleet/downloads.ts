@@ -125,9 +125,8 @@ export function fetchImage(pass: ControlPass, node: Node, { target, task }: Down
   })
 }
 
-/** Removes the service's downloads, except those that are still needed. */
-export function dropDownloads(draft: Draft, id: ServiceId, kept?: ReadonlySet<TaskId>): boolean {
-  const dropped = downloadTasksOf(draft, id).filter((task) => !kept?.has(task.id))
-  for (const task of dropped) draft.put<Task>({ ...task, desiredState: 'remove' })
-  return dropped.length > 0
+/** Deletes the service's downloads, except those that are still needed. They reserve nothing, so nothing waits for their end. */
+export function dropDownloads(draft: Draft, id: ServiceId, kept?: ReadonlySet<TaskId>): void {
+  for (const task of downloadTasksOf(draft, id))
+    if (!kept?.has(task.id)) draft.remove('task', task.id)
 }

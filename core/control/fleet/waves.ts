@@ -1,5 +1,5 @@
-// Counts how many more boxes may try a version. No other node serves a box's clients, so the waves have
-// 1, 4, 20 and then 50 boxes. A box that has passed its trial frees its place, without waiting for the others.
+// Counts how many more boxes may try a version. No other node serves a box's clients, so one box begins, and
+// each box that passes its trial lets four more try. `parallelism` limits those of them that are still switching.
 
 import { minuteMs } from '../../base/time.ts'
 import { fullUpdate } from '../../object/defaults.ts'
@@ -13,7 +13,7 @@ import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import type { ControlPass } from '../controller.ts'
 import { hasEverStarted, tasksOn } from '../slots.ts'
-import { placeMsMax } from '../update-progress.ts'
+import { hasLeftPlace, placeMsMax } from '../update-progress.ts'
 import { forwardConfigOf, isHalted } from '../update-settings.ts'
 import { hasCrashed } from '../version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../version/judge.ts'
@@ -31,19 +31,22 @@ export interface Wave {
   /** The number of boxes that may be on trial together. */
   readonly size: number
   readonly trialCount: number
+  /** The boxes on trial that count against `parallelism`. */
+  readonly movingCount: number
   readonly hasProof: boolean
   /** True if the version is at fault, so that no further box may get it. */
   readonly hasFailed: boolean
 }
 
 /** Returns the wave of the service's newest spec. */
-export function waveOf({ draft, wake }: ControlPass, service: Service): Wave {
+export function waveOf(pass: ControlPass, service: Service): Wave {
+  const { draft, wake } = pass
   const { nowMs } = draft
   const { spec, updateStatus, hold } = service
   const isPaused = isHalted(updateStatus)
   // An old migration often rejects a newer schema, and must not stop a rollback.
   if ((hold?.isRollback && service.job) || spec.labels[scheduleLabel])
-    return { size: Infinity, trialCount: 0, hasProof: true, hasFailed: isPaused }
+    return { size: Infinity, trialCount: 0, movingCount: 0, hasProof: true, hasFailed: isPaused }
   const states = slotStatesOf(draft, service, nowMs)
   // A job gets its retries, whereas the first crash of a service counts.
   const failedIn = (state: SlotState): Task | undefined =>
@@ -67,6 +70,10 @@ export function waveOf({ draft, wake }: ControlPass, service: Service): Wave {
     if (freeAtMs > nowMs) wake(freeAtMs)
     return freeAtMs > nowMs || !isExcusedSlot(state, nowMs) || state.tries.some(hasEverStarted)
   })
+  const moving = onTrial.filter(({ id }) => {
+    const state = stateOn.get(id)
+    return state === undefined || !hasLeftPlace(pass, service, state)
+  })
   const provedCount = states.filter((state) => state.hasProved && !failedIn(state)).length
   const beganMs = Math.min(
     ...onTrial.map(({ id }) => stateOn.get(id)?.tries[0]?.createdAtMs ?? Infinity),
@@ -80,6 +87,7 @@ export function waveOf({ draft, wake }: ControlPass, service: Service): Wave {
   return {
     size: Math.max(firstSize, waveFactor * provedCount),
     trialCount: onTrial.length,
+    movingCount: moving.length,
     hasProof: provedCount > 0,
     hasFailed: isPaused || isAtFault,
   }

@@ -65,6 +65,21 @@ for (const [parallelism, count] of [
   )
 }
 
+for (const [delayNs, count] of [
+  [0, 5],
+  [60e9, 2],
+] as const) {
+  t.test(`with a delay of ${delayNs} ns, ${count} boxes begin before a second proof`, async (t) => {
+    const files = (version: number) => ({
+      ...shop(version),
+      web: withUpdate(shop(version).web, { parallelism: 1, monitorNs: 60e9, delayNs }),
+    })
+    const fleet = new Shops('abcdefg').settle(files(1)).run(60)
+    fleet.deploy(files(2))
+    t.equal(boxesWith(fleet.run(120).starts, 'job 2'), count)
+  })
+}
+
 t.test('a box whose image has not arrived does not migrate, and delays no other', async (t) => {
   const fleet = new Shops().settle(shop(1)).fail('a web 2', 'slow:300000').settle(shop(2)).run(130)
   t.same(
