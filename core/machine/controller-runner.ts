@@ -10,6 +10,7 @@ import type { ControlContext } from '../control/controller.ts'
 import { downloadsIdOf } from '../control/fleet/downloads.ts'
 import { handOverOn } from '../control/handover.ts'
 import { runControllers } from '../control/pipeline.ts'
+import { unendedOf } from '../control/slots.ts'
 import { holdsNodes } from '../control/version/node-version.ts'
 import { isEnded, type Task } from '../object/task.ts'
 import type { Change } from '../store/change.ts'
@@ -285,12 +286,14 @@ export class ControllerRunner {
   }
 
   #measure(id: ServiceId): void {
-    const tasks = this.#context.store.newest.tasksOfService(id)
+    const { store, pace } = this.#context
+    const [service, tasks] = [store.newest.get('service', id), store.newest.tasksOfService(id)]
     this.#sizes.delete(id)
     this.#global.delete(id)
-    if (tasks[0]?.slot === 0)
-      this.#global.set(id, tasks.filter(({ status }) => !isEnded(status.state)).length)
+    if (tasks[0]?.slot === 0) this.#global.set(id, unendedOf(tasks).length)
     else if (tasks.length > 0) this.#sizes.set(id, tasks.length)
+    if (service !== undefined && service.job === undefined && holdsNodes(service))
+      pace.noteSwitching(unendedOf(tasks).filter((task) => task.hasPassedTrial === false).length)
   }
 }
 

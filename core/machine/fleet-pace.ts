@@ -13,9 +13,11 @@ const pauseMsPerNode = 1
 const restFactor = 4
 const restMsMax = 5_000
 /** Admitting boxes costs as much as the rest of a round, and no running task waits for it. */
-const admissionPause = { msPerNode: 20, msMax: 5_000 }
+const admissionPause = { msPerNode: 12, msMax: 5_000 }
 /** The boxes of a wave report each step at about the same time. */
-const progressPause = { msPerNode: 10, msMax: 2_000 }
+const progressPause = { msPerNode: 8, msMax: 2_000 }
+/** The pauses of a release reach their full length when a tenth of the nodes are switching. */
+const nodesPerSwitching = 10
 /** The rounds of a smaller cluster are cheap, and have no pauses. */
 const pacedNodesMin = 20
 
@@ -25,6 +27,7 @@ export class FleetPace {
   #isInRound = false
   #roundAtMs = Infinity
   #admittedAtMs = -Infinity
+  #switchingCount = Infinity
 
   constructor(view: Pick<View, 'count'>) {
     this.#view = view
@@ -43,6 +46,11 @@ export class FleetPace {
   /** How long the reports of a fleet's release are collected before a round, if no box lacks a service meanwhile. */
   get progressMs(): number {
     return this.#pauseMs(progressPause)
+  }
+
+  /** The few boxes of the first waves cause few rounds, and all other boxes wait for them. */
+  noteSwitching(boxCount: number): void {
+    this.#switchingCount = Math.max(1, boxCount)
   }
 
   /** Makes the current step a round. Call this method before the work. */
@@ -79,6 +87,7 @@ export class FleetPace {
 
   #pauseMs({ msPerNode, msMax }: typeof admissionPause): number {
     const count = this.#view.count('node')
-    return count < pacedNodesMin ? 0 : Math.min(msMax, msPerNode * count)
+    if (count < pacedNodesMin) return 0
+    return Math.min(msMax, msPerNode * Math.min(count, nodesPerSwitching * this.#switchingCount))
   }
 }

@@ -254,11 +254,13 @@ t.test(
   async (t) => {
     const pace = new FleetPace({ count: () => 100 })
     t.same(
-      [0, 0, 100, 2_000, 2_100].map((nowMs) => pace.claimAdmissions(nowMs)),
-      [0, 0, 2_000, 2_000, 4_000],
+      [0, 0, 100, 1_200, 1_300].map((nowMs) => pace.claimAdmissions(nowMs)),
+      [0, 0, 1_200, 1_200, 2_400],
     )
     pace.skipPause()
     t.equal(pace.claimAdmissions(2_200), 2_200)
+    pace.noteSwitching(1)
+    t.same([pace.claimAdmissions(2_201), pace.progressMs], [2_320, 80], 'one box waits briefly')
     const small = new FleetPace({ count: () => 19 })
     t.same([small.claimAdmissions(0), small.claimAdmissions(1), small.progressMs], [0, 1, 0])
   },
