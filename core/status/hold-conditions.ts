@@ -5,7 +5,7 @@ import { indexBy } from '../base/maps.ts'
 import { shellWord } from '../base/shell-word.ts'
 import { isLackingOn } from '../control/fleet/records.ts'
 import type { FleetNode } from '../control/version/node-states.ts'
-import { isFrozenOn } from '../control/version/node-version.ts'
+import { isFrozenOn, keptOn } from '../control/version/node-version.ts'
 import { isDownloading } from '../control/version/slot-state.ts'
 import { isAvailable, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
@@ -31,21 +31,21 @@ interface Kind {
 const kinds: readonly Kind[] = [
   {
     name: 'restore',
-    applies: ({ node, wait }, services) =>
-      services.some((each) => isFrozenOn(each, node.id) && !isLackingOn(each, node.id)) &&
-      (wait?.type === 'restore' || wait?.failure !== undefined),
+    applies: ({ node, state, wait }, services) =>
+      services.some((each) => isFrozenOn(each, node.id)) &&
+      !services.some((each) => isLackingOn(each, node.id)) &&
+      (state === 'updating' || wait?.type === 'restore' || wait?.failure !== undefined),
     describe: (stack, nodes) =>
       `The cluster state was restored, so ${stack} keeps what it runs on ${nodes}, and the managers neither see nor change it there`,
     help: 'Deploy the latest files of the stack, which restarts it on each node in its update window. To list the nodes, run:',
   },
   {
     name: 'lacking',
-    applies: ({ node, state }, services) =>
+    applies: ({ node }, services) =>
       isAvailable(node) &&
-      state !== 'updating' &&
       services.some((each) => isLackingOn(each, node.id) && !isStopped(each.spec)),
     describe: (stack, nodes) =>
-      `Services of ${stack} are not running on ${nodes}, because the old version cannot start again, and the latest release cannot begin`,
+      `Services of ${stack} are not running on ${nodes}, because the old version cannot start again, and the latest release has not begun there`,
     help: 'Deploy a working release of the stack. To list the nodes, run:',
     isUrgent: true,
   },
@@ -88,7 +88,16 @@ export function findHoldConditions(
     const isArriving = ({ node }: FleetNode): boolean =>
       view.tasksOfNode(node.id).some((task) => task.downloadFor && isDownloading({ task }))
     const isSlow = found.every(({ wait }) => wait?.type === 'download')
+    const lastTurnMs = Math.max(
+      ...services.flatMap((each) =>
+        keptOn(each, first.node.id) && !each.job ? each.updatedAtMs : [],
+      ),
+    )
     return {
+      // The wait for a turn is normal while the waves advance.
+      ...(found.every(({ state }) => state === 'updating') && {
+        expectedUntilMs: lastTurnMs + patienceMs,
+      }),
       ...(isSlow && { expectedUntilMs: found.every(isArriving) ? Infinity : sinceMs + patienceMs }),
       id: `task-waits:${stack}:${name}`,
       kind: 'task-waits',

@@ -3,7 +3,7 @@
 // during a deployment, so it counts as a problem only after the service has stopped making progress.
 
 import { minuteMs, nsPerMs } from '../base/time.ts'
-import { attendanceOf, isAwaitingNodes } from '../control/absence.ts'
+import { attendanceOf, comingCountOf, isAwaitingNodes } from '../control/absence.ts'
 import { downloadTasksOf } from '../control/fleet/downloads.ts'
 import { hasCompleted, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
@@ -184,7 +184,11 @@ function startingWords({ status, spec, restarts }: Task): string {
 
 /** Returns the reason why a service is not finished although each of its slots is in order. */
 function serviceDeviationOf({ view, service }: Subject, missingCount: number): string | undefined {
-  if (service.job !== undefined) return undefined
+  if (service.job !== undefined) {
+    // A job may run for as long as it likes, unless it keeps other boxes from a release.
+    const count = view.tasksOfService(service.id).some(isUp) ? comingCountOf(view, service) : 0
+    return count > 0 ? `the release has yet to reach ${formatCount(count, 'node')}` : undefined
+  }
   if (missingCount > 0) return `${formatCount(missingCount, 'task')} must still be created`
   const isStopping = (task: Task): boolean =>
     !isWanted(task) &&

@@ -36,6 +36,14 @@ for (const [name, flaw] of [
   })
 }
 
+t.test('a migration that hangs is reported, even if no service waits for it', async (t) => {
+  const web = onEachNode(everywhere('good:0_1'))
+  const fleet = new Shops('abcd').settle({ job: shop(1).job, web })
+  fleet.deploy({ job: shop(2, { job: 'good:0' }).job, web })
+  t.same(fleet.run(60).problems(), [])
+  t.match(fleet.run(900).problems(), [/shop_job: the job has not finished; .* reach 2 nodes/])
+})
+
 t.test('an automatic rollback touches only the boxes that had their turn', async (t) => {
   const fleet = new Shops('abcd').settle(shop(1))
   fleet.takeStarts()

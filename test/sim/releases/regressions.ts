@@ -1322,6 +1322,40 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'crash', key: 'db', node: 'b' },
     ],
   },
+  'a box that runs nothing is reported while it waits for its turn': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: {} },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: {},
+    steps: [
+      { do: 'calm' },
+      { do: 'restore' },
+      { do: 'release', keys: ['migrate'], flaw: 'hang' },
+      { do: 'drain', node: 'e', forS: 3, thenS: 45 },
+      { do: 'blackout', forS: 90 },
+    ],
+  },
+  'a box that the managers cannot see is reported while it waits for its turn': {
+    isFleet: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, healthyAfterS: 8 },
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'calm' },
+      { do: 'restore' },
+      { do: 'release', keys: ['web'], thenS: 45 },
+      { do: 'restore' },
+      { do: 'release', keys: ['migrate'], flaw: 'hang', thenS: 45 },
+      { do: 'blackout', forS: 90 },
+    ],
+  },
   'a version that loses its room to a fallback falls back too': {
     isFleet: true,
     isTight: true,
