@@ -605,7 +605,9 @@ const causeTexts: Readonly<Record<FailureCause, string>> = {
  */
 function fail(driver: TaskDriver, failure: Failure, nowMs: number): TaskDriver {
   if (mustEnd(driver)) return move(driver, 'shutdown', 'shutdown', nowMs)
-  const isStarted = stateRank(driver.status.state) >= stateRank('starting')
+  // A task whose container was gone is `starting` while it is prepared again, although its program has not run.
+  const isUnmade = driver.wasGone === true && !driver.isPrepared
+  const isStarted = stateRank(driver.status.state) >= stateRank('starting') && !isUnmade
   return move(driver, isStarted ? 'failed' : 'rejected', driver.status.message, nowMs, failure)
 }
 

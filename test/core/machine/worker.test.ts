@@ -299,6 +299,9 @@ t.test('a container that is gone before its start is created again, but only onc
   const prepared = end(begin(renewed, 'prepare', 5), { type: 'prepared', containerId: 'c' }, 6)
   t.strictSame(nextStep(prepared), { type: 'run', operation: 'start' })
   t.equal(end(begin(prepared, 'start', 7), gone, 8).status.state, 'failed')
+  const noImage = { type: 'failed', message: 'no such image', isEngineLost: false } as const
+  const { state } = end(begin(renewed, 'prepare', 5), noImage, 6).status
+  t.equal(state, 'rejected', 'a failed pull does not count as a run')
 })
 
 t.test('a task whose container has lost a network is replaced, unless it runs once', async (t) => {
