@@ -19,6 +19,7 @@ import { formatRestartDelay } from '../object/task-failure.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
 import {
   decideRestart,
+  fixedDelayMs,
   isResting,
   restingUntilMs,
   stableMs,
@@ -99,7 +100,11 @@ export function endDelaysAround(draft: Draft, service: Service): void {
       for (const each of networksOf(user)) networks.add(each)
       for (const task of draft.tasksOfService(user.id)) {
         if (!isWanted(task) || !task.restarts?.failures) continue
-        const due = task.startAtMs !== undefined && { startAtMs: draft.nowMs }
+        // Only the backoff ends. The user's own delay separates any two runs.
+        const soonestMs = Math.max(draft.nowMs, task.createdAtMs + fixedDelayMs(task))
+        const due = task.startAtMs !== undefined && {
+          startAtMs: Math.min(task.startAtMs, soonestMs),
+        }
         draft.put<Task>({ ...task, ...due, restarts: { ...task.restarts, failures: 0 } })
       }
     }

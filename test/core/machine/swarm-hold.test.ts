@@ -107,6 +107,7 @@ t.test('a release ends the restart delays of the services that networks connect'
     spec('crash:100', on(back, front), { name: 'app' }),
     spec('crash:100', on(front), { name: 'proxy', mode: { type: 'global' } }),
     spec('crash:100', on(apart), { name: 'other' }),
+    spec('crash:100', { ...on(back), restart: { delayNs: 86_400e9 } }, { name: 'nightly' }),
   ].map((each) => create(cluster, each))
   cluster.advance(65 * 60_000)
   const restarts = (): readonly number[] =>
@@ -118,7 +119,7 @@ t.test('a release ends the restart delays of the services that networks connect'
   cluster.advance(8_000)
   t.strictSame(
     restarts().map((count, at) => count - (before[at] ?? 0)),
-    [3, 3, 0],
+    [3, 3, 0, 0],
     'they try twice immediately, and again after 5 seconds',
   )
 })
