@@ -14,7 +14,12 @@ import { sanitizeText } from '../base/text.ts'
 import { minuteMs } from '../base/time.ts'
 import type { Service } from '../object/service.ts'
 import type { Stack } from '../object/stack.ts'
-import { isBackward, type Rollout, returnTargetOf } from '../object/stack-revision.ts'
+import {
+  isBackward,
+  type Rollout,
+  returnTargetOf,
+  type StackHistory,
+} from '../object/stack-revision.ts'
 import {
   type Deployment,
   headFailure,
@@ -165,8 +170,20 @@ export function fail(
   // If an earlier release has left the stack half updated, only the server has the good version.
   const { good, deployment, leftovers, failures } = next
   const isMixed = deployment === undefined && Object.keys(leftovers).length > 0
-  if (!isMixed || good === undefined || returnTargetOf(historyOf(draft, name)) !== undefined)
-    return next
+  const history = historyOf(draft, name)
+  if (!isMixed || good === undefined || returnTargetOf(history) !== undefined) return next
   const hasFailed = failures.some(({ revision }) => revision === good)
-  return hasFailed ? { ...next, returnProblem: reason } : begin(draft, next, { revision: good })
+  if (hasFailed) return { ...next, returnProblem: reason }
+  return provenCommitOf(next, history) ? begin(draft, next, { revision: good }) : next
+}
+
+/** Returns `good`, unless the history knows better. A change by hand ends a deployment without a proof. */
+export function provenCommitOf(
+  { good }: StackSource,
+  history: StackHistory | undefined,
+): string | undefined {
+  const own = (history?.revisions ?? []).filter(
+    ({ origin }) => origin.type === 'commit' && origin.commit === good,
+  )
+  return own.length === 0 || own.some(({ verdict }) => verdict === 'good') ? good : undefined
 }

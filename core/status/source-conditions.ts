@@ -2,7 +2,12 @@
 // deployments and servers that have been unreachable for long.
 
 import { dayMs } from '../base/time.ts'
-import { deploymentPatienceMs, isRolledBack, isUntriable } from '../control/source-deployment.ts'
+import {
+  deploymentPatienceMs,
+  isRolledBack,
+  isUntriable,
+  provenCommitOf,
+} from '../control/source-deployment.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { failedPhaseOf, isReturning } from '../object/rollout-phase.ts'
 import type { Service } from '../object/service.ts'
@@ -141,8 +146,9 @@ function failed(view: View, { name, source }: Followed, failure: SourceFailure):
 
 /** Says what the stack runs after a failure. */
 function outcomeOf(view: View, { name, source }: Followed): string {
-  const { good, deployment, leftovers } = source
+  const { deployment, leftovers } = source
   const history = historyOf(view, name)
+  const good = provenCommitOf(source, history)
   const intent = history?.rollout.intent
   const { failure, returnProblem: refusal } = failedPhaseOf(history) ?? {}
   const isFetched = deployment !== undefined && deployment.revision === good
@@ -151,7 +157,9 @@ function outcomeOf(view: View, { name, source }: Followed): string {
   const isByHand =
     history !== undefined &&
     (history.current === history.chosen || (intent === 'return' && good === undefined))
-  const last = isByHand ? `revision ${history?.current}` : good && revisionName(source, good)
+  // A commit that was refused has changed nothing.
+  const running = Object.keys(leftovers).length === 0 ? source.good : good
+  const last = isByHand ? `revision ${history?.current}` : running && revisionName(source, running)
   if (intent === 'return' && failure !== undefined)
     return `The last good revision has failed too: ${failure}`
   if (last !== undefined && returnProblem === undefined) {

@@ -381,3 +381,19 @@ for (const [step, web, good, images] of [
     },
   )
 }
+
+t.test('a commit that was changed by hand before its verdict does not count as good', async (t) => {
+  const flawed = { web: 'crash:20000', db: 'good:2' }
+  const failAfterChange = (site: FollowedSite): FollowedSite => {
+    site.run(3).change('web', { image: 'crash:10000' })
+    site.run(100).push({ web: 'crash:100', db: 'good:3' })
+    return site.run(60)
+  }
+  const young = failAfterChange(new FollowedSite(flawed))
+  t.same(young.applied, ['c1', 'c2'])
+  t.match(young.problems().join(), /There is no good revision to return to/)
+  const site = settled()
+  site.push(flawed)
+  t.strictSame(failAfterChange(site).run(100).images(), first)
+  t.match(site.problems(), [/The stack runs revision 1\b/])
+})
