@@ -201,6 +201,21 @@ export function isBefore040(version = '0.0.0'): boolean {
   return isNewerBuild({ version: '0.4.0-0', commitSeconds: 0 }, { version, commitSeconds: 0 })
 }
 
+/** Names what the nodes lose if they return to a version before 0.4.0. */
+export function downgradeWarnings(
+  nodes: readonly { readonly From: string; readonly To: string }[],
+  mayHaveBackups: boolean,
+): readonly string[] {
+  const back = nodes.find(({ From, To }) => To !== '' && isBefore040(To) && !isBefore040(From))
+  if (back === undefined) return []
+  const ofBackups = `Version ${back.To} reports a backup as damaged if one directory has more than 600,000 entries. Such a backup is intact, so restore it with version 0.4.0 or later, or with restic.`
+  return [
+    'Versions before 0.4.0 refuse API versions above 1.46, so restart long-running Docker clients afterwards.',
+    'Workers before 0.4.0 have no overlay path to a manager behind NAT, and do not copy pinned images from other workers. With autolock, tasks may wait for "agent unlock".',
+    ...(mayHaveBackups ? [ofBackups] : []),
+  ]
+}
+
 /** Compares versions by the precedence rules of Semantic Versioning 2.0.0, section 11. */
 function compareVersions(one: string, other: string): number {
   const split = (version: string): readonly string[] => /^([^-+]*)-?([^+]*)/.exec(version) ?? []

@@ -8,7 +8,7 @@ import { crashesAfter } from '../control/upgrade/upgrade-crashes.ts'
 import { type NodePlan, planOf } from '../control/upgrade/upgrade-plan.ts'
 import { isPrepared } from '../control/upgrade/upgrade-turn.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { isBefore040, isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
+import { isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
 import { type UpgradeState, unpackUpgrade } from '../object/upgrade-state.ts'
 import type { View } from '../store/view.ts'
 import { asSentence, formatAbsent, formatBytes, formatCount, formatNames } from './wording.ts'
@@ -135,19 +135,6 @@ export function crashNotes(view: View, upgrade: UpgradeState): readonly string[]
   if (names.length === 0 || upgrade.failures[0]?.isCrash) return []
   return [
     `The agent has crashed on ${formatNames(names.sort())} since the upgrade. If the new version is the cause, run "agent upgrade --rollback".`,
-  ]
-}
-
-/** Names what the nodes lose if they return to a version before 0.4.0. */
-export function downgradeWarnings(view: View, nodes: readonly NodeProgress[]): readonly string[] {
-  const back = nodes.find(({ From, To }) => To !== '' && isBefore040(To) && !isBefore040(From))
-  if (back === undefined) return []
-  const hasBackups = view.all('node').some(({ data }) => data?.some((each) => each.hasBackups))
-  const ofBackups = `Version ${back.To} reports a backup as damaged if one directory has more than 600,000 entries. Such a backup is intact, so restore it with version 0.4.0 or later, or with restic.`
-  return [
-    'Versions before 0.4.0 refuse API versions above 1.46, so restart long-running Docker clients afterwards.',
-    'Workers before 0.4.0 have no overlay path to a manager behind NAT, and do not copy pinned images from other workers. With autolock, tasks may wait for "agent unlock".',
-    ...(hasBackups ? [ofBackups] : []),
   ]
 }
 

@@ -20,8 +20,8 @@ import {
 import { nsPerMs } from '../../../core/base/time.ts'
 import { changedUpgrade } from '../../../core/command/upgrade.ts'
 import { type AgentFile, agentFileBytesMax } from '../../../core/object/agent-file.ts'
-import type { UpgradeChange } from '../../../core/object/upgrade.ts'
-import { downgradeWarnings, upgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import { downgradeWarnings, type UpgradeChange } from '../../../core/object/upgrade.ts'
+import { upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { findNode } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
@@ -83,7 +83,8 @@ export async function steerUpgrade(call: ClusterRequestContext): Promise<void> {
   await backend.submit({ type: 'upgrade.change', change })
   const changed = await readView(call)
   const progress = upgradeProgress(changed)
-  const Warnings = change.type === 'cancel' ? [] : downgradeWarnings(changed, progress.Nodes)
+  const hasBackups = changed.all('node').some(({ data }) => data?.some((each) => each.hasBackups))
+  const Warnings = change.type === 'cancel' ? [] : downgradeWarnings(progress.Nodes, hasBackups)
   sendJson(call, 200, { ...progress, Warnings })
 }
 

@@ -6,6 +6,7 @@ import { absolutePath } from '../../../core/compose/resolve.ts'
 import { toWindows } from '../../../core/compose/windows-paths.ts'
 import { manualProcedure } from '../../../core/control/upgrade/upgrade-plan.ts'
 import type { AgentFile } from '../../../core/object/agent-file.ts'
+import { downgradeWarnings } from '../../../core/object/upgrade.ts'
 import type { UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { formatBytes, formatNames } from '../../../core/status/wording.ts'
 import type { OpenAgentFile } from '../../upgrade/files/identify.ts'
@@ -57,7 +58,9 @@ export async function upgrade(context: CommandContext): Promise<number> {
   const progress = await supported(
     api.post<UpgradeProgress & WarningsJson>(`/skep/upgrade/${action}`, { body }),
   )
-  writeWarnings(io, progress)
+  // A manager of version 0.4.0 sends no warnings.
+  const { Warnings = downgradeWarnings(action === 'cancel' ? [] : progress.Nodes, true) } = progress
+  writeWarnings(io, { Warnings })
   if (isInterrupted) return 130
   if (!flags.isOn('detach')) return await followUpgrade(context, progress, action === 'cancel')
   if (!flags.isOn('quiet')) writeProgress(context, progress)

@@ -4,10 +4,10 @@ import t from 'tap'
 import { clusterMetrics } from '../../../agent/api/skep/cluster-metrics.ts'
 import { delayOf } from '../../../core/alert/rules.ts'
 import { hourMs } from '../../../core/base/time.ts'
-import { isNewerBuild } from '../../../core/object/upgrade.ts'
+import { downgradeWarnings, isNewerBuild } from '../../../core/object/upgrade.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { notesOf } from '../../../core/status/notes.ts'
-import { downgradeWarnings, upgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import { upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { Agent, Fleet, fileOf } from './fleet.ts'
 
 const good = fileOf('2.0.0')
@@ -475,8 +475,7 @@ t.test('builds are ordered by their version first', async (t) => {
 })
 
 t.test('only a return to a version before 0.4.0 names what that version lacks', async (t) => {
-  const warningsOf = (nodes, hasBackups = true) =>
-    downgradeWarnings({ all: () => [{ data: [{ name: 'db', hasBackups }] }] }, nodes)
+  const warningsOf = (nodes, hasBackups = true) => downgradeWarnings(nodes, hasBackups)
   const fleet = new Fleet(['m1', 'w1'], (agent) => {
     agent.installed = fileOf('0.3.0')
   })

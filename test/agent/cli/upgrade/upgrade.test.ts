@@ -36,6 +36,16 @@ t.test("the command prints the manager's warnings, even with --quiet", async (t)
   t.match(result, { exitCode: 0, err: /Version 0.3.0 is old/ })
 })
 
+t.test('the command warns about a downgrade if the manager sends no warnings', async (t) => {
+  const Nodes = [{ From: '0.4.0', To: '0.3.0' }]
+  const server = await startApiServer({ 'POST /skep/upgrade': () => ({ body: { Nodes } }) })
+  t.teardown(server.close)
+  const errorsOf = async (flag: string) =>
+    (await run(['-H', server.host, 'upgrade', flag, '-d', '-q'])).err
+  t.match(await errorsOf('--rollback'), /Versions before 0.4.0.*as damaged/s)
+  t.equal(await errorsOf('--cancel'), '')
+})
+
 const first = ['w00', 'w03', 'm1']
 for (const { name, Version = '0.3.0', State = 'completed', flags = [], starts, exitCode = 0 } of [
   { name: 'an older leader is replaced first', starts: [first, []] },
