@@ -104,11 +104,12 @@ async function runJob(
   const outlook = `The job ${name} continues. "agent service logs --raw ${name}" shows its output, and "agent service rm ${name}" ends it.`
   let id = ''
   const ending = await interruptible(io, async (signal): Promise<RunEnding> => {
-    // The leader's warnings are not shown. They describe the service, or the intended second writer.
     const created = await createService(api, { spec, auth }).catch((error: unknown) => {
       throw exitError(`${name} cannot start: ${messageOf(error)}`, exitCodeOfFailure)
     })
     id = created.ID
+    // The other warnings describe the service, or the intended second writer.
+    for (const text of created.ImageWarnings ?? []) writeWarning(io, text)
     if (flags.isOn('detach')) return { type: 'detached' }
     return followRun(context, { id, streams, signal }).catch((error: unknown) => {
       if (hasCode(error, 'not-found')) return { type: 'failed', reason: 'the job was removed' }
@@ -139,7 +140,7 @@ async function runJob(
 export function createService(
   api: ApiClient,
   { spec, auth }: { readonly spec: ServiceSpec; readonly auth: string },
-): Promise<ServiceJson> {
+): Promise<ServiceJson & { readonly ImageWarnings?: readonly string[] }> {
   const headers = { 'X-Skep-Planned': '1', ...(auth !== '' && { 'X-Registry-Auth': auth }) }
   return api.post('/services/create', { body: serviceSpecJson.format(spec), headers })
 }

@@ -2,6 +2,7 @@
 // leaders of every version accept. core/spec/stopped.ts describes a stopped service.
 
 import { isOneOff } from '../../../core/object/one-off.ts'
+import { pullPolicyOf } from '../../../core/object/pull-policy.ts'
 import { scheduleLabel } from '../../../core/object/schedule.ts'
 import { isJob, type ServiceSpec } from '../../../core/object/service.ts'
 import { backupCommandLabel } from '../../../core/object/volume/storage-labels.ts'
@@ -134,6 +135,7 @@ export async function restartStack(context: CommandContext): Promise<undefined> 
       1,
     )
   }
+  warnOfMovableTags(context, chosen)
   if (context.flags.isSet('node')) {
     const { restartOnNode } = await import('./node-restart.ts')
     return restartOnNode(context, chosenGroups({ ...selection, chosen }))
@@ -147,6 +149,17 @@ export async function restartStack(context: CommandContext): Promise<undefined> 
     await awaitChanges(context, changesOf(group))
   }
   return undefined
+}
+
+/** A deployment normally pins each image. A build or a pushed image is in no registry. */
+function warnOfMovableTags({ io }: CommandContext, members: readonly StackMember[]): void {
+  const names = members.flatMap(({ spec: { name, labels, mode, task } }) => {
+    const isFixed = /@|^localhost\//.test(task.container.image) || isJob(mode)
+    return isFixed || pullPolicyOf(labels) !== 'always' ? [] : name
+  })
+  if (names.length === 0) return
+  const text = `The restart pulls the images of ${names.join(', ')} again, and their tags may have moved, because they have no digest. To prevent this, set pull_policy to missing.`
+  writeWarning(io, text)
 }
 
 /** The order also holds between services that depend on each other only through others. */

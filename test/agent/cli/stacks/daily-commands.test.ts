@@ -460,3 +460,22 @@ t.test('stack stop warns about a running job', async (t) => {
   })
   t.match(await cli('stack stop'), { exitCode: 0, err: /^WARNING: Job shop_job is still running/ })
 })
+
+t.test('a restart names the services whose tags can move', async (t) => {
+  const services = [
+    service('shop_web'),
+    service('shop_db', { image: `a@sha256:${'0'.repeat(64)}` }),
+    service('shop_own', { labels: { 'skep.pull': 'missing' } }),
+  ]
+  const cli = await open(t, { services, routes: { 'POST /services/': () => ({ status: 500 }) } })
+  t.match((await cli('stack restart')).err, /pulls the images of shop_web again/)
+})
+
+t.test('a one-off command shows the warnings about its image, and no others', async (t) => {
+  const body = { ID: 'job', Warnings: ['It is a second writer.'], ImageWarnings: ['It keeps 17.'] }
+  const cli = await open(t, { routes: { 'POST /services/create': () => ({ body }) } })
+  t.hasStrict(await cli('service run -d shop_web', {}), {
+    exitCode: 0,
+    err: 'WARNING: It keeps 17.\n',
+  })
+})
