@@ -19,6 +19,7 @@ import { formatSwarmHold, swarmHoldLabel } from '../../core/object/swarm-hold.ts
 import { mayNameHosts } from '../../core/proxy-labels/foreign-routes.ts'
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import { parseImage } from '../../core/spec/image.ts'
+import { withRunningSettings } from '../../core/spec/lifted-labels.ts'
 import {
   formatService,
   formatServiceStatus,
@@ -222,7 +223,12 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
     ...swarm.warnings,
     ...losses,
   ]
-  sendJson(call, 201, { ID: answer.id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) })
+  sendJson(call, 201, {
+    ID: answer.id,
+    ...(warnings.length > 0 && { Warnings: warnings }),
+    // These are the only warnings that `stack run` shows.
+    ...(guarded.warnings.length > 0 && { ImageWarnings: guarded.warnings }),
+  })
 }
 
 /**
@@ -237,7 +243,8 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   const view = await backend.read()
   const service = findService(view, param(call))
   const rollback = parseRollback(call.query.get('rollback') ?? undefined)
-  const spec = await withNetworkIds(call, view, parseServiceSpec(body))
+  const asked = withRunningSettings(parseServiceSpec(body), service.spec)
+  const spec = await withNetworkIds(call, view, asked)
   const next = rollback ? (service.previousSpec ?? service.spec) : spec
   await checkNodeWriters(call, [{ spec: next, before: service.spec }])
   const registryAuth = readAuth(call)

@@ -3,6 +3,7 @@
 // place. The service's own value takes precedence, then the container's, and then the first volume's.
 
 import { record, text } from '../base/loose-json.ts'
+import { movedFamilyOf } from '../object/label-families.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Mount, ServiceSpec } from '../object/service.ts'
 import {
@@ -94,6 +95,29 @@ export function liftLabels(spec: ServiceSpec, faultOf: Lifting['faultOf']): Lift
     spec: { ...spec, labels: { ...spec.labels, ...lifted, [liftedLabel]: note } },
     warnings,
     ignored,
+  }
+}
+
+/**
+ * Docker's CLI and released clients leave domains and similar settings on the container, which would end
+ * them. This moves each family whose values the running service already has, and thus grants nothing new.
+ */
+export function withRunningSettings(spec: ServiceSpec, running?: ServiceSpec): ServiceSpec {
+  const { container } = spec.task
+  const isRunning = ([label, value]: readonly [string, string]): boolean =>
+    running?.labels[label] === value &&
+    running.task.container.labels?.[label] === undefined &&
+    spec.labels[label] === undefined
+  const entries = Object.entries(container.labels ?? {})
+  const moved = [...Map.groupBy(entries, ([label]) => movedFamilyOf(label))].flatMap(
+    ([family, own]) => (family !== undefined && own.every(isRunning) ? own : []),
+  )
+  if (moved.length === 0) return spec
+  const labels = Object.fromEntries(entries.filter((each) => !moved.includes(each)))
+  return {
+    ...spec,
+    labels: { ...spec.labels, ...Object.fromEntries(moved) },
+    task: { ...spec.task, container: { ...container, labels } },
   }
 }
 

@@ -25,6 +25,7 @@ import {
   withInheritedHostname,
 } from '../spec/default-hostname.ts'
 import { objectLabelWarnings, predictLabelWarnings } from '../spec/ignored-labels.ts'
+import { withRunningSettings } from '../spec/lifted-labels.ts'
 import { withoutProtections, withProtections } from '../spec/protections.ts'
 import {
   allHeldData,
@@ -131,8 +132,9 @@ export function planDeployment(
 }
 
 /** Adapts the spec from a file to the running service and to the versions of the managers. */
-function completeSpec(state: StackState, spec: ServiceSpec): ServiceSpec {
-  const running = state.services.get(spec.name)?.spec
+function completeSpec(state: StackState, sent: ServiceSpec): ServiceSpec {
+  const running = state.services.get(sent.name)?.spec
+  const spec = withRunningSettings(sent, running)
   if (state.hasComposeLifecycle) return withDefaultHostname(spec, running)
   const { [restartAfterLabel]: _ignored, ...labels } = spec.labels
   return withInheritedHostname({ ...spec, labels }, running)

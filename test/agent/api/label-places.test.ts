@@ -423,3 +423,19 @@ t.test('a backup target can be written as secret:NAME, and is stored as the name
       t.equal((await attempt({}, sample)).effective?.['skep.backup.target'], 'shop_offsite')
   }
 })
+
+t.test("Docker's CLI keeps a domain that Skep's client has moved from the container", async (t) => {
+  const Labels = { 'skep.host': 'kept.lan:80' }
+  const bodyOf = (more: Json) => ({
+    Name: 'kept',
+    TaskTemplate: { ContainerSpec: { Image: 'a', ...more } },
+  })
+  await post('/services/create', { ...bodyOf({}), Labels })
+  const hostAfter = async (body: Json): Promise<string | undefined> => {
+    const { id, version } = present(view().named('service', 'kept'), 'the service')
+    await post(`/services/${id}/update?version=${version}`, body)
+    return view().named('service', 'kept')?.spec.labels['skep.host']
+  }
+  t.equal(await hostAfter(bodyOf({ Labels })), 'kept.lan:80')
+  t.equal(await hostAfter(bodyOf({})), undefined)
+})

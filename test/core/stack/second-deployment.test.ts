@@ -283,3 +283,17 @@ t.test("a key's edit without a grant does not end the administrator's backups", 
   )
   t.match(site.service('db').spec.labels, schedule)
 })
+
+t.test(
+  'a client that leaves the labels of a domain on the container does not end it',
+  async (t) => {
+    const labels = { 'skep.host': 'shop.lan:80', 'skep.host.allow': '10.0.0.0/8' }
+    const site = new Site().settle({ web: { labels } })
+    const ids = idsOf(site, 'web')
+    site.settle({ web: { container: { labels } } })
+    t.has([idsOf(site, 'web'), site.service('web').spec.labels], [ids, labels])
+    const changed = { ...labels, 'skep.host.allow': '10.1.0.0/16' }
+    t.match(site.deploy({ web: { container: { labels: changed } } }).join(), /skep\.host/)
+    t.notOk(site.service('web').spec.labels['skep.host'], 'it is not served without its new rule')
+  },
+)
