@@ -114,6 +114,7 @@ export function scheduleTasks(
     if (staysWithData(task)) limitPlaces ??= watchPlaces(draft)
     const volumes = claimVolumes(draft, task, chosen.node)
     const own = withNodeSecrets(draft, chosen.node, withNodeEnv(chosen.node, task))
+    const { error: _obstacle, ...status } = task.status
     const placed = draft.put<Task>({
       ...withHealthOn(chosen.node, withSocketOn(chosen.node, own)),
       nodeId: chosen.node.id,
@@ -121,7 +122,7 @@ export function scheduleTasks(
       ...volumes,
       ...(claimed.length === 0 ? {} : { genericResources: claimed }),
       status: {
-        ...task.status,
+        ...status,
         state: 'assigned',
         atMs: draft.nowMs,
         message: 'scheduler assigned task to node',

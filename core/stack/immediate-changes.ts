@@ -18,7 +18,9 @@ import type { RevisionFile } from '../object/stack-revision.ts'
 import { mayBeRunning } from '../object/task.ts'
 import { hostPathsLabel } from '../object/volume/volume.ts'
 import { windowOf } from '../object/window.ts'
+import { findNodeSecrets } from '../schedule/node-secrets.ts'
 import { portsOf } from '../spec/bound-ports.ts'
+import { parseConstraints, satisfiesAll } from '../spec/constraint.ts'
 import { effectiveLabels } from '../spec/protections.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { isSamePorts, withHostAccessOf } from '../spec/same-task.ts'
@@ -26,7 +28,7 @@ import { isStopped, withConstraints } from '../spec/stopped.ts'
 import { gainedData } from '../spec/writers.ts'
 import { familyNameOf } from '../store/backup-targets.ts'
 import { currentSecret } from '../store/hosts.ts'
-import { servicesOfStack } from '../store/stack-history.ts'
+import { historyOf, servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { familyOf } from './files.ts'
 import { isChangingStep } from './plan.ts'
@@ -71,10 +73,13 @@ export function plannedSiteWarnings(
   stack: string,
   steps: readonly PlanStep[],
 ): readonly string[] {
-  return [...Map.groupBy(outdatedSiteValues(view, stack, steps), ({ name }) => name)].map(
-    ([name, uses]) =>
-      `A new value of the secret ${name} restarts the tasks that use it on ${listNodes(uses.map(({ node }) => node))}.`,
-  )
+  const uses = outdatedSiteValues(view, stack, steps)
+  const [first, ...more] = new Set(uses.map(({ name }) => name))
+  if (first === undefined) return []
+  const names = more.length === 0 ? first : `${first} and of ${more.length} more`
+  return [
+    `A new value of the secret ${names} restarts the tasks that use it on ${listNodes(uses.map(({ node }) => node))}.`,
+  ]
 }
 
 /** Returns each use of a site's secret that the steps replace with another version. */
@@ -141,13 +146,21 @@ function sharedFileChangeOf(view: View, file: RevisionFile): string | undefined 
   return isShared ? `${family}, which a domain or an alert uses, changes` : undefined
 }
 
-/** A site takes its newest secret in its window, whether or not it is in a pilot. */
+/** A site takes its newest secret in its window, so only the values of an open pilot's own sites may change. */
 function siteValueChangeOf(view: View, { id, labels }: RevisionFile): string | undefined {
   const name = labels[versionLabel] ?? ''
-  const isReplacing = (currentSecret(view, name)?.id ?? id) !== id
-  const isOfSite = ({ spec }: Service): boolean =>
-    isNodeSecretName(spec.labels, name, `${spec.labels[namespaceLabel]}_`)
-  return isReplacing && view.all('service').some(isOfSite)
+  const old = currentSecret(view, name)
+  if (old === undefined || old.id === id) return undefined
+  const isOfSite = ({ spec }: Service): boolean => {
+    const stack = spec.labels[namespaceLabel] ?? ''
+    if (!isNodeSecretName(spec.labels, name, `${stack}_`)) return false
+    const only = historyOf(view, stack)?.pilot?.constraints
+    const isOutside = (node: Node): boolean =>
+      !satisfiesAll(parseConstraints(only ?? []), node) &&
+      findNodeSecrets(view, spec.labels, node).some(({ secret }) => secret?.id === old.id)
+    return only === undefined || view.all('node').some(isOutside)
+  }
+  return view.all('service').some(isOfSite)
     ? `secret ${name}, which a node label selects, changes`
     : undefined
 }

@@ -34,6 +34,7 @@ import {
 import { checkLostNodes, unmatchedWarnings, wholeLayerWarnings } from './each-node.ts'
 import { plannedExposureWarnings } from './exposures.ts'
 import { familyOf } from './files.ts'
+import { plannedSiteWarnings } from './immediate-changes.ts'
 import { lanRefusals } from './networks.ts'
 import { createPacker } from './parts.ts'
 import { pilotRefusals, withinPilot } from './pilot.ts'
@@ -196,6 +197,7 @@ export function proposeDeployment(
       warnings: [
         ...plan.warnings,
         ...ofJobs,
+        ...plannedSiteWarnings(view, stack, plan.steps),
         ...wholeLayerWarnings(view, plan),
         ...(plan.refusals.length > 0 ? [] : unmatchedWarnings(view, specs)),
       ],

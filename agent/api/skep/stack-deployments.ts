@@ -16,7 +16,7 @@ import type { Config, Secret } from '../../../core/object/secret.ts'
 import { imageIdLabel } from '../../../core/object/stack.ts'
 import type { RevisionService } from '../../../core/object/stack-revision.ts'
 import { withContainer, writtenSpec } from '../../../core/spec/same-service.ts'
-import { plannedDelayWarnings, plannedSiteWarnings } from '../../../core/stack/immediate-changes.ts'
+import { plannedDelayWarnings } from '../../../core/stack/immediate-changes.ts'
 import { promotedJobWarnings } from '../../../core/stack/interrupted-jobs.ts'
 import { isChangingStep } from '../../../core/stack/plan.ts'
 import {
@@ -85,8 +85,7 @@ export async function previewStack(call: ClusterRequestContext): Promise<void> {
   const { plan } = await proposalOf(call, await readDeployment(call))
   const { view } = call.api.backend.stale()
   const delays = plannedDelayWarnings(view, stackParam(call), plan.steps)
-  const restarts = plannedSiteWarnings(view, stackParam(call), plan.steps)
-  const warned = { ...plan, warnings: [...plan.warnings, ...restarts, ...delays] }
+  const warned = { ...plan, warnings: [...plan.warnings, ...delays] }
   const json = await planJson(call, await withContentRefusal(call, warned))
   sendJson(call, 200, { ...json, Changes: plan.announce?.() ?? [] })
 }

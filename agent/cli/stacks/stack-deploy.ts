@@ -141,7 +141,8 @@ function writeSteps(io: CliIo, { Steps }: PlanJson, { deployed, loaded }: Resolv
   const lines = Steps.flatMap(({ Action, Kind, Name, Details }) => {
     if (Action === 'keep' && !isRestarting && !isDockers) return []
     if (Action === 'create') return `Creating ${Kind} ${Name}`
-    if (Action === 'remove') return `Removing ${Kind} ${Name}`
+    const isVersion = Kind === 'secret' || Kind === 'config'
+    if (Action === 'remove') return `Removing ${Kind} ${Name}${isVersion ? ' (old version)' : ''}`
     if (Action === 'move') return Details.map((detail) => `Moving ${detail}`)
     if (Action === 'replace')
       return `Replacing network ${Name} and restarting its tasks (${Details.join(', ')})`

@@ -4,7 +4,6 @@ import t from 'tap'
 import { decodeText, encodeText } from '../../../core/base/text.ts'
 import { versionLabel } from '../../../core/object/secret.ts'
 import { oneOffSpec } from '../../../core/spec/one-off.ts'
-import { plannedSiteWarnings } from '../../../core/stack/immediate-changes.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { secretSpec } from '../command/access/support.ts'
 import { everywhere } from './support/fleet.ts'
@@ -138,7 +137,7 @@ t.test('a new value waits for the window, unless the deployment has --now', asyn
   const fleet = opened()
   fleet.open('* 1 * * *', 'abc')
   const changed = { ...first, b: 'b2' }
-  t.match(fleet.deploy(app(), fleet.values(changed)), [/shop_key\.b.* --now/])
+  t.match(fleet.deploy(app(), fleet.values(changed)), [/restarts the tasks/, /shop_key\.b.* --now/])
   t.equal(fleet.until(0.99).mounted(), 'key=a1 key=b1 key=c1')
   t.equal(fleet.until(1.02).mounted(), 'key=a1 key=b2 key=c1')
   fleet.until(3).settle(app(), fleet.values({ ...changed, c: 'c2' }))
@@ -174,6 +173,25 @@ t.test('a pilot cannot change the value of a site', async (t) => {
     /secret shop_key\.b, which a node label selects, changes/,
   )
   t.equal(fleet.settle(app(2), fleet.values(first, { only })).versions(), '2 1 1')
+})
+
+t.test('a second pilot can correct the value of a site that only its boxes use', async (t) => {
+  const web = onEachNode(everywhere('good:0_1'))
+  const fleet = new Sites().settle({ web })
+  const files = { web, till: app().web }
+  fleet.settle(files, fleet.values(first, { only }))
+  t.throws(() => fleet.deploy(files, fleet.values({ ...first, b: 'b2' }, { only })), /key\.b/)
+  fleet.settle(files, fleet.values({ ...first, a: 'a2' }, { only }))
+  t.equal(fleet.run(60).mounted().trim(), 'key=a2')
+})
+
+t.test('a task that has waited for its secret loses that error with its assignment', async (t) => {
+  const [fleet, errors] = [new Sites('a').settle(app()), new Set()]
+  fleet.cluster.onAssignments = (_, { tasks }) => {
+    for (const { id } of tasks) errors.add(fleet.cluster.view.get('task', id).status.error)
+  }
+  fleet.settle(app(), fleet.values({ a: 'a1' }))
+  t.strictSame([...errors], [undefined])
 })
 
 t.test('the replicas of a site take turns', async (t) => {
@@ -298,10 +316,8 @@ t.test("a site's secret cannot be removed while the next run of a job needs it",
   }
 })
 
-t.test('a preview names the box that a changed value restarts', async (t) => {
+t.test('a preview and a deployment name the box that a changed value restarts', async (t) => {
   const fleet = opened()
-  const { steps } = fleet.propose(app(), fleet.values({ ...first, b: 'b2' })).plan
-  t.same(plannedSiteWarnings(fleet.cluster.view, 'shop', steps), [
-    'A new value of the secret shop_key.b restarts the tasks that use it on b.',
-  ])
+  const { warnings } = fleet.propose(app(), fleet.values({ ...first, b: 'b2' })).plan
+  t.same(warnings, ['A new value of the secret shop_key.b restarts the tasks that use it on b.'])
 })

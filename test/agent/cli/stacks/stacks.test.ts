@@ -207,7 +207,7 @@ secrets: {key: {file: ./key}}
       'the first version stays for a rollback',
     )
     const third = await deployed('three')
-    t.match(third.out, 'Removing config shop_motd\n')
+    t.match(third.out, 'Removing config shop_motd (old version)\n')
     t.not(third.config, second.config)
     const again = await deployed('three')
     t.equal(again.config, undefined, 'an unchanged service is not sent')
