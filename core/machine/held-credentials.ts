@@ -38,6 +38,7 @@ export function describeHeldCredentials(view: View, node: Node): readonly string
   const sites = new HostFeed(view).complete(node.id)?.sites ?? []
   const items = [
     ...tasks.flatMap((task) => describeSecrets(view, task)),
+    ...describeVariables(tasks),
     ...targets.map(({ name, target }) =>
       target.location.node === undefined || node.spec.role === 'manager' || isServer(target)
         ? describeTarget(view, name)
@@ -50,7 +51,7 @@ export function describeHeldCredentials(view: View, node: Node): readonly string
   ]
   if (items.length === 0) return []
   return [
-    `If ${nodeName(node)} is lost or stolen, change the following credentials, which it has received.`,
+    `If ${nodeName(node)} is lost or stolen, change the following credentials, which it has received. Also change those of any service that no longer runs there, of which the cluster has no record.`,
     ...new Set(items),
   ]
 }
@@ -74,6 +75,13 @@ function describeSecrets(view: View, task: Task): readonly string[] {
       return `The secret ${name}: run "agent secret create NEW FILE", then ${advice}.`
     },
   )
+}
+
+/** Skep cannot tell which variables hold passwords. */
+function describeVariables(tasks: readonly Task[]): readonly string[] {
+  const users = tasks.filter(({ spec }) => spec.container.env?.length)
+  const names = [...new Set(users.map(({ serviceName }) => serviceName))].sort().join(', ')
+  return names === '' ? [] : [`Any passwords in the environment variables of ${names}.`]
 }
 
 function describeTarget(view: View, name: string): string {

@@ -22,11 +22,16 @@ t.test('a box has the credentials of its own tasks and backups', async (t) => {
   const database = { ...onEachNode(everywhere('good:0_1')), data: ['shop_data'], hasSecret: true }
   const files = {
     db: withLabels(database, { 'skep.backup.schedule': '0 3 * * *' }),
-    web: { ...onEachNode(everywhere('good:0_2')), registryAuth: authOf('b') },
+    web: {
+      ...onEachNode(everywhere('good:0_2')),
+      registryAuth: authOf('b'),
+      container: { env: ['TOKEN=honey'] },
+    },
   }
   fleet.settle(files, { secret: 1 })
   t.same(heldBy(cluster.view, 'c').toSorted(), [
-    'If c is lost or stolen, change the following credentials, which it has received.',
+    'Any passwords in the environment variables of shop_web.',
+    'If c is lost or stolen, change the following credentials, which it has received. Also change those of any service that no longer runs there, of which the cluster has no record.',
     'The backup target backup: create a target with other credentials and another password, and name it in the label skep.backup.target. Keep the secret backup for "agent node replace --target".',
     'The login for docker.io: change it at the registry, and run "agent login docker.io".',
     'The login for docker.io: change it at the registry, and run "docker login docker.io" and "agent stack deploy --with-registry-auth shop".',
