@@ -214,9 +214,10 @@ export function isRestartOnPausedNode({ status, spec }: Node, { slot, restarts }
   )
 }
 
-function explainRequirements(out: readonly NodeUsage[], task: Task): string {
+function explainRequirements(out: readonly NodeUsage[], task: Task, view: View): string {
   return explainObstacles(
     out.map(({ node }) => ({ node, obstacles: certainObstaclesOn(node, task) })),
+    view,
   )
 }
 

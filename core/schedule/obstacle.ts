@@ -1,6 +1,8 @@
 // Describes why a node cannot run a task, and words the obstacles of several nodes as one text.
 
 import { listNodes, type Node, nodeName } from '../object/node.ts'
+import { nodeWord } from '../store/node-commands.ts'
+import type { View } from '../store/view.ts'
 
 export interface Obstacle {
   /** `unanswered` means that the node has yet to report whether a path exists. */
@@ -27,9 +29,9 @@ const itemsMax = 4
 
 /**
  * Returns a text such as "it needs device /dev/ttyUSB0 (n1, n2: does not exist); connect the
- * device".
+ * device". A remedy's command can name its node only if `view` is given.
  */
-export function explainObstacles(nodes: readonly NodeObstacles[]): string {
+export function explainObstacles(nodes: readonly NodeObstacles[], view?: View): string {
   const all = nodes
     .toSorted((a, b) => (nodeName(a.node) < nodeName(b.node) ? -1 : 1))
     .flatMap(({ node, obstacles }) => obstacles.map((each) => ({ ...each, node })))
@@ -39,11 +41,10 @@ export function explainObstacles(nodes: readonly NodeObstacles[]): string {
     )
     return `${name} (${shortened(reasons, itemsMax).join('; ')})`
   })
-  // Several nodes can have the same name, so a command needs the ID.
   const remedyOf = ({ remedy, nodeCommand, node }: Obstacle & { readonly node: Node }): string =>
     nodeCommand === undefined
       ? remedy
-      : `${remedy} "${nodeCommand} ${nodes.length === 1 ? node.id : 'NODE'}"`
+      : `${remedy} "${nodeCommand} ${view && nodes.length === 1 ? nodeWord(view, node) : 'NODE'}"`
   const remedies = [...new Set(all.map(remedyOf))].slice(0, itemsMax)
   return `it needs ${shortened(needs, itemsMax).join(' and ')}; ${remedies.join(', or ')}`
 }

@@ -93,7 +93,7 @@ export function isAllowedOn(node: Node, task: Task): boolean {
  * path reports, and `before` is the service that is being updated.
  */
 export function findPlacementProblem(
-  view: Pick<View, 'get'>,
+  view: View,
   tasks: readonly Task[],
   { nodes, before }: { readonly nodes: readonly Node[]; readonly before: Service | undefined },
 ): PlacementProblem | undefined {
@@ -129,7 +129,7 @@ function findUnsupported(
 
 /** Finds a requirement that keeps the task pending on the nodes that are available now. */
 function findUnmet(
-  view: Pick<View, 'get'>,
+  view: View,
   task: Task,
   { allowed, isUpdate }: { readonly allowed: readonly Node[]; readonly isUpdate: boolean },
 ): PlacementProblem | undefined {
@@ -146,7 +146,7 @@ function findUnmet(
     lacking.some(({ obstacles }) => obstacles.every(({ type }) => type !== 'label'))
   const sentences = isEverywhere
     ? [
-        `No node can run ${subject} now: ${explainObstacles(lacking)}.`,
+        `No node can run ${subject} now: ${explainObstacles(lacking, view)}.`,
         ...(nodes.length < allowed.length ? [`Its volumes keep it on ${listNodes(nodes)}.`] : []),
         ...absent.map((node) => `Node ${nodeName(node)} is ${unavailableState(node)}.`),
         'New tasks stay pending, and start automatically when a node can run them.',
@@ -157,7 +157,7 @@ function findUnmet(
           : []),
       ]
     : [
-        `Global ${subject} cannot run on ${names}: ${explainObstacles(lacking)}.`,
+        `Global ${subject} cannot run on ${names}: ${explainObstacles(lacking, view)}.`,
         'Its tasks there stay pending. To skip a node, add a placement constraint.',
       ]
   return { isUnsupported: false, key: keyOf(lacking), message: sentences.join(' ') }

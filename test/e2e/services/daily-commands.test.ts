@@ -138,7 +138,8 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
         ],
         ...[common.image, 'sleep', '100000'],
       )
-      t.match(created.stderr, `--label-add site=VALUE ${node}`)
+      const name = await must('node', 'inspect', '-f', '{{.Description.Hostname}}', node)
+      t.match(created.stderr, `--label-add site=VALUE ${name.trim()}"`)
       await label('{{ulm')
       await until('a healthy task', async () =>
         /Running +Running/.test(await must('service', 'ps', 'till')),
