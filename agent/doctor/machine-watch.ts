@@ -3,7 +3,8 @@
 // the description is checked. Every change to the description costs a Raft log entry. To avoid
 // needless entries, the same object is returned until something significant changes.
 
-import { statfs } from 'node:fs/promises'
+import { realpath, stat, statfs } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { limits } from '../../core/base/limits.ts'
@@ -175,16 +176,25 @@ export function nextFullDisk(
  * neither used nor free.
  */
 async function fullestOf(directories: readonly string[]): Promise<FullDisk> {
-  let fullest = { percent: 0, freeBytes: 0 }
+  let fullest: FullDisk = { percent: 0, freeBytes: 0 }
   for (const directory of directories) {
     if (!(await exists(directory))) continue
     const { blocks, bfree, bavail, bsize } = await statfs(directory)
     const used = blocks - bfree
     const percent =
       used + bavail <= 0 ? 0 : Math.min(100, Math.ceil((100 * used) / (used + bavail)))
-    if (percent > fullest.percent) fullest = { percent, freeBytes: bavail * bsize }
+    if (percent <= fullest.percent) continue
+    const mountPoint = percent < recoveredPercent ? '/' : await mountPointOf(directory)
+    fullest = { percent, freeBytes: bavail * bsize, ...(mountPoint !== '/' && { mountPoint }) }
   }
   return fullest
+}
+
+async function mountPointOf(directory: string): Promise<string> {
+  let path = await realpath(directory)
+  const { dev } = await stat(path)
+  while (path !== '/' && (await stat(dirname(path))).dev === dev) path = dirname(path)
+  return path
 }
 
 function identityOf(finding: Finding): string {

@@ -153,6 +153,8 @@ export interface FullDisk {
   /** The percentage of the disk that is in use, computed in the same way as by df(1). */
   readonly percent: number
   readonly freeBytes: number
+  /** Absent for the root file system, and if the agent is too old to report it. */
+  readonly mountPoint?: string
 }
 
 /**

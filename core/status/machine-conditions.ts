@@ -41,6 +41,8 @@ function diskFull(view: View, node: Node): readonly FoundCondition[] {
   const disk = node.description?.fullDisk
   if (disk === undefined) return []
   const name = nodeName(node)
+  // The node chooses this text, which a second shell reads if the command uses ssh.
+  const [root = '/'] = /^\/[\w./-]*$/.exec(disk.mountPoint ?? '') ?? []
   return [
     {
       ...common(node, troubleKeyOf.disk()),
@@ -49,7 +51,7 @@ function diskFull(view: View, node: Node): readonly FoundCondition[] {
       title: `${name} is running out of disk space`,
       message: `${name} is running out of disk space: the disk is ${disk.percent}% full, with ${formatBytes(disk.freeBytes)} free.`,
       help: formatChoices([
-        `Free up space on ${name}, or enlarge its disk. "${commandOnNode(view, node, 'du -xh /')} | sort -h | tail -20" shows what uses the space.`,
+        `Free up space on ${name}, or enlarge its disk. "${commandOnNode(view, node, `du -xh ${root}`)} | sort -h | tail -20" shows what uses the space.`,
         `If you can get its images again, you can DELETE ALL UNUSED IMAGES there with "${commandOnNode(view, node, 'agent image prune --all')}".`,
       ]),
       command: commandOnNode(view, node, 'agent image ls'),

@@ -427,7 +427,13 @@ const nodeDescription = struct<NodeDescription>('description', {
   unansweredTasks: optional(unansweredTasks),
   missingAddresses: optional(ipAddresses(missingAddressesMax)),
   floating: optional(list(floatingReport, floatingAddressesMax)),
-  fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
+  fullDisk: optional(
+    struct<FullDisk>('fullDisk', {
+      percent: count(0, 100),
+      freeBytes: count(),
+      mountPoint: optional(shown(textMax)),
+    }),
+  ),
   isDiskReadOnly: optional(flag),
   stallSeconds: optional(count()),
   findings: optional(list(finding, limits.findingsMax)),

@@ -63,7 +63,7 @@ t.test(
         { what: 'the full disk', timeoutMs: 10_000 },
         () => watch.look().fullDisk !== undefined,
       )
-      t.same(watch.look().fullDisk, { percent, freeBytes })
+      t.same(watch.look().fullDisk, { percent, freeBytes, mountPoint: directory })
       t.notMatch(texts(), 'MB are free', 'the full disk is reported only once')
       rmSync(join(directory, 'b'))
       await watch.examine([])
