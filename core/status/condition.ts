@@ -44,6 +44,8 @@ export interface Condition extends Consequence {
    * test/core/status/safe-advice.test.ts).
    */
   readonly command?: string
+  /** The stack that `command` rolls back. */
+  readonly rollbackStack?: string
   /** Present if this problem is combined with others when it affects many nodes (groups.ts). */
   readonly group?: Membership
   /** The problems that this entry combines. */
@@ -202,7 +204,7 @@ export interface Status extends Conditions {
   readonly notes?: readonly Note[]
 }
 
-export interface Note {
+export interface Note extends Pick<Condition, 'rollbackStack'> {
   /** The note with its advice. */
   readonly text: string
   readonly serviceId?: ServiceId

@@ -126,11 +126,11 @@ export function conditionsOf(view: View, circumstances: StatusContext): Status {
   const found = facts.filter(({ isNote }) => isNote !== true)
   const notes = facts
     .filter(({ isNote }) => isNote === true)
-    .map(({ message, help, command, serviceId, kind, subject }) => ({
+    .map(({ message, help, command, serviceId, rollbackStack, kind, subject }) => ({
       text: [asSentence(message), help, command]
         .filter(Boolean)
         .join(help?.startsWith('- ') ? '\n' : ' '),
-      ...defined({ serviceId, stack: kind === 'stack' ? subject : undefined }),
+      ...defined({ serviceId, rollbackStack, stack: kind === 'stack' ? subject : undefined }),
     }))
     .sort((a, b) => (a.text < b.text ? -1 : 1))
   const isTransition = ({ expectedUntilMs = -Infinity }: FoundCondition): boolean =>

@@ -215,6 +215,7 @@ export function conditionRow(condition: Condition): ConditionRow {
     Follows: follows.map(consequenceRow),
     Consequences: follows.map(consequenceRow),
     ...defined({ Help: help, Advice: help, Command: command }),
+    ...defined({ RollbackStack: condition.rollbackStack }),
     ...defined({ Members: condition.members?.slice(0, limits.conditionsMax).map(conditionRow) }),
   }
 }

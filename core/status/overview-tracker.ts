@@ -225,8 +225,10 @@ function clusterRow(input: OverviewInput, foundNotes: readonly Note[]): ClusterR
   const ServiceNotes = foundNotes.flatMap(({ text, serviceId }) =>
     serviceId === undefined ? [] : [{ ServiceID: shortId(serviceId), Text: text }],
   )
-  const StackNotes = foundNotes.flatMap(({ text, stack }) =>
-    stack === undefined ? [] : [{ Stack: stack, Text: text }],
+  const StackNotes = foundNotes.flatMap(({ text, stack, rollbackStack }) =>
+    stack === undefined
+      ? []
+      : [{ Stack: stack, Text: text, ...defined({ RollbackStack: rollbackStack }) }],
   )
   const common = {
     AnsweredBy: ownName,

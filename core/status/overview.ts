@@ -69,7 +69,11 @@ export interface ClusterRow {
   /** Repeats the notes that concern one service. */
   readonly ServiceNotes?: readonly { readonly ServiceID: string; readonly Text: string }[]
   /** Repeats the notes that concern the revisions of one stack. */
-  readonly StackNotes?: readonly { readonly Stack: string; readonly Text: string }[]
+  readonly StackNotes?: readonly {
+    readonly Stack: string
+    readonly Text: string
+    readonly RollbackStack?: string
+  }[]
   /** The time of the last backup, if one is known. */
   readonly LastBackupMs?: number
   /** The stacks that are summarized by their nodes, sorted by name. Absent if there are none. */
@@ -257,6 +261,8 @@ export interface ConditionRow extends ConsequenceRow {
   readonly Consequences?: readonly ConsequenceRow[]
   readonly Advice?: string
   readonly Command?: string
+  /** The stack that `Command` rolls back. */
+  readonly RollbackStack?: string
   /** The problems of up to 100 single nodes, if this row combines more than three. */
   readonly Members?: readonly ConditionRow[]
 }

@@ -21,7 +21,7 @@ import type { FoundCondition, StatusContext } from './condition.ts'
 import { asSentence } from './wording.ts'
 
 type Finding = Omit<FoundCondition, 'id' | 'kind' | 'subject' | 'sinceMs' | 'isUrgent' | 'follows'>
-type Advice = Required<Pick<FoundCondition, 'help' | 'command'>>
+type Advice = Pick<FoundCondition, 'help' | 'command' | 'rollbackStack'>
 
 export function findStackConditions(view: View, context: StatusContext): readonly FoundCondition[] {
   const describe = ({ name }: { readonly name: string }): string => `stack ${name}`
@@ -91,7 +91,7 @@ export function rollbackKindOf(view: View, service: Service): 'stack' | 'service
 }
 
 /** Returns the advice to undo the last update of a service, if that leads to a version that has worked. */
-export function undoAdvice(view: View, service: Service): Pick<FoundCondition, 'help' | 'command'> {
+export function undoAdvice(view: View, service: Service): Advice {
   const kind = rollbackKindOf(view, service)
   if (kind === 'stack') return rollbackAdvice(owningStack(service.spec) ?? '')
   return kind === 'service' ? { command: `agent service rollback ${service.spec.name}` } : {}
@@ -101,6 +101,7 @@ function rollbackAdvice(name: string): Advice {
   return {
     help: 'To undo the whole deployment, run:',
     command: `agent stack rollback ${shellWord(name)}`,
+    rollbackStack: name,
   }
 }
 

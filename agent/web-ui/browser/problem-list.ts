@@ -103,13 +103,11 @@ export function problemList(view: View): Content {
 /** Returns the stack whose rollback the problem advises, or the note about the failed deployment of its service. */
 function stackToRollBack(
   { overview, statuses }: View,
-  { Kind, Command, ServiceID = '' }: ConditionRow,
+  { Kind, RollbackStack, ServiceID = '' }: ConditionRow,
 ): string | undefined {
   const own = Kind === 'task-fails' ? statuses.services.get(ServiceID)?.row.Stack : undefined
-  const note = overview.Cluster.StackNotes?.find(({ Stack }) => Stack === own)?.Text
-  return [Command, note]
-    .map((text = '') => /agent stack rollback ([\w.-]+)$/.exec(text)?.[1])
-    .find(Boolean)
+  const note = overview.Cluster.StackNotes?.find((each) => own && each.RollbackStack === own)
+  return RollbackStack ?? note?.RollbackStack
 }
 
 /** Links to the screen that can roll a stack back. */

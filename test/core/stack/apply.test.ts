@@ -88,8 +88,8 @@ t.test('a paused update suggests the same rollback as its failed revision', asyn
   site.run(60)
   const command = `agent stack rollback ${stack}`
   t.match(status(), {
-    conditions: [{ kind: 'update', command }],
-    notes: [{ stack, text: command }],
+    conditions: [{ kind: 'update', command, rollbackStack: stack }],
+    notes: [{ stack, text: command, rollbackStack: stack }],
   })
   site.change('web', { image: 'crash:200' })
   site.run(60)

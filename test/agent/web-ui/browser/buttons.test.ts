@@ -64,7 +64,7 @@ t.test(
 
 t.test('the problem of a failed deployment has the button for its rollback', async (t) => {
   const plan = { service: { Stack: 'shop' }, conditions: [{ ServiceID: 'id-web' }] }
-  const StackNotes = [{ Stack: 'shop', Text: 'To undo it, run: agent stack rollback shop' }]
+  const StackNotes = [{ Stack: 'shop', Text: 'Revision 2 has failed.', RollbackStack: 'shop' }]
   t.strictSame(commandsOf(problemList, { ...plan, cluster: { StackNotes } }), [
     'stack rollback shop',
   ])
