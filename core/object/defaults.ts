@@ -29,7 +29,7 @@ export const shutdownGraceSecondsMax = 600
 
 export const defaultClusterSpec: ClusterSpec = {
   name: 'default',
-  labels: Object.freeze({}),
+  labels: {},
   orchestration: { taskHistoryLimit: 5 },
   raft: {
     snapshotInterval: 10_000,

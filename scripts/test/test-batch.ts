@@ -11,6 +11,9 @@
 //
 // readBatch in tap.ts splits this output by file. If a file exits the process, that file fails, and
 // the runner starts a new batch for the files after it.
+//
+// The files share all modules. The constants of `core`, such as the default specs, are therefore frozen,
+// so that a test which changes one fails itself instead of a later test.
 
 import { registerHooks } from 'node:module'
 import { join } from 'node:path'
@@ -31,6 +34,21 @@ export function testOf(file: string): Test {
   return test
 }
 
+const core = new URL('../../core/', own).href
+
+/** Freezes plain objects and arrays at every depth. A map or a class instance may be a cache. */
+export function freezeData(value: unknown): void {
+  if (typeof value !== 'object' || value === null) return
+  if (!Array.isArray(value) && Object.getPrototypeOf(value) !== Object.prototype) return
+  if (Object.isFrozen(value)) return
+  for (const each of Object.values(Object.freeze(value))) freezeData(each)
+}
+
+function withFrozenConstants(source: string): string {
+  const names = [...source.matchAll(/^(?:export )?const (\w+)/gm)].map(([, name]) => name)
+  return `${source}\nimport { freezeData } from ${JSON.stringify(own)};\nfreezeData([${names.join()}])\n`
+}
+
 registerHooks({
   resolve: (specifier, context, next) => {
     const asker = context.parentURL ?? ''
@@ -38,6 +56,10 @@ registerHooks({
     return { url: `${scheme}${asker}`, format: 'module', shortCircuit: true }
   },
   load: (url, context, next) => {
+    if (url.startsWith(core)) {
+      const loaded = next(url, context)
+      return { ...loaded, source: withFrozenConstants(String(loaded.source)) }
+    }
     if (!url.startsWith(scheme)) return next(url, context)
     const words = [JSON.stringify(own), JSON.stringify(url.slice(scheme.length))]
     const source = `import { testOf } from ${words[0]}\nexport default testOf(${words[1]})\n`
