@@ -16,6 +16,7 @@ import { withNodeEnv } from '../object/node-env.ts'
 import { nodeSecretLabel } from '../object/node-secrets.ts'
 import { withHealthOn } from '../object/prior-health.ts'
 import { isWanted, type Task } from '../object/task.ts'
+import { parseRestartDelay } from '../object/task-failure.ts'
 import { staysWithData, type Volume } from '../object/volume/volume.ts'
 import type { VolumeGroup } from '../object/volume/volume-group.ts'
 import type { Draft } from '../store/draft.ts'
@@ -114,7 +115,8 @@ export function scheduleTasks(
     if (staysWithData(task)) limitPlaces ??= watchPlaces(draft)
     const volumes = claimVolumes(draft, task, chosen.node)
     const own = withNodeSecrets(draft, chosen.node, withNodeEnv(chosen.node, task))
-    const { error: _obstacle, ...status } = task.status
+    // The reason why the task had no node is outdated now, but its restart delay still applies.
+    const { error = '', ...status } = task.status
     const placed = draft.put<Task>({
       ...withHealthOn(chosen.node, withSocketOn(chosen.node, own)),
       nodeId: chosen.node.id,
@@ -122,7 +124,7 @@ export function scheduleTasks(
       ...volumes,
       ...(claimed.length === 0 ? {} : { genericResources: claimed }),
       status: {
-        ...status,
+        ...(parseRestartDelay(error) ? task.status : status),
         state: 'assigned',
         atMs: draft.nowMs,
         message: 'scheduler assigned task to node',
