@@ -11,7 +11,6 @@ import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import { findCycle } from '../control/dependencies.ts'
-import { fleetServicesOf } from '../control/fleet/records.ts'
 import { checkOneOff } from '../control/fleet/restore.ts'
 import { imageIdsAfter, restoredImageIds } from '../control/images/image-ids.ts'
 import { withImageRollback, withoutStaleCheck } from '../control/images/image-rollback.ts'
@@ -29,7 +28,6 @@ import { imageScheduleLabel } from '../object/image-policy.ts'
 import { macOption } from '../object/lan.ts'
 import { onDisconnectLabel } from '../object/lease.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
-import { isOnEachNode } from '../object/node-scope.ts'
 import { oneOffLabel } from '../object/one-off.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service, type ServiceSpec } from '../object/service.ts'
@@ -66,11 +64,7 @@ import { withoutStop } from '../spec/stopped.ts'
 import { retentionNotes } from '../spec/storage-rules.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { updaterWarnings } from '../spec/updaters.ts'
-import {
-  eachNodeChangeText,
-  validateService,
-  validateServiceChange,
-} from '../spec/validate-service.ts'
+import { validateService, validateServiceChange } from '../spec/validate-service.ts'
 import { changeWarnings } from '../stack/change-warnings.ts'
 import { openPilotText } from '../stack/pilot.ts'
 import type { Draft } from '../store/draft.ts'
@@ -110,7 +104,6 @@ export function createService(
   checkName(draft, spec.name)
   checkOneOff(draft, spec)
   checkTrustOfRun(draft, spec)
-  if (command.listedIndex !== undefined) checkSameKind(draft, spec)
   checkHosts(draft, spec, undefined)
   checkFixedAddresses(draft, spec, undefined)
   const id = makeId<ServiceId>(context.random)
@@ -142,13 +135,6 @@ export function createService(
       ...changeWarnings(draft, undefined, spec, context),
     ],
   }
-}
-
-/** A client that ignores x-skep-each-node cannot update a fleet's services, and must not add ordinary ones first. */
-function checkSameKind(view: View, { labels }: ServiceSpec): void {
-  const stack = labels[namespaceLabel] ?? ''
-  if (!isOnEachNode(labels) && fleetServicesOf(view, stack).length > 0)
-    throw new CodedError('invalid-argument', eachNodeChangeText(stack, false))
 }
 
 /** Returns notes that give a scheduled job's first run, and explain the retention of backups. */

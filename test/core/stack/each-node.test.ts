@@ -30,13 +30,6 @@ function openFleet(...boxes: string[]): Fleet {
 const overlay = networkSpec('shop_net')
 const local = { ...overlay, driver: { name: 'bridge', options: {} } }
 
-t.test("Docker's CLI adds no ordinary service to a stack that has the key", async (t) => {
-  const { cluster } = openFleet('w1').settle({ web: onEachNode('good:1') })
-  const command = { type: 'service.create', spec: specOf('cache', 'good:1') } as const
-  t.throws(() => cluster.submit({ ...command, listedIndex: 1 }), /other clients ignore the key/)
-  t.doesNotThrow(() => cluster.submit(command), 'a service that is created by hand is accepted')
-})
-
 t.test('a running stack can neither get nor lose the key', async (t) => {
   for (const [before, after, reason] of [
     [everywhere('good:1'), onEachNode('good:1'), /cannot be added.*stack rm shop/],
