@@ -167,6 +167,8 @@ export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): 
   // The constraint of a home selects no node, because Skep has chosen it.
   if (task.status.state !== 'pending' && mustLeave(service, task, node)) return false
   if (node.spec.availability === 'drain') {
+    // Nothing can stop this task until its engine is back, so an eviction would end only its traffic.
+    if (isSurvivor(pass.draft, task)) return true
     // A move stops the task itself, when the destination has nearly all of the data.
     const names = claimsOf(task).map(({ name }) => name)
     if (names.length > 0) return groupOn(pass.draft, node.id, names)?.move !== undefined

@@ -5,10 +5,10 @@ import { asId, type TaskId } from '../base/id.ts'
 import { isLeased } from '../object/lease.ts'
 import { survivorsOf } from '../object/node.ts'
 import { isUp, type Task } from '../object/task.ts'
-import { filters } from '../schedule/filters.ts'
 import { countExcluded, guestsOf } from '../schedule/guests.ts'
 import { lanWait } from '../schedule/lan.ts'
 import { type NodeUsage, usageOf, withTask } from '../schedule/node-usage.ts'
+import { isEligible } from '../schedule/ranking.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
 import type { Draft } from '../store/draft.ts'
 
@@ -24,7 +24,7 @@ export function isIrreplaceable(draft: Draft, task: Task): boolean {
   // The tasks that have joined this task's network receive their traffic through it.
   const group = { owner: task, guests: guestsOf(draft, task) }
   return !roomLeft(draft, task).some(
-    (usage) => fits(draft, usage, task) && countExcluded(draft, usage, group) === 0,
+    (usage) => isEligible(draft, usage, task) && countExcluded(draft, usage, group) === 0,
   )
 }
 
@@ -45,12 +45,8 @@ function roomLeft(draft: Draft, { nodeId }: Task): readonly NodeUsage[] {
   for (const other of nodeId === undefined ? [] : draft.tasksOfNode(nodeId)) {
     const { state, atMs } = other.status
     if (other.slot === 0 || state !== 'orphaned' || atMs !== draft.nowMs) continue
-    const usage = usages.find((each) => fits(draft, each, other))
+    const usage = usages.find((each) => isEligible(draft, each, other))
     if (usage !== undefined) usages[usages.indexOf(usage)] = withTask(usage, other)
   }
   return usages
-}
-
-function fits(draft: Draft, usage: NodeUsage, task: Task): boolean {
-  return filters.every(({ passes }) => passes(usage, task, draft))
 }

@@ -87,6 +87,18 @@ for (const [what, task, mode] of [
     cluster.advance(10_000)
     t.strictSame([state(), ...traffic()], ['running', true, true])
   })
+
+  t.test(`a drain leaves ${what} serving until its engine can stop it`, async (t) => {
+    const { cluster, taskId, traffic, state } = open(task, mode)
+    cluster.reportEngine('n2', [taskId])
+    const { id, version, spec } = present(cluster.view.get('node', 'n2'), 'the node')
+    cluster.submit({ type: 'node.update', id, version, spec: { ...spec, availability: 'drain' } })
+    cluster.advance(120_000)
+    t.strictSame([state(), ...traffic()], ['running', true, true])
+    cluster.reportEngine('n2')
+    cluster.advance(10_000)
+    t.strictSame([state(), ...traffic()], ['shutdown', false, false])
+  })
 }
 
 t.test('a task that can run elsewhere is replaced', async (t) => {
