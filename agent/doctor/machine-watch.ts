@@ -81,6 +81,7 @@ export async function createMachineWatch(options: MachineWatchOptions): Promise<
   const { dockerSocket } = options
   const runtime = dockerSocket === undefined ? 'embedded' : 'docker'
   let ofKernel: readonly Finding[] = []
+  let isFileSystemRefused = false
   let dockerVolumes: string | undefined
   // Nothing waits for Docker, which may be starting or may hang.
   const askDocker = inBackground(async () => {
@@ -95,6 +96,7 @@ export async function createMachineWatch(options: MachineWatchOptions): Promise<
   ): Promise<readonly Finding[]> => {
     const lasting = await readStaticFacts({ stateDirectory, runtime, dockerVolumes })
     ofKernel = kernelFindings(lasting)
+    isFileSystemRefused = lasting.refusedFileSystem !== undefined
     // A full disk is already reported separately. Pretend that free space is unlimited, so that the
     // free-space check does not report it again.
     const disk = isFull ? { ...lasting.disk, freeBytes: Infinity } : lasting.disk
@@ -125,6 +127,7 @@ export async function createMachineWatch(options: MachineWatchOptions): Promise<
       ...(point === undefined
         ? stateOf(fullDisk, all)
         : { ...stateOf(undefined, withReadOnlyDisk(point, all)), isDiskReadOnly: true }),
+      ...(isFileSystemRefused && { isFileSystemRefused }),
       ...(pauseMs >= stallMsMin && { stallSeconds: Math.round(pauseMs / 1_000) }),
     }
   }

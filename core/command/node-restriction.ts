@@ -118,6 +118,7 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   network: condensedRoutes,
   // A false report only keeps new tasks away from this node.
   isDiskReadOnly: own,
+  isFileSystemRefused: own,
   // A false report keeps only the node's own tasks, as a node that reports no fault does.
   survivingTaskIds: own,
   // These fields are only displayed, and are presented as the node's own report about itself.

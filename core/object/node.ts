@@ -184,7 +184,7 @@ export const troubleKeyOf = {
 
 export type MachineState = Pick<
   NodeDescription,
-  'fullDisk' | 'findings' | 'isDiskReadOnly' | 'stallSeconds'
+  'fullDisk' | 'findings' | 'isDiskReadOnly' | 'isFileSystemRefused' | 'stallSeconds'
 >
 
 /**
@@ -259,6 +259,8 @@ export interface NodeDescription {
    * findings then describes that disk.
    */
   readonly isDiskReadOnly?: boolean
+  /** Set if the built-in runtime cannot keep the files of containers on the state's file system. */
+  readonly isFileSystemRefused?: boolean
   /** The longest stall of the agent's main thread or of a disk in the last hour, if it was noticeable. */
   readonly stallSeconds?: number
   /**

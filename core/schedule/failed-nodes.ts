@@ -4,7 +4,7 @@
 
 import type { NodeId } from '../base/id.ts'
 import { isInterrupted, isPrevented, type RestartHistory, type Task } from '../object/task.ts'
-import { parseTaskFailure } from '../object/task-failure.ts'
+import { hasProgramRun, parseTaskFailure } from '../object/task-failure.ts'
 
 /**
  * The number of failures after which a slot moves on to another node. A program that exits is
@@ -41,5 +41,6 @@ function attemptsUsed({ status }: Task): number {
   if (status.state === 'rejected' || status.download !== undefined || isPrevented(status))
     return attemptsPerRound
   if (status.state !== 'failed') return 0
-  return parseTaskFailure(status.error)?.type === 'start' ? attemptsPerRound : 1
+  const failure = parseTaskFailure(status.error)
+  return failure === undefined || hasProgramRun(failure) ? 1 : attemptsPerRound
 }

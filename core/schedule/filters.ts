@@ -4,7 +4,7 @@
 import { supports } from '../object/agent-capability.ts'
 import { shownStateOf } from '../object/agent-restart.ts'
 import { matchPlatforms, parseArchitecture } from '../object/architecture.ts'
-import { isAvailable, listNodes, type Node, nodeName } from '../object/node.ts'
+import { isAvailable, listNodes, type Node, nodeName, type Platform } from '../object/node.ts'
 import { isHostMode, portKey, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -106,6 +106,13 @@ export const filters: readonly Filter[] = [
         .slice(0, 3)
         .map(({ node }) => nodeName(node))
         .join(', ')}`,
+  },
+  {
+    name: 'disk',
+    passes: ({ node }) => node.description?.isFileSystemRefused !== true,
+    explain: (count) => `file system unsuitable for containers on ${nodes(count)}`,
+    advise: (out) =>
+      `put the state directory of ${listNodes(out.map(({ node }) => node))} on a partition, for example with ext4`,
   },
   {
     name: 'resources',
@@ -239,9 +246,20 @@ export function unavailableState(node: Node): string {
 
 /** Reports whether the task's image is available for the node's platform. */
 export function hasPlatform(node: Node, { spec: { placement } }: Task): boolean {
-  if (node.description === undefined) return (placement?.platforms ?? []).length === 0
-  const { type } = matchPlatforms(placement, node.description.platform)
+  const platforms = placement?.platforms ?? []
+  if (node.description === undefined) return platforms.length === 0
+  const { platform } = node.description
+  const { type } = matchPlatforms(placement, platform)
+  // Several entries come from an index, from which even a node with an emulator pulls only its own
+  // family. A single entry may also stand for `platform: linux`, so it only affects the ranking.
+  if (type === 'any' && platforms.length > 1)
+    return matchPlatforms({ platforms: platforms.map(withArm) }, platform).type !== 'none'
   return type === '32-bit' ? supports(node, '32-bit-images') : type !== 'none'
+}
+
+/** Restores the architecture that clients omit when they record the platforms of an image. */
+function withArm({ os = '', architecture }: Partial<Platform>): Platform {
+  return { os, architecture: architecture || 'arm' }
 }
 
 /** Reports whether the node should get the task only if no node with a better platform can take it. */
@@ -258,10 +276,9 @@ export function isFallbackPlatform(node: Node, { spec }: Task): boolean {
 }
 
 function explainPlatforms(out: readonly NodeUsage[], { spec: { placement } }: Task): string {
-  const names = (placement?.platforms ?? []).map(
-    ({ os = '', architecture = '' }) => `${os}/${architecture}`,
-  )
-  const text = `the image is available only for ${names.join(', ')}`
+  const platforms = (placement?.platforms ?? []).map(withArm)
+  const names = new Set(platforms.map(({ os, architecture }) => `${os}/${architecture}`))
+  const text = `the image is available only for ${[...names].join(', ')}`
   const related = out
     .map(({ node }) => node)
     .filter(

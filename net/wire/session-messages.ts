@@ -429,6 +429,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   floating: optional(list(floatingReport, floatingAddressesMax)),
   fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
   isDiskReadOnly: optional(flag),
+  isFileSystemRefused: optional(flag),
   stallSeconds: optional(count()),
   findings: optional(list(finding, limits.findingsMax)),
   network: optional(nodeNetwork),

@@ -47,6 +47,14 @@ t.test('nodes with a native image are preferred', async (t) => {
   t.equal(place(['386', 'amd64']), 'n1,pc')
 })
 
+t.test('an index for only 32-bit and 64-bit ARM never reaches an amd64 node', async (t) => {
+  const constraints = ['node.hostname==pc']
+  t.match(place(['arm64', ''], constraints), 'available only for linux/arm64, linux/arm"')
+  t.match(place(['', ''], constraints), 'unsupported platform')
+  t.equal(place(['', '']), 'pi')
+  t.equal(place(['386', ''], constraints), 'pc')
+})
+
 t.test('an entry without an architecture prefers ARM, but excludes no node', async (t) => {
   t.equal(place(['']), 'pi')
   t.equal(place([''], ['node.hostname==n1']), 'n1')

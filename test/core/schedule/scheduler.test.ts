@@ -1,10 +1,12 @@
 // Tests which node the scheduler chooses for a task, and its message if no node is suitable.
 
 import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
 import { asId, type NodeId, type ServiceId, type TaskId } from '../../../core/base/id.ts'
 import type { Node } from '../../../core/object/node.ts'
 import type { TaskSpec } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { withFailedNode } from '../../../core/schedule/failed-nodes.ts'
 import { scheduleTasks } from '../../../core/schedule/scheduler.ts'
 import { Store } from '../../../core/store/store.ts'
 
@@ -86,6 +88,17 @@ t.test('tasks are spread evenly, taking existing tasks into account', async (t) 
   t.same(counts, [1, 1, 2])
 })
 
+t.test('a slot leaves a node at once if the engine could not execute its program', async (t) => {
+  const placeAfter = (error: string): string | undefined => {
+    const status = { state: 'failed', atMs: 0, message: '', error } as const
+    const failed = task('t1', { nodeId: asId<NodeId>('a'), status })
+    const restarts = withFailedNode({ count: 1, failures: 1 }, failed, { isStable: false })
+    return place([node('a'), node('b')], [task('t1', { restarts })])['t1']
+  }
+  t.equal(placeAfter('task: non-zero exit (1)'), 'a')
+  t.equal(placeAfter('task: non-zero exit (1): exec format error: the image is for linux/arm'), 'b')
+})
+
 t.test('each filter excludes nodes and explains why', async (t) => {
   const rows: readonly {
     readonly name: string
@@ -104,6 +117,14 @@ t.test('each filter excludes nodes and explains why', async (t) => {
       node: node('a', { spec: { labels: {}, role: 'worker', availability: 'pause' } }),
       task: {},
       want: 'no suitable node (1 node not available for new tasks): a is paused',
+    },
+    {
+      name: 'a state directory on an overlay',
+      node: node('a', {
+        description: { ...present(node('a').description, 'a'), isFileSystemRefused: true },
+      }),
+      task: {},
+      want: 'no suitable node (file system unsuitable for containers on 1 node): put the state directory of a on a partition, for example with ext4',
     },
     {
       name: 'too little memory',

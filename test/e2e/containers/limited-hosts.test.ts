@@ -194,6 +194,8 @@ await t.test('a state directory that cannot work or last is reported', async (t)
   await agent.mustCli('swarm', 'init')
   await awaitText(agent, 'status', /state and all volumes will be lost.* cannot start containers/)
   t.match(await said(agent, 'doctor'), `${agent.stateDirectory} is stored in memory`)
+  await agent.mustCli(...'service create -d --no-resolve-image --name web web'.split(' '))
+  await awaitText(agent, 'service ps --no-trunc web', /file system unsuitable for containers/)
 })
 
 await t.test("Docker's volumes are reported if they are in memory", async (t) => {
