@@ -60,9 +60,8 @@ export function readRoutes(routes: readonly NodeRoute[]): readonly OccupiedSubne
 }
 
 /**
- * Reduces a node's routes to those that the managers store. Irrelevant routes and routes contained
- * in other routes are dropped. If too many routes remain, as on a router with a full internet
- * routing table, only the widest routes are kept.
+ * Reduces a node's routes to those that the managers store. Irrelevant routes are dropped. If too many
+ * routes remain, as on a router with a full internet routing table, only the widest routes are kept.
  */
 export function condensedRoutes(network: NetworkDescription): NetworkDescription {
   return { ...network, routes: widestRoutes(network.routes, limits.nodeRoutesMax) }
@@ -75,19 +74,23 @@ export function isWideRoute({ ip, prefix }: Cidr): boolean {
 
 /**
  * Returns at most `countMax` routes that can conflict with a network. A route inside another is left
- * out, unless it is in a smaller class of size, where it can take a network's traffic from the other.
+ * out only if both are wide, or if it leads to one host of a subnet, because such routes come and go.
+ * Any other route can take the traffic of a network that the wider route leaves alone.
  */
 export function widestRoutes(routes: readonly NodeRoute[], countMax: number): readonly NodeRoute[] {
   const sorted = [...readRoutes(routes)].sort(
     (a, b) => a.subnet.prefix - b.subnet.prefix || (a.text < b.text ? -1 : 1),
   )
-  const classOf = ({ subnet }: OccupiedSubnet): number =>
-    isWideRoute(subnet) ? 0 : subnet.prefix < subnetPrefix[subnet.ip.version] ? 1 : 2
+  const hides = (outer: Cidr, inner: Cidr): boolean =>
+    overlaps(outer, inner) &&
+    (isWideRoute(inner) ||
+      outer.prefix === inner.prefix ||
+      (inner.prefix === (inner.ip.version === 4 ? 32 : 128) &&
+        outer.prefix >= subnetPrefix[outer.ip.version]))
   const kept: OccupiedSubnet[] = []
   for (const route of sorted) {
     if (kept.length === countMax) break
-    const alike = kept.filter((each) => classOf(each) === classOf(route))
-    if (!alike.some(({ subnet }) => overlaps(subnet, route.subnet))) kept.push(route)
+    if (!kept.some(({ subnet }) => hides(subnet, route.subnet))) kept.push(route)
   }
   return kept.map(({ text }) => {
     const [destination = '', name = ''] = text.split(' on ')

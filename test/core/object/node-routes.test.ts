@@ -19,10 +19,12 @@ function condensed(...routes: readonly string[]): readonly string[] {
 
 t.test('only routes that can conflict with a network are stored', async (t) => {
   t.same(
-    condensed('10.1.0.0/16', '10.1.0.0/20', '10.1.2.0/24 eth1', '10.1.2.3/32'),
-    ['10.1.0.0/16 eth0', '10.1.2.0/24 eth1'],
-    'a route inside another route of a similar size is dropped',
+    condensed('10.0.0.0/8', '10.0.0.0/12', '10.1.2.0/24', '10.1.2.0/24 eth1', '10.1.2.3/32'),
+    ['10.0.0.0/8 eth0', '10.1.2.0/24 eth0'],
+    'a wide route, a repeated route and a route to one host are dropped inside another route',
   )
+  const nested = ['10.1.0.0/16 a', '10.1.0.0/20 b', '10.1.2.0/24 c', '10.1.2.64/26 d']
+  t.same(condensed(...nested), nested, "each of these could take a network's traffic")
   t.same(
     condensed('0.0.0.0/0', '0.0.0.0/1 tun0', '128.0.0.0/1 tun0', '2000::/3'),
     [],
