@@ -48,8 +48,10 @@ export function wholeLayerWarnings(view: View, { steps }: StackPlan): readonly s
   const changed = steps.flatMap((step) => {
     if (step.type !== 'service' || step.before === undefined) return []
     const { spec } = step.wanted
-    const isNew =
-      step.hasNewImage || spec.task.container.image !== step.before.spec.task.container.image
+    const [is, was] = [spec.task.container.image, step.before.spec.task.container.image]
+    // A digest that is only added or dropped is no sign of new layers.
+    const isRepinned = is.startsWith(`${was}@`) || was.startsWith(`${is}@`)
+    const isNew = step.hasNewImage || (is !== was && !isRepinned)
     return isNew && isOnEachNode(spec.labels) ? [step.wanted] : []
   })
   const specs = changed.map(({ spec }) => spec)

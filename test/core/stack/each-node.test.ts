@@ -165,6 +165,7 @@ t.test('a new image for a metered fleet names the reason for whole layers', asyn
   setRuntime(manager, 'docker')
   t.match(warningsOf(next), /whole, because the manager runs Docker/)
   t.notMatch(warningsOf(onEachNode('good:1')), /whole/)
+  t.notMatch(warningsOf(onEachNode(`good:1@sha256:${'a'.repeat(64)}`)), /whole/)
   setRuntime(manager, 'embedded')
   setRuntime('a', 'docker')
   setRuntime('b', 'embedded', false)
