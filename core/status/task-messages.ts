@@ -1,11 +1,13 @@
 // Formats task names and task errors for lists and messages.
 
+import { asId, type NodeId } from '../base/id.ts'
 import type { TaskSpec } from '../object/service.ts'
 import { shownSlot, type Task } from '../object/task.ts'
 import { hasProgramRun, parseTaskFailure, withoutTaskPrefix } from '../object/task-failure.ts'
 import { parseTaskWait, subjectOfWait, type TaskWait } from '../object/task-wait.ts'
 import { parseUnplaced } from '../schedule/unplaced.ts'
 import type { View } from '../store/view.ts'
+import { nameOfNode } from '../store/volume-groups.ts'
 import { storageWarning } from './volume/storage-conditions.ts'
 
 /**
@@ -29,7 +31,11 @@ export function imageOf({ container }: TaskSpec): string {
  */
 export function shownError(view: View, task: Task): string | undefined {
   const { status, nodeId, ports } = task
-  if (nodeId === undefined || status.state !== 'running') return status.error
+  // A worker knows the nodes from which it copies images only by their IDs.
+  if (nodeId === undefined || status.state !== 'running')
+    return status.error?.replace(/(?<=\b(?:manager|from node) )[0-9a-z]{25}\b/g, (id) =>
+      nameOfNode(view, asId<NodeId>(id)),
+    )
   const deaf = view.get('node', nodeId)?.description?.deafPorts ?? []
   const own = deaf.filter(({ port, protocol }) =>
     ports.some((each) => each.publishedPort === port && each.protocol === protocol),
