@@ -264,6 +264,7 @@ class ImageFetcher {
     const { signal, pullFor } = request
     // Only deltas make the detour worthwhile, and a manager pulls its own images.
     if (images.unpacked === undefined || trafficProfile?.() !== undefined) return false
+    if ((await images.registry(signal)).hasLocalMirror(image)) return false
     const managers = members().filter(({ role }) => role === 'manager')
     // With `isByLayer`, an agent that ignores `pullFor` at most offers the image.
     const header = { image: formatImage(image), isByLayer: true, pullFor }

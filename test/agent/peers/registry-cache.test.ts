@@ -6,6 +6,7 @@ import t, { type Test } from 'tap'
 import { systemClock as clock } from '../../../agent/base/clock.ts'
 import { createImagePulls } from '../../../agent/containers/image-pulls.ts'
 import { imagesToCollect } from '../../../agent/containers/images/image-removal.ts'
+import { RegistryClient } from '../../../agent/containers/images/registry/registry-client.ts'
 import { storeImages } from '../../../agent/containers/images/store-images.ts'
 import { storePulls } from '../../../agent/containers/images/store-pulls.ts'
 import { needsImage } from '../../../agent/manager/image-needs.ts'
@@ -155,6 +156,28 @@ t.test('a box uses the registry without a manager, and still gets the next delta
   state.isConnected = true
   t.same(await costOf(() => box.run(release(2))), { kB: 0, blobs: 4 })
   t.equal(box.store.list().length, 2)
+})
+
+t.test("a box asks no manager to pull an image that its site's mirror serves", async (t) => {
+  const { store } = await makeStore(t)
+  for (const [mirror, name, isAsked] of [
+    ['http://192.168.1.5:5000/', 'nginx', false],
+    ['http://192.168.1.5:5000/', 'registry.example/app', true],
+    ['https://mirror.gcr.io/', 'nginx', true],
+  ] as const) {
+    const registry = new RegistryClient({ insecure: [], mirrors: [mirror], proxies: {}, clock })
+    let askedCount = 0
+    const neighbors = createNodeImages({
+      clock,
+      log,
+      members: () => [{ id: managerId, role: 'manager' }],
+      isConnected: () => true,
+      images: { ...storeImages(store), registry: async () => registry },
+      streams: { open: () => Promise.reject(new CodedError('unavailable', `${++askedCount}`)) },
+    })
+    await neighbors.bring(parseImage(name), signal, { pullFor: 'amd64' })
+    t.equal(askedCount > 0, isAsked, `${name} with ${mirror}`)
+  }
 })
 
 t.test('a box uses the registry after a failure of the manager', async (t) => {

@@ -10,6 +10,7 @@ import { type FileHandle, open, rm, stat } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import { type JsonRecord, parseJson, record, text } from '../../../../core/base/loose-json.ts'
+import { isPrivateName } from '../../../../core/object/domains/host-name.ts'
 import { noteFileChunk } from '../../../../net/native/gc-pressure.ts'
 import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -74,6 +75,12 @@ export class RegistryClient {
     this.#manifests = options.manifests
     this.#requests = new RegistryRequests(options)
     this.#clock = options.clock
+  }
+
+  /** Reports whether a mirror on a private network would be asked for the image. */
+  hasLocalMirror(from: Repository): boolean {
+    const mirrors = this.#requests.mirrors.of(from)
+    return mirrors.some(({ hostname }) => isPrivateName(hostname.replace(/^\[|\]$/g, '')))
   }
 
   /**
