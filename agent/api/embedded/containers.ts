@@ -29,6 +29,7 @@ import { formatContainer, stateOf } from './container-json.ts'
 import { planUpdate } from './container-update.ts'
 import { sizesOf } from './disk-use.ts'
 import { readSize } from './exec.ts'
+import { withDockerNames } from './field-names.ts'
 import { containerWarnings, reservationWarnings } from './ignored-fields.ts'
 import { allocateEndpoint } from './networks.ts'
 import { nextEvent } from './next-event.ts'
@@ -39,7 +40,7 @@ const killMsMax = 10_000
 
 /** POST /containers/create */
 export async function createContainer(call: EngineRequestContext): Promise<void> {
-  const body = record(await readJson(call))
+  const body = withDockerNames(await readJson(call))
   const { images, runtime, clock } = call.parts
   const reference = text(body['Image'])
   const image = images.find(reference)
@@ -247,7 +248,7 @@ export async function updateContainer(call: EngineRequestContext): Promise<void>
   const { parts } = call
   const { config } = requireContainer(call, param(call))
   const kept = loadCreateRequest(parts, config.id)
-  const plan = planUpdate(record(kept['HostConfig']), record(await readJson(call)))
+  const plan = planUpdate(record(kept['HostConfig']), withDockerNames(await readJson(call)))
   if (plan.hasNewLimits) await parts.runtime.containers.limit(config.id, plan.limits)
   await parts.runtime.containers.changeRequest(config.id, { ...kept, HostConfig: plan.host })
   parts.events.addContainer('update', config)

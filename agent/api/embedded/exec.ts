@@ -5,13 +5,14 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
-import { type JsonRecord, list, number, record, text } from '../../../core/base/loose-json.ts'
+import { type JsonRecord, list, number, text } from '../../../core/base/loose-json.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { encodeFrame } from '../../base/log-frames.ts'
 import type { Execution } from '../../containers/runtime/exec.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { requireContainer } from './container-find.ts'
 import type { Exec } from './executions.ts'
+import { withDockerNames } from './field-names.ts'
 import { hijack, type RawStream } from './raw-stream.ts'
 import type { EngineRequestContext } from './request-context.ts'
 import { pipeTerminalInput, readDetachKeys } from './terminal-input.ts'
@@ -21,7 +22,7 @@ const notRunnableCode = 126
 
 /** POST /containers/{id}/exec */
 export async function createExec(call: EngineRequestContext): Promise<void> {
-  const body = await readFields(call)
+  const body = withDockerNames(await readJson(call))
   const container = requireContainer(call, param(call))
   checkRunning(call, container.config.id)
   if (call.parts.runtime.containers.isFrozen(container.config.id)) {
@@ -48,20 +49,6 @@ export async function createExec(call: EngineRequestContext): Promise<void> {
   })
   addEvent(call, exec, 'exec_create')
   sendJson(call, 201, { Id: exec.id })
-}
-
-const fieldNames = [
-  ...['AttachStdin', 'AttachStdout', 'AttachStderr', 'Cmd', 'ConsoleSize', 'Detach', 'DetachKeys'],
-  ...['Env', 'Privileged', 'Tty', 'User', 'WorkingDir'],
-]
-
-/** Reads a request's body. Docker ignores the case of names, and its Python client sends `detachKeys`. */
-async function readFields(call: EngineRequestContext): Promise<JsonRecord> {
-  const fields = Object.entries(record(await readJson(call))).flatMap(([given, value]) => {
-    const name = fieldNames.find((each) => each.toLowerCase() === given.toLowerCase())
-    return name === undefined ? [] : [[name, value]]
-  })
-  return Object.fromEntries(fields)
 }
 
 function checkRunning({ parts }: EngineRequestContext, id: string): void {
@@ -94,7 +81,7 @@ function addEvent(
 
 /** POST /exec/{id}/start */
 export async function startExec(call: EngineRequestContext): Promise<void> {
-  const body = await readFields(call)
+  const body = withDockerNames(await readJson(call))
   const exec = call.parts.executions.find(param(call))
   const { container, program } = exec
   if (exec.isStarted === true) {

@@ -52,6 +52,8 @@ const refused: Readonly<Record<string, RefusedField>> = {
   VolumesFrom: { flag: '--volumes-from', remedy: 'mount the same volumes with --volume' },
 }
 
+export const hostFieldNames: readonly string[] = [...accepted, ...Object.keys(refused)]
+
 /** Throws `not-supported` for the first field that has a value which the runtime lacks. */
 export function checkHostFields(host: JsonRecord): void {
   for (const [name, value] of Object.entries(host)) {

@@ -7,6 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import t from 'tap'
 import { parseCreateRequest } from '../../../../agent/api/embedded/container-create.ts'
 import { planUpdate } from '../../../../agent/api/embedded/container-update.ts'
+import { withDockerNames } from '../../../../agent/api/embedded/field-names.ts'
 import {
   containerWarnings,
   ipv6Warnings,
@@ -209,4 +210,28 @@ t.test('an update stores only the fields that it applies', async (t) => {
   const plan = planUpdate({ Devices }, { Devices: [], Init: true, Memory: 2 ** 30, CpuShares: 0 })
   t.strictSame(plan.host, { Devices, Memory: 2 ** 30 })
   t.match(plan.warnings, { length: 1, 0: /^Init is ignored/ })
+})
+
+t.test("names may have any case, and the user's own keys keep theirs", async (t) => {
+  const { config } = create(
+    withDockerNames({
+      cmd: ['run'],
+      labels: { user: 'a' },
+      hostconfig: {
+        binds: ['data:/data'],
+        CPUShares: 2,
+        portBindings: { '80/tcp': [{ HostIP: '127.0.0.1', hostPort: '8080' }] },
+      },
+    }),
+  )
+  t.has(config, {
+    labels: { user: 'a' },
+    mounts: [{ name: 'data' }],
+    limits: { cpuShares: 2 },
+    ports: [{ hostAddress: '127.0.0.1', publishedPort: 8080 }],
+  })
+  const networks = { EndpointsConfig: { user: { aliases: ['a'] } } }
+  t.strictSame(withDockerNames({ networkingConfig: networks }), {
+    NetworkingConfig: { EndpointsConfig: { user: { Aliases: ['a'] } } },
+  })
 })
