@@ -13,6 +13,7 @@
 // Each character of a name represents one byte (latin1), so that names in any encoding are
 // preserved.
 
+import { joinDeviceNumber } from '../../../../core/base/device-number.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import type { Xattr } from '../../../../net/linux/file-metadata.ts'
 import {
@@ -259,7 +260,10 @@ export class TarReader {
       gid: this.#number('gid', readNumber(block, 116, 8)),
       mtime: mtime >= 0 && mtime < mtimeMax ? mtime : 0,
       target,
-      device: type === 'character' || type === 'block' ? readDevice(block) : 0n,
+      device:
+        type === 'character' || type === 'block'
+          ? BigInt(joinDeviceNumber(readNumber(block, 329, 8), readNumber(block, 337, 8)))
+          : 0n,
       xattrs: this.#xattrs(),
     }
     const text = (key: string): string | undefined => this.#pax.get(key)?.toString('latin1')
@@ -314,12 +318,6 @@ export class TarReader {
     const found = [...this.#pax].filter(([key]) => key.startsWith(xattrPrefix))
     return found.map(([key, value]) => [key.slice(xattrPrefix.length), value])
   }
-}
-
-/** Combines the major and minor numbers of a header, as makedev(3) does. */
-function readDevice(block: Buffer): bigint {
-  const [major, minor] = [BigInt(readNumber(block, 329, 8)), BigInt(readNumber(block, 337, 8))]
-  return ((major & 0xfffn) << 8n) | (minor & 0xffn) | ((minor & 0xf_ff00n) << 12n)
 }
 
 /** Returns the padding that rounds `size` up to a whole block. */

@@ -1,6 +1,7 @@
 // Writes tar headers in the ustar format, with the GNU extension for long names, and pax records for
 // extended attributes.
 
+import { splitDeviceNumber } from '../../../../core/base/device-number.ts'
 import type { Xattr } from '../../../../net/linux/file-metadata.ts'
 import { paddingOf, type TarType, xattrPrefix } from './tar-reader.ts'
 
@@ -84,9 +85,9 @@ function headerBlock(typeFlag: string, head: Omit<TarHead, 'type'>): Buffer {
   block.write(target.slice(0, nameBytes), 157, 'latin1')
   block.write('ustar\x0000', 257, 'latin1')
   if (typeFlag === letters.character || typeFlag === letters.block) {
-    const device = Number(head.device ?? 0n)
-    writeNumber(block, (device >>> 8) & 0xfff, { at: 329, length: 8 })
-    writeNumber(block, (device & 0xff) | ((device >>> 12) & 0xf_ff00), { at: 337, length: 8 })
+    const { major, minor } = splitDeviceNumber(Number(head.device ?? 0n))
+    writeNumber(block, major, { at: 329, length: 8 })
+    writeNumber(block, minor, { at: 337, length: 8 })
   }
   let sum = 0
   for (const byte of block) sum += byte

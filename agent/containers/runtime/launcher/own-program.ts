@@ -4,6 +4,7 @@
 // inside-program.ts must be used instead of this file.
 
 import { posix } from 'node:path'
+import { joinDeviceNumber } from '../../../../core/base/device-number.ts'
 import {
   ENOENT,
   MS_BIND,
@@ -86,7 +87,7 @@ export function makeDevice(
 ): void {
   const { directory, path, isBlock, major, minor, mode, uid, gid } = plan
   const what = `device ${path}`
-  const number = ((major & 0xfff) << 8) | (minor & 0xff) | ((minor & ~0xff) << 12)
+  const number = joinDeviceNumber(major, minor)
   const kind = isBlock ? S_IFBLK : S_IFCHR
   program.callPath('mknodat', [directory, program.text(path), kind | mode, number], { what })
   if (uid === 0 && gid === 0) return

@@ -2,6 +2,7 @@
 // given.
 
 import type { Stats } from 'node:fs'
+import { splitDeviceNumber } from '../../../../core/base/device-number.ts'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
 import { codeOf } from '../../../../core/base/system-faults.ts'
 import { parseCgroupRule } from '../../../../core/spec/hardware.ts'
@@ -169,8 +170,6 @@ function deviceOf(found: Stats, source: string, target: string): DeviceNode | un
   const isBlock = found.isBlockDevice()
   if (!isBlock && !found.isCharacterDevice()) return undefined
   const { rdev, mode, uid, gid } = found
-  // In glibc's encoding, the minor number is split around the twelve bits of the major number.
-  const major = (rdev >> 8) & 0xfff
-  const minor = (rdev & 0xff) | ((rdev >> 12) & 0xfff00)
+  const { major, minor } = splitDeviceNumber(rdev)
   return { path: target, source, isBlock, major, minor, mode: mode & 0o777, uid, gid }
 }
