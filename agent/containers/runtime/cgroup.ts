@@ -161,17 +161,22 @@ export function openCgroups(): Cgroups {
 
 /** Opens the cgroups that are listed in the text of /proc/self/mounts. */
 export function cgroupsIn(mounts: string): Cgroups | undefined {
-  const { trees: all, unified } = cgroupMountsIn(mounts)
-  const trees = [...all].filter(([name]) => controllers.has(name))
-  if (trees.length === 0) return unified === undefined ? undefined : secondVersion(unified)
+  const { trees: listed, unified } = cgroupMountsIn(mounts)
+  // The list includes mounts that a later mount of /sys hides, where a recursive mkdir would never return.
+  const all = [...listed].filter(([, tree]) => existsSync(tree))
+  const trees = all.filter(([name]) => controllers.has(name))
+  if (trees.length === 0) {
+    const isVisible = unified !== undefined && existsSync(join(unified, 'cgroup.controllers'))
+    return isVisible ? secondVersion(unified) : undefined
+  }
   // The passive controllers must not be first in the list, because a container's processes are read
   // from the cgroup of the first controller.
-  const passive = [...all].filter(
+  const passive = all.filter(
     ([name, tree]) => name === 'blkio' || (name === 'cpuset' && canUseCpuset(tree)),
   )
   const used = new Map([...trees, ...passive])
   const hierarchies = [...new Set(used.values())].map((tree) =>
-    [...all].flatMap(([name, path]) => (path === tree && controllerPattern.test(name) ? name : [])),
+    all.flatMap(([name, path]) => (path === tree && controllerPattern.test(name) ? name : [])),
   )
   return firstVersion(used, hierarchies)
 }

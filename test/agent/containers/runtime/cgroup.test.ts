@@ -25,6 +25,13 @@ function openTree(controllers: string): {
   return { root, cgroups: present(cgroupsIn(`cgroup2 ${root} cgroup2 rw 0 0\n`), 'cgroups') }
 }
 
+t.test('cgroups that another mount hides do not count as mounted', async (t) => {
+  const root = join(openTree('').root, 'empty')
+  mkdirSync(root)
+  t.equal(cgroupsIn(`cgroup ${root}/devices cgroup rw,devices 0 0\n`), undefined)
+  t.equal(cgroupsIn(`cgroup2 ${root} cgroup2 rw 0 0\n`), undefined)
+})
+
 t.test('limits are written to the cgroup v2 files', async (t) => {
   const { root, cgroups } = openTree('cpuset cpu io memory pids\n')
   const limits = {
