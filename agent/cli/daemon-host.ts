@@ -98,8 +98,13 @@ function invalidHost(host: string, why: string): CodedError {
   return invalid(`unable to parse host ${JSON.stringify(withoutCredentials(host))}: ${why}`)
 }
 
-const startAdvice =
-  '\nOn a new machine, run "agent init" or "agent join TOKEN". To start a stopped agent, run "agent start".'
+function startAdvice(host: string): string {
+  const first =
+    host === hostDefault
+      ? 'On a new machine, run "agent init" or "agent join TOKEN".'
+      : 'That is not the default socket, so check --host and AGENT_HOST.'
+  return `\n${first} To start a stopped agent, run "agent start".`
+}
 
 const connectErrors = ['ENOENT', 'ECONNREFUSED', 'EACCES', 'EHOSTUNREACH', 'ETIMEDOUT', 'ENOTFOUND']
 
@@ -115,7 +120,7 @@ export function connectFailure(host: string, cause: unknown): CodedError | undef
   const message =
     code === 'EACCES'
       ? `permission denied while trying to connect to the Skep agent at ${host}. Run the command as root, or as a member of the socket's group.`
-      : `Cannot connect to the Skep agent at ${host}. Is the agent running?${host.startsWith('unix://') ? startAdvice : ''}`
+      : `Cannot connect to the Skep agent at ${host}. Is the agent running?${host.startsWith('unix://') ? startAdvice(host) : ''}`
   return new CodedError('unavailable', message, {
     ...(code === 'EACCES' ? {} : { detail: { isConnect: true } }),
     cause,

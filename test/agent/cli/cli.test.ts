@@ -70,7 +70,7 @@ t.test("usage errors have Docker's texts and exit codes", async (t) => {
     [
       '-H unix:///nowhere/agent.sock node ls',
       1,
-      'Cannot connect to the Skep agent at unix:///nowhere/agent.sock. Is the agent running?\nOn a new machine, run "agent init" or "agent join TOKEN". To start a stopped agent, run "agent start".\n',
+      'Cannot connect to the Skep agent at unix:///nowhere/agent.sock. Is the agent running?\nThat is not the default socket, so check --host and AGENT_HOST. To start a stopped agent, run "agent start".\n',
     ],
   ]
   for (const [line, exitCode, err] of cases) {

@@ -115,7 +115,7 @@ t.test('a worker names a manager for everything else', async (t) => {
 t.test('start runs a stopped agent again with its flags', async (t) => {
   const where = ['--state-dir', worker.stateDirectory]
   t.match(await worker.mustCli('stop', ...where), 'run: agent start --state-dir')
-  t.match(await worker.cli('service', 'ls'), { code: 1, stderr: /agent init.*agent start/ })
+  t.match(await worker.cli('service', 'ls'), { code: 1, stderr: /check --host.*agent start/ })
   try {
     t.match(await worker.mustCli('start', ...where), 'Started the agent in the background')
     t.equal(await worker.mustCli('start', ...where), 'The agent is already running.')
