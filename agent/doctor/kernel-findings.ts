@@ -73,7 +73,7 @@ function tapFinding({ lacksTap, modules }: KernelFacts): Finding | undefined {
   }
 }
 
-function nftLimits({ missingNftParts = [], modules }: KernelFacts): readonly Finding[] {
+function nftLimits({ missingNftParts = [], modules, runtime }: KernelFacts): readonly Finding[] {
   const ifLacking = (
     use: NftUse,
     describe: (cause: string, remedy: string) => Finding,
@@ -88,6 +88,13 @@ function nftLimits({ missingNftParts = [], modules }: KernelFacts): readonly Fin
       text: `a DNS server cannot listen on port 53 of all addresses beside an overlay network, because ${cause}`,
       remedy: `give that server one address of this machine, or ${remedy}`,
     })),
+    ...(runtime === 'docker'
+      ? []
+      : ifLacking('dnat', (cause, remedy) => ({
+          level: 'limit',
+          text: `containers get no answer from 127.0.0.11, the address of Docker's DNS server, because ${cause}`,
+          remedy: `let them use the name server in their /etc/resolv.conf, or ${remedy}`,
+        }))),
     ...ifLacking('client-addresses', (cause, remedy) => ({
       level: 'limit',
       text: `published ports cannot preserve client addresses, because ${cause}`,

@@ -123,6 +123,9 @@ t.test('each problem is reported with a suggested fix', async (t) => {
 t.test('on a kernel without NAT, doctor reports that Skep holds port 53', async (t) => {
   const findings = examine({ ...well, missingNftParts: ['nft_nat'], runtime: 'docker' })
   t.match(formatFindings(findings), 'a DNS server cannot listen on port 53 of all addresses')
+  t.notMatch(formatFindings(findings), '127.0.0.11')
+  const builtIn = examine({ ...well, missingNftParts: ['nft_nat'], runtime: 'embedded' })
+  t.match(formatFindings(builtIn), 'no answer from 127.0.0.11')
 })
 
 t.test('modules count as removed only if those of another kernel have replaced them', async (t) => {
