@@ -435,6 +435,7 @@ const nodeDescription = struct<NodeDescription>('description', {
     }),
   ),
   isDiskReadOnly: optional(flag),
+  isFileSystemRefused: optional(flag),
   stallSeconds: optional(count()),
   findings: optional(list(finding, limits.findingsMax)),
   network: optional(nodeNetwork),
