@@ -1,6 +1,7 @@
 // Knows the position of every blob of a repository, in about 10 MB of memory. Other files refer to a
 // blob by its row number. Access is fastest in the order of the rows.
 
+import { equal } from '../../../core/base/equal.ts'
 import { hasCode } from '../../../core/base/error.ts'
 import { BlobTable, columns } from './blob-table.ts'
 import { parseIndexFile } from './index-file.ts'
@@ -18,6 +19,7 @@ import {
   damaged,
   listCachedFiles,
   listFiles,
+  listMarks,
   type Repository,
   readPlainFile,
 } from './repository.ts'
@@ -62,7 +64,7 @@ export class BlobIndex {
     )
     for await (const [{ name }, plain] of contents) {
       await lock.renew()
-      if (plain !== undefined && (await index.#addFile(name, plain))) continue
+      if (plain !== undefined && (await index.#addFile(lock, name, plain))) continue
       index.damagedFiles.push(name)
     }
     for (const pack of index.packs.select('unlisted')) {
@@ -160,12 +162,12 @@ export class BlobIndex {
     )) {
       for (const { id, sizeBytes, modifiedMs } of files) this.packs.add(id, sizeBytes, modifiedMs)
     }
-    for (const { id } of await listFiles(store, 'damaged')) this.packs.mark(id, 'isDamaged')
+    for (const { id } of await listMarks(store, 'damaged')) this.packs.mark(id, 'isDamaged')
     cache?.retain('data', (id) => this.packs.findIntactFile(id))
   }
 
   /** Reports whether the file is valid. */
-  async #addFile(name: string, plain: Buffer): Promise<boolean> {
+  async #addFile(lock: Lock, name: string, plain: Buffer): Promise<boolean> {
     const emptyBytes = packBytesOf([])
     let neededBytes = emptyBytes
     try {
@@ -173,6 +175,7 @@ export class BlobIndex {
         const pack = this.packs.find(id) ?? this.packs.get(this.packs.add(id, 0))
         neededBytes += packBytesOf(blobs) - emptyBytes
         if (pack.storedBytes < neededBytes) this.packs.mark(id, 'isDamaged')
+        await checkEntries(lock, this.packs.get(pack.number), blobs)
         this.#addBlobs(pack, blobs)
         if (!isLast) continue
         this.packs.addListing(name, id)
@@ -196,6 +199,18 @@ export class BlobIndex {
       if (!isElsewhere || this.isDamaged(row)) this.#setPosition(row, blob, number)
     }
   }
+}
+
+/** Throws `damaged-data` if a pack only seems damaged, because its header contradicts the entries of an index file. */
+async function checkEntries(lock: Lock, pack: Pack, blobs: readonly IndexedBlob[]): Promise<void> {
+  if (!pack.isDamaged) return
+  await lock.renew()
+  const header = await readHeader(lock.repository, pack.id, pack.storedBytes).catch(
+    (error: unknown) => (hasCode(error, 'permission-denied') ? undefined : ignoreDamage(error)),
+  )
+  const byOffset = new Map(header?.map((blob) => [blob.offset, blob]))
+  if (header && !blobs.every((blob) => equal(blob, byOffset.get(blob.offset))))
+    throw damaged(`an index file has a false entry for pack ${pack.id}`)
 }
 
 /** Rethrows any error other than that of a damaged or missing file. */

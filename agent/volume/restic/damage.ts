@@ -5,6 +5,7 @@
 //
 // Storing a blob again also repairs the earlier snapshots that use it. Pruning then removes the pack.
 // If the fault was the server's or the link's, the pack is readable again later, and loses its marks.
+// A store that forbids deletions keeps the files, so a mark that is not empty counts as removed.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { BlobIndex } from './blob-index.ts'
@@ -12,7 +13,7 @@ import type { Lock } from './lock.ts'
 import { readHeader } from './pack-header.ts'
 import type { Pack } from './pack-table.ts'
 import { Packs } from './packs.ts'
-import { fileName, listFiles, repairAdvice } from './repository.ts'
+import { fileName, listMarks, repairAdvice } from './repository.ts'
 
 /** Every backup downloads a sample, so the sample must be affordable on a metered link. */
 const sampleBytes = 2 * 1024 * 1024
@@ -36,7 +37,7 @@ export async function prepareForBackup(packs: Packs): Promise<void> {
   const unchecked = (): IteratorObject<Pack> =>
     index.packs.select('damaged').filter(({ isChecked }) => !isChecked)
   if (!unchecked().next().done) {
-    for (const { id } of await listFiles(store, 'checked')) index.packs.mark(id, 'isChecked')
+    for (const { id } of await listMarks(store, 'checked')) index.packs.mark(id, 'isChecked')
     if (!unchecked().next().done) await check(index.rows())
     for (const { id } of unchecked()) await store.write(fileName('checked', id), new Uint8Array(0))
   }
@@ -57,16 +58,22 @@ export async function finishReading(packs: Packs): Promise<void> {
 async function clearMarks(packs: Packs, countMax: number): Promise<void> {
   const { index, lock } = packs
   const { store } = lock.repository
+  // Only the mark of its pack makes the next job distrust an index file with a false entry.
+  if (index.damagedFiles.length > 0) return
   const marked = index.packs.select('damaged').filter(({ storedBytes }) => storedBytes > 0)
   try {
     for (const { id, storedBytes } of marked.take(countMax)) {
       if (!(await isPackIntact(lock, id, storedBytes))) return
       index.packs.unmark(id)
-      await store.remove(fileName('checked', id))
-      await store.remove(fileName('damaged', id))
+      for (const name of [fileName('checked', id), fileName('damaged', id)]) {
+        await store.remove(name).catch((error: unknown) => {
+          if (!hasCode(error, 'permission-denied')) throw error
+          return store.write(name, new Uint8Array(1))
+        })
+      }
     }
   } catch (error) {
-    // A mark that stays is harmless, so an archived pack or a key that cannot delete fails no job.
+    // A mark that stays is harmless, so an archived pack or a read-only key fails no job.
     if (!(error instanceof CodedError)) throw error
   }
 }

@@ -116,6 +116,14 @@ export async function listFiles(
     .filter(({ id, name }) => idPattern.test(id) && name === fileName(directory, id))
 }
 
+/** Lists the marks that are in force (damage.ts). */
+export async function listMarks(
+  store: Store,
+  directory: 'damaged' | 'checked',
+): ReturnType<typeof listFiles> {
+  return (await listFiles(store, directory)).filter(({ sizeBytes }) => sizeBytes === 0)
+}
+
 /** Lists the files by their IDs, and deletes the cached files that are gone. */
 export async function listCachedFiles(
   { store, cache }: Repository,

@@ -5,8 +5,9 @@ import * as fs from 'node:fs'
 import t, { type Test } from 'tap'
 import { idOf } from '../../../../agent/volume/restic/keys.ts'
 import { withLock } from '../../../../agent/volume/restic/lock.ts'
+import { readHeader } from '../../../../agent/volume/restic/pack-header.ts'
 import { Packs } from '../../../../agent/volume/restic/packs.ts'
-import { openRepository } from '../../../../agent/volume/restic/repository.ts'
+import { openRepository, writeJsonFile } from '../../../../agent/volume/restic/repository.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { describeTree, openQuickSite, writeAt } from './support.ts'
 
@@ -159,4 +160,37 @@ t.test('a pack keeps its mark if a blob was damaged before the pack got its name
   await site.backUp()
   t.equal((await site.access.store.list('damaged')).length, 1)
   t.same(describeTree(await site.restore()), describeTree(site.directory))
+})
+
+t.test('a target that forbids deletions loses its marks, and can get them again', async (t) => {
+  const site = await oneBackup(t, 100_000)
+  const remove = () => Promise.reject(new CodedError('permission-denied', 'no deletions'))
+  const sources = [{ ...site.source, access: site.through({ remove }) }]
+  for (const path of [site.trees, site.pack])
+    await site.access.store.write(`damaged/${path.slice(-64)}`, new Uint8Array(0))
+  await site.backUp({ sources })
+  t.same(site.warnings, [])
+  corrupt(site.pack)
+  await t.rejects(site.restore(), { code: 'damaged-data' })
+  await site.backUp({ sources })
+  t.same(describeTree(await site.restore()), describeTree(site.directory))
+})
+
+t.test('a false index entry is not trusted again, and pruning removes it', async (t) => {
+  const site = await oneBackup(t, 100_000)
+  const repository = await openRepository(site.access)
+  const id = site.pack.slice(-64)
+  const [blob] = await readHeader(repository, id, fs.statSync(site.pack).size)
+  fs.rmSync(site.index)
+  await writeJsonFile(repository, 'index', { packs: [{ id, blobs: [{ ...blob, offset: 1 }] }] })
+  await t.rejects(site.restore(), { code: 'damaged-data' })
+  const isRestored = async () =>
+    t.same(describeTree(await site.restore(site.first.id)), describeTree(site.directory))
+  await isRestored()
+  await site.backUp()
+  await isRestored()
+  await site.prune()
+  site.warnings.length = 0
+  await isRestored()
+  t.same([site.warnings, await site.access.store.list('damaged')], [[], []])
 })
