@@ -147,8 +147,10 @@ export class NodeStorage {
   /** Accepts the files in the place of lost data, or deletes data that was set aside. */
   async settleData(action: DataAction, name: string, signal: AbortSignal): Promise<void> {
     const { access } = await this.#loadShared()
-    if (action === 'accept') await access.accept(name, signal)
-    else if ((await access.inspect(name, signal)) === 'foreign') {
+    if (action === 'accept') {
+      await access.accept(name, signal)
+      this.#updateCopies(name)
+    } else if ((await access.inspect(name, signal)) === 'foreign') {
       throw new CodedError(
         'failed-precondition',
         `${name} cannot be deleted, because it was replaced or its disk is not mounted`,
@@ -207,6 +209,9 @@ export class NodeStorage {
     if (this.#hasCopies()) await (await this.#openCopies(this.#options)).release()
   }
 
+  readonly #updateCopies = (changed: string): void =>
+    this.#copies.ifOpen((copies) => copies.assign(this.#orders.groups, this.#from, changed))
+
   readonly #assignBackups = (backups: NodeBackups): void =>
     backups.assign(this.#orders.groups, this.#from)
 
@@ -250,8 +255,7 @@ export class NodeStorage {
       repositoriesPath,
       schedulePath,
       isLeaseOver: this.#parts.isLeaseOver,
-      updateCopies: (changed) =>
-        this.#copies.ifOpen((copies) => copies.assign(this.#orders.groups, this.#from, changed)),
+      updateCopies: this.#updateCopies,
       stagingPath: this.#stagingPath,
       spool: join(stateDirectory, 'worker', 'volume-spool'),
       cacheDirectory: join(stateDirectory, 'worker', 'backup-cache'),

@@ -7,7 +7,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { printableJson } from '../../../core/base/text.ts'
 import { volumeCommand } from '../../../core/object/volume/backup-commands.ts'
-import { type DataIdentity, isExchanged } from '../../../core/object/volume/data-identity.ts'
+import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
 import { lossTexts } from '../../../core/object/volume/data-report.ts'
 import { exchangedIdentity } from '../../../core/object/volume/restored-identity.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
@@ -23,8 +23,6 @@ export interface RestoreParts {
   readonly access: VolumeAccess
   readonly staging: Staging
   readonly clock: Clock
-  /** Starts a round to each copy of the volume. */
-  readonly updateCopies: (name: string) => void
 }
 
 export interface Destination extends BackupClient, Omit<Exchange, 'identify'> {
@@ -117,7 +115,7 @@ export async function identifyExchange(
 
 /** Notifies the copies, the manager and the user that the files have been exchanged. */
 export async function announceRestore(
-  { parts, name, isPerNode, known, send, signal }: Destination,
+  { parts, name, isPerNode, send, signal }: Destination,
   result: {
     /** Describes where the files came from. */
     readonly source: string
@@ -129,8 +127,6 @@ export async function announceRestore(
   const { source, paths, aside, backupAt } = result
   const isFilled = (await parts.access.inspect(name, signal)) === 'filled'
   const identity = isFilled ? parts.access.identityOf(name) : undefined
-  // If the managers can see the exchange, their next order starts the rounds.
-  if (!isExchanged(known, identity)) parts.updateCopies(name)
   const selection = paths === undefined ? '' : `${formatNames(paths.map(printableJson))} of `
   await send({
     Message: `Restored ${selection}${source} into ${describeVolume(name)}.`,

@@ -36,7 +36,7 @@ import { removeTestContainer } from './test-container.ts'
 export interface NodeBackupsOptions
   extends Pick<
     OperationParts,
-    'ownId' | 'clusterId' | 'access' | 'directories' | 'clock' | 'updateCopies' | 'cacheDirectory'
+    'ownId' | 'clusterId' | 'access' | 'directories' | 'clock' | 'cacheDirectory'
   > {
   readonly schedulePath: string
   readonly repositoriesPath: string
@@ -45,6 +45,7 @@ export interface NodeBackupsOptions
   readonly socketPath: string
   readonly reports: Pick<ReportSender, 'report'>
   readonly isLeaseOver: () => boolean
+  readonly updateCopies: (name: string) => void
   readonly files: DurableFiles
   readonly log: Log
 }
@@ -83,6 +84,7 @@ export class NodeBackups {
       files,
       clock,
       path: options.stagingPath,
+      updateCopies: options.updateCopies,
       removeUsers: (signal) => removeTestContainer(client, testName, signal),
       closing: this.#closing.signal,
     })
@@ -100,7 +102,6 @@ export class NodeBackups {
       cacheDirectory: options.cacheDirectory,
       testName,
       clock,
-      updateCopies: options.updateCopies,
     }
     this.#schedule = new BackupSchedule(clock, files, options.schedulePath)
     this.#checkAfter(0)

@@ -30,6 +30,8 @@ export interface StagingOptions {
   readonly files: DurableFiles
   readonly path: string
   readonly clock: Clock
+  /** Starts a round to each copy of the volume. */
+  readonly updateCopies: (name: string) => void
   /** Removes the containers that may use the temporary volumes. */
   readonly removeUsers: (signal: AbortSignal) => Promise<void>
   /** Aborts when the agent stops. A client that disconnects must not interrupt a swap. */
@@ -159,9 +161,11 @@ export class Staging {
     this.#record = undefined
   }
 
+  /** Runs an exchange. Until the next round, no copy can take over without undoing it. */
   #whileStopped<T>(name: string, work: () => Promise<T>): Promise<T> {
-    const { access, closing } = this.#options
-    return access.paused({ names: [name], policy: stop }, work, closing)
+    const { access, closing, updateCopies } = this.#options
+    const exchange = access.paused({ names: [name], policy: stop }, work, closing)
+    return exchange.finally(() => updateCopies(name))
   }
 
   async #checkPaths(name: string, { paths, signal }: Exchange): Promise<void> {

@@ -14,7 +14,6 @@
 import { equal } from '../../base/equal.ts'
 import { hasCode, reasonOf } from '../../base/error.ts'
 import type { NodeId } from '../../base/id.ts'
-import { groupIdentity, isExchanged } from '../../object/volume/data-identity.ts'
 import type { VolumeContent } from '../../object/volume/data-record.ts'
 import type {
   CopyOrder,
@@ -129,19 +128,10 @@ export function decideUpdate(
   if (before.isRestored !== after.isRestored) return 'replace'
   if (!equal({ ...before.order, ...adoptedFields }, { ...after.order, ...adoptedFields }))
     return 'replace'
-  // A new run begins with a round. Until that round, no copy can take over after a restore.
-  if (hasExchangedData(before.order, after.order)) return 'replace'
+  // A new run begins with a round, and only the managers know that a copy has lost its files.
   if (refillsOf(after.order).some((id) => !refillsOf(before.order).includes(id))) return 'replace'
   // A failover must not depend on a registry.
   return equal(imagesOf(before.order), imagesOf(after.order)) ? 'adopt' : 'adopt-and-pull'
-}
-
-type Identities = Pick<PrimaryOrder, 'names' | 'identities'>
-
-function hasExchangedData(before: Identities, after: Identities): boolean {
-  return after.names.some((name) =>
-    isExchanged(groupIdentity(before, name), groupIdentity(after, name)),
-  )
 }
 
 function refillsOf(order: Pick<PrimaryOrder, 'names' | 'refillIds'>): readonly NodeId[] {

@@ -46,6 +46,7 @@ function setUp(t: Test) {
   const adopted = new Map<string, unknown>()
   fill(volume, oldFiles)
   /** Starts an agent. `onStep` runs before and after each change, and may throw. */
+  const updated: unknown[] = []
   const start = (onStep: (name: string) => void = () => undefined): Staging => {
     const step = async <T>(name: string, work: () => T | Promise<T>): Promise<T> => {
       onStep(name)
@@ -75,20 +76,22 @@ function setUp(t: Test) {
     const log = (): void => undefined
     const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
     const removeUsers = async (): Promise<void> => undefined
-    return new Staging({ access, files, path, clock: systemClock, removeUsers, closing: signal })
+    const updateCopies = (name: string): void => void updated.push(adopted.get(name))
+    const options = { access, files, path, removeUsers, updateCopies }
+    return new Staging({ ...options, clock: systemClock, closing: signal })
   }
   const restore = async (staging: Staging): Promise<void> => {
     await staging.replace(volume, { ...common, fill: async (staged) => fill(staged, newFiles) })
     await staging.settle()
   }
   const all = (): readonly object[] => readdirSync(root).map((name) => read(join(root, name)))
-  return { volume, reserved, adopted, start, restore, all }
+  return { volume, reserved, adopted, updated, start, restore, all }
 }
 
 t.test('after a crash at any step, a task sees only the old or the restored files', async (t) => {
   const outcomes = new Set<number>()
   for (let crashAt = 0, isDone = false; !isDone; crashAt++) {
-    const { volume, reserved, adopted, start, restore, all } = setUp(t)
+    const { volume, reserved, adopted, updated, start, restore, all } = setUp(t)
     let steps = 0
     const crash = (): void => {
       if (steps++ >= crashAt) throw new Error('crash')
@@ -103,6 +106,7 @@ t.test('after a crash at any step, a task sees only the old or the restored file
     await start().settle()
     t.same(adopted.get(volume), all().length === 1 ? undefined : identity)
     t.same(all(), all().length === 1 ? [oldFiles] : [newFiles, oldFiles], `after step ${crashAt}`)
+    t.same(updated.at(-1), adopted.get(volume), 'a round follows every exchange')
     t.same([...reserved], [])
     outcomes.add(all().length)
   }

@@ -133,8 +133,7 @@ const updates: readonly (readonly [string, GroupOrder, GroupOrder, string])[] = 
     knowing({ epoch: 2, nodeId: n2 }),
     'adopt',
   ],
-  ['a restore of one volume replaces the run', knowing({}), knowing({ epoch: 2 }), 'replace'],
-  ['other data in one volume replaces the run', knowing({}), knowing({ id: 'b' }), 'replace'],
+  ['the round that follows a restore continues', knowing({}), knowing({ epoch: 2 }), 'adopt'],
   [
     'a new task with the same image pulls nothing',
     running('db:1'),
