@@ -10,7 +10,10 @@ import { canSpread } from '../../store/replica-sharing.ts'
 import { placeOn } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 
-/** This controller assigns the slots to those volumes in turn, and the scheduler then follows them. */
+/**
+ * This controller assigns one slot to each of those volumes, and the scheduler then follows them. Further replicas
+ * get no volume here, because only the scheduler knows which of these nodes can take another task.
+ */
 export function spreadReplicas({ draft }: ControlPass, { id, spec, swarmHold }: Service): void {
   // While Swarm runs the service, its volumes are not Skep's, and more of them may appear.
   if (spec.mode.type !== 'replicated' || swarmHold !== undefined || !hasVolumes(spec.task)) return
@@ -21,9 +24,9 @@ export function spreadReplicas({ draft }: ControlPass, { id, spec, swarmHold }: 
   const found = first && anyNode && findAmbiguous(draft, anyNode, first)
   if (found === undefined || tasks.length < found.nodeIds.length) return
   const nodes = found.nodeIds.flatMap((nodeId) => draft.get('node', nodeId) ?? [])
-  const claims = tasks.flatMap((task, at) => {
-    const node = nodes[at % nodes.length]
-    return node === undefined
+  const claims = nodes.flatMap((node, at) => {
+    const task = tasks[at]
+    return task === undefined
       ? []
       : volumesOn(node, task)
           .filter(({ name }) => placeOn(draft, node.id, name)?.isUnclaimed)

@@ -107,3 +107,25 @@ t.test("the volume of one replica is not chosen among several nodes' volumes", a
     [2],
   )
 })
+
+t.test('only one replica waits for the volume of a node that takes no tasks', async (t) => {
+  const cluster = open('n2', 'n3')
+  makeVolume(cluster, 'n2', 'n3')
+  const { id: nodeId, version, spec: before } = present(cluster.view.get('node', 'n2'), 'node')
+  const drained = { ...before, availability: 'drain' } as const
+  cluster.submit({ type: 'node.update', id: nodeId, version, spec: drained })
+  const id = create(cluster, cache(4))
+  cluster.advance(5_000)
+  t.strictSame(places(cluster, id), ['good@n3', 'good@n3', 'good@n3'])
+  t.match(cluster.view.pendingTasks()[0]?.status.error, /^waits for n2 \(drain\)/)
+})
+
+t.test('a further replica does not take the only place on a node from its slot', async (t) => {
+  const cluster = open('n2', 'n3')
+  makeVolume(cluster, 'n2', 'n3')
+  const { task, ...rest } = cache(5)
+  const id = create(cluster, { ...rest, task: { ...task, placement: { maxReplicas: 1 } } })
+  cluster.advance(5_000)
+  const slots = running(cluster, id).map(({ slot }) => slot)
+  t.strictSame(slots.sort(), [1, 2])
+})
