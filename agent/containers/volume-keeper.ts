@@ -129,6 +129,7 @@ const retryMs = 2_000
 const lookMsMin = 1_000
 const missingLookMsMax = 10_000
 const emptyLookMsMax = 10 * 60_000
+const saveRetryMsMax = 60_000
 /**
  * The maximum number of task IDs that are recorded for each volume. Older IDs are dropped, because
  * those tasks can no longer be on this node.
@@ -163,6 +164,7 @@ export class VolumeKeeper implements NamedVolumes {
   #lastReported: ListedVolumes | undefined
   #importedPath: string | undefined
   #lookMs = lookMsMin
+  #isUnsaved = false
   /**
    * Triggers another check of the volume directories. If `isToList` is true, the container engine
    * is also asked for its list of volumes.
@@ -489,7 +491,7 @@ export class VolumeKeeper implements NamedVolumes {
     }
     const excess = Math.max(0, this.#known.size - limits.volumesPerNodeMax)
     for (const name of removed.slice(0, excess)) this.#known.delete(name)
-    if (this.#note(changed) || isForgotten) this.#saveSoon()
+    if (this.#note(changed) || isForgotten || this.#isUnsaved) this.#saveSoon()
     const mostMs = missing.length > 0 ? missingLookMsMax : emptyLookMsMax
     if (missing.length > 0 || hasEmpty) this.#scheduleCheck(Math.min(this.#lookMs, mostMs))
     this.#lookMs = Math.min(this.#lookMs * 2, mostMs)
@@ -564,12 +566,22 @@ export class VolumeKeeper implements NamedVolumes {
 
   #saveSoon(): void {
     const { memory } = this.#options
-    memory?.files.writeSoon(memory.path, this.#text())
+    this.#isUnsaved = false
+    memory?.files.writeSoon(memory.path, this.#text(), () => this.#saveLater())
+  }
+
+  /** Lets the next check repeat a failed write, because a full disk may have room by then. */
+  #saveLater(): void {
+    this.#isUnsaved = true
+    this.#scheduleCheck(Math.min(this.#lookMs, saveRetryMsMax))
   }
 
   async #save(): Promise<void> {
     const { memory } = this.#options
-    await memory?.files.write(memory.path, this.#text())
+    await memory?.files.write(memory.path, this.#text()).catch((error: unknown) => {
+      this.#saveLater()
+      throw error
+    })
     if (this.#importedPath !== undefined) await memory?.files.remove(this.#importedPath)
     this.#importedPath = undefined
   }

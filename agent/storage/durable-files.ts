@@ -117,9 +117,10 @@ export class DurableFiles {
   }
 
   /** Works like `write`, but runs in the background. If the write fails, the error is logged. */
-  writeSoon(path: string, text: string): void {
+  writeSoon(path: string, text: string, onFailure?: () => void): void {
     this.write(path, text).catch((error: unknown) => {
       this.#log('warn', 'storage.not-written', { path, reason: reasonOf(error) })
+      onFailure?.()
     })
   }
 

@@ -36,6 +36,8 @@ class TestNode {
   readonly #changed = new Set<() => void>()
   #listed = new Set<string>()
   keeper: VolumeKeeper
+  /** The number of writes that have failed in the background. */
+  failedCount = 0
 
   constructor(t: Test) {
     // The keeper may still be writing its file in the background.
@@ -46,7 +48,8 @@ class TestNode {
   }
 
   #start(): VolumeKeeper {
-    const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
+    const damages = new Damages({ disk, log })
+    const files = new DurableFiles({ disk, damages, log: () => void this.failedCount++ })
     const memory = { path: join(this.directory, 'volumes.json'), files }
     return new VolumeKeeper({ source: this.#source(), clock: systemClock, memory })
   }
@@ -346,3 +349,24 @@ t.test('a dropped copy may be created again only if a user has removed its volum
   await node.place(taskWith('removed', false))
   await t.rejects(node.place(taskWith('moved', false)), missing)
 })
+
+for (const cause of ['a task', 'a user']) {
+  t.test(`the record of a volume that ${cause} made is written after a failed write`, async (t) => {
+    const node = new TestNode(t)
+    const memory = join(node.directory, 'volumes.json')
+    // No file can replace a directory, so writes fail as on a full disk.
+    mkdirSync(memory)
+    const closing = new AbortController()
+    t.teardown(() => closing.abort())
+    const follow = async (): Promise<void> => {
+      for await (const _ of node.keeper.watch(closing.signal));
+    }
+    follow().catch(() => undefined)
+    if (cause === 'a task') await t.rejects(node.place(taskWith('db')))
+    else node.make('db')
+    await waitFor({ what: 'a failed write', timeoutMs: 20_000 }, () => node.failedCount > 0)
+    rmSync(memory, { recursive: true })
+    await waitFor({ what: memory, timeoutMs: 20_000 }, () => existsSync(memory))
+    t.match(readFileSync(memory, 'utf8'), '"db"')
+  })
+}
