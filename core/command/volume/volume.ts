@@ -28,7 +28,7 @@ import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { isVolumeLost } from '../../store/volume-data.ts'
-import { holdersOf, holdsCopy } from '../../store/volume-groups.ts'
+import { holdsCopy } from '../../store/volume-groups.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { checkRemoval } from './move.ts'
@@ -255,9 +255,7 @@ function retireGroupsOf(
     const { primaryId, names, removedNames = [] } = group
     if (primaryId !== nodeId || !names.includes(name)) continue
     // A user who abandons lost data may not know of a copy on a node that is down.
-    const isKnown =
-      !isVolumeLost(draft, nodeId, name) &&
-      holdersOf(group).every((id) => draft.get('node', id)?.status.state === 'ready')
+    const isKnown = !isVolumeLost(draft, nodeId, name)
     const removed = isKnown ? { removedNames: [...new Set([...removedNames, name])] } : {}
     const ended = isolateVolume(draft, group, { name, random })
     retireGroup(draft, { ...ended, ...removed }, 'one of the volumes was removed')

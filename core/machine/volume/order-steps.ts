@@ -123,11 +123,12 @@ export const dropReportMs = 30_000
 const copyReason = 'it is a copy of a volume on another node'
 const moveReason = 'it is being moved to another node'
 
-/** Returns the steps for an order. `volumes` has an entry for each of the order's names. */
+/** Returns the steps for an order. `found` has an entry for each of the order's names. */
 export function planOrder(
   order: GroupOrder,
-  volumes: readonly LocalVolume[],
+  found: readonly LocalVolume[],
 ): readonly StorageStep[] {
+  const volumes = withUnrecordedWrites(order, found)
   const moved = volumes.find(({ record }) => isContradicted(order, record))
   if (moved !== undefined) {
     const { id, epoch } = order
@@ -149,6 +150,21 @@ export function planOrder(
     { type: 'report', report: { type: 'dropped', id: order.id, epoch: order.epoch } },
     ...steps,
   ]
+}
+
+/**
+ * A task can write to a volume that has just joined the group before the primary has recorded that. If the node
+ * is lost in between, the volume is set aside with the others. A host directory may be the user's own.
+ */
+function withUnrecordedWrites(
+  order: GroupOrder,
+  volumes: readonly LocalVolume[],
+): readonly LocalVolume[] {
+  const record = volumes.find((each) => isOf(order, each) && !isCopy(each.record))?.record
+  if (order.type === 'primary' || !order.isAhead || record?.state !== 'writing') return volumes
+  return volumes.map((each) =>
+    each.record || each.content !== 'filled' || each.isHostDirectory ? each : { ...each, record },
+  )
 }
 
 /** Returns the record as the order sees it. The volume may have come from another group since. */

@@ -625,6 +625,46 @@ t.test('a copy that lacks an added volume takes over only by force', async (t) =
   t.equal(site.cluster.worker('n3').disk.content('data')?.get('pg.1'), 1)
 })
 
+t.test('an added volume that its lost primary had not recorded is set aside', async (t) => {
+  for (const absentMs of [0, 60_000]) {
+    const site = new Site({ labels: copies })
+    site.update({ labels: copies, sources: ['data', 'uploads'] })
+    // The tasks proceed, but no node carries out its storage orders.
+    site.cluster.advance(20_000)
+    site.cluster.worker('n2').disk.content('uploads')?.set('pg.1', 7)
+    site.cluster.cut('n2')
+    site.cluster.advance(110_000)
+    site.cluster.restart('n2', { isReboot: true })
+    site.move('n3', { isForced: true })
+    site.until(() => site.state === 'n3 running')
+    site.advance(absentMs)
+    site.cluster.repair('n2')
+    site.advance(60_000)
+    const aside = site.group.setAside.find(({ name }) => name.startsWith('uploads_diverged'))
+    t.equal(
+      site.cluster
+        .worker('n2')
+        .disk.content(aside?.name ?? '')
+        ?.get('pg.1'),
+      7,
+    )
+  }
+})
+
+t.test('a copy that was offline when its volume was removed is deleted later', async (t) => {
+  const site = new Site({ labels: copies })
+  site.cluster.cut('n3')
+  site.cluster.submit({ type: 'service.remove', id: site.id })
+  site.advance(60_000)
+  site.cluster.worker('n2').disk.remove('data')
+  site.cluster.submit({ type: 'volume.remove', name: 'data' })
+  site.cluster.lookAtDisk('n2')
+  site.advance(70_000)
+  site.cluster.repair('n3')
+  site.advance(70_000)
+  t.same([site.holders(), site.cluster.view.all('volume')], [[], []])
+})
+
 t.test('an added volume that has a backup never starts empty', async (t) => {
   const site = withGap({ ...copies, ...schedule }, (each) => {
     each.addTarget('RESTIC_REPOSITORY=sftp:nas:/backups\nRESTIC_PASSWORD=secret')
