@@ -198,7 +198,11 @@ export function isNewerBuild(build: Build, other: Build): boolean {
 }
 
 export function isBefore040(version = '0.0.0'): boolean {
-  return isNewerBuild({ version: '0.4.0-0', commitSeconds: 0 }, { version, commitSeconds: 0 })
+  return isBeforeRelease(version, '0.4.0')
+}
+
+export function isBeforeRelease(version: string, release: string): boolean {
+  return isNewerBuild({ version: `${release}-0`, commitSeconds: 0 }, { version, commitSeconds: 0 })
 }
 
 /** Compares versions by the precedence rules of Semantic Versioning 2.0.0, section 11. */

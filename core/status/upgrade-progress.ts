@@ -7,9 +7,11 @@ import { formatTime, hourMs } from '../base/time.ts'
 import { crashesAfter } from '../control/upgrade/upgrade-crashes.ts'
 import { type NodePlan, planOf } from '../control/upgrade/upgrade-plan.ts'
 import { isPrepared } from '../control/upgrade/upgrade-turn.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { isBefore040, isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
+import { isBeforeRelease, isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
 import { type UpgradeState, unpackUpgrade } from '../object/upgrade-state.ts'
+import { hasReplacedPassword } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
 import { asSentence, formatAbsent, formatBytes, formatCount, formatNames } from './wording.ts'
 
@@ -138,16 +140,30 @@ export function crashNotes(view: View, upgrade: UpgradeState): readonly string[]
   ]
 }
 
-/** Names what the nodes lose if they return to a version before 0.4.0. */
+/** Names what the nodes lose if they return to an older version. */
 export function downgradeWarnings(view: View, nodes: readonly NodeProgress[]): readonly string[] {
-  const back = nodes.find(({ From, To }) => To !== '' && isBefore040(To) && !isBefore040(From))
-  if (back === undefined) return []
+  const findLeaving = (release: string): NodeProgress | undefined =>
+    nodes.find(
+      ({ From, To }) => To && isBeforeRelease(To, release) && !isBeforeRelease(From, release),
+    )
+  const secretNames = (findLeaving('0.5.0') ? view.all('secret') : [])
+    .filter((secret) => secret.spec.labels[namespaceLabel] && hasReplacedPassword(view, secret))
+    .map(({ spec }) => spec.name)
+  const ofSecrets =
+    secretNames.length === 0
+      ? []
+      : [
+          `Managers before 0.5.0 delete old versions of a stack's secrets, even if they have the only password of existing backups. Keep your own copy of the passwords in ${formatNames(secretNames)}.`,
+        ]
+  const back = findLeaving('0.4.0')
+  if (back === undefined) return ofSecrets
   const hasBackups = view.all('node').some(({ data }) => data?.some((each) => each.hasBackups))
   const ofBackups = `Version ${back.To} reports a backup as damaged if one directory has more than 600,000 entries. Such a backup is intact, so restore it with version 0.4.0 or later, or with restic.`
   return [
     'Versions before 0.4.0 refuse API versions above 1.46, so restart long-running Docker clients afterwards.',
     'Workers before 0.4.0 have no overlay path to a manager behind NAT, and do not copy pinned images from other workers. With autolock, tasks may wait for "agent unlock".',
     ...(hasBackups ? [ofBackups] : []),
+    ...ofSecrets,
   ]
 }
 

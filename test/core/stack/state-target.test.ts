@@ -6,6 +6,7 @@ import { versionLabel } from '../../../core/object/secret.ts'
 import type { RevisionFile } from '../../../core/object/stack-revision.ts'
 import { stateBackupDueMs } from '../../../core/object/volume/state-backup.ts'
 import { judgeStateBackup } from '../../../core/schedule/usable-backup.ts'
+import { downgradeWarnings } from '../../../core/status/upgrade-progress.ts'
 import { missedVersionOf } from '../../../core/store/backup-targets.ts'
 import { by, secretSpec } from '../command/access/support.ts'
 import { targetText } from '../machine/support/backup-site.ts'
@@ -217,4 +218,7 @@ t.test('the only password of a target outlasts the revisions that name it', asyn
     site.cluster.view.all('secret').map(({ spec }) => spec.name),
     [`${family}.0`, `${family}.2`],
   )
+  const warningsOf = (To: string) => downgradeWarnings(site.cluster.view, [{ From: '0.5.0', To }])
+  t.match(warningsOf('0.4.0'), [/Keep your own copy of the passwords in shop_backup\.0/])
+  t.same(warningsOf('0.5.1'), [])
 })

@@ -476,7 +476,10 @@ t.test('builds are ordered by their version first', async (t) => {
 
 t.test('only a return to a version before 0.4.0 names what that version lacks', async (t) => {
   const warningsOf = (nodes, hasBackups = true) =>
-    downgradeWarnings({ all: () => [{ data: [{ name: 'db', hasBackups }] }] }, nodes)
+    downgradeWarnings(
+      { all: (kind) => (kind === 'node' ? [{ data: [{ name: 'db', hasBackups }] }] : []) },
+      nodes,
+    )
   const fleet = new Fleet(['m1', 'w1'], (agent) => {
     agent.installed = fileOf('0.3.0')
   })
