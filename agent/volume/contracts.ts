@@ -1,5 +1,6 @@
 // The interfaces between the parts of agent/volume. README.md describes how the parts work together.
 
+import type { StatsFs } from 'node:fs'
 import type { AsideTarget } from '../../core/machine/volume/order-steps.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { SeenRepository } from '../../core/object/volume/backup-survey.ts'
@@ -134,7 +135,11 @@ export interface Store {
 export interface DirectStore extends Store {
   /** Gives a file another name, and replaces any file of that name. Throws `not-found`. */
   readonly move: (from: string, to: string) => Promise<void>
+  /** Asks a server for the size of its disk. S3 and some SFTP servers cannot tell. */
+  readonly measure?: () => Promise<DiskSize | undefined>
 }
+
+export type DiskSize = Pick<StatsFs, 'bavail' | 'blocks' | 'bsize'>
 
 /** Bytes in memory, or the first `length` bytes of a file on a local disk that the caller keeps open. */
 export type FileContents = Uint8Array | { readonly fd: number; readonly length: number }

@@ -1,6 +1,7 @@
 // Carries out the requests of one stream on the node that serves a backup target (SKEP_NODE). A worker may
 // be lost or faulty, so it cannot replace a file, delete one immediately, or fill the disk.
 
+import type { StatsFs } from 'node:fs'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { dayMs } from '../../../core/base/time.ts'
 import type { BackupTarget } from '../../../core/object/volume/backup-target.ts'
@@ -8,7 +9,7 @@ import { formatBytes } from '../../../core/status/wording.ts'
 import { encode } from '../../../net/wire/codec.ts'
 import type { Clock } from '../../base/clock.ts'
 import { accessPath } from '../../base/path-process.ts'
-import type { DirectStore, FileContents } from '../contracts.ts'
+import type { DirectStore, DiskSize, FileContents } from '../contracts.ts'
 import { spaceOf } from '../files/free-space.ts'
 import { expireDeleted, putBackDeleted, setAside } from './deleted-files.ts'
 import { openDirectoryStore } from './directory-store.ts'
@@ -121,11 +122,12 @@ export class ServedStore {
   async #checkRoom(length: number): Promise<void> {
     const [{ type, path }, usage, nowMs] = [this.#location, this.#usage, this.#clock.steadyMs()]
     // The write reports a missing directory.
-    const disk = type === 'directory' && (await accessPath('statfs', [path]).catch(() => undefined))
+    const asking = type === 'directory' ? accessPath('statfs', [path]) : this.#store.measure?.()
+    const disk: (DiskSize & Partial<StatsFs>) | undefined = await asking?.catch(() => undefined)
     if (!disk || disk.blocks === 0) return
     if (nowMs - usage.sinceMs > usageMs) Object.assign(usage, { sinceMs: nowMs, bytes: 0 })
     const { freeBytes, reserveBytes } = spaceOf(disk)
-    const roomBytes = Math.min(freeBytes, disk.files === 0 ? Infinity : disk.ffree * inodeBytes)
+    const roomBytes = Math.min(freeBytes, disk.files ? (disk.ffree ?? 0) * inodeBytes : Infinity)
     const keptBytes = reserveBytes + Math.min(usage.bytes, (disk.blocks * disk.bsize) / 10)
     if (roomBytes - length < keptBytes) {
       const text = `the disk of ${path} is nearly full: it has room for ${formatBytes(roomBytes)}, and keeps ${formatBytes(keptBytes)} for its node and for other nodes' backups; free space there`

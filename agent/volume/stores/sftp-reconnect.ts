@@ -17,7 +17,7 @@ export function openSftpStore(
   let current = new SftpStore(location, repository, clock)
   let wasConnected = false
   const closing = new AbortController()
-  const run = async <T>(work: (store: DirectStore) => Promise<T>): Promise<T> => {
+  const run = async <T>(work: (store: SftpStore) => Promise<T>): Promise<T> => {
     for (let attempt = 0; ; attempt++) {
       const store = current
       try {
@@ -39,6 +39,7 @@ export function openSftpStore(
     list: (directory) => run((store) => store.list(directory)),
     remove: (name) => run((store) => store.remove(name)),
     move: (from, to) => run((store) => store.move(from, to)),
+    measure: () => run((store) => store.measure()),
     close: () => {
       closing.abort()
       return current.close()

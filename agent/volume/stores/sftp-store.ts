@@ -10,7 +10,7 @@ import type { SftpLocation } from '../../../core/object/volume/backup-target.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { connectProgram } from '../../base/child.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { ByteRange, DirectStore, FileContents, StoredFile } from '../contracts.ts'
+import type { ByteRange, DirectStore, DiskSize, FileContents, StoredFile } from '../contracts.ts'
 import { sliceOf } from './file-contents.ts'
 import { BodyReader, encodeString, encodeUint32, RequestChannel } from './request-channel.ts'
 import {
@@ -156,6 +156,15 @@ export class SftpStore implements DirectStore {
     })
   }
 
+  async measure(path: string = this.#root): Promise<DiskSize | undefined> {
+    const parts = [encodeString(path)]
+    const reply = await this.#callExtension(path, 'statvfs@openssh.com', parts).catch(ignoreAbsent)
+    // The directory may be new, or a full disk may have had no room for it.
+    if (reply === undefined) return dirname(path) === path ? undefined : this.measure(dirname(path))
+    const [, bsize = 0, blocks = 0, , bavail = 0] = Array.from({ length: 5 }, () => reply.uint64())
+    return { bsize, blocks, bavail }
+  }
+
   async close(): Promise<void> {
     if (this.#channel === undefined) return
     this.#channel.close()
@@ -200,15 +209,8 @@ export class SftpStore implements DirectStore {
 
   /** Version 3 has no status for a full disk, so this asks for the free space. */
   async #isFull(path: string): Promise<boolean> {
-    const directory = dirname(path)
-    const parts = [encodeString(directory)]
-    const reply = await this.#callExtension(path, 'statvfs@openssh.com', parts).catch(ignoreAbsent)
-    // A full disk may have had no room for the directory.
-    if (reply === undefined) return directory !== path && (await this.#isFull(directory))
-    const [, unitBytes = 0, , , availableUnits = 0] = Array.from({ length: 5 }, () =>
-      reply.uint64(),
-    )
-    return unitBytes * availableUnits < blockBytes * blocksMax
+    const disk = await this.measure(dirname(path))
+    return disk !== undefined && disk.bsize * disk.bavail < blockBytes * blocksMax
   }
 
   async #withHandle<T>(
@@ -221,13 +223,21 @@ export class SftpStore implements DirectStore {
     return await work(handle).finally(() => this.#call(path, 'close', [handle]))
   }
 
+  async #open(): Promise<{ channel: RequestChannel; extensions: ReadonlySet<string> }> {
+    this.#channel ??= this.#connect()
+    this.#extensions ??= negotiate(this.#channel)
+    const extensions = await this.#extensions
+    this.wasConnected = true
+    return { channel: this.#channel, extensions }
+  }
+
   /** Returns undefined if the server lacks the extension. */
   async #callExtension(
     path: string,
     name: string,
     parts: readonly Uint8Array[],
   ): Promise<BodyReader | undefined> {
-    if (!(await this.#extensions)?.has(name)) return undefined
+    if (!(await this.#open()).extensions.has(name)) return undefined
     return await this.#call(path, 'extended', [encodeString(name), ...parts])
   }
 
@@ -237,11 +247,7 @@ export class SftpStore implements DirectStore {
     type: keyof typeof types,
     parts: readonly Uint8Array[],
   ): Promise<BodyReader> {
-    this.#channel ??= this.#connect()
-    this.#extensions ??= negotiate(this.#channel)
-    await this.#extensions
-    this.wasConnected = true
-    const response = await this.#channel.request(types[type], parts)
+    const response = await (await this.#open()).channel.request(types[type], parts)
     const body = new BodyReader(response.body)
     if (response.type !== types.status) return body
     const status = body.uint32()

@@ -1,10 +1,11 @@
 // Tests the SFTP store against OpenSSH.
 
-import { readFileSync, statSync } from 'node:fs'
+import { readFileSync, statfsSync, statSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import t from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
+import { ServedStore } from '../../../../agent/volume/stores/served-store.ts'
 import { checkStore, targetAt } from '../../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { prepareSsh } from '../../../support/ssh.ts'
@@ -21,6 +22,20 @@ t.test('an SFTP server stores a repository in files that only their owner can re
   const children = readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8').split(' ')
   const names = children.filter(Boolean).map((pid) => readFileSync(`/proc/${pid}/comm`, 'utf8'))
   t.notOk(names.includes('ssh\n'), 'closing a store waits for ssh to exit')
+})
+
+t.test('a worker cannot fill the disk of a server that another node serves', async (t) => {
+  const root = scratchDirectory(t)
+  const access = { ...targetAt(`sftp:far:${root}/new`), repositories: ['db'] }
+  const store = new ServedStore(access, { clock: systemClock, usage: { sinceMs: 0, bytes: 0 } })
+  const { bavail, bsize } = statfsSync(root)
+  const request = { type: 'write', repository: 'db', name: 'locks/probe' }
+  await t.rejects(store.answer(request, { fd: -1, length: bavail * bsize }, access), {
+    code: 'disk-full',
+    message: /nearly full/,
+  })
+  await t.resolves(store.answer(request, bytes, access))
+  await store.close()
 })
 
 t.test('a failed login is reported with the message of ssh', async (t) => {
