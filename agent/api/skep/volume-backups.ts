@@ -117,7 +117,9 @@ export async function runOnNode(
   await backend.runBackupRequest(nodeId, request, client).catch((cause: unknown) => {
     const { view } = backend.stale()
     const isReady = view.get('node', nodeId)?.status.state === 'ready'
-    if (!(cause instanceof CodedError) || isReady || nodeId === backend.state().nodeId) throw cause
+    if (!(cause instanceof CodedError) || nodeId === backend.state().nodeId) throw cause
+    // A node whose agent has crashed still counts as ready. An error that a node has sent has no cause.
+    if (isReady && (cause.code !== 'unavailable' || cause.cause === undefined)) throw cause
     const text = `node ${nameOfNode(view, nodeId)} became unreachable (${cause.message}); check "agent node ls", and try again`
     throw new CodedError(cause.code, text, { cause })
   })

@@ -144,7 +144,10 @@ function findLatest(catalog: Catalog): Snapshot {
       `a damaged backup of ${subject} may be the latest${remedy}`,
     )
   }
-  if (offered === '') throw new CodedError('not-found', `the target has no backup of ${subject}`)
+  if (offered === '') {
+    const hint = name === stateRepository ? '' : '; after a rename, pass the former name to --from'
+    throw new CodedError('not-found', `the target has no backup of ${subject}${hint}`)
+  }
   const text = `the target has backups of other origins, so the latest backup of ${subject} is ambiguous${remedy}`
   throw new CodedError('failed-precondition', text)
 }

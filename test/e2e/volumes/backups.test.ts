@@ -226,7 +226,10 @@ t.test('a pinned directory survives a full target and a damaged backup', async (
   t.match(await attempt('backup', 'inside'), { code: 1, stderr: /is inside directory/ })
   t.match(await attempt('restore', 'inside'), { code: 1, stderr: /is inside directory/ })
   t.match(await attempt('backup', 'typo'), { code: 1, stderr: /"typo" does not exist/ })
-  t.match(await attempt('restore', 'small'), { code: 1, stderr: /has no backup of directory/ })
+  t.match(await attempt('restore', 'small'), {
+    code: 1,
+    stderr: /has no backup of directory .* --from/,
+  })
 
   writeFileSync(join(photos, 'first'), 'first')
   const id = await backUp(photos, '--target', 'small')

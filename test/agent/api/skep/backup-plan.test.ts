@@ -5,6 +5,7 @@ import { planJob } from '../../../../agent/api/skep/backup-plan.ts'
 import { runOnNode } from '../../../../agent/api/skep/volume-backups.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { Shops } from '../../../core/machine/support/shops.ts'
+import { twoNodes } from '../../../support/mux-pair.ts'
 
 const shops = new Shops(['a', 'b', 'c', 'd', 'e'])
 shops.lose('a')
@@ -30,6 +31,20 @@ t.test('a job whose box drops out names that box', async (t) => {
   }
   await t.rejects(runOnNode({ api: { backend } }, 'a'), { message: /^node a became unreachable/ })
   await t.rejects(runOnNode({ api: { backend } }, 'b'), { message: /^no response$/ })
+})
+
+t.test('a job whose connection breaks names a remedy, although its box is ready', async (t) => {
+  const mux = await twoNodes(t, (incoming) => {
+    if (incoming.kind === 'refused') incoming.reset(new CodedError('unavailable', 'no target'))
+    else mux.destroy(new CodedError('unavailable', 'the connection was lost'))
+  })
+  const run = (kind: string) => {
+    const runBackupRequest = async () => (await mux.openStream(kind, {})).read()
+    const backend = { state: () => ({ nodeId: 'n1' }), stale: () => shops, runBackupRequest }
+    return runOnNode({ api: { backend } }, 'b')
+  }
+  await t.rejects(run('refused'), { message: /^no target$/ })
+  await t.rejects(run('broken'), { message: /^node b became unreachable .* try again/ })
 })
 
 t.test("a box's backups are found after the box or its service was removed", async (t) => {
