@@ -37,17 +37,22 @@ export interface VolumeAccess {
   ) => Promise<void>
   /** Records that the data has a backup, so that a replacement is no longer accepted silently. */
   readonly markBackedUp: (name: string) => Promise<void>
-  /** Records whether the data's latest backup has turned out to be unreadable. */
+  /** Records whether the data's latest backup has turned out to be unreadable, and reports a change. */
   readonly markBackupDamaged: (
     name: string,
     targetName: string,
     isDamaged: boolean,
-  ) => Promise<void>
+  ) => Promise<boolean>
   /** Records what a job has found in a repository of the volume. */
   readonly noteRepository: (name: string, seen: SeenRepository) => Promise<void>
-  /** Returns the backups for the next primary, which records them with `inheritRepositories`. */
+  /** These return the facts for the next primary, which records them with `inheritBackups`. */
   readonly repositoriesOf: (name: string) => readonly SeenRepository[]
-  readonly inheritRepositories: (name: string, seen: readonly SeenRepository[]) => Promise<void>
+  readonly damagedTargetsOf: (name: string) => readonly string[]
+  readonly inheritBackups: (
+    name: string,
+    repositories: readonly SeenRepository[],
+    damagedTargets: readonly string[],
+  ) => Promise<void>
   /** Records that the files of a host directory are outdated, so that no task starts with them. */
   readonly markMoved: (name: string) => Promise<void>
   /** Gives a new identity to the files that are in the place of lost data, and restarts their users. */

@@ -36,12 +36,14 @@ export const readSeenRepositories = list(
   seenRepositoriesMax,
 )
 
+export const readDamagedTargets = list(text(256), seenRepositoriesMax)
+
 export const dataFields: Shape<Omit<DataReport, 'name'>> = {
   identity: optional(readDataIdentity),
   loss: optional(oneOf(...dataLosses)),
   hasOtherFiles: optional(flag),
   hasBackups: optional(flag),
-  damagedTargets: optional(list(text(256), seenRepositoriesMax)),
+  damagedTargets: optional(readDamagedTargets),
   repositories: optional(readSeenRepositories),
   wasReplaced: optional(flag),
   setAside: optional(

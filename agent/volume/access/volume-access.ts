@@ -98,10 +98,11 @@ class NodeVolumeAccess implements VolumeAccess {
     isDamaged,
   ) => {
     const { identity, damagedTargets = [] } = this.#keeper.data.records.get(name) ?? {}
-    if (identity === undefined || damagedTargets.includes(target) === isDamaged) return
+    if (identity === undefined || damagedTargets.includes(target) === isDamaged) return false
     await this.#keeper.data
       .change(name, (record) => withDamage(record, target, isDamaged))
       .catch(() => undefined)
+    return true
   }
 
   readonly noteRepository: VolumeAccess['noteRepository'] = (name, seen) =>
@@ -112,15 +113,17 @@ class NodeVolumeAccess implements VolumeAccess {
   readonly repositoriesOf: VolumeAccess['repositoriesOf'] = (name) =>
     handedOver(this.#keeper.data.records.get(name))
 
-  readonly inheritRepositories: VolumeAccess['inheritRepositories'] = async (
-    name,
-    repositories,
-  ) => {
-    if (equal(repositories, this.#keeper.data.records.get(name)?.repositories ?? [])) return
-    await this.#keeper.data
-      .change(name, ({ damagedTargets: _earlier, ...record }) => ({ ...record, repositories }))
+  readonly damagedTargetsOf: VolumeAccess['damagedTargetsOf'] = (name) =>
+    this.#keeper.data.records.get(name)?.damagedTargets ?? []
+
+  readonly inheritBackups: VolumeAccess['inheritBackups'] = (name, repositories, damagedTargets) =>
+    this.#keeper.data
+      .change(name, ({ damagedTargets: _earlier, ...record }) => ({
+        ...record,
+        ...(!equal(repositories, record.repositories ?? []) && { repositories }),
+        ...(damagedTargets.length > 0 && { damagedTargets }),
+      }))
       .catch(() => undefined)
-  }
 
   readonly markMoved: VolumeAccess['markMoved'] = (name) =>
     this.#keeper.data.change(name, (record) => ({ ...record, loss: 'moved' }))

@@ -237,8 +237,10 @@ export class NodeBackups {
     }
     const markDamaged = async (isDamaged: boolean): Promise<void> => {
       if (request.source !== undefined) return
+      // A round passes the mark to the copies, one of which may become the primary.
       for (const { name, policy } of request.backups)
-        await access.markBackupDamaged(name, policy.targetName, isDamaged)
+        if (await access.markBackupDamaged(name, policy.targetName, isDamaged))
+          this.#options.updateCopies(name)
     }
     try {
       const outcome = await runOperation(this.#parts, request, { ...client, send })

@@ -86,18 +86,14 @@ export class OrderRun {
   }
 
   /** Answers a stream from the primary. The caller has compared the header with the order. */
-  async serve(
-    { purpose, identities = [], repositories = [] }: RoundHeader,
-    stream: MuxStream,
-  ): Promise<void> {
-    const order = this.#order
+  async serve(header: RoundHeader, stream: MuxStream): Promise<void> {
+    const [order, { purpose }] = [this.#order, header]
     if (order.type !== 'copy') return
     const signal = AbortSignal.any([this.#closing.signal, stream.signal])
     await untilAborted(this.#ready, signal)
     if (purpose === 'images') await this.#context.access.fetchImages(order.tasks, signal)
     await this.#mutex.run(async () => {
-      if (purpose === 'round')
-        return await this.#receive({ order, identities, repositories, mux: stream })
+      if (purpose === 'round') return await this.#receive({ order, header, mux: stream })
       await stream.write(Uint8Array.of(copyExtents.indexOf(this.#extent())))
       stream.end()
     }, signal)

@@ -8,7 +8,11 @@ import type { SeenRepository } from '../../../core/object/volume/backup-survey.t
 import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import { count, id, list, oneOf, optional, struct, text } from '../../../net/wire/check.ts'
-import { readDataIdentity, readSeenRepositories } from '../../../net/wire/data-messages.ts'
+import {
+  readDamagedTargets,
+  readDataIdentity,
+  readSeenRepositories,
+} from '../../../net/wire/data-messages.ts'
 
 export const roundKind = 'volume.round'
 /** A node that must drop its copy asks the primary to check its data (primary-check.ts). */
@@ -33,6 +37,8 @@ export interface RoundHeader {
   readonly identities?: readonly DataIdentity[]
   /** The backups of each volume (`handedOver`). Only a last round has them, and any other withdraws them. */
   readonly repositories?: readonly (readonly SeenRepository[])[]
+  /** The targets at which the backup of each volume is damaged. Absent if there are none. */
+  readonly damagedTargets?: readonly (readonly string[])[]
 }
 
 export const readRoundHeader = struct<RoundHeader>('header', {
@@ -43,6 +49,7 @@ export const readRoundHeader = struct<RoundHeader>('header', {
   purpose: oneOf('round', 'state', 'images'),
   identities: optional(list(readDataIdentity, limits.volumesPerNodeMax)),
   repositories: optional(list(readSeenRepositories, limits.volumesPerNodeMax)),
+  damagedTargets: optional(list(readDamagedTargets, limits.volumesPerNodeMax)),
 })
 
 /** Throws unless the peer is the primary that the header names. */

@@ -4,8 +4,6 @@ import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import { reasonOf } from '../../../core/base/error.ts'
 import { recordAfterRound, recordToSetAside } from '../../../core/machine/volume/order-steps.ts'
-import type { SeenRepository } from '../../../core/object/volume/backup-survey.ts'
-import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
 import {
   datedSuffix,
   decideDestruction,
@@ -16,12 +14,11 @@ import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import { asDuplex } from '../../peers/stream-duplex.ts'
 import { type Received, receiveRound } from '../sync/rounds.ts'
 import type { CopiesContext } from './copies-context.ts'
+import type { RoundHeader } from './round-header.ts'
 
 export interface IncomingRound {
   readonly order: CopyOrder
-  /** Empty if the primary is a released agent. */
-  readonly identities: readonly DataIdentity[]
-  readonly repositories: readonly (readonly SeenRepository[])[]
+  readonly header: RoundHeader
   readonly mux: MuxStream
   readonly stateDirectory: string
   readonly signal: AbortSignal
@@ -33,7 +30,8 @@ export async function receiveIntoCopy(
   round: IncomingRound,
 ): Promise<boolean> {
   const { access, records } = context
-  const { order, identities, mux, stateDirectory, signal } = round
+  const { order, mux, stateDirectory, signal } = round
+  const { identities = [], repositories = [], damagedTargets = [] } = round.header
   const overwrites: Overwrite[] = []
   for (const [at, name] of order.names.entries()) {
     if ((await access.inspect(name, signal)) === 'empty')
@@ -74,7 +72,7 @@ export async function receiveIntoCopy(
         recordAfterRound(order, await access.inspect(name, signal)),
         signal,
       )
-      await access.inheritRepositories(name, round.repositories[at] ?? [])
+      await access.inheritBackups(name, repositories[at] ?? [], damagedTargets[at] ?? [])
       await expireKept(context, name, signal)
     }
   }

@@ -191,9 +191,11 @@ export class RoundSender {
         throw new CodedError('unavailable', 'the data was restored or emptied during the update')
       }
       const repositories = kind === 'last' ? names.map(access.repositoriesOf) : undefined
-      const isSmall =
-        JSON.stringify([names, identities, repositories]).length <= headerCharactersMax
-      const backups = isSmall && defined({ repositories })
+      const marks = names.map(access.damagedTargetsOf)
+      const damagedTargets = marks.flat().length > 0 ? marks : undefined
+      const backups = [defined({ repositories, damagedTargets }), defined({ damagedTargets })].find(
+        (each) => JSON.stringify([names, identities, each]).length <= headerCharactersMax,
+      )
       const stream = await this.#open(nodeId, { purpose: 'round', identities, ...backups })
       try {
         return await sendRound({
@@ -232,7 +234,7 @@ export class RoundSender {
 
   #open(
     nodeId: NodeId,
-    request: Pick<RoundHeader, 'purpose' | 'identities' | 'repositories'>,
+    request: Omit<RoundHeader, 'id' | 'epoch' | 'names' | 'primaryId'>,
   ): Promise<MuxStream> {
     const { streams, ownId } = this.#context
     const { order, signal } = this.#run

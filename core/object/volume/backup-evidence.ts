@@ -40,9 +40,9 @@ export function isEmptyBackup({ sizeBytes, stamp }: SizedBackup): boolean {
  * writes in the next epoch, and no other node can delete a backup in between.
  */
 export function handedOver(record: DataRecord | undefined): readonly SeenRepository[] {
-  const { identity, repositories = [], damagedTargets = [] } = record ?? {}
+  const { identity, repositories = [] } = record ?? {}
   return repositories.flatMap(({ location, evidence }) =>
-    evidence === undefined || evidence.epoch !== identity?.epoch || damagedTargets.length > 0
+    evidence === undefined || evidence.epoch !== identity?.epoch
       ? []
       : { location, evidence: { ...evidence, epoch: evidence.epoch + 1 } },
   )

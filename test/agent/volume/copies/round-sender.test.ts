@@ -35,6 +35,7 @@ t.test('a round starts again if its pause has waited for a restore', async (t) =
     open: (names, work) => work(names),
     identify: async () => identity,
     identityOf: () => identity,
+    damagedTargetsOf: () => [],
     paused: (_, work) => {
       identity = { ...identity, epoch: 2 }
       return work(signal)
