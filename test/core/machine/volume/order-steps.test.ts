@@ -267,3 +267,17 @@ t.test('a host directory is deleted only if it has never been more than a copy',
   t.notOk(isDeleted('writing', 'flushed'))
   t.notOk(isDeleted('writing', 'flushed', 'complete', 'partial', 'complete'))
 })
+
+t.test('only a lost primary takes an unrecorded volume for its own data', async (t) => {
+  const [lost, added] = [volume({ state: 'writing' }), { ...volume(undefined), name: 'added' }]
+  const order = { ...copy, names: ['data', 'added'], isAhead: true }
+  const plan = (...volumes: LocalVolume[]): string => outline(planOrder(order, volumes))
+  t.equal(plan(lost, added), 'reserve set-aside set-aside partial reset-rounds receive')
+  t.equal(plan(lost, { ...added, content: 'absent' }), `claim ${setAside}`)
+  t.equal(plan(lost, { ...added, isHostDirectory: true }), 'refuse')
+  t.equal(plan(lost, volume({ state: 'writing', groupId: otherId })), 'refuse')
+  t.equal(plan(volume({ state: 'writing', groupId: otherId }), added), 'refuse')
+  for (const state of ['complete', 'flushed'] as const)
+    t.equal(plan(volume({ state }), added), 'refuse')
+  t.equal(outline(planOrder({ ...order, isAhead: false }, [lost, added])), 'refuse')
+})
