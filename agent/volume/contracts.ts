@@ -1,5 +1,6 @@
 // The interfaces between the parts of agent/volume. README.md describes how the parts work together.
 
+import type { StatsFs } from 'node:fs'
 import type { AsideTarget } from '../../core/machine/volume/order-steps.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { SeenRepository } from '../../core/object/volume/backup-survey.ts'
@@ -36,17 +37,22 @@ export interface VolumeAccess {
   ) => Promise<void>
   /** Records that the data has a backup, so that a replacement is no longer accepted silently. */
   readonly markBackedUp: (name: string) => Promise<void>
-  /** Records whether the data's latest backup has turned out to be unreadable. */
+  /** Records whether the data's latest backup has turned out to be unreadable, and reports a change. */
   readonly markBackupDamaged: (
     name: string,
     targetName: string,
     isDamaged: boolean,
-  ) => Promise<void>
+  ) => Promise<boolean>
   /** Records what a job has found in a repository of the volume. */
   readonly noteRepository: (name: string, seen: SeenRepository) => Promise<void>
-  /** Returns the backups for the next primary, which records them with `inheritRepositories`. */
+  /** These return the facts for the next primary, which records them with `inheritBackups`. */
   readonly repositoriesOf: (name: string) => readonly SeenRepository[]
-  readonly inheritRepositories: (name: string, seen: readonly SeenRepository[]) => Promise<void>
+  readonly damagedTargetsOf: (name: string) => readonly string[]
+  readonly inheritBackups: (
+    name: string,
+    repositories: readonly SeenRepository[],
+    damagedTargets: readonly string[],
+  ) => Promise<void>
   /** Records that the files of a host directory are outdated, so that no task starts with them. */
   readonly markMoved: (name: string) => Promise<void>
   /** Gives a new identity to the files that are in the place of lost data, and restarts their users. */
@@ -134,7 +140,11 @@ export interface Store {
 export interface DirectStore extends Store {
   /** Gives a file another name, and replaces any file of that name. Throws `not-found`. */
   readonly move: (from: string, to: string) => Promise<void>
+  /** Asks a server for the size of its disk. S3 and some SFTP servers cannot tell. */
+  readonly measure?: () => Promise<DiskSize | undefined>
 }
+
+export type DiskSize = Pick<StatsFs, 'bavail' | 'blocks' | 'bsize'>
 
 /** Bytes in memory, or the first `length` bytes of a file on a local disk that the caller keeps open. */
 export type FileContents = Uint8Array | { readonly fd: number; readonly length: number }

@@ -198,15 +198,34 @@ export function isNewerBuild(build: Build, other: Build): boolean {
 }
 
 export function isBefore040(version = '0.0.0'): boolean {
-  return isNewerBuild({ version: '0.4.0-0', commitSeconds: 0 }, { version, commitSeconds: 0 })
+  return isBeforeRelease(version, '0.4.0')
+}
+
+function isBeforeRelease(version: string, release: string): boolean {
+  return isNewerBuild({ version: `${release}-0`, commitSeconds: 0 }, { version, commitSeconds: 0 })
+}
+
+interface VersionChange {
+  readonly From: string
+  readonly To: string
+}
+
+/** Returns a node that goes back to a version before the release. */
+export function findDowngraded(
+  nodes: readonly VersionChange[],
+  release: string,
+): VersionChange | undefined {
+  return nodes.find(
+    ({ From, To }) => To !== '' && isBeforeRelease(To, release) && !isBeforeRelease(From, release),
+  )
 }
 
 /** Names what the nodes lose if they return to a version before 0.4.0. */
 export function downgradeWarnings(
-  nodes: readonly { readonly From: string; readonly To: string }[],
+  nodes: readonly VersionChange[],
   mayHaveBackups: boolean,
 ): readonly string[] {
-  const back = nodes.find(({ From, To }) => To !== '' && isBefore040(To) && !isBefore040(From))
+  const back = findDowngraded(nodes, '0.4.0')
   if (back === undefined) return []
   const ofBackups = `Version ${back.To} reports a backup as damaged if one directory has more than 600,000 entries. Such a backup is intact, so restore it with version 0.4.0 or later, or with restic.`
   return [

@@ -7,9 +7,11 @@ import { formatTime, hourMs } from '../base/time.ts'
 import { crashesAfter } from '../control/upgrade/upgrade-crashes.ts'
 import { type NodePlan, planOf } from '../control/upgrade/upgrade-plan.ts'
 import { isPrepared } from '../control/upgrade/upgrade-turn.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
+import { findDowngraded, isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
 import { type UpgradeState, unpackUpgrade } from '../object/upgrade-state.ts'
+import { hasReplacedPassword } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
 import { asSentence, formatAbsent, formatBytes, formatCount, formatNames } from './wording.ts'
 
@@ -135,6 +137,17 @@ export function crashNotes(view: View, upgrade: UpgradeState): readonly string[]
   if (names.length === 0 || upgrade.failures[0]?.isCrash) return []
   return [
     `The agent has crashed on ${formatNames(names.sort())} since the upgrade. If the new version is the cause, run "agent upgrade --rollback".`,
+  ]
+}
+
+/** Names the passwords that a return to a version before 0.5.0 can delete. */
+export function passwordWarnings(view: View, nodes: readonly NodeProgress[]): readonly string[] {
+  const names = (findDowngraded(nodes, '0.5.0') ? view.all('secret') : [])
+    .filter((secret) => secret.spec.labels[namespaceLabel] && hasReplacedPassword(view, secret))
+    .map(({ spec }) => spec.name)
+  if (names.length === 0) return []
+  return [
+    `Managers before 0.5.0 delete old versions of a stack's secrets, even if they have the only password of existing backups. Keep your own copy of the passwords in ${formatNames(names)}.`,
   ]
 }
 

@@ -21,7 +21,7 @@ import { nsPerMs } from '../../../core/base/time.ts'
 import { changedUpgrade } from '../../../core/command/upgrade.ts'
 import { type AgentFile, agentFileBytesMax } from '../../../core/object/agent-file.ts'
 import { downgradeWarnings, type UpgradeChange } from '../../../core/object/upgrade.ts'
-import { upgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import { passwordWarnings, upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { findNode } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
@@ -84,7 +84,8 @@ export async function steerUpgrade(call: ClusterRequestContext): Promise<void> {
   const changed = await readView(call)
   const progress = upgradeProgress(changed)
   const hasBackups = changed.all('node').some(({ data }) => data?.some((each) => each.hasBackups))
-  const Warnings = change.type === 'cancel' ? [] : downgradeWarnings(progress.Nodes, hasBackups)
+  const nodes = change.type === 'cancel' ? [] : progress.Nodes
+  const Warnings = [...downgradeWarnings(nodes, hasBackups), ...passwordWarnings(changed, nodes)]
   sendJson(call, 200, { ...progress, Warnings })
 }
 
