@@ -12,6 +12,7 @@ ONLY ?=
 RESTART ?=
 KINDS ?= all
 VERSION ?=
+SIGNING_KEY ?=
 
 .PHONY: help setup check verify unit test test-rest test-full sim chaos site soak e2e machines mutants bench build package release docs demo node clean
 .DEFAULT_GOAL := help
@@ -70,8 +71,8 @@ build: setup ## build the executable dist/agent, agent.tar.zst with its librarie
 package: build ## build the Debian package dist/skep_*.deb (ARCH=arm64 builds it for arm64)
 	@$(NODE) scripts/build/deb.ts --arch $(ARCH)
 
-release: setup ## build dist/release with the executables, archives and packages of both architectures, the client, install.sh and SHA256SUMS
-	@$(NODE) scripts/build/release.ts
+release: setup ## build dist/release with the executables, archives and packages of both architectures, the client, a bill of materials, install.sh and SHA256SUMS (SIGNING_KEY=FILE signs it with an SSH key)
+	@SIGNING_KEY="$(SIGNING_KEY)" $(NODE) scripts/build/release.ts
 
 docs: setup ## regenerate docs/commands.md from the command tables
 	@$(NODE) scripts/build/command-reference.ts

@@ -20,6 +20,7 @@ import { basename, join } from 'node:path'
 import { constants, zstdCompressSync } from 'node:zlib'
 import { sealExecutable } from '../../agent/upgrade/files/stamp.ts'
 import { run } from '../process.ts'
+import { commitTimeMs } from './bundle.ts'
 import { Image, segmentTypes, tags } from './elf.ts'
 import { licenseFile, part } from './licenses.ts'
 import { must } from './node-binary.ts'
@@ -31,8 +32,17 @@ const loader = `${home}/ld.so`
 const level = 9
 const threads = 2
 
+export interface DebianPackage {
+  readonly name: string
+  readonly version: string
+  readonly architecture: string
+  /** The source package and its version, as `apt-get source` takes them. */
+  readonly source: string
+  readonly distribution: string
+}
+
 /**
- * Packs the executable with its libraries. For a foreign architecture, `emulator` is the command
+ * Packs the executable with its libraries, and returns the packages of those libraries. For a foreign architecture, `emulator` is the command
  * line that runs the executable on this machine. The last argument of that command line is the
  * library directory of the foreign architecture.
  */
@@ -43,7 +53,7 @@ export async function packArchive(plan: {
   readonly emulator: readonly string[]
   /** The licence text of the executable. */
   readonly license: string
-}): Promise<void> {
+}): Promise<readonly DebianPackage[]> {
   const { agentPath, output, work, emulator, license } = plan
   const directory = join(work, 'archive', home)
   mkdirSync(directory, { recursive: true })
@@ -53,11 +63,12 @@ export async function packArchive(plan: {
   sealExecutable(elf)
   writeFileSync(join(directory, 'agent'), elf, { mode: 0o755 })
   for (const { name, path } of libraries) copyFileSync(path, join(directory, name))
-  const licenses = await licensesOf(libraries.map(({ path }) => path))
-  writeFileSync(join(directory, licenseFile), [license, ...licenses].join('\n\n'))
+  const packages = await packagesOf(libraries.map(({ path }) => path))
+  writeFileSync(join(directory, licenseFile), [license, ...packages.map(noticeOf)].join('\n\n'))
   const tar = join(work, 'agent.tar')
-  const owner = ['--owner=root:0', '--group=root:0', '--sort=name']
-  await must('tar', [...owner, '-cf', tar, '-C', join(work, 'archive'), home.slice(1)])
+  const time = `--mtime=@${(await commitTimeMs()) / 1_000}`
+  const fixed = ['--owner=root:0', '--group=root:0', '--sort=name', '--mode=u=rwX,go=rX', time]
+  await must('tar', [...fixed, '-cf', tar, '-C', join(work, 'archive'), home.slice(1)])
   const params = {
     [constants.ZSTD_c_compressionLevel]: level,
     [constants.ZSTD_c_nbWorkers]: threads,
@@ -67,6 +78,7 @@ export async function packArchive(plan: {
   writeFileSync(output, zstdCompressSync(readFileSync(tar), { params }))
   const megabytes = (statSync(output).size / 1e6).toFixed(1)
   console.log(`build: ${output}, ${megabytes} MB, with ${libraries.length} libraries`)
+  return packages
 }
 
 /**
@@ -89,12 +101,27 @@ async function librariesOf(
   })
 }
 
-/** Returns the licences of the Debian packages that contain the libraries. */
-async function licensesOf(libraries: readonly string[]): Promise<readonly string[]> {
-  const packages = new Set(await Promise.all(libraries.map(packageOf)))
-  return [...packages].sort().map((name) => {
-    return part(name, readFileSync(`/usr/share/doc/${name}/copyright`, 'utf8'))
-  })
+async function packagesOf(libraries: readonly string[]): Promise<readonly DebianPackage[]> {
+  const names = [...new Set(await Promise.all(libraries.map(packageOf)))].sort()
+  const format = ['Package', 'Version', 'Architecture', 'source:Package', 'source:Version']
+    .map((field) => `\${${field}}`)
+    .join(' ')
+  const rows = await must('dpkg-query', ['--show', `--showformat=${format}\n`, ...names])
+  const distribution = /^ID=(\w+)/m.exec(readFileSync('/etc/os-release', 'utf8'))?.[1] ?? 'debian'
+  return rows
+    .trim()
+    .split('\n')
+    .map((row) => {
+      const [name = '', version = '', architecture = '', ...source] = row.split(' ')
+      return { name, version, architecture, source: source.join('='), distribution }
+    })
+}
+
+/** The licences of glibc and libstdc++ entitle the recipient to their source. */
+function noticeOf({ name, version, source, distribution }: DebianPackage): string {
+  const origin = `These libraries are unmodified files of the distribution ${distribution}, on which this command downloads their source:\n  apt-get source ${source}`
+  const copyright = readFileSync(`/usr/share/doc/${name}/copyright`, 'utf8')
+  return part(`${name} ${version}`, `${origin}\n\n${copyright}`)
 }
 
 /**
@@ -105,7 +132,7 @@ async function packageOf(library: string): Promise<string> {
   const real = realpathSync(library)
   for (const path of [real, real.replace(/^\/usr/, ''), library]) {
     const { code, stdout } = await run('dpkg', ['-S', path], { timeoutMs: 60_000 })
-    const name = /^([^:\s]+)/.exec(stdout)?.[1]
+    const name = /^(\S+): /.exec(stdout)?.[1]
     if (code === 0 && name !== undefined) return name
   }
   throw new Error(

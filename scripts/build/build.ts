@@ -10,10 +10,10 @@
 // executable is also packed together with its libraries (archive.ts).
 
 import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { sealExecutable } from '../../agent/upgrade/files/stamp.ts'
-import { packArchive } from './archive.ts'
+import { type DebianPackage, packArchive } from './archive.ts'
 import { type Bundle, bundle } from './bundle.ts'
 import { keepWrites } from './elf.ts'
 import { noteOwnBuild } from './fresh-agent.ts'
@@ -33,28 +33,36 @@ const dist = join(root, 'dist')
 const codeCache = join(root, 'scripts/build/code-cache.ts')
 const bytesMax = 100_000_000
 
+export interface Built {
+  /** The path of the executable. */
+  readonly path: string
+  readonly packages: Bundle['packages']
+  /** The packages of the archive's libraries. */
+  readonly libraries: readonly DebianPackage[]
+}
+
 async function archive(
   arch: Architecture,
   of: { readonly agentPath: string; readonly work: string; readonly license: string },
-): Promise<void> {
+): Promise<Built['libraries']> {
   const emulator = arch === process.arch ? [] : await emulatorOf(arch)
   if (emulator === undefined) {
     console.log(
       `build: skipping the archive, because ${arch} programs cannot run here; install qemu-user-static`,
     )
-    return
+    return []
   }
   if (!(await isInstalled('dpkg'))) {
     console.log(
       'build: skipping the archive, because it takes its libraries and their licences from Debian packages',
     )
-    return
+    return []
   }
-  await packArchive({ ...of, output: `${of.agentPath}.tar.zst`, emulator })
+  return packArchive({ ...of, output: `${of.agentPath}.tar.zst`, emulator })
 }
 
-/** Builds the executable and the client, and returns the path of the executable. */
-export async function build(arch: Architecture, hasArchive: boolean): Promise<string> {
+/** Builds the executable and the client. */
+export async function build(arch: Architecture, hasArchive: boolean): Promise<Built> {
   const started = performance.now()
   const name = arch === process.arch ? 'agent' : `agent-${arch}`
   const work = join(dist, `.${name}.${process.pid}`)
@@ -70,10 +78,8 @@ export async function build(arch: Architecture, hasArchive: boolean): Promise<st
     report(output, performance.now() - started)
     const license = readFileSync(built.assets[licenseFile] ?? '', 'utf8')
     writeFileSync(join(dist, licenseFile), license)
-    if (hasArchive) {
-      await archive(arch, { agentPath: output, work, license })
-    }
-    return output
+    const libraries = hasArchive ? await archive(arch, { agentPath: output, work, license }) : []
+    return { path: output, packages: built.packages, libraries }
   } finally {
     rmSync(work, { recursive: true, force: true })
   }
@@ -97,9 +103,12 @@ async function makeExecutable(plan: {
   const config = join(plan.work, 'sea.json')
   const canCache = !isForeign || emulator !== undefined
   // Node runs with the flags of the finished executable, because V8 rejects a code cache that was
-  // created with other flags.
+  // created with other flags. V8 exempts --predictable from that check, and without it each cache differs.
   const [command = node, ...prefix] = emulator === undefined ? [] : [...emulator, node]
-  const runNode = (...args: readonly string[]) => must(command, [...prefix, ...nodeFlags, ...args])
+  // The builder's variables, such as its terminal's, would change which functions the caches contain.
+  const env = { PATH: process.env['PATH'] }
+  const runNode = (...args: readonly string[]) =>
+    must(command, [...prefix, '--predictable', ...nodeFlags, ...args], env, plan.work)
   const caches: Record<string, string> = {}
   for (const { name } of plan.built.programs) {
     const cache = join(plan.work, `${name}.cache`)
@@ -108,7 +117,8 @@ async function makeExecutable(plan: {
   }
   if (canCache) await runNode(codeCache, ...plan.built.programs.map(({ path }) => path))
   const settings = {
-    main: plan.built.main,
+    // The executable contains this path.
+    main: basename(plan.built.main),
     output: partial,
     executable: node,
     disableExperimentalSEAWarning: true,
@@ -121,7 +131,7 @@ async function makeExecutable(plan: {
   }
   writeFileSync(config, JSON.stringify(settings))
   await (isForeign && emulator === undefined
-    ? must(process.execPath, [...nodeFlags, '--build-sea', config])
+    ? must(process.execPath, [...nodeFlags, '--build-sea', config], env, plan.work)
     : runNode('--build-sea', config))
   const elf = trimIcu(readFileSync(partial))
   keepWrites(elf)

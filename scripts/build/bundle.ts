@@ -36,6 +36,8 @@ export interface Bundle {
   readonly client: string
   readonly programs: readonly Program[]
   readonly assets: Readonly<Record<string, string>>
+  /** The names of the bundled npm packages. */
+  readonly packages: readonly string[]
 }
 
 /**
@@ -102,7 +104,8 @@ export async function bundle(work: string): Promise<Bundle> {
   for (const input of daemon.inputs) packages.add(packageOf(input))
   const main = await bundleTo('executable.cjs', { entryPoints: ['agent/executable.ts'] })
   packages.delete('')
-  writeFileSync(join(work, licenseFile), licenseText([...packages].sort()))
+  const names = [...packages].sort()
+  writeFileSync(join(work, licenseFile), licenseText(names))
   assets[licenseFile] = join(work, licenseFile)
   const shared = Object.entries(assets).filter(
     ([name]) => name.endsWith('.gz') || name === licenseFile,
@@ -113,7 +116,7 @@ export async function bundle(work: string): Promise<Bundle> {
     stamp,
     encodeStamp({ version, commit, commitSeconds: commitMs / 1_000, stateLevel }),
   )
-  return { main, client, programs, assets: { ...assets, ...daemon.assets, stamp } }
+  return { main, client, programs, assets: { ...assets, ...daemon.assets, stamp }, packages: names }
 }
 
 /**
@@ -227,6 +230,7 @@ function sourcesEndingIn(suffix: string): string[] {
   return ['net', 'agent'].flatMap((top) =>
     readdirSync(join(root, top), { recursive: true, encoding: 'utf8' })
       .filter((path) => path.endsWith(suffix))
+      .sort()
       .map((path) => join(top, path)),
   )
 }
@@ -252,7 +256,7 @@ async function gitCommit(): Promise<string> {
  * Returns the time of the commit, or 0 if it is unknown. A commit that is dated in the future is
  * ignored, because the agent would report every correct clock as wrong.
  */
-async function commitTimeMs(): Promise<number> {
+export async function commitTimeMs(): Promise<number> {
   const git = ['-C', root, '-c', `safe.directory=${root}`]
   const seconds = await must('git', [...git, 'log', '-1', '--format=%ct']).catch(() => '0')
   const timeMs = Number(seconds) * 1_000

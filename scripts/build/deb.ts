@@ -22,6 +22,7 @@ import { defaultSocket } from '../../agent/base/daemon-flags.ts'
 import { needrestartPath, needrestartText } from '../../agent/daemon/needrestart.ts'
 import { extraFilesOf } from '../../agent/daemon/replace/executable-paths.ts'
 import { unitText } from '../../agent/daemon/service-unit.ts'
+import { commitTimeMs } from './bundle.ts'
 import { licenseFile } from './licenses.ts'
 import { manualPages } from './man-pages.ts'
 import { type Architecture, architectures, must } from './node-binary.ts'
@@ -134,7 +135,12 @@ export async function packDebian(arch: Architecture, directory: string): Promise
       add(`/usr/share/man/man1/${name}.1.gz`, gzipSync(text, { level: 9 }))
     }
     // The files keep their relative paths, so that the links between them work.
-    for (const path of ['README.md', 'CHANGELOG.md', ...globSync('docs/**/*.*', { cwd: root })]) {
+    for (const path of [
+      'README.md',
+      'CHANGELOG.md',
+      'SECURITY.md',
+      ...globSync('docs/**/*.*', { cwd: root }),
+    ]) {
       add(join(documents, path), readFileSync(join(root, path)))
     }
     add(join(documents, 'copyright'), readFileSync(join(dist, licenseFile)))
@@ -142,8 +148,9 @@ export async function packDebian(arch: Architecture, directory: string): Promise
     add('/DEBIAN/control', control({ version, arch, bytes }))
     for (const [name, text] of Object.entries(maintainerScripts(version)))
       add(`/DEBIAN/${name}`, text, 0o755)
+    const env = { ...process.env, SOURCE_DATE_EPOCH: String((await commitTimeMs()) / 1_000) }
     // Stronger compression would take a minute and save only 10%.
-    await must('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', work, output])
+    await must('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', work, output], env)
     console.log(`package: ${output}, ${(statSync(output).size / 1e6).toFixed(1)} MB`)
   } finally {
     rmSync(work, { recursive: true, force: true })

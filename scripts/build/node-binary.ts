@@ -54,7 +54,7 @@ interface Pinned {
  * prerequisite is missing.
  */
 export async function strippedNode(arch: Architecture): Promise<string> {
-  const pinned = pinnedNode(arch)
+  const pinned = lockedPackage(`node-linux-${arch}`)
   const digest = createHash('sha256').update(pinned.integrity).digest('hex').slice(0, 12)
   const path = join(cache, `${pinned.name}-${pinned.version}-${digest}-free`)
   if (existsSync(path)) return path
@@ -71,16 +71,15 @@ export async function strippedNode(arch: Architecture): Promise<string> {
   return path
 }
 
-function pinnedNode(arch: Architecture): Pinned {
-  const name = `node-linux-${arch}`
+export function lockedPackage(name: string): Pinned & { readonly license?: string } {
   const lock = JSON.parse(readFileSync(join(root, 'package-lock.json'), 'utf8')) as {
-    readonly packages: Readonly<Record<string, { version?: string; integrity?: string }>>
+    readonly packages: Readonly<Record<string, Partial<Pinned> & { license?: string }>>
   }
   const entry = lock.packages[`node_modules/${name}`]
   if (entry?.version === undefined || entry.integrity === undefined) {
     throw new Error(`build: package-lock.json has no ${name} with version and integrity`)
   }
-  return { name, version: entry.version, integrity: entry.integrity }
+  return { ...entry, name, version: entry.version, integrity: entry.integrity }
 }
 
 async function nodeBinary(arch: Architecture, pinned: Pinned): Promise<string> {
@@ -145,8 +144,9 @@ export async function must(
   command: string,
   args: readonly string[],
   env: NodeJS.ProcessEnv = process.env,
+  cwd = process.cwd(),
 ): Promise<string> {
-  const ended = await run(command, args, { timeoutMs, env })
+  const ended = await run(command, args, { timeoutMs, env, cwd })
   if (ended.code !== 0) {
     const how = ended.timedOut ? 'timed out' : `exited with ${ended.code ?? ended.signal}`
     throw new Error(`${command} ${args.join(' ')} ${how}:\n${ended.stdout}${ended.stderr}`)

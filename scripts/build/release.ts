@@ -5,11 +5,16 @@
 //   skep_VERSION_ARCH.deb            the Debian package (deb.ts)
 //   skep-VERSION-client.mjs          the client (client.ts)
 //   skep-VERSION.tgz                 the npm package
+//   skep-VERSION.cdx.json            the bill of materials (bill-of-materials.ts)
+//   skep-VERSION-licenses.txt        the licences of everything in the executable (licenses.ts)
 //   install.sh                       finds its file by these names in SHA256SUMS
 //   SHA256SUMS                       in the format of sha256sum
+//   SHA256SUMS.sig                   its SSH signature, if SIGNING_KEY names a key
 //
-// The directory appears only when it is complete.
+// The directory appears only when it is complete. Its files depend only on the commit and on the versions of the
+// machine's packages, so nothing here may record a path, a process ID or the present time.
 
+import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import {
   copyFileSync,
@@ -21,29 +26,47 @@ import {
   rmSync,
   writeFileSync,
 } from 'node:fs'
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { gzipSync, zstdDecompressSync } from 'node:zlib'
 import { findStamp, type Stamp } from '../../agent/upgrade/files/stamp.ts'
-import { build, emulatorOf } from './build.ts'
+import { billOfMaterials } from './bill-of-materials.ts'
+import { type Built, build, emulatorOf } from './build.ts'
 import { debianNames, packDebian } from './deb.ts'
+import { licenseFile } from './licenses.ts'
 import { type Architecture, architectures, isInstalled, must } from './node-binary.ts'
 
 const root = join(import.meta.dirname, '../..')
 const dist = join(root, 'dist')
 
-async function release(): Promise<void> {
+/** install.sh accepts only a signature that was made for this purpose. */
+const signatureNamespace = 'skep-release'
+
+async function release(signingKey: string | undefined): Promise<void> {
   await checkPrerequisites()
+  if (signingKey !== undefined && !existsSync(signingKey))
+    throw new Error(
+      `release: SIGNING_KEY=${signingKey} does not exist; name the file of an SSH key`,
+    )
+  process.umask(0o022)
   const output = join(dist, 'release')
   const work = join(dist, `.release.${process.pid}`)
   rmSync(output, { recursive: true, force: true })
   mkdirSync(work, { recursive: true })
   try {
-    for (const arch of architectures) await addArchitecture(arch, work)
-    const { version, commit } = stampOf(join(dist, 'agent'))
+    const builds: Built[] = []
+    for (const arch of architectures) builds.push(await addArchitecture(arch, work))
+    const stamp = stampOf(join(dist, 'agent'))
+    const { version, commit } = stamp
+    const packages = [...new Set(builds.flatMap((each) => each.packages))]
+    const libraries = builds.flatMap((each) => each.libraries)
+    const bill = billOfMaterials({ stamp, packages, libraries })
+    writeFileSync(join(work, `skep-${version}.cdx.json`), bill)
+    copyFileSync(join(dist, licenseFile), join(work, `skep-${version}-licenses.txt`))
     copyFileSync(join(dist, 'agent-client.mjs'), join(work, `skep-${version}-client.mjs`))
     await addNpmPackage(commit, work)
     copyFileSync(join(import.meta.dirname, 'install.sh'), join(work, 'install.sh'))
     writeChecksums(work)
+    if (signingKey !== undefined) signChecksums(work, signingKey)
     renameSync(work, output)
     console.log(`release: ${output}, version ${version}, commit ${commit}`)
     if (!/^[\da-f]+$/.test(commit)) {
@@ -69,14 +92,16 @@ async function checkPrerequisites(): Promise<void> {
   }
 }
 
-async function addArchitecture(arch: Architecture, directory: string): Promise<void> {
-  const executable = await build(arch, true)
+async function addArchitecture(arch: Architecture, directory: string): Promise<Built> {
+  const built = await build(arch, true)
+  const executable = built.path
   const path = join(directory, `skep-${stampOf(executable).version}-linux-${debianNames[arch]}`)
   copyFileSync(executable, path)
   // The archive is for machines on which nothing can be installed, and BusyBox cannot read zstd.
   const tar = zstdDecompressSync(readFileSync(`${executable}.tar.zst`))
   writeFileSync(`${path}.tar.gz`, gzipSync(tar))
   await packDebian(arch, directory)
+  return built
 }
 
 /**
@@ -101,7 +126,7 @@ function stampOf(executable: string): Stamp {
 
 /** Writes SHA256SUMS for all other files in the directory. */
 export function writeChecksums(directory: string): void {
-  const names = readdirSync(directory).filter((name) => name !== 'SHA256SUMS')
+  const names = readdirSync(directory).filter((name) => !name.startsWith('SHA256SUMS'))
   const lines = names.sort().map((name) => {
     const hash = createHash('sha256').update(readFileSync(join(directory, name)))
     return `${hash.digest('hex')}  ${name}\n`
@@ -109,4 +134,11 @@ export function writeChecksums(directory: string): void {
   writeFileSync(join(directory, 'SHA256SUMS'), lines.join(''))
 }
 
-if (import.meta.main) await release()
+/** Writes SHA256SUMS.sig. ssh-keygen gets the terminal, so that it can ask for the key's passphrase. */
+export function signChecksums(directory: string, key: string): void {
+  const file = join(directory, 'SHA256SUMS')
+  const args = ['-q', '-Y', 'sign', '-n', signatureNamespace, '-f', resolve(key), file]
+  execFileSync('ssh-keygen', args, { stdio: 'inherit' })
+}
+
+if (import.meta.main) await release(process.env['SIGNING_KEY'] || undefined)

@@ -8,6 +8,7 @@ import { zstdDecompressSync } from 'node:zlib'
 import t from 'tap'
 import { bundle } from '../../scripts/build/bundle.ts'
 import { Image, segmentTypes } from '../../scripts/build/elf.ts'
+import { nodeLibraries } from '../../scripts/build/node-libraries.ts'
 import { build, bytesMax, root } from './run-build.ts'
 
 // The build can take longer than tap's default limit of 30 seconds.
@@ -18,7 +19,11 @@ t.test('dist/agent is one file of at most 100 MB that prints its version', async
   t.equal(built.status, 0, built.output)
   const path = join(root, 'dist/agent')
   t.ok(statSync(path).size <= bytesMax, `${statSync(path).size} bytes`)
-  const ended = spawnSync(path, ['version'], { encoding: 'utf8', cwd: '/' })
+  const ended = spawnSync(path, ['version'], {
+    encoding: 'utf8',
+    cwd: '/',
+    env: { ...process.env, NODE_DEBUG: 'skep' },
+  })
   const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   t.match(ended.stdout, version)
   t.equal(
@@ -61,7 +66,15 @@ t.test('the executable prints the licences of all bundled packages', async (t) =
     'there is exactly one licence for each package',
   )
   for (const [, name, line] of titles) t.match(line, /\S/, `${name} has a text`)
-  for (const part of ['Apache License', 'OpenSSL', 'ICU']) t.match(ended.stdout, part)
+  t.match(ended.stdout, 'Apache License')
+  // These are data or in the public domain, and Node's notice for ICU covers those of Unicode.
+  const exempt = /^(CLDR|ICU4X|SQLite|tzdata|Unicode)/
+  for (const { name } of nodeLibraries().filter(({ name }) => !exempt.test(name)))
+    t.match(ended.stdout, new RegExp(`^(- )?${name.replace(/_c$/, '')}[, ]`, 'm'), name)
+})
+
+t.test('the build refuses a Node with a library whose licence is unknown', async (t) => {
+  t.throws(() => nodeLibraries({ ...process.versions, libnew: '1.0' }), /the library libnew/)
 })
 
 t.test('the daemon and the commands are separate programs behind a small entry', async (t) => {
@@ -113,8 +126,8 @@ t.test(
     const licences = readFileSync(join(directory, 'opt/skep/LICENSE'), 'utf8')
     t.ok(licences.startsWith(own), "the archive contains the executable's licences")
     t.ok(
-      /^libc6\b/m.test(licences.slice(own.length)),
-      'the archive contains the licences of the libraries',
+      /^libc6 \d.*apt-get source glibc=\d/ms.test(licences.slice(own.length)),
+      'the archive contains the versions, sources and licences of the libraries',
     )
   },
 )

@@ -2,7 +2,7 @@
 // with wget, or only BusyBox. test/build/install.test.ts tests the choices and refusals of the
 // install script.
 
-import { cpSync, mkdirSync, readdirSync, readFileSync } from 'node:fs'
+import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { emulatorOf } from '../../scripts/build/build.ts'
@@ -36,9 +36,41 @@ t.test('make release writes all files, and lists them in SHA256SUMS', async (t) 
     `skep_${version}_${arch}.deb`,
   ])
   expected.push(`skep-${version}-client.mjs`, `skep-${version}.tgz`, 'install.sh')
+  expected.push(`skep-${version}.cdx.json`, `skep-${version}-licenses.txt`)
   t.same(readdirSync(release).sort(), [...expected, 'SHA256SUMS'].sort())
   const checked = await run('sha256sum', ['--check', 'SHA256SUMS'], { timeoutMs, cwd: release })
   t.same(checked.stdout.match(/^\S+(?=: OK$)/gm), expected.sort())
+})
+
+t.test(
+  'the bill of materials lists the packages, Node with its libraries, and glibc',
+  async (t) => {
+    const bill = JSON.parse(readFileSync(join(release, `skep-${version}.cdx.json`), 'utf8'))
+    const { dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
+    const { node, openssl, libffi, v8 } = process.versions
+    const listed = bill.components.map(({ name, version }) => `${name} ${version}`)
+    for (const entry of Object.entries({ ...dependencies, node, OpenSSL: openssl, libffi, V8: v8 }))
+      t.ok(listed.includes(entry.join(' ')), entry.join(' '))
+    t.equal(listed.filter((each) => /^libc6\S* 2\./.test(each)).length, architectures.length)
+  },
+)
+
+t.test('two clones in different directories give identical files, which a key signs', async (t) => {
+  const directory = scratchDirectory(t)
+  const key = join(directory, 'key')
+  await must('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key])
+  const script = `umask $3; git -c safe.directory='*' clone -q "$1" "$2"; make -C "$2" release SIGNING_KEY="$4"`
+  const [first = '', second = ''] = ['a', 'another/clone'].map((name) => join(directory, name))
+  await must('sh', ['-ec', script, 'sh', root, first, '022', key])
+  await must('sh', ['-ec', script, 'sh', root, second, '077', key], {
+    ...process.env,
+    TZ: 'Asia/Tokyo',
+  })
+  const built = [first, second].map((clone) => join(clone, 'dist/release'))
+  t.equal((await run('diff', ['-r', ...built], { timeoutMs })).stdout, '')
+  writeFileSync(`${key}.signers`, `builder ${readFileSync(`${key}.pub`)}`)
+  const verify = `cd "$1"; ssh-keygen -Y verify -f "$2" -I builder -n skep-release -s SHA256SUMS.sig <SHA256SUMS`
+  t.match(await must('sh', ['-ec', verify, 'sh', built[0], `${key}.signers`]), 'Good')
 })
 
 t.test('each format runs on the architecture in its name', async (t) => {
