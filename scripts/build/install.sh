@@ -12,15 +12,18 @@ set -eu
 umask 022
 PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 
-usage='Usage: install.sh [--format deb|executable|archive] SOURCE [init|join [ARGUMENT...]]
+usage='Usage: install.sh [OPTION...] SOURCE [init|join [ARGUMENT...]]
 
 Installs Skep from SOURCE, which is the URL or the directory of a release, and
 verifies the file against SHA256SUMS. The remaining arguments are passed to the
 installed agent. "join" also takes its token from SKEP_JOIN_TOKEN, which other
 users cannot see in the process list.
 
-By default, the script installs the Debian package if the machine has apt, the
-executable if it has glibc and libstdc++, and otherwise the archive.'
+--key KEY        Requires SHA256SUMS to be signed with this SSH key. KEY is the
+                 text of the public key, or a file with one or more such keys.
+--format FORMAT  Installs deb, executable or archive. The default is the Debian
+                 package if the machine has apt, the executable if it has glibc
+                 and libstdc++, and otherwise the archive.'
 
 fail() {
   printf 'install.sh: %s\n' "$1" >&2
@@ -123,6 +126,18 @@ fetch() {
     *) cat "$private/errors" ;;
   esac >&2
   [ $status = 0 ] || fail "Cannot copy $shown/$1 to ${2%/*}, so nothing was installed."
+}
+
+# The key comes from the user, because whoever can alter the release could also replace a key in it.
+verify_signature() {
+  has ssh-keygen || fail 'ssh-keygen is missing, so the signature cannot be verified. Install the client of OpenSSH 8.1 or later.'
+  if [ -f "$key" ]; then cat -- "$key"; else printf '%s\n' "$key"; fi |
+    sed -nE 's/^((ssh|ecdsa|sk)-[^ ]+ [A-Za-z0-9+\/=]+).*/skep \1/p' >"$private/signers"
+  # The value is not repeated, because it may be a private key.
+  [ -s "$private/signers" ] || fail_usage '--key needs a public SSH key such as "ssh-ed25519 AAAA...", or a file with such a key.'
+  fetch SHA256SUMS.sig "$private"
+  ssh-keygen -Y verify -f "$private/signers" -I skep -n skep-release -s "$private/SHA256SUMS.sig" <"$private/SHA256SUMS" >/dev/null 2>&1 ||
+    fail "$shown/SHA256SUMS is not signed with the given key, so nothing was installed. The release was altered, or its builder used another key."
 }
 
 # Sets name, version and checksum from the line of SHA256SUMS that fits the format.
@@ -234,11 +249,17 @@ token=${SKEP_JOIN_TOKEN:-}
 unset SKEP_JOIN_TOKEN
 
 format=
-case ${1:-} in
-  -h | --help) echo "$usage"; exit 0 ;;
-  --format=*) format=${1#*=}; shift ;;
-  --format) [ $# -ge 2 ] || fail_usage '--format needs a value.'; format=$2; shift 2 ;;
-esac
+unset key
+while :; do
+  case ${1:-} in
+    -h | --help) echo "$usage"; exit 0 ;;
+    --format=*) format=${1#*=}; shift ;;
+    --format) [ $# -ge 2 ] || fail_usage '--format needs a value.'; format=$2; shift 2 ;;
+    --key=*) key=${1#*=}; shift ;;
+    --key) [ $# -ge 2 ] || fail_usage '--key needs a value.'; key=$2; shift 2 ;;
+    *) break ;;
+  esac
+done
 case $format in
   '' | deb | executable | archive) ;;
   *) fail_usage "The format \"$(without_login "$format")\" is unknown." ;;
@@ -274,6 +295,8 @@ trap 'rm -rf ${private:+"$private"} ${stage:+"$stage"}' EXIT
 trap 'exit 1' HUP INT TERM
 private=$(mktemp -d)
 fetch SHA256SUMS "$private"
+# An empty value, as from an unset variable, must not turn the verification off.
+[ -z "${key+set}" ] || verify_signature
 find_file
 find_installed
 if [ -n "$agent" ]; then

@@ -7,7 +7,7 @@ import { cpSync, mkdirSync, readFileSync, realpathSync, symlinkSync, writeFileSy
 import { join } from 'node:path'
 import t from 'tap'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
-import { writeChecksums } from '../../scripts/build/release.ts'
+import { signChecksums, writeChecksums } from '../../scripts/build/release.ts'
 import { composeRoot } from '../../scripts/lab/engines.ts'
 import { type Host, type Lab, openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
@@ -87,6 +87,34 @@ function spoil(name: string, file: string, change: (bytes: Buffer) => Uint8Array
 t.test('Debian gets the package', { skip }, async (t) => {
   t.match(await install(`${url}/good/ init --x`), { code: 0, stdout: `${files.deb} init --x\n` })
   t.equal(await mustShell(host, listInstalled), '/usr/bin/agent')
+})
+
+t.test('with --key, only a release that this key has signed is installed', { skip }, async (t) => {
+  const [own = '', other = ''] = ['own', 'other'].map((name) => join(lab.directory, name))
+  for (const key of [own, other])
+    execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-f', key])
+  const signed = spoil('signed', 'SHA256SUMS', (bytes) => bytes)
+  signChecksums(join(served, 'signed'), own)
+  const altered = spoil('altered', files.deb, () => 'another file')
+  writeChecksums(join(served, 'altered'))
+  cpSync(join(served, 'signed/SHA256SUMS.sig'), join(served, 'altered/SHA256SUMS.sig'))
+  // The lab's Debian has no SSH client, so this machine's program and libraries stand in for it.
+  const bin = join(lab.directory, 'keygen')
+  const copy = `mkdir "$1"; p=$(command -v ssh-keygen); cp $p "$1"; cp $(ldd $p | grep -o '/.*libcrypto\\S*') "$1"`
+  execFileSync('sh', ['-ec', copy, 'sh', bin])
+  const prefix = `PATH=$PATH:${bin} LD_LIBRARY_PATH=${bin}`
+  for (const [words, code, stderr] of [
+    [`--key ${other}.pub ${signed}`, 1, 'is not signed with the given key'],
+    [`--key ${own}.pub ${altered}`, 1, 'is not signed with the given key'],
+    [`--key ${own}.pub ${url}/good`, 1, 'SHA256SUMS.sig'],
+    [`--key '' ${signed}`, 2, '--key needs a public SSH key'],
+    [`--key ${own} ${signed}`, 2, '--key needs a public SSH key'],
+  ] as const) {
+    t.match(await install(words, prefix), { code, stderr }, words)
+    t.equal(await mustShell(host, listInstalled), '')
+  }
+  const words = `--format executable --key "$(cat ${own}.pub)" ${signed} init`
+  t.match(await install(words, prefix), { code: 0, stdout: `${files.executable} init\n` })
 })
 
 t.test('a machine with glibc but without apt gets the executable', { skip }, async (t) => {
