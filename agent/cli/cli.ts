@@ -122,7 +122,7 @@ async function dispatch(invocation: Invocation): Promise<number> {
   })
   if (start.values.has('version')) return runVersionFlag(invocation)
   const [word, ...rest] = start.rest
-  if (word === undefined) return showRootHelp(invocation)
+  if (word === undefined) return showHelpTopic(invocation, [])
   if (word === '__complete') return completeLine(invocation, rest)
   if (io.isClient === true && nodeCommandNames.includes(word)) {
     const problem = `"agent ${word}" acts on the machine that runs it, but this is the Skep client, which cannot be a node`
@@ -328,7 +328,12 @@ async function showRootHelp({ io, loadCommands }: Invocation): Promise<number> {
 }
 
 async function showHelpTopic(invocation: Invocation, words: readonly string[]): Promise<number> {
-  if (words.length === 0) return showRootHelp(invocation)
+  if (words.length === 0) {
+    const { formatFirstHelp } = await import('./help.ts')
+    invocation.io.stdout.write(formatFirstHelp(programName, columnsOf(invocation.io)))
+    return 0
+  }
+  if (words.length === 1 && words[0] === '--all') return showRootHelp(invocation)
   const [first = '', second] = words
   const found = findCommand(await invocation.loadCommands(), first)
   const path = `${programName} ${first}`

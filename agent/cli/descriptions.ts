@@ -18,9 +18,6 @@ const oneOff =
 const ca =
   'Prints the root certificate with which nodes identify the cluster. --rotate replaces the cluster key. For the root certificate of HTTPS host names, use "agent host ca" instead.'
 
-export const domainAdvice =
-  'To give a service of a stack a domain, add skep.host=DOMAIN to its "labels" in the Compose file, and run "agent stack deploy". For any other service, use "agent service update --label-add skep.host=DOMAIN SERVICE".'
-
 /**
  * Maps the name of a command to its paragraph. A command has no entry if its one-line description
  * is enough.
@@ -47,7 +44,6 @@ export const descriptions: Readonly<Record<string, string>> = {
   exec: 'Runs a command in the container of a task, on whichever node the task runs. A worker reaches only its own tasks. Name the task by its ID, or by its service and slot, such as web.1. In the directory of a Compose project, the name of a service in the project is enough.',
   'port-forward':
     'Listens on 127.0.0.1 and forwards each connection to PORT in the container of a task, until you press Ctrl-C. The service needs no published port, and its program may listen on localhost only. With HOST, the first argument is a node, which connects to that name or address, such as a printer on its LAN. LOCAL defaults to PORT, and 0 selects a free port. Run this command on a manager, through ssh://, or with an access key of the role admin.',
-  host: domainAdvice,
   'host ls':
     'Lists the domains that services declare with the label skep.host, and the state of their certificates. Problems and suggested fixes are printed as warnings.',
   'image push':
@@ -121,7 +117,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'stack stop':
     'Stops each service after the services that depend on it, and suspends scheduled jobs. The containers are removed WITH THEIR LOGS and any files outside of named volumes. "agent stack start", a deployment or a rollback starts the services again.',
   status:
-    'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks.',
+    'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks. To receive problems as alerts, see "agent secret --help".',
   restart:
     'Open connections stay open, because another process serves ports, domains and DNS. Overlay traffic between nodes waits until the agent is back. The agent runs the executable that is installed now, with the same flags. A manager with autolock stays unlocked. The command returns when the agent is back. To restart the tasks of a service, use "agent service update --force SERVICE".',
   start:

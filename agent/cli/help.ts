@@ -5,6 +5,7 @@ import type { AnyCommand, ResolvedCommand } from './command.ts'
 import { usageLine } from './command.ts'
 import { descriptionOf } from './descriptions.ts'
 import { examplesOf } from './examples.ts'
+import { firstCommands, groupTasksOf } from './first-steps.ts'
 import { type Flag, shownKind } from './flags/flags.ts'
 import { compareText } from './output/natural-order.ts'
 
@@ -74,6 +75,8 @@ export async function formatHelp(resolved: ResolvedCommand, columns: number): Pr
   if (description !== '') parts.push(wrapParagraph(description, columns))
   if (command.type === 'group') {
     const commands = byName((await command.loadCommands()).filter(isShown))
+    for (const { title, lines } of groupTasksOf(resolved.path))
+      parts.push(`${title}:\n${indent(lines)}`)
     parts.push(`Commands:\n${formatCommands(commands)}`)
     parts.push(`Run '${resolved.path} COMMAND --help' for more information on a command.`)
   } else {
@@ -82,14 +85,32 @@ export async function formatHelp(resolved: ResolvedCommand, columns: number): Pr
     if (command.flags.length > 0) {
       parts.push(`Options:\n${formatFlags(command.flags, columns - 1)}`)
     }
-    if (examples.length > 0) {
-      parts.push(`Examples:\n${examples.map((line) => `  ${line}`).join('\n')}`)
-    }
+    if (examples.length > 0) parts.push(`Examples:\n${indent(examples)}`)
   }
   return `${parts.join('\n\n')}\n`
 }
 
-/** Returns the top-level help. */
+function indent(lines: readonly string[]): string {
+  return lines.map((line) => `  ${line}`).join('\n')
+}
+
+/** Returns the first help screen, which fits a terminal of 80 columns and 40 lines. */
+export function formatFirstHelp(name: string, columns: number): string {
+  const rows = Object.values(firstCommands).flatMap((commands) => Object.keys(commands))
+  const width = Math.max(...rows.map(({ length }) => length))
+  const parts = [
+    `Usage:  ${name} [OPTIONS] COMMAND`,
+    wrapParagraph(programDescription, columns),
+    ...Object.entries(firstCommands).map(([title, commands]) => {
+      const lines = Object.entries(commands).map(([path, text]) => `${path.padEnd(width)}  ${text}`)
+      return `${title}:\n${indent(lines)}`
+    }),
+    `Run '${name} COMMAND --help' for more information on a command.\nRun '${name} help --all' for all commands and the global options.\nThe tutorial is docs/getting-started.md, in /usr/share/doc/skep on Debian.`,
+  ]
+  return `${parts.join('\n\n')}\n`
+}
+
+/** Returns the help that lists all top-level commands. */
 export function formatRootHelp(
   root: {
     readonly name: string

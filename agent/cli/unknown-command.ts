@@ -5,7 +5,9 @@
 import type { CodedError } from '../../core/base/error.ts'
 import { similarNames } from '../../core/base/similar.ts'
 import { type AnyCommand, exitError } from './command.ts'
-import { domainAdvice } from './descriptions.ts'
+
+const domainAdvice =
+  'To give a service of a stack a domain, add skep.host=DOMAIN to its "labels" in the Compose file, and run "agent stack deploy". For any other service, use "agent service update --label-add skep.host=DOMAIN SERVICE".'
 
 /**
  * Each row lists commands that users might type by mistake, and the hint to show for them. The

@@ -163,7 +163,7 @@ t.test('local commands can be run and appear in the top-level help', async (t) =
   const env = { AGENT_HOST: 'unix:///a' }
   t.equal((await run(['init'], { env }, local)).out, 'ours at unix:///a\n')
   t.equal((await run(['init', '-H', 'unix:///b'], { env }, local)).out, 'ours at unix:///b\n')
-  const help = (await run([], {}, local)).out
+  const help = (await run(['help', '--all'], {}, local)).out
   t.match(help, /^ {2}daemon +Run the agent$/m)
   t.match(help, /^ {2}init +Start and initialize$/m)
   t.equal(help.split('  init  ').length, 2, 'init is listed only once')

@@ -3,7 +3,10 @@
 import t from 'tap'
 import { commandGroups } from '../../../agent/cli/commands.ts'
 import { descriptions } from '../../../agent/cli/descriptions.ts'
+import { firstCommands, groupTasksOf } from '../../../agent/cli/first-steps.ts'
+import { parseFlags } from '../../../agent/cli/flags/flags.ts'
 import { localCommands } from '../../../agent/local/local-commands.ts'
+import { splitWords } from '../../../core/base/words.ts'
 import { allCommands, manualPages } from '../../../scripts/build/man-pages.ts'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
@@ -13,15 +16,45 @@ const helpOf = async (name: string): Promise<string> =>
   (await agent(`${name} --help`)).out.replace(/\s+/g, ' ')
 const all = await allCommands()
 
-t.test('the top-level help names Skep and the manual, and starts with init and join', async (t) => {
+t.test('the first help screen fits a terminal, and names only commands that exist', async (t) => {
   const { out } = await agent('--help')
+  const lines = out.split('\n')
+  t.ok(lines.length < 40 && lines.every(({ length }) => length < 80), out)
+  t.equal((await agent('help')).out, out)
+  t.match(out, "'agent help --all'")
+  for (const path of Object.values(firstCommands).flatMap((each) => Object.keys(each)))
+    t.match(await helpOf(path), `Usage: agent ${path} `)
+})
+
+t.test('the help of each group starts with tasks whose commands are valid', async (t) => {
+  for (const { name } of commandGroups) {
+    const tasks = groupTasksOf(`agent ${name}`)
+    const { out } = await agent(`${name} --help`)
+    t.ok(out.includes(`${tasks[0]?.title}:`), name)
+    for (const line of tasks.flatMap(({ lines }) => lines)) {
+      t.ok(line.length <= 77, `${line} fits on a terminal`)
+      const words = splitWords(/\bagent .*/.exec(line)?.[0] ?? '')
+      if (words.length === 0) continue
+      const [{ path, command }] = all
+        .filter(({ path }) => `${words.join(' ')} `.startsWith(`${path} `))
+        .sort((a, b) => b.path.length - a.path.length)
+      const options = { flags: command.flags, isInterspersed: command.isInterspersed !== false }
+      const { rest } = parseFlags(words.slice(path.split(' ').length), options)
+      const { min, max = Infinity } = command.arguments
+      t.ok(rest.length >= min && rest.length <= max, line)
+    }
+  }
+})
+
+t.test('the complete help names Skep and the manual, and starts with init and join', async (t) => {
+  const { out } = await agent('help --all')
   t.match(out, /\n\nSkep is a container orchestrator/)
   t.match(out, /^[^:]*:[^:]*\n\nSet up a cluster:\n {2}init .*\n {2}join /)
   t.match(out, /docs\/[\s\S]*'man agent'/)
 })
 
-t.test('the top-level help lists each visible command once, under its task', async (t) => {
-  const { out } = await agent('--help')
+t.test('the complete help lists each visible command once, under its task', async (t) => {
+  const { out } = await agent('help --all')
   const namesIn = (text = '') => [...text.matchAll(/^ {2}([a-z-]+) /gm)].map(([, name]) => name)
   const visible = all.filter(({ command }) => command.isHidden !== true)
   const names = new Set(visible.map(({ path }) => path.split(' ')[1]))
