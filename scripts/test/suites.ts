@@ -249,7 +249,6 @@ export const coreTests: readonly string[] = [
   'test/e2e/services/services.test.ts',
   'test/e2e/services/updates.test.ts',
   'test/e2e/storage/wal-power-loss.test.ts',
-  'test/e2e/tutorial.test.ts',
 ]
 
 /** The longest files of each suite. They start first, so that no core is idle at the end of the run. */

@@ -6,6 +6,7 @@
 //             that order. "..." matches anything, and IDs, ages and column widths may differ.
 //   yaml, nginx, php, ini or bash
 //             The first line is a comment with a file name. The file is written on the first machine.
+//   diff      The first line names a file in the same way. The other lines change it, as in a patch.
 
 import type { ProcessResult } from '../../../scripts/process.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -20,6 +21,12 @@ interface Command {
 export type Step =
   | Command
   | { readonly type: 'file'; readonly name: string; readonly content: string }
+  | {
+      readonly type: 'edit'
+      readonly name: string
+      readonly before: string
+      readonly after: string
+    }
 
 export interface Terminal {
   /** Runs a command line on a machine, counting from 1. The result's stdout includes stderr. */
@@ -34,11 +41,20 @@ export function parseSteps(page: string): readonly Step[] {
     ([block, kind = '', content = '']): readonly Step[] => {
       const name = /^(?:#|<\?php \/\/) ([\w.-]+)\n/.exec(content)?.[1]
       if (fileKinds.includes(kind) && name !== undefined) return [{ type: 'file', name, content }]
+      if (kind === 'diff' && name !== undefined) return [parseEdit(name, content)]
       if (kind === 'console') return content.split(/^(?= *n\d\$ )/m).map(parseCommand)
       if (kind !== 'sh') throw new Error(`the test cannot run this block:\n${block}`)
       return linesOf(content).map((line) => parseCommand(`n1$ ${line}`))
     },
   )
+}
+
+function parseEdit(name: string, content: string): Step {
+  const lines = content.split(/^/m).slice(1)
+  const [before = '', after = ''] = ['+', '-'].map((mark) =>
+    lines.flatMap((line) => (line.startsWith(mark) ? [] : line.slice(1))).join(''),
+  )
+  return { type: 'edit', name, before, after }
 }
 
 function parseCommand(transcript: string): Command {
@@ -56,11 +72,15 @@ export async function runCommand(
   terminal: Terminal,
   { machine, text, shown }: Command,
   repeatable: RegExp,
+  directory = '.',
 ): Promise<string> {
   let problem = ''
   const wait = { what: `shown output of ${text}`, timeoutMs: 60_000, everyMs: 200 }
   const result = await waitFor({ ...wait, describe: () => problem }, async () => {
-    const { code, stdout } = await terminal.shell(`set -eo pipefail; cd; ${text}`, machine)
+    const { code, stdout } = await terminal.shell(
+      `set -eo pipefail; cd; cd ${directory}; ${text}`,
+      machine,
+    )
     const missing = findMissingLine(shown, stdout)
     const reason = code === 0 ? `did not print "${missing}"` : `exited with ${code}`
     problem = code === 0 && missing === undefined ? '' : `${text} ${reason}:\n${stdout}`

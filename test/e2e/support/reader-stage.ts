@@ -1,9 +1,10 @@
 // Provides the machines of a reader who has just downloaded Skep, and follows a page of the manual there.
 //
-// The lab has no registry, so the nginx images are stand-ins. `sudo` and `make` are stand-ins too,
+// The lab has no registry, so the images are loaded beforehand, and by default nginx is a stand-in.
+// `sudo` and `make` are stand-ins too,
 // because the test already runs as root and the executable is already built.
 
-import { mkdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import type { Test } from 'tap'
 import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
@@ -35,7 +36,12 @@ export async function openReaderStage(t: Test, plan: StagePlan): Promise<Stage> 
 }
 
 /** Runs the commands of a page, and returns everything that they have printed. */
-export async function followPage(t: Test, stage: Stage, page: string): Promise<string> {
+export async function followPage(
+  t: Test,
+  stage: Stage,
+  page: string,
+  archives: readonly Uint8Array[] = nginxStandIns(page),
+): Promise<string> {
   const steps = parseSteps(page)
   t.ok(
     steps.some(({ type }) => type === 'command'),
@@ -43,17 +49,26 @@ export async function followPage(t: Test, stage: Stage, page: string): Promise<s
   )
   let token = 'TOKEN'
   let printed = ''
+  /** The working directory on the first machine, below the home directory. */
+  let directory = '.'
   for (const step of steps) {
-    if (step.type === 'file') {
-      writeFileSync(join(stage.host().directory, 'home', step.name), step.content)
+    if (step.type !== 'command') {
+      const path = join(stage.host().directory, 'home', directory, step.name)
+      const old = step.type === 'edit' ? readFileSync(path, 'utf8') : ''
+      if (step.type === 'edit') t.match(old, step.before, `${step.name} has the lines to change`)
+      writeFileSync(
+        path,
+        step.type === 'edit' ? old.replace(step.before, step.after) : step.content,
+      )
       continue
     }
     const command = { ...step, text: step.text.replace('TOKEN', token) }
-    const output = await runCommand(stage, command, readOnly)
+    const output = await runCommand(stage, command, readOnly, step.machine === 1 ? directory : '.')
+    directory = /\bcd ~\/(\S+)$/.exec(step.text)?.[1] ?? directory
     t.pass(`n${step.machine}$ ${step.text}`)
     printed += output
     token = /SWMTKN-\S+/.exec(output)?.[0] ?? token
-    if (/\bagent init\b/.test(step.text)) await loadImages(stage, page)
+    if (/\bagent init\b/.test(step.text)) await loadImages(stage, archives)
   }
   return printed
 }
@@ -78,15 +93,20 @@ async function prepareMachine(host: Host): Promise<void> {
   }
 }
 
-/** Loads a stand-in for each nginx image on the page. Other nodes fetch them from the first node. */
-async function loadImages(stage: Stage, page: string): Promise<void> {
+function nginxStandIns(page: string): readonly Uint8Array[] {
   const files = [{ path: 'nginx', mode: 0o755, content: nginxScript }]
   const layers = [imageArchive({ name: 'nginx', tag: '', command: [], files })]
-  const archive = join(stage.host().directory, 'image.tar')
-  for (const name of new Set(page.match(/nginx:\d+\.\d+/g))) {
-    const config = { Cmd: ['/nginx'], Labels: { name } }
-    writeFileSync(archive, savedImage({ layers, names: [name], config }))
-    const text = `agent image load --input ${archive}`
+  return [...new Set(page.match(/nginx:\d+\.\d+/g))].map((name) =>
+    savedImage({ layers, names: [name], config: { Cmd: ['/nginx'], Labels: { name } } }),
+  )
+}
+
+/** Loads the images on the first node, from which the other nodes fetch them. */
+async function loadImages(stage: Stage, archives: readonly Uint8Array[]): Promise<void> {
+  const path = join(stage.host().directory, 'image.tar')
+  for (const archive of archives) {
+    writeFileSync(path, archive)
+    const text = `agent image load --input ${path}`
     await runCommand(stage, { type: 'command', machine: 1, text, shown: [] }, readOnly)
   }
 }

@@ -127,10 +127,12 @@ export async function applicationsOf(text: string): Promise<Applications> {
         /usr\/lib\/postgresql\/(\d+)/.exec(content.toString('latin1'))) ||
       []
     const Env = [...(image.config.Env ?? [path]), ...(major ? [`PG_MAJOR=${major}`] : [])]
-    members.push(
-      { path: layer, content },
-      { path: config, content: configOf([base, content], { ...image.config, Env }) },
-    )
+    // Two tags of one program share their layer and their configuration.
+    if (!members.some((each) => each.path === layer))
+      members.push(
+        { path: layer, content },
+        { path: config, content: configOf([base, content], { ...image.config, Env }) },
+      )
     manifest.push({ Config: config, RepoTags: [name], Layers: ['base.tar', layer] })
   }
   return {
