@@ -73,12 +73,12 @@ export async function followPage(
   return printed
 }
 
-/** Gives the machine its own /usr/bin and /usr/local/bin, where the page has to install `agent`. */
+/** Gives the machine its own /srv, and its own /usr/bin and /usr/local/bin, where the page has to install `agent`. */
 async function prepareMachine(host: Host): Promise<void> {
   const path = (name: string): string => join(host.directory, name)
   const mount = `cd "$0"; mkdir local-bin upper work; mount --bind local-bin /usr/local/bin
     mount -t overlay overlay /usr/bin -o "lowerdir=/usr/bin,upperdir=$0/upper,workdir=$0/work"
-    rm -f /usr/bin/agent`
+    rm -f /usr/bin/agent; mkdir -p srv; mount --bind srv /srv`
   const { code, stderr } = await host.run(['sh', '-ec', mount, host.directory])
   if (code !== 0) throw new Error(`cannot mount the programs of ${host.name}: ${stderr}`)
   rmSync(path('bin/agent'))
