@@ -32,7 +32,7 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
   ],
   [
     ['alert', 'alerts'],
-    'Skep sends alerts to the URL in each secret that has the label skep.alert. To add a target, pass its URL to\n"agent secret create --label skep.alert=FORMAT NAME -", where FORMAT is for example ntfy or slack.\nTo see the current problems, use "agent status".',
+    'Skep sends alerts to the URL in each secret that has the label skep.alert. To add a receiver, pass its URL to\n"agent secret create --label skep.alert=FORMAT NAME -", where FORMAT is for example ntfy or slack.\nTo see the current problems, use "agent status".',
   ],
   [['down'], 'To remove a stack, use "agent stack rm STACK".'],
   [

@@ -318,10 +318,10 @@ function explainNoCopy(
   if (failure === undefined) return undefined
   const failed = obstacles.find(({ code }) => code === 'failed-precondition')
   if (failed !== undefined || isUnreachable !== true) return failed?.message
-  if (isOnEachNode(serviceLabels)) return 'no reachable manager has a copy of the image'
+  if (isOnEachNode(serviceLabels)) return 'no reachable manager has the image'
   return imageId !== undefined || spec.container.image.includes('@')
-    ? 'no reachable node has a copy of the image'
-    : "no manager has a copy of the image, and a worker's copy cannot be verified without a digest"
+    ? 'no reachable node has the image'
+    : "no manager has the image, and a worker's image cannot be verified without a digest"
 }
 
 /**

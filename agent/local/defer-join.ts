@@ -66,9 +66,9 @@ export async function deferJoin(call: CommandContext, options: DeferOptions): Pr
   const mayInstall = isServiceWanted && !isServiceTaken(stateDirectory)
   const command = mayInstall ? startableCommand(flags, say) : daemonCommand(flags)
   if (mayInstall && enableUnit(command)) {
-    say(`Enabled ${unitName}. This machine, and each copy of its disk, joins at the next boot.`)
+    say(`Enabled ${unitName}. This machine, and each clone of its disk, joins at the next boot.`)
   } else if (mayInstall && enableScript({ ...plan, command })) {
-    say('Enabled the service. This machine, and each copy of its disk, joins at the next boot.')
+    say('Enabled the service. This machine, and each clone of its disk, joins at the next boot.')
   } else {
     say(`No service was installed. The machine joins when it runs "${formatShellWords(command)}".`)
   }

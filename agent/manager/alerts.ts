@@ -71,7 +71,7 @@ export function startAlerts({ machine, host, clock, log, bugs }: AlertsOptions):
         .load()
         .then((notifier) => notifier.deliver(target, message))
         .catch((error: unknown) => {
-          if (!isClosed) bugs.report(`the alert target ${target.name}`, error, incidentMs)
+          if (!isClosed) bugs.report(`the alert receiver ${target.name}`, error, incidentMs)
           return { reason: 'a bug in Skep prevented the delivery', isRefusal: false }
         })
         .then((fault) => host.dispatch({ type: 'told', nowMs: clock.nowMs(), deliveryId, fault }))

@@ -179,7 +179,7 @@ export class CloneWatch {
     const { stateDirectory, identity, onCopy } = this.#options
     this.#originalHost = host
     onCopy(
-      `this machine is a copy of node ${identity().nodeId}, which was already running at ${host}, so it runs no tasks; to make it a node of its own, run "agent leave --force" here, which erases the copied keys and cluster state and does not affect the original, and join again; if this machine must replace the original instead, shut the original down for good, delete ${stateDirectory}/${tenureFileName} here and restart the agent, which loses what the original has written since the copy was made`,
+      `this machine is a clone of node ${identity().nodeId}, which was already running at ${host}, so it runs no tasks; to make it a node of its own, run "agent leave --force" here, which erases the copied keys and cluster state and does not affect the original, and join again; if this machine must replace the original instead, shut the original down for good, delete ${stateDirectory}/${tenureFileName} here and restart the agent, which loses what the original has written since the copy was made`,
     )
     this.#keepKnocking(host)
   }
@@ -227,7 +227,7 @@ export class CloneWatch {
     if (wasReported) log('info', 'peer.twin-gone', { node })
     if (this.#copies.size === 0) return
     const host = [...this.#copies.keys()].join(', ')
-    const reason = `the original at ${address} keeps its tasks, and the copy at ${host} is refused`
+    const reason = `the original at ${address} keeps its tasks, and the clone at ${host} is refused`
     log('error', 'peer.twin', { node, host, reason })
   }
 

@@ -236,7 +236,7 @@ export class ClusterNode {
       serveWebUi: createWebUi(options, { node: this, signal: this.#closing.signal }),
       serveNodes: (stream) => this.#https.serve(stream),
       isLocking: () => this.#lifecycle.isLocking,
-      obstacle: () => (this.#clones.isCopy ? 'it is a copy of another node' : undefined),
+      obstacle: () => (this.#clones.isCopy ? 'it is a clone of another node' : undefined),
       isLocked: () => this.isLocked,
       cluster: () => ({
         nodeCount: trust.table()?.rows.length ?? 1,

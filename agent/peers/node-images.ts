@@ -420,7 +420,7 @@ class ImageFetcher {
       if (isDiskFull(error) && role === 'manager') throw search.diskFull
       if (isLostManager(offer, error)) search.lostManagers.add(nodeId)
       this.#failedSenders.add(nodeId)
-      search.onFailure?.(`the copy from node ${nodeId} failed: ${reasonOf(error)}`)
+      search.onFailure?.(`the transfer from node ${nodeId} failed: ${reasonOf(error)}`)
       log('warn', 'image.not-from-node', { image: name, node: nodeId, reason: reasonOf(error) })
       return false
     }

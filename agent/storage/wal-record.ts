@@ -130,7 +130,7 @@ export interface WalLocation {
 export function damaged(place: WalLocation, why: string): CodedError {
   return new CodedError(
     'damaged-data',
-    `${place.path}: offset ${place.offset}: ${why}; nothing was changed; first make a copy of the state directory; ` +
+    `${place.path}: offset ${place.offset}: ${why}; nothing was changed; first copy the state directory; ` +
       'if the other managers have a quorum, run "agent node rm --force" for this node on one of them, clear its raft directory and join again, which keeps the cluster state but stops the tasks of this node; ' +
       'if this was the only manager, the last resort is "agent restore", which loses all cluster changes made since the backup',
     {

@@ -102,6 +102,6 @@ function lowestFree(port: PortConfig, taken: ReadonlySet<number>): number {
   }
   throw new CodedError(
     'resource-exhausted',
-    `no free ${port.protocol} port in ${dynamicPortMin}-${dynamicPortMax} for target port ${port.targetPort}; specify the published port explicitly`,
+    `no free ${port.protocol} port in ${dynamicPortMin}-${dynamicPortMax} for container port ${port.targetPort}; specify the published port explicitly`,
   )
 }

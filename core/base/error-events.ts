@@ -216,9 +216,9 @@ export const errorEvents = {
   'overlay.not-followed': bug('a change of the overlay networks could not be applied'),
   'overlay.refused': bug('the overlay data plane rejected a change'),
   'peer.twin': {
-    text: 'a copy of its disk was booted on another machine',
+    text: 'a clone of its disk was booted on another machine',
     remedy:
-      'change nothing on this node; shut the copy down, or make it a node of its own: run "agent leave --force" ON THE COPY, which erases the copied keys and cluster state, and join again',
+      'change nothing on this node; shut the clone down, or make it a node of its own: run "agent leave --force" ON THE CLONE, which erases the copied keys and cluster state, and join again',
     endsWith: ['peer.twin-gone', 'cluster.left'],
   },
   'processes.exhausted': {

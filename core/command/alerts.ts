@@ -21,7 +21,7 @@ export function checkAlertSecret(draft: Draft, spec: SecretSpec): void {
     .all('secret')
     .filter((each) => isAlertTarget(each.spec) && each.spec.name !== spec.name)
   if (others.length < limits.alertTargetsMax) return
-  const text = `secret ${spec.name}: the cluster already has ${others.length} alert targets, and the limit is ${limits.alertTargetsMax}: remove one of those listed by "agent secret ls --filter label=${alertLabel}"`
+  const text = `secret ${spec.name}: the cluster already has ${others.length} alert receivers, and the limit is ${limits.alertTargetsMax}: remove one of those listed by "agent secret ls --filter label=${alertLabel}"`
   throw new CodedError('failed-precondition', text)
 }
 

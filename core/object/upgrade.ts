@@ -230,7 +230,7 @@ export function downgradeWarnings(
   const ofBackups = `Version ${back.To} reports a backup as damaged if one directory has more than 600,000 entries. Such a backup is intact, so restore it with version 0.4.0 or later, or with restic.`
   return [
     'Versions before 0.4.0 refuse API versions above 1.46, so restart long-running Docker clients afterwards.',
-    'Workers before 0.4.0 have no overlay path to a manager behind NAT, and do not copy pinned images from other workers. With autolock, tasks may wait for "agent unlock".',
+    'Workers before 0.4.0 have no overlay path to a manager behind NAT, and do not copy images with a digest from other workers. With autolock, tasks may wait for "agent unlock".',
     ...(mayHaveBackups ? [ofBackups] : []),
   ]
 }

@@ -505,7 +505,7 @@ function targetObstacle(mount: MountTarget, { runtime, engine }: NodeDescription
       kindOfTarget(mount) === 'root'
         ? 'the root directory cannot be replaced'
         : `inside /proc, only these files can be replaced: ${replaceableProcFiles.join(', ').replaceAll('/proc/', '')}`,
-    remedy: 'choose another target, for example below /host',
+    remedy: 'choose another path in the container, for example below /host',
   }
 }
 

@@ -117,7 +117,7 @@ export function alertTargetWarnings(spec: SecretSpec): readonly string[] {
   const [, host = ''] = urlForm.exec(urlOfTarget(spec)) ?? []
   if (!teamsHost.test(host)) return []
   return [
-    `The alert target ${spec.name} looks like a workflow of Microsoft Teams, which accepts every alert but posts only cards. Unless your workflow reads the format ${format}, set ${alertLabel} to the template for Teams in the manual's page on monitoring.`,
+    `The alert receiver ${spec.name} looks like a workflow of Microsoft Teams, which accepts every alert but posts only cards. Unless your workflow reads the format ${format}, set ${alertLabel} to the template for Teams in the manual's page on monitoring.`,
   ]
 }
 

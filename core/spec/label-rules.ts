@@ -85,5 +85,5 @@ export function pinFault(value: string, { task }: ServiceSpec): string | undefin
   if (value.startsWith('/') && pinnedTargets(value).every((each) => targets.includes(each)))
     return undefined
   const known = targets.length === 0 ? 'the service has none' : targets.join(', ')
-  return `"${value}" must be true, false, or a comma-separated list of the targets of bind mounts (${known})`
+  return `"${value}" must be true, false, or a comma-separated list of the container paths of bind mounts (${known})`
 }

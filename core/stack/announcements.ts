@@ -87,7 +87,7 @@ function imageLines(before: RevisionService, wanted: RevisionService): readonly 
   const short = (id = 'unknown'): string => id.replace('sha256:', '').slice(0, 12)
   if (oldDigest === undefined)
     return [
-      `Service ${wanted.spec.name} is now pinned to the image ${short(digest)} under the name ${name}.`,
+      `Service ${wanted.spec.name} now keeps the image ${short(digest)} under the name ${name}.`,
     ]
   return [
     `${subject} another image under the name ${name} (${short(digest)} instead of ${short(oldDigest)}).`,

@@ -71,7 +71,7 @@ export function wholeLayerWarnings(view: View, { steps }: StackPlan): readonly s
   const ofImage =
     unknown && lacking !== managers
       ? [
-          `The image ${unknown.spec.task.container.image} is neither pinned nor on the manager. Unless a manager can pull it or you run "agent image push", the boxes download each changed layer whole.`,
+          `The image ${unknown.spec.task.container.image} has no digest and is not on the manager. Unless a manager can pull it or you run "agent image push", the boxes download each changed layer whole.`,
         ]
       : []
   const ofNodes = [...byRuntime].map(([isDocker, nodes]) => {

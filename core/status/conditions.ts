@@ -113,7 +113,7 @@ const finders: readonly Finder[] = [
   { area: 'certificate authorities', kinds: ['authority'], find: findAuthorityConditions },
   { area: 'the upgrade', kinds: ['upgrade'], find: findUpgradeConditions },
   { area: 'state backups', kinds: ['backup'], find: findStateBackupConditions },
-  { area: 'alert targets', kinds: ['alert-target'], find: findTargetConditions },
+  { area: 'alert receivers', kinds: ['alert-target'], find: findTargetConditions },
 ]
 
 /**

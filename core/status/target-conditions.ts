@@ -59,7 +59,7 @@ function problemOf(
     sinceMs: dropped.atMs,
     message: `${subject} did not receive the alert "${dropped.title}" (dropped at ${formatClock(dropped.atMs, circumstances)}): ${dropped.reason}`,
     help: formatChoices([
-      "The target accepts other alerts, so it probably rejected this alert's text. Turn off formatting such as Markdown in the template.",
+      "The receiver accepts other alerts, so it probably rejected this alert's text. Turn off formatting such as Markdown in the template.",
       'This message disappears after a day, or when you create the secret again.',
       'To send a test alert, run:',
     ]),

@@ -147,7 +147,7 @@ export function passwordWarnings(view: View, nodes: readonly NodeProgress[]): re
     .map(({ spec }) => spec.name)
   if (names.length === 0) return []
   return [
-    `Managers before 0.5.0 delete old versions of a stack's secrets, even if they have the only password of existing backups. Keep your own copy of the passwords in ${formatNames(names)}.`,
+    `Managers before 0.5.0 delete old versions of a stack's secrets, even if they have the only password of existing backups. Keep the passwords in ${formatNames(names)} outside the cluster.`,
   ]
 }
 

@@ -19,7 +19,7 @@ export function newTargetWarnings(view: View, secret: Secret): readonly string[]
   if (others.includes(password)) return []
   if (others.length > 0) {
     return [
-      `Secret ${name} has a new RESTIC_PASSWORD for an existing backup target, so backups and restores with it fail unless you have run "restic key passwd" on each repository. Otherwise, put the earlier password back, or choose a new RESTIC_REPOSITORY. Keep your own copy of the earlier password until a backup has succeeded.`,
+      `Secret ${name} has a new RESTIC_PASSWORD for an existing backup target, so backups and restores with it fail unless you have run "restic key passwd" on each repository. Otherwise, put the earlier password back, or choose a new RESTIC_REPOSITORY. Keep the earlier password outside the cluster until a backup has succeeded.`,
     ]
   }
   if (location.type !== 'directory' || location.node !== undefined || view.count('node') < 2)

@@ -29,7 +29,7 @@ export async function sendTestAlert(call: ClusterRequestContext): Promise<void> 
   const view = await readView(call)
   const { spec } = findSecret(view, param(call))
   if (!isAlertTarget(spec)) {
-    const text = `secret ${spec.name} is not an alert target: create one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
+    const text = `secret ${spec.name} is not an alert receiver: create one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
     throw new CodedError('failed-precondition', text)
   }
   const input = await createViewSource(backend).examined()

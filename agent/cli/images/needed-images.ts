@@ -30,6 +30,6 @@ export async function warnOfNeededImages({ api, io }: CommandContext): Promise<v
   if (names.length === 0) return
   writeWarning(
     io,
-    `The prune can delete ${formatNames(names)}, which services need to start or roll back, and which came from no registry. Keep a copy with "agent image save", or omit --all.`,
+    `The prune can delete ${formatNames(names)}, which services need to start or roll back, and which came from no registry. Save them with "agent image save", or omit --all.`,
   )
 }

@@ -104,7 +104,7 @@ async function* collectImages(
     if (opened === undefined)
       throw problem(`${builder.program.name} could neither pull nor save ${image}`)
     if (failure !== undefined)
-      writeWarning(io, `${image} could not be pulled, so the copy on this machine is saved.`)
+      writeWarning(io, `${image} could not be pulled, so the image on this machine is saved.`)
     yield { opened, names: [name], platform }
   }
 }

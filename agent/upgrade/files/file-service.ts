@@ -185,7 +185,7 @@ export class FileService {
       const reason = hasCode(error, 'unimplemented')
         ? 'it runs an older release of Skep'
         : reasonOf(error)
-      return [`Manager ${nameOf(manager)} does not have a copy of the file yet: ${reason}.`]
+      return [`Manager ${nameOf(manager)} does not have the file yet: ${reason}.`]
     }
   }
 
@@ -207,7 +207,7 @@ export class FileService {
       stream.end()
     } catch (cause) {
       if (cause instanceof CodedError) throw cause
-      const text = `the manager cannot access its copy of the file: ${reasonOf(cause)}`
+      const text = `the manager cannot access its stored file: ${reasonOf(cause)}`
       throw new CodedError('unavailable', text, { cause })
     }
   }

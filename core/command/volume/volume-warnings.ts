@@ -45,7 +45,7 @@ export function volumeWarnings(view: View, spec: ServiceSpec): readonly string[]
   }
   if (labels[pinLabel] === 'true' && !hasPins(owner)) {
     warnings.push(
-      `The label ${pinLabel}=true has no effect, because service ${name} has no bind mounts other than system paths. To pin a system path, set the label to the target of its mount.`,
+      `The label ${pinLabel}=true has no effect, because service ${name} has no bind mounts other than system paths. To pin a system path, set the label to its path in the container.`,
     )
   }
   return warnings

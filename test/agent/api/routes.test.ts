@@ -493,7 +493,7 @@ t.test(
     for (const path of ['/skep/alerts/plain/test', '/skep/alerts/plain/tell']) {
       t.match(
         await api.json('POST', path),
-        { message: /secret plain is not an alert target/ },
+        { message: /secret plain is not an alert receiver/ },
         path,
       )
     }

@@ -367,7 +367,7 @@ t.test(
 t.test('the 17th target is rejected, even if its label is added later', async (t) => {
   const { cluster } = open(...Array.from({ length: 16 }, (_, at) => `t${at}`))
   const command = targetOf('more')
-  t.throws(() => cluster.submit(command), /has 16 alert targets, and the limit is 16: remove/)
+  t.throws(() => cluster.submit(command), /has 16 alert receivers, and the limit is 16: remove/)
   cluster.submit(targetOf('more', ''))
   for (const [name, isRefused] of [
     ['more', true],

@@ -272,5 +272,5 @@ t.test('a mount target that a runtime rejects is reported at deployment', async 
       t.equal(found.join(), wanted, JSON.stringify(one.task.container))
     }
   }
-  t.match(check(at('/proc/1'), nodes), /mount on \/proc\/1 .*cpuinfo, diskstats.*another target/)
+  t.match(check(at('/proc/1'), nodes), /mount on \/proc\/1 .*cpuinfo, diskstats.*another path/)
 })

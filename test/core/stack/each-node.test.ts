@@ -172,7 +172,7 @@ t.test('a new image for a metered fleet names the reason for whole layers', asyn
   t.match(warningsOf(next), /with Docker download .* \(a\).*with an older agent download .* \(b\)/)
   for (const box of ['a', 'b']) setRuntime(box, 'embedded')
   t.notMatch(warningsOf(next), /whole/)
-  t.match(warningsOf(onEachNode('good:2')), /good:2 is neither pinned nor on the manager/)
+  t.match(warningsOf(onEachNode('good:2')), /good:2 has no digest and is not on the manager/)
 })
 
 t.test('a box with an older agent gets no task, and does not undo the deployment', async (t) => {

@@ -219,6 +219,6 @@ t.test('the only password of a target outlasts the revisions that name it', asyn
     [`${family}.0`, `${family}.2`],
   )
   const warningsOf = (To: string) => passwordWarnings(site.cluster.view, [{ From: '0.5.0', To }])
-  t.match(warningsOf('0.4.0'), [/Keep your own copy of the passwords in shop_backup\.0/])
+  t.match(warningsOf('0.4.0'), [/Keep the passwords in shop_backup\.0/])
   t.same(warningsOf('0.5.1'), [])
 })

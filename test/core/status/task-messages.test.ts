@@ -12,9 +12,9 @@ t.test('a failed copy of an image names the sender, unless it was removed', asyn
   const id = create(cluster, spec('good'))
   cluster.advance(5_000)
   const task = present(running(cluster, id)[0], 'a task')
-  const error = `manager ${known} is unreachable; the copy from node ${removed} failed`
+  const error = `manager ${known} is unreachable; the transfer from node ${removed} failed`
   t.equal(
     shownError(cluster.view, { ...task, status: { ...task.status, state: 'rejected', error } }),
-    `manager hub is unreachable; the copy from node ${removed} failed`,
+    `manager hub is unreachable; the transfer from node ${removed} failed`,
   )
 })

@@ -110,7 +110,7 @@ t.test(
       /session\.open/.test(one.currentLog()),
     )
     await two.start()
-    await awaitError(4, /this machine is a copy of node .*agent leave --force/)
+    await awaitError(4, /this machine is a clone of node .*agent leave --force/)
     await awaitIdle(4)
     t.equal((await swarmOf(3)).LocalNodeState, 'active')
     await cluster.must(4, 'leave', '--force')

@@ -148,7 +148,8 @@ await t.test('a task that gets its image from nowhere names both causes', async 
     const lines = (await tasksOf('absent', '{{.Error}}')).split('\n').filter((line) => line !== '')
     return lines.length === 5 ? lines : undefined
   })
-  for (const error of errors) t.match(error, /rate limit.*log in.*; no reachable node has a copy/)
+  for (const error of errors)
+    t.match(error, /rate limit.*log in.*; no reachable node has the image/)
 })
 
 await t.test('an image reaches every runtime while its registry is down', async (t) => {

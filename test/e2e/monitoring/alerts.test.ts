@@ -72,7 +72,7 @@ t.test(
     })
     t.match(await manager.cli('status', '--tell', 'plain'), {
       code: 1,
-      stderr: /is not an alert target/,
+      stderr: /is not an alert receiver/,
     })
   },
 )
