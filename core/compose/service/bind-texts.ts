@@ -24,7 +24,7 @@ interface TextContext extends Omit<DeliveryContext, 'home' | 'hasCopies'> {
 export function summaryOf(placed: readonly Placed[]): string {
   const items = placed.flatMap(({ use, delivery, home, holder }) => {
     const { name, path } = use
-    if (delivery.type === 'sent') return [{ lead: 'Sent as read-only copies', text: name ?? path }]
+    if (delivery.type === 'sent') return [{ lead: 'Sent as read-only files', text: name ?? path }]
     if (delivery.type !== 'kept') return []
     if (holder !== undefined) return [{ lead: `Still on ${holder.name}`, text: name ?? path }]
     const { source } = delivery

@@ -151,7 +151,7 @@ touch /tools/new || echo ' read-only'`
   write(project, { 'tools/start': start }, 0o755)
   const first = await deploy()
   t.equal(first.code, 0, first.stderr)
-  t.match(first.stderr, /Sent as read-only copies: \.\/conf, \.\/tools\./)
+  t.match(first.stderr, /Sent as read-only files: \.\/conf, \.\/tools\./)
   const out = 'lib/skep-projects/far/data/data/out'
   await awaitText(0, out, 'keyone read-only\n')
 
