@@ -28,7 +28,7 @@ import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { isVolumeLost } from '../../store/volume-data.ts'
-import { holdsCopy } from '../../store/volume-groups.ts'
+import { holdersOf, holdsCopy } from '../../store/volume-groups.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { checkRemoval } from './move.ts'
@@ -254,8 +254,11 @@ function retireGroupsOf(
   for (const group of draft.all('volume-group')) {
     const { primaryId, names, removedNames = [] } = group
     if (primaryId !== nodeId || !names.includes(name)) continue
-    // A user who abandons lost data may not know of a copy on a node that is down.
-    const isKnown = !isVolumeLost(draft, nodeId, name)
+    // A user who abandons lost data may not know of a copy on a node that is down. That copy may also be all that
+    // is left of data that was lost earlier, and the managers cannot tell, because an empty volume has no identity.
+    const isKnown =
+      !isVolumeLost(draft, nodeId, name) &&
+      holdersOf(group).every((id) => draft.get('node', id)?.status.state === 'ready')
     const removed = isKnown ? { removedNames: [...new Set([...removedNames, name])] } : {}
     const ended = isolateVolume(draft, group, { name, random })
     retireGroup(draft, { ...ended, ...removed }, 'one of the volumes was removed')

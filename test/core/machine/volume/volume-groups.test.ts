@@ -651,18 +651,33 @@ t.test('an added volume that its lost primary had not recorded is set aside', as
   }
 })
 
-t.test('a copy that was offline when its volume was removed is deleted later', async (t) => {
-  const site = new Site({ labels: copies })
-  site.cluster.cut('n3')
-  site.cluster.submit({ type: 'service.remove', id: site.id })
-  site.advance(60_000)
-  site.cluster.worker('n2').disk.remove('data')
-  site.cluster.submit({ type: 'volume.remove', name: 'data' })
-  site.cluster.lookAtDisk('n2')
-  site.advance(70_000)
-  site.cluster.repair('n3')
-  site.advance(70_000)
-  t.same([site.holders(), site.cluster.view.all('volume')], [[], []])
+t.test('an offline copy of lost data survives the removal of its replacement', async (t) => {
+  for (const isFilled of [true, false]) {
+    const site = new Site({ labels: copies })
+    const { cluster } = site
+    const { disk } = cluster.worker('n2')
+    const lookAndWait = (): void => {
+      cluster.lookAtDisk('n2')
+      site.advance(70_000)
+    }
+    cluster.cut('n3')
+    disk.remove('data')
+    lookAndWait()
+    disk.accept('data')
+    if (isFilled) disk.content('data')?.set('pg.2', 1)
+    lookAndWait()
+    cluster.submit({ type: 'service.remove', id: site.id })
+    lookAndWait()
+    disk.remove('data')
+    cluster.submit({ type: 'volume.remove', name: 'data' })
+    cluster.repair('n3')
+    lookAndWait()
+    const contents = cluster.worker('n3').disk.everything()
+    t.same(
+      contents.map((each) => [...each]),
+      [[['pg.1', 1]]],
+    )
+  }
 })
 
 t.test('an added volume that has a backup never starts empty', async (t) => {
