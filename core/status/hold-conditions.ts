@@ -14,7 +14,7 @@ import { isStopped } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
 import { failureText } from './fleet-json.ts'
-import { patienceMs } from './service-progress.ts'
+import { configuredWaitMs, patienceMs } from './service-progress.ts'
 import { formatNames } from './wording.ts'
 
 /** One opening may pass because the release came at its end, or the waves were slow. */
@@ -88,15 +88,15 @@ export function findHoldConditions(
     const isArriving = ({ node }: FleetNode): boolean =>
       view.tasksOfNode(node.id).some((task) => task.downloadFor && isDownloading({ task }))
     const isSlow = found.every(({ wait }) => wait?.type === 'download')
-    const lastTurnMs = Math.max(
+    const nextTurnMs = Math.max(
       ...services.flatMap((each) =>
-        keptOn(each, first.node.id) && !each.job ? each.updatedAtMs : [],
+        keptOn(each, first.node.id) && !each.job ? each.updatedAtMs + configuredWaitMs(each) : [],
       ),
     )
     return {
       // The wait for a turn is normal while the waves advance.
       ...(found.every(({ state }) => state === 'updating') && {
-        expectedUntilMs: lastTurnMs + patienceMs,
+        expectedUntilMs: nextTurnMs + patienceMs,
       }),
       ...(isSlow && { expectedUntilMs: found.every(isArriving) ? Infinity : sinceMs + patienceMs }),
       id: `task-waits:${stack}:${name}`,

@@ -185,7 +185,8 @@ function startingWords({ status, spec, restarts }: Task): string {
 /** Returns the reason why a service is not finished although each of its slots is in order. */
 function serviceDeviationOf({ view, service }: Subject, missingCount: number): string | undefined {
   if (service.job !== undefined) {
-    // A job may run for as long as it likes, unless it keeps other boxes from a release.
+    // A job may run for as long as it likes, unless it keeps other boxes from a release. A scheduled job never does.
+    if (service.spec.labels[scheduleLabel]) return undefined
     const count = view.tasksOfService(service.id).some(isUp) ? comingCountOf(view, service) : 0
     return count > 0 ? `the release has yet to reach ${formatCount(count, 'node')}` : undefined
   }
@@ -241,7 +242,7 @@ function lastChangeMs(view: View, service: Service): number {
 }
 
 /** Returns how long the service's own settings can make a transition stand still. */
-function configuredWaitMs(service: Service): number {
+export function configuredWaitMs(service: Service): number {
   const { container, restart } = service.spec.task
   const { delayNs, monitorNs } = updateConfigOf(service)
   const containerNs = (container.health?.startPeriodNs ?? 0) + (container.stopGraceNs ?? 0)

@@ -44,6 +44,15 @@ t.test('a migration that hangs is reported, even if no service waits for it', as
   t.match(fleet.run(900).problems(), [/shop_job: the job has not finished; .* reach 2 nodes/])
 })
 
+t.test('a long run of a scheduled job is not blamed for the wait of a box', async (t) => {
+  const files = (version: number) => ({
+    report: withLabels(shop(version, { job: 'good:0' }).job, { 'skep.schedule': '* * * * *' }),
+    web: withUpdate(onEachNode(everywhere(`good:0_${version}`)), { delayNs: 1_200e9 }),
+  })
+  const fleet = new Shops().settle(files(1)).run(60).settle(files(2)).run(900)
+  t.same([fleet.versions(), fleet.problems()], ['2 1 1', []])
+})
+
 t.test('an automatic rollback touches only the boxes that had their turn', async (t) => {
   const fleet = new Shops('abcd').settle(shop(1))
   fleet.takeStarts()

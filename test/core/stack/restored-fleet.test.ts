@@ -7,7 +7,7 @@ import { oneOffLabel } from '../../../core/object/one-off.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'
 import { layoutOf } from '../../../core/store/layout.ts'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, only, shop, withLabels } from './support/shops.ts'
+import { onEachNode, only, shop, withLabels, withUpdate } from './support/shops.ts'
 import { specOf } from './support/site.ts'
 import { TimedShops } from './support/windows.ts'
 
@@ -41,6 +41,14 @@ t.test('the next deployment reaches each box at its turn and in its window', asy
   t.same([fleet.versions(), fleet.problems()], ['3 3 2', []])
   t.same([fleet.until(1.1).versions(), fleet.fleet.Counts.current], ['3 3 3', 3])
   t.notMatch(fleet.takeStarts().join(), / 1/)
+})
+
+t.test('a long trial of the next deployment raises no alarm about the waiting boxes', async (t) => {
+  const web = withUpdate(shop(3).web, { monitorNs: 900e9 })
+  const fleet = restored()
+    .settle({ ...shop(3), web })
+    .run(720)
+  t.same([fleet.versions(), fleet.problems()], ['3 2 2', []])
 })
 
 t.test('a change by hand reaches no box', async (t) => {
