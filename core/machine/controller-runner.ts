@@ -60,6 +60,8 @@ export class ControllerRunner {
   readonly #sizes = new Map<ServiceId, number>()
   /** The number of unfinished tasks of each global service. These run in rounds (fleet-pace.ts). */
   readonly #global = new Map<ServiceId, number>()
+  /** The number of boxes that are switching or on trial, for each service that holds other boxes. */
+  readonly #switching = new Map<ServiceId, number>()
   /** The tasks that have stopped for a fleet's release. Their successors start without a round. */
   #replaced: Task[] = []
   #isHandingOver = false
@@ -292,8 +294,10 @@ export class ControllerRunner {
     this.#global.delete(id)
     if (tasks[0]?.slot === 0) this.#global.set(id, unendedOf(tasks).length)
     else if (tasks.length > 0) this.#sizes.set(id, tasks.length)
-    if (service !== undefined && service.job === undefined && holdsNodes(service))
-      pace.noteSwitching(unendedOf(tasks).filter((task) => task.hasPassedTrial === false).length)
+    this.#switching.delete(id)
+    if (service === undefined || service.job !== undefined || !holdsNodes(service)) return
+    this.#switching.set(id, unendedOf(tasks).filter((task) => task.hasPassedTrial === false).length)
+    pace.noteSwitching(Math.max(...this.#switching.values()))
   }
 }
 
