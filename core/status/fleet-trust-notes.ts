@@ -62,7 +62,7 @@ function targetNotes(
     const server = view.get('node', target.nodeId ?? '')
     if (server === undefined ? target.location.type === 'directory' : !isBox(server)) return []
     const who = server === undefined ? 'Every box' : `The box ${nodeName(server)}`
-    return `${who} can read and delete all backups at the target ${name}. To prevent that, name a manager in its SKEP_NODE, and change its credentials (see docs/fleets.md).`
+    return `${who} can read and delete all backups at the target ${name}. To prevent that, name a manager in its SKEP_NODE, and change its credentials (see docs/backup-targets.md).`
   })
 }
 

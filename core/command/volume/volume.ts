@@ -223,7 +223,9 @@ export function removeVolume(
   const user = tasks.find((task) => hasStarted(task) && !isNodeDownOrRemoved(draft, task.nodeId))
   if (user !== undefined) {
     const where = draft.get('node', user.nodeId ?? '')
-    const text = `remove ${name}: volume is in use by ${slotName(user)} on ${where === undefined ? user.nodeId : nodeName(where)}: first remove the service or scale it to 0`
+    // A global service cannot be scaled, and its removal would stop it on all other nodes too.
+    const remedy = user.slot === 0 ? 'drain that node' : 'remove the service or scale it to 0'
+    const text = `remove ${name}: volume is in use by ${slotName(user)} on ${where === undefined ? user.nodeId : nodeName(where)}: first ${remedy}`
     throw new CodedError('conflict', text)
   }
   checkRemoval(

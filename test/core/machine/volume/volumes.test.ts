@@ -70,6 +70,13 @@ function upgrade(cluster: SmallCluster, stateLevel: number): void {
   cluster.advance(1_000)
 }
 
+t.test('the volume of a global service is freed by a drain of its node', async (t) => {
+  const cluster = open()
+  cluster.submit({ type: 'service.create', spec: { ...spec({}), mode: { type: 'global' } } })
+  cluster.advance(2_000)
+  t.throws(() => cluster.submit({ type: 'volume.remove', name: 'data' }), /first drain that node/)
+})
+
 t.test(
   'a task waits for the node that has its volume until the operator abandons the volume',
   async (t) => {
