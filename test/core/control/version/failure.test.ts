@@ -187,6 +187,9 @@ t.test('a dependency excuses a crash if it was away during that run', async (t) 
     t.equal(isBlamed(viewOf(objects), ran(client, [100, 60]), nowMs), !isExcused, what)
   const view = viewOf([db, steady(), ran(db, [999, 20])])
   t.notOk(isBlamed(view, running(client, 100), nowMs), 'an unhealthy client is judged until now')
+  const longAgo = viewOf([db, steady(), ran(db, [999, 600])])
+  t.ok(isBlamed(longAgo, running(client, 900), nowMs), 'the excuse of an unhealthy client expires')
+  t.notOk(isBlamed(longAgo, ran(client, [900, 60]), nowMs), 'the excuse of a crash does not')
 })
 
 t.test(

@@ -740,6 +740,28 @@ check('room that an update is about to free is awaited', [
     'blocked room',
   ],
   [
+    'a failing start-first update that reserves nothing',
+    grown,
+    [
+      ...changing(2, 6),
+      ...[bystander, running(oldOf(bystander), 99), ...loop(bystander)],
+      waiting(bystander, { desiredState: 'running' }),
+    ],
+    'blocked room',
+  ],
+  [
+    'a failing update whose next task shares the room of the old one',
+    grown,
+    [
+      ...changing(2, 6),
+      needing(bystander, 0),
+      running(needing(oldOf(bystander), 0), 99),
+      ...loop(needing(bystander, 0)),
+      waiting(needing(bystander, 0)),
+    ],
+    'blocked room',
+  ],
+  [
     'a wait of more than five minutes',
     grown,
     changing(2, 6).with(2, refused(grown, { createdAtMs: ago(999) })),
