@@ -526,9 +526,11 @@ export class Oracle {
         failure === '',
         `reported: a ${intent} that has worked is called failed: ${failure}`,
       )
-      // A box that waits for its window still has the job that has failed there.
+      // A box that waits for its window still has the migration that has failed there.
       const behind = world.nodes.filter((node) => {
-        const job = world.runs.findLast((each) => each.node === node && !isServer(each.version))
+        const job = world.runs.findLast(
+          (each) => each.node === node && each.version.part.kind === 'migration',
+        )
         return world.plan.windows !== undefined && job !== undefined && isFlawed(job.version)
       })
       const [alarm] = problems.filter(

@@ -1356,6 +1356,22 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'blackout', forS: 90 },
     ],
   },
+  'a box keeps reporting its failed migration until its window opens': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'nightly', kind: 'nightly', needs: { migrate: 'completed' } },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: {},
+    windows: { b: 0, c: 0, d: 0, e: 1 },
+    steps: [
+      { do: 'pause', node: 'c', forS: 300 },
+      { do: 'release', keys: ['migrate'], flaw: 'crash' },
+      { do: 'calm' },
+      { do: 'release', keys: ['migrate'] },
+    ],
+  },
   'a version that loses its room to a fallback falls back too': {
     isFleet: true,
     isTight: true,
