@@ -3,6 +3,7 @@
 import { existsSync } from 'node:fs'
 import t from 'tap'
 import type { MoveJson } from '../../../core/status/volume/volume-json.ts'
+import { trafficOf } from '../../support/images/transfers.ts'
 import { n1, n2, n3, openCounterSite } from './counter-site.ts'
 
 const site = await openCounterSite(t)
@@ -53,8 +54,7 @@ t.test('a move resumes after the leader and both of its ends were killed', async
   const sizeBytes = 24 * 2 ** 20
   await site.startCounter('large', n1)
   const sum = await site.inVolume(n1, 'large', `head -c ${sizeBytes} /dev/urandom >big; cksum big`)
-  const receivedBytes = async (): Promise<number> =>
-    Number((await site.lab.host(n2).run(['awk', '/eth0/ { print $2 }', '/proc/net/dev'])).stdout)
+  const receivedBytes = async (): Promise<number> => (await trafficOf(site.lab.host(n2))).received
   site.lab.host(n2).throttle({ rate: '40mbit', loss: 0 })
   await move('--detach', 'large', 'n2')
   const to = (await site.nodes()).find(({ hostname }) => hostname === 'n2')?.id
