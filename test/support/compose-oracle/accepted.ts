@@ -83,7 +83,7 @@ export const accepted: readonly Difference[] = [
   },
   {
     type: 'unobserved',
-    text: 'On another node, a [project file](volumes.md#bind-mounts-in-a-compose-project) is a copy. In a cluster of several nodes, a service with several replicas gets copies of its read-only project files on every node.',
+    text: 'On another node, a [project file](storage-reference.md#project-files-on-another-node) is sent at the deployment, and does not follow later edits. In a cluster of several nodes, the same applies on every node to the read-only project files of a service with several replicas.',
     reason: 'Each cluster has one node.',
   },
   {
