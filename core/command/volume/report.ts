@@ -6,10 +6,11 @@ import { equal } from '../../base/equal.ts'
 import type { NodeId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import { abandonMove, completeMove, promote } from '../../control/volume/moves.ts'
+import { restoreFailure } from '../../object/volume/backup-survey.ts'
 import type { GroupReport } from '../../object/volume/storage-order.ts'
 import type { StorageCommand, VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { Draft } from '../../store/draft.ts'
-import { holdersOf } from '../../store/volume-groups.ts'
+import { groupOn, holdersOf } from '../../store/volume-groups.ts'
 import type { CommandAnswer } from '../command.ts'
 
 export function reportStorage(
@@ -120,6 +121,19 @@ function withCopy(
     ...group,
     copies: group.copies.map((copy) => (copy.nodeId === nodeId ? change(copy) : copy)),
   }
+}
+
+/** Forgets that a restore could not read the volume's backup, because the primary has now read one. */
+export function forgetDamage(draft: Draft, nodeId: NodeId, name: string): void {
+  const group = groupOn(draft, nodeId, [name])
+  if (group?.primaryId !== nodeId) return
+  const backups = group.backups.map((status) => {
+    const { error, ...backup } = status.backup ?? {}
+    return status.name === name && error?.startsWith(restoreFailure)
+      ? { ...status, backup }
+      : status
+  })
+  if (!equal(backups, group.backups)) draft.put<VolumeGroup>({ ...group, backups })
 }
 
 /** The result of a backup stays true when the epoch changes. */

@@ -32,6 +32,7 @@ import { holdersOf, holdsCopy } from '../../store/volume-groups.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { checkRemoval } from './move.ts'
+import { forgetDamage } from './report.ts'
 
 /** Starts recording the volumes that nodes report. */
 export function startVolumeTracking(draft: Draft): CommandAnswer {
@@ -94,6 +95,9 @@ function putData(draft: Draft, node: Node, reported: readonly DataReport[]): voi
       data.length === 0 || data.some((each) => each.name === name && each.loss !== 'missing')
     if (!isKept) forgetSetAside(draft, name, node.id)
   }
+  for (const { name } of before.filter(({ damagedTargets }) => damagedTargets !== undefined))
+    if (data.some((each) => each.name === name && each.damagedTargets === undefined))
+      forgetDamage(draft, node.id, name)
 }
 
 /**

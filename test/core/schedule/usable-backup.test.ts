@@ -3,7 +3,7 @@
 import t from 'tap'
 import { hourMs } from '../../../core/base/time.ts'
 import { withDamage } from '../../../core/object/volume/backup-evidence.ts'
-import { missingRepositoryText } from '../../../core/object/volume/backup-survey.ts'
+import { missingRepositoryText, restoreFailure } from '../../../core/object/volume/backup-survey.ts'
 import {
   type BackupFault,
   backupFaults,
@@ -12,6 +12,7 @@ import {
 } from '../../../core/schedule/usable-backup.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { storageJson } from '../../../core/status/volume/volume-json.ts'
+import { groupOn } from '../../../core/store/volume-groups.ts'
 import { BackupSite, targetText } from '../machine/support/backup-site.ts'
 
 function backedUp({ isScheduled = true, isReleased = false } = {}): BackupSite {
@@ -152,6 +153,30 @@ t.test('an unreadable backup does not count as protection, but is still tried', 
     site.settle()
     t.strictSame([judgeBackup(cluster.view, place).type, site.protection()], ['damaged', []])
     t.ok(mayRestore(judgeBackup(cluster.view, place)))
+  }
+})
+
+t.test('the report of a damaged backup ends when a backup has been read', async (t) => {
+  for (const [error, isKept] of [
+    [`${restoreFailure}: bad pack`, false],
+    ['the target is full', true],
+  ]) {
+    const site = backedUp({ isScheduled: true })
+    const { cluster, place } = site
+    const { nodeId, name } = place
+    const { data } = cluster.worker(nodeId).disk
+    const { targetName } = judgeBackup(cluster.view, place)
+    const group = () => groupOn(cluster.view, nodeId, [name])
+    const mark = (isDamaged) => {
+      data.set(name, withDamage(data.get(name), targetName, isDamaged))
+      site.settle()
+      return group().backups[0].backup.error
+    }
+    const { id, epoch } = group()
+    const reports = [{ type: 'backed-up', id, epoch, name, ageMs: 0, error }]
+    cluster.submit({ type: 'storage.report', nodeId, reports })
+    t.strictSame([mark(true), mark(false)], [error, isKept ? error : undefined])
+    t.equal(judgeBackup(cluster.view, place).type, 'usable')
   }
 })
 

@@ -51,4 +51,5 @@ t.test('a scheduled backup that cannot be read does not count on the next node',
   await inTarget('cd "$0"; cp -a good/. app/data')
   t.has(await download(), { code: 0 })
   t.ok(await awaitProtection('n2', 'copy, backup'))
+  t.notMatch((await site.cli(n1, 'status')).stdout, 'damaged')
 })
