@@ -52,6 +52,8 @@ t.test('hints and help paragraphs recommend only commands and flags that exist',
     ...Object.values(descriptions),
   ]
   for (const [, line = ''] of texts.join('\n').matchAll(/"(agent [^"]+)"/g)) {
+    const group = /^(.*) --help$/.exec(line)?.[1]
+    if (all.some(({ path }) => path.startsWith(`${group} `))) continue
     const found = all.find(({ path }) => `${line} `.startsWith(`${path} `))
     const known = found?.command.flags.map(({ name }) => `--${name}`)
     const flags = line.split(' ').filter((word) => word.startsWith('--'))
@@ -162,10 +164,11 @@ t.test('a rollback without a previous spec names the service and explains why', 
 })
 
 t.test("the hints for domains, rollbacks and alerts begin with a stack's way", async (t) => {
-  for (const line of ['domain', 'host add', 'host --help']) {
+  for (const line of ['domain', 'host add']) {
     const { out, err } = await run(line.split(' '))
     t.match(out + err, /"labels"[^"]+"agent\sstack\sdeploy"/, line)
   }
+  t.match((await run(['host', '--help'])).out, /labels: .*\n +agent stack deploy\n/)
   t.match((await run(['rollback'])).err, /\n\n[^"]+"agent stack rollback"/)
   t.match((await run(['alert'])).err, 'agent secret create --label skep.alert=')
 })
