@@ -3,6 +3,7 @@
 
 import { contain } from '../../core/base/bugs.ts'
 import type { NodeId } from '../../core/base/id.ts'
+import { isEarlyRun } from '../../core/control/restart.ts'
 import { imagePolicyOf } from '../../core/object/image-policy.ts'
 import type { ObjectKind } from '../../core/object/object.ts'
 import type { Service } from '../../core/object/service.ts'
@@ -123,6 +124,10 @@ export function createLeaderJobs(options: NodeOptions, parts: LeaderJobParts): L
         ...scope,
         dockerSocket,
         held,
+        isEarly: (service) => {
+          const view = manager()?.machine.view
+          return view !== undefined && isEarlyRun(view, service)
+        },
         submit: (command) => common.leaderClient().submit(command),
         log,
       })

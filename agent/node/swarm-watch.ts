@@ -14,6 +14,8 @@ export interface SwarmWatchOptions extends FeatureScope {
   readonly dockerSocket: string
   /** Returns the services that have a hold. */
   readonly held: () => readonly Service[]
+  /** Reports whether the service should let others start first. */
+  readonly isEarly: (service: Service) => boolean
   readonly submit: (command: Command) => Promise<unknown>
   readonly log: Log
 }
@@ -22,9 +24,13 @@ export interface SwarmWatchOptions extends FeatureScope {
 const lookMs = 500
 /** The pause while Docker is absent or cannot answer for the Swarm. */
 const retryMs = 3_000
+/** The longest wait for other services, which may never start. */
+const earlyMsMax = 120_000
 
 export class SwarmWatch {
   readonly #options: SwarmWatchOptions
+  /** The time at which Swarm was first seen without the tasks of a service. */
+  readonly #freeSinceMs = new Map<string, number>()
   #isRunning = false
 
   constructor(options: SwarmWatchOptions) {
@@ -49,12 +55,13 @@ export class SwarmWatch {
       }
     } finally {
       this.#isRunning = false
+      this.#freeSinceMs.clear()
       await client.close()
     }
   }
 
   async #look(client: DockerClient): Promise<void> {
-    const { held, submit, log, signal } = this.#options
+    const { held, isEarly, submit, log, clock, signal } = this.#options
     const get = (path: string): Promise<unknown> => client.call({ method: 'GET', path }, signal)
     const before = held()
     const swarmId = text(record(await get('/swarm'))['ID'])
@@ -70,9 +77,13 @@ export class SwarmWatch {
     const active = list(await get('/tasks'))
       .map(record)
       .filter(({ Status }) => !endedStates.has(text(record(Status)['State'])))
-    for (const { id, spec, swarmHold } of removed) {
+    for (const service of removed) {
+      const { id, spec, swarmHold } = service
       if (swarmHold?.services.some((each) => active.some(({ ServiceID }) => ServiceID === each.id)))
         continue
+      const sinceMs = this.#freeSinceMs.get(id) ?? clock.steadyMs()
+      this.#freeSinceMs.set(id, sinceMs)
+      if (isEarly(service) && clock.steadyMs() - sinceMs < earlyMsMax) continue
       await submit({ type: 'service.release', id })
       log('info', 'service.released', { service: spec.name })
     }

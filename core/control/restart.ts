@@ -2,8 +2,9 @@
 // policy and its backoff are in schedule/restart-policy.ts.
 
 import { defined } from '../base/defined.ts'
+import type { NetworkId } from '../base/id.ts'
 import { indexBy } from '../base/maps.ts'
-import { formatDuration, nsPerMs } from '../base/time.ts'
+import { formatDuration, hourMs, nsPerMs } from '../base/time.ts'
 import type { Service } from '../object/service.ts'
 import {
   compareInSlot,
@@ -26,11 +27,19 @@ import {
   wasStable,
 } from '../schedule/restart-policy.ts'
 import type { Draft } from '../store/draft.ts'
+import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { tasksIn } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { putTask } from './new-tasks.ts'
-import { hasCompleted, hasEverStarted, putShutdown, slotsOf, type TaskSlot } from './slots.ts'
+import {
+  hasCompleted,
+  hasEverStarted,
+  isActive,
+  putShutdown,
+  slotsOf,
+  type TaskSlot,
+} from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isUnfinished } from './update-settings.ts'
 import { lostPartOf, versionSinceMs } from './version/last-good.ts'
@@ -87,11 +96,29 @@ export function endCrashSeries(pass: ControlPass, service: Service): void {
 }
 
 /**
+ * Reports whether the service has an hour or more between its runs, and a service on one of its networks is
+ * not running yet. A run that starts too early would fail, and the next one would be late.
+ */
+export function isEarlyRun(view: View, service: Service): boolean {
+  const isRare = ({ spec }: Service): boolean =>
+    (spec.task.restart?.delayNs ?? 0) >= hourMs * nsPerMs
+  const own = networksOf(service)
+  const isAwaited = (other: Service): boolean =>
+    !isRare(other) &&
+    networksOf(other).some((each) => own.includes(each)) &&
+    view.tasksOfService(other.id).some((task) => isActive(task) && !isUp(task))
+  return isRare(service) && view.all('service').some(isAwaited)
+}
+
+function networksOf({ spec }: Service): readonly NetworkId[] {
+  return spec.task.networks.map(({ target }) => target)
+}
+
+/**
  * Ends the restart delays and the crash series of all services that networks connect to this one, also
  * through other services. Many programs exit while their database or backend is unreachable.
  */
 export function endDelaysAround(draft: Draft, service: Service): void {
-  const networksOf = ({ spec }: Service) => spec.task.networks.map(({ target }) => target)
   const users = indexBy(draft.all('service'), networksOf)
   // The loop also visits the networks that it adds.
   const networks = new Set(networksOf(service))

@@ -46,16 +46,27 @@ t.test(
     t.teardown(() => server.close())
     const swarmHold = { swarmId: 'swarm1', services: [{ name: 'db', id: 'abc' }] }
     const service = { id: 's1', spec: { name: 'db' }, swarmHold } as unknown as Service
-    const releases: number[] = []
-    await new SwarmWatch({
-      dockerSocket,
-      held: () => (at < states.length ? [service] : []),
-      submit: async () => releases.push(at),
-      clock: { ...systemClock, sleep: async () => void at++ },
-      signal: new AbortController().signal,
-      fail: (error) => t.error(error),
-      log: () => undefined,
-    }).wake()
-    t.strictSame(releases, [states.length - 1])
+    /** Returns the number of the look that releases the service. A look takes ten seconds. */
+    const watch = async (isEarly: () => boolean): Promise<number | undefined> => {
+      let release: number | undefined
+      at = 0
+      await new SwarmWatch({
+        dockerSocket,
+        held: () => (release === undefined && at < 50 ? [service] : []),
+        isEarly,
+        submit: async () => {
+          release = at
+        },
+        clock: { ...systemClock, steadyMs: () => at * 10_000, sleep: async () => void at++ },
+        signal: new AbortController().signal,
+        fail: (error) => t.error(error),
+        log: () => undefined,
+      }).wake()
+      return release
+    }
+    const last = states.length - 1
+    t.equal(await watch(() => false), last)
+    t.equal(await watch(() => at < last + 3), last + 3, 'an early service lets others start')
+    t.equal(await watch(() => true), last + 12, 'it waits for two minutes at most')
   },
 )

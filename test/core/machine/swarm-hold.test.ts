@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import { asId, type NetworkId, type ServiceId } from '../../../core/base/id.ts'
+import { isEarlyRun } from '../../../core/control/restart.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { Site } from '../stack/support/site.ts'
 import { networkSpec } from './support/network-story.ts'
@@ -95,6 +96,27 @@ t.test(
     t.equal(cluster.view.cluster()?.heldData, undefined)
   },
 )
+
+t.test('a nightly run is early until the services on its networks run', async (t) => {
+  const cluster = open()
+  const [back, apart] = ['back', 'apart'].map((name) => ({
+    networks: [{ target: cluster.submit({ type: 'network.create', spec: networkSpec(name) }).id }],
+  }))
+  const add = (name, on, delayNs) =>
+    create(
+      cluster,
+      spec('good', { ...on, restart: { delayNs } }, { name, labels: awaiting('s,db=a').labels }),
+    )
+  const db = add('db', back, 60e9)
+  const ids = [db, add('a', back, 3_600e9), add('b', back, 86_400e9), add('c', apart, 86_400e9)]
+  const early = () => ids.map((id) => isEarlyRun(cluster.view, service(cluster, id)))
+  cluster.advance(10_000)
+  t.strictSame(early(), [false, true, true, false])
+  cluster.submit({ type: 'service.release', id: db })
+  t.strictSame(early(), [false, true, true, false], 'the database has yet to start')
+  cluster.advance(10_000)
+  t.strictSame(early(), [false, false, false, false])
+})
 
 t.test('a release ends the restart delays of the services that networks connect', async (t) => {
   const cluster = open()
