@@ -5,10 +5,10 @@
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
-import { minuteMs } from '../base/time.ts'
+import { minuteMs, nsPerMs } from '../base/time.ts'
 import { isActive, slotsOf, type TaskSlot } from '../control/slots.ts'
 import { isDirty } from '../control/task-change.ts'
-import { failureOf } from '../control/version/failure.ts'
+import { failureOf, hasCrashed } from '../control/version/failure.ts'
 import { isHeldOn } from '../control/version/node-version.ts'
 import { wouldTake } from '../control/version/obstacle.ts'
 import { slotStateOf } from '../control/version/slot-state.ts'
@@ -32,7 +32,7 @@ import { claimsOf, staysWithData } from '../object/volume/volume.ts'
 import { isRestartOnPausedNode } from '../schedule/filters.ts'
 import { blockingNetworks } from '../schedule/networks.ts'
 import { forTask, usageOf } from '../schedule/node-usage.ts'
-import { failuresMin } from '../schedule/restart-policy.ts'
+import { failuresMin, isPeriodic } from '../schedule/restart-policy.ts'
 import { explainVolumesInLines } from '../schedule/volume-waits.ts'
 import { slotOf } from '../schedule/volumes.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -218,7 +218,8 @@ function failureIn(
     slot.tasks.length > failuresMin ? slotStateOf(view, service, slot, nowMs) : undefined
   const isLooping = state?.type === 'failed' && state.failure.type === 'looping'
   const failure = isLooping ? state.failure : failureOf(slot, nowMs)
-  if (failure === undefined || failure.type === 'unhealthy') return undefined
+  if (failure === undefined) return failedRunIn(slot)
+  if (failure.type === 'unhealthy') return undefined
   const { active } = slot
   const task = active.at(-1) ?? failure.task
   const ended = isEnded(failure.task.status.state) ? failure.task : undefined
@@ -231,6 +232,15 @@ function failureIn(
   return { task, ended, count, sinceMs: failingSinceMs, isCovered }
 }
 
+/** One failure counts if a long restart delay follows it, as after the run of a nightly service. */
+function failedRunIn({ tasks, active }: TaskSlot): ShownFailure | undefined {
+  const [task] = active
+  if (task?.startAtMs === undefined || active.length > 1 || isStarted(task)) return undefined
+  const { failures: count = 0, failingSinceMs: sinceMs = task.createdAtMs } = task.restarts ?? {}
+  if (count === 0 || !isPeriodic((task.startAtMs - task.createdAtMs) * nsPerMs)) return undefined
+  return { task, ended: tasks.findLast(hasCrashed), count, sinceMs, isCovered: false }
+}
+
 function tasksFail(
   view: View,
   service: Service,
@@ -241,7 +251,12 @@ function tasksFail(
   const { task, ended, count } = first
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
-  const how = count === undefined ? 'and will not be restarted' : `${count} times`
+  const how =
+    count === undefined
+      ? 'and will not be restarted'
+      : count === 1
+        ? 'in its last run'
+        : `${count} times`
   const why = ended === undefined ? '' : `: ${oneLine(failureReason(ended))}`
   const head = {
     id: `task-fails:${service.id}`,
@@ -253,7 +268,7 @@ function tasksFail(
       ...head,
       subject,
       message: `${name} has failed ${how}${why}`,
-      title: `${name} ${count === undefined ? 'has failed' : 'keeps failing'}`,
+      title: `${name} ${(count ?? 1) === 1 ? 'has failed' : 'keeps failing'}`,
       sinceMs: failures.reduce((oldest, { sinceMs }) => Math.min(oldest, sinceMs), Infinity),
       isUrgent: failures.some(({ isCovered }) => !isCovered),
       follows: others(view, head, {

@@ -1,6 +1,7 @@
 // Tests what the tasks of a service report while its restart policy delays or forbids a restart.
 
 import t from 'tap'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import { create, open, spec } from './support/one-service.ts'
 
 t.test('a task that keeps failing reports a delay that grows from its restart delay', async (t) => {
@@ -49,5 +50,21 @@ t.test('tasks that may not be restarted again stay shut down with their results'
       want,
       JSON.stringify(restart),
     )
+  }
+})
+
+t.test('one failed run is a problem if a long delay follows it', async (t) => {
+  for (const [delayNs, expected] of [
+    [86_400e9, [/^\w+\.1 has failed in its last run: /]],
+    [30e9, []],
+  ]) {
+    const cluster = open()
+    create(cluster, spec('crash:100', { restart: { delayNs } }))
+    cluster.advance(10_000)
+    const failures = conditionsOf(cluster.view, { nowMs: cluster.nowMs })
+      .conditions.filter(({ kind }) => kind === 'task-fails')
+      .map(({ message }) => message)
+    t.equal(failures.length, expected.length)
+    t.match(failures, expected)
   }
 })
