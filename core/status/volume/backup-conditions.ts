@@ -2,6 +2,7 @@
 // the volumes whose backups no longer protect them, and the targets that are unusable.
 
 import { endedBackupDays } from '../../control/volume/backup-statuses.ts'
+import type { Node } from '../../object/node.ts'
 import type { Service } from '../../object/service.ts'
 import { volumeCommand } from '../../object/volume/backup-commands.ts'
 import { restoreFailure, retentionFailure } from '../../object/volume/backup-survey.ts'
@@ -11,7 +12,7 @@ import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/us
 import { isStopped } from '../../spec/stopped.ts'
 import { checkTarget } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
-import { endedBackupsOf, nameOfNode } from '../../store/volume-groups.ts'
+import { endedBackupsOf, groupOn, nameOfNode } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { graceMsMin, missedRunMs } from '../schedule-conditions.ts'
 import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
@@ -20,6 +21,9 @@ import { findRepositoryConditions } from './repository-conditions.ts'
 
 /** An absent node cannot report a backup, so a group of such nodes only counts these problems. */
 const routine = 'Backups or test restores are overdue or unusable'
+
+const damageHelp =
+  'Restore an earlier backup, or make a new one if the volume is intact. To list the backups, run:'
 
 const jobs = [
   { key: 'backup', schedule: 'schedule', noun: 'backup', command: 'backup' },
@@ -65,6 +69,7 @@ export function findBackupConditions(
   return [
     ...[...byTarget].flatMap(([name, users]) => unusableTarget(view, name, users)),
     ...groups.flatMap(({ group }) => endedSchedules(view, group, context)),
+    ...view.all('node').flatMap((node) => damagedBackups(view, node)),
     ...volumes.flatMap((volume) => uselessBackup(view, volume, volumes)),
     ...volumes.flatMap((volume) => jobs.flatMap((job) => failedJob(view, volume, job, context))),
     ...volumes.flatMap(({ group, status: { name, survey, backup, verify, sinceMs }, policy }) => {
@@ -81,6 +86,34 @@ export function findBackupConditions(
       })
     }),
   ]
+}
+
+/** Reports the damage that no scheduled job reports, such as that of a manual backup. */
+function damagedBackups(
+  view: View,
+  { id: nodeId, data = [], updatedAtMs }: Node,
+): FoundCondition[] {
+  return data.flatMap(({ name, damagedTargets }) => {
+    if (damagedTargets === undefined) return []
+    const { primaryId = nodeId, backups = [] } = groupOn(view, nodeId, [name]) ?? {}
+    const { backup, verify } = backups.find((each) => each.name === name) ?? {}
+    if (primaryId !== nodeId || (backup?.error ?? verify?.error) !== undefined) return []
+    if (judgeBackup(view, { name, nodeId }).type !== 'damaged') return []
+    return {
+      id: `volume-backup:backup:${nodeId}:${name}`,
+      kind: 'volume-backup',
+      subject: name,
+      title: `${name} has a damaged backup`,
+      message: `${name} has a damaged backup on ${nameOfNode(view, nodeId)}: ${restoreFailure}.`,
+      sinceMs: updatedAtMs,
+      isUrgent: false,
+      follows: [],
+      help: damageHelp,
+      command: volumeCommand('backups', name, selectorOf(view, { primaryId }, name)),
+      routine,
+      causeIds: nodeCauses(nodeId),
+    }
+  })
 }
 
 function endedSchedules(view: View, group: VolumeGroup, context: StatusContext): FoundCondition[] {
@@ -107,7 +140,11 @@ function describeLast(noun: string, atMs: number | undefined, { nowMs }: StatusC
 }
 
 /** Returns the value for --node, if several nodes have a volume of this name. */
-function selectorOf(view: View, { primaryId }: VolumeGroup, name: string): string | undefined {
+function selectorOf(
+  view: View,
+  { primaryId }: Pick<VolumeGroup, 'primaryId'>,
+  name: string,
+): string | undefined {
   const isOnSeveral = (view.get('volume', name)?.places.length ?? 0) > 1
   if (!isOnSeveral) return undefined
   const node = view.get('node', primaryId)
@@ -211,7 +248,7 @@ function failedJob(
     ? { help: 'Correct the cause. Skep retries automatically, at least every six hours.' }
     : isDamaged
       ? {
-          help: 'Restore an earlier backup, or make a new one if the volume is intact. To list the backups, run:',
+          help: damageHelp,
           command: volumeCommand('backups', name, selectorOf(view, group, name)),
         }
       : {

@@ -38,7 +38,7 @@ const phaseMsMax = 10 * minuteMs
 
 export function findGroupConditions(view: View, context: StatusContext): readonly FoundCondition[] {
   const all = view.all('volume-group')
-  if (all.length === 0) return []
+  if (all.length === 0) return findBackupConditions(view, [], context)
   const uses = volumeUses(view)
   const groups: GroupFacts[] = []
   const describe = ({ names }: VolumeGroup): string => `volume ${names[0]}`

@@ -153,6 +153,7 @@ t.test('an unreadable backup does not count as protection, but is still tried', 
     site.settle()
     t.strictSame([judgeBackup(cluster.view, place).type, site.protection()], ['damaged', []])
     t.ok(mayRestore(judgeBackup(cluster.view, place)))
+    t.match(statusOf(site), /^data has a damaged backup on \S+: a restore could not read it\.$/)
   }
 })
 
@@ -177,6 +178,7 @@ t.test('the report of a damaged backup ends when a backup has been read', async 
     cluster.submit({ type: 'storage.report', nodeId, reports })
     t.strictSame([mark(true), mark(false)], [error, isKept ? error : undefined])
     t.equal(judgeBackup(cluster.view, place).type, 'usable')
+    t.notMatch(statusOf(site), 'damaged')
   }
 })
 
