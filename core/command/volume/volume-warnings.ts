@@ -58,10 +58,15 @@ function replicaWarnings(view: View, spec: ServiceSpec): readonly string[] {
   const { common, contested } = replicaSharingOf(view, spec)
   const warnings = []
   if (contested !== undefined) {
+    // If each node has its own volume, fewer replicas would take some of the data out of service.
+    const [command, key] =
+      common === undefined
+        ? [`update --replicas-max-per-node 1 ${name}`, 'placement.max_replicas_per_node']
+        : [`scale ${name}=1`, 'replicas']
     const remedy =
       owningStack(spec) === undefined
-        ? `Run "agent service scale ${name}=1"`
-        : 'Set deploy.replicas to 1 in the Compose file'
+        ? `Run "agent service ${command}"`
+        : `Set deploy.${key} to 1 in the Compose file`
     warnings.push(
       `Replicas of service ${name} on the same node all write to ${describeVolume(contested)}, and two writers can corrupt a database. ${remedy}, or set the label ${sharedVolumesLabel}=true if the program can share its files.`,
     )
