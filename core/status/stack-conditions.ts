@@ -138,8 +138,7 @@ function failureFindings(
     return [{ title, message: `${message} It was not rolled back: ${returnProblem}`, ...list }]
   if ((returnTargetOf(history) ?? current) === current) return []
   // The revision may have been deployed completely, and have failed afterwards.
-  const note = isBackward(rollout.intent)
-    ? `Stack ${message}`
-    : `Revision ${current} of stack ${name} has failed: ${asSentence(failure)}`
+  const when = isBackward(rollout.intent) ? ' after the rollback to it' : ''
+  const note = `Revision ${current} of stack ${name} has failed${when}: ${asSentence(failure)}`
   return [{ title, message: note, isNote: true, ...rollbackAdvice(name) }]
 }
