@@ -11,7 +11,7 @@ import { isUnderWay, updateConfigOf } from '../control/update-settings.ts'
 import { isWithheldOn, serviceOn } from '../control/version/node-version.ts'
 import { slotStateOf } from '../control/version/slot-state.ts'
 import { fullRestart } from '../object/defaults.ts'
-import { isAvailable, type Node, nodeName, survivorsOf } from '../object/node.ts'
+import { hasFault, isAvailable, type Node, nodeName, survivorsOf } from '../object/node.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { isUp, isWanted, type Task } from '../object/task.ts'
@@ -166,7 +166,9 @@ function deviationOf(subject: Subject, slot: TaskSlot): Deviation | undefined {
   const constraints = parseConstraints(task.spec.placement?.constraints ?? [])
   const mayStay =
     node.spec.availability !== 'drain' && (subject.isPartial || matchesNode(constraints, node))
-  return mayStay ? undefined : { text: `${shortName(task)} still has to leave ${nodeName(node)}` }
+  if (mayStay) return undefined
+  const cause = hasFault(node) ? ', whose container engine must first respond again' : ''
+  return { text: `${shortName(task)} still has to leave ${nodeName(node)}${cause}` }
 }
 
 function startingWords({ status, spec, restarts }: Task): string {

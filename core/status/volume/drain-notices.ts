@@ -7,7 +7,7 @@ import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { drainDestination } from '../../control/volume/moves.ts'
 import { type VolumeUse, volumeUses } from '../../control/volume/volume-uses.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
-import { type Node, nodeName } from '../../object/node.ts'
+import { type Node, nodeName, survivorsOf } from '../../object/node.ts'
 import { slotName, type Task } from '../../object/task.ts'
 import { describeVolume, pinLabel } from '../../object/volume/volume.ts'
 import { stackHomeOf } from '../../spec/project-home.ts'
@@ -37,7 +37,12 @@ export function drainWarnings(view: View, node: Node): readonly string[] {
   const others = soleDataOn(view, node).filter(
     ({ type, name }) => type === 'backups' || !described.includes(name),
   )
-  return [...describeSoleData(node, others), ...describeUnpinned(view, node)]
+  const delay = `The container engine of ${nodeName(node)} is not responding. Tasks that cannot move keep running, and stop when it responds again.`
+  return [
+    ...(survivorsOf(node).length > 0 ? [delay] : []),
+    ...describeSoleData(node, others),
+    ...describeUnpinned(view, node),
+  ]
 }
 
 function describeUnpinned(view: View, node: Node): readonly string[] {
@@ -71,9 +76,11 @@ export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
       const text = `${slot} stops, and ${data} cannot move while the disk of ${nodeName(node)} is read-only. Copy the files by hand before you reboot or repair that node.`
       return { text, slots: [slot], names, isStranded: true }
     }
+    const isOnSeveral = (view.get('volume', names[0] ?? '')?.places.length ?? 0) > 1
+    const from = isOnSeveral ? `--from ${shellWord(nodeName(node))} ` : ''
     const text =
       toNodeId === undefined
-        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${shellWord(names[0] ?? '')} NODE".`
+        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${from}${shellWord(names[0] ?? '')} NODE".`
         : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
     return { text, slots: [slot], names, isStranded: toNodeId === undefined }
   }

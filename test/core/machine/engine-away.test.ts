@@ -7,6 +7,7 @@ import type { ServiceSpec, TaskSpec } from '../../../core/object/service.ts'
 import { isUp } from '../../../core/object/task.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { countTasks } from '../../../core/status/task-counts.ts'
+import { drainWarnings } from '../../../core/status/volume/drain-notices.ts'
 import {
   create,
   open as openWorkers,
@@ -95,6 +96,9 @@ for (const [what, task, mode] of [
     cluster.submit({ type: 'node.update', id, version, spec: { ...spec, availability: 'drain' } })
     cluster.advance(120_000)
     t.strictSame([state(), ...traffic()], ['running', true, true])
+    const { view, nowMs } = cluster
+    t.match(drainWarnings(view, view.get('node', 'n2'))[0], /^The container engine of n2 is not/)
+    t.match(JSON.stringify(conditionsOf(view, { nowMs })), 'leave n2, whose container engine must')
     cluster.reportEngine('n2')
     cluster.advance(10_000)
     t.strictSame([state(), ...traffic()], ['shutdown', false, false])
