@@ -30,9 +30,10 @@ export function planNodes(
         `Several nodes have the host name ${name}, so they cannot be matched. Give each machine its own host name.`,
       )
     } else if (node === undefined && old.isReady) {
-      obstacles.push(
-        `The Swarm's node ${name} is not a ready node of Skep. Run "agent join" on that machine.`,
-      )
+      const remedy = cluster.nodes.some((each) => keyOf(each) === key)
+        ? 'Start its agent. If the machine is off, wait until Swarm shows it as down too.'
+        : 'Run "agent join" on that machine.'
+      obstacles.push(`The Swarm's node ${name} is not a ready node of Skep. ${remedy}`)
     }
     if (node === undefined) continue
     const labels = Object.entries(old.spec.labels).filter(

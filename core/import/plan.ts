@@ -13,13 +13,7 @@ import { startCommand, withoutStop, withStop } from '../spec/stopped.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { validateService } from '../spec/validate-service.ts'
 import { formatNames } from '../status/wording.ts'
-import {
-  check,
-  conflictText,
-  type Findings,
-  type ImportInput,
-  type PlanContext,
-} from './context.ts'
+import { check, type Findings, type ImportInput, type PlanContext } from './context.ts'
 import { type Candidate, checkData, exclusiveResources, findHomes } from './data.ts'
 import { type LabelStep, planNodes } from './nodes.ts'
 import { type ObjectSteps, planObjects } from './objects.ts'
@@ -137,8 +131,15 @@ function planService(
   else {
     const plain = (spec: ServiceSpec): ServiceSpec =>
       writtenSpec(withoutStop(spec), () => undefined)
-    if (!isSameService(plain(existing), plain(running)))
-      obstacles.push(conflictText('service', name))
+    const isSame = (a: ServiceSpec, b: ServiceSpec): boolean => isSameService(plain(a), plain(b))
+    if (!isSame(existing, running)) {
+      const what = isSame(withConstraints(existing, []), withConstraints(running, []))
+        ? 'needs other placement constraints, because its nodes or its constraints have changed'
+        : 'has other settings in Skep than in Swarm'
+      obstacles.push(
+        `The service ${name} ${what}. To replace it, run "agent service rm ${name}", which keeps its volumes, and import again.`,
+      )
+    }
   }
   if (included.includes(name))
     return { action: existing ? 'start' : 'create', spec: running, trial }

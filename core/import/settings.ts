@@ -48,7 +48,9 @@ export function checkSettings({ swarm, cluster, warnings }: PlanContext): void {
     )
     if (equal(value ?? initial, initial) || equal(value, own)) continue
     // An object is not shown, because the options of a log driver may contain a token.
-    const shown = typeof value === 'object' ? '' : `=${value}`
+    const isDuration = /(Period|Expiry)$/.test(path)
+    const shown =
+      typeof value === 'object' ? '' : `=${isDuration ? formatDuration(number(value)) : value}`
     warnings.push(`The Swarm's setting ${keys.at(-1)}${shown} is not imported. ${remedy(value)}`)
   }
 }

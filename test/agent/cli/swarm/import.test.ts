@@ -238,7 +238,7 @@ const refusals: readonly (readonly [string, Site, string, string[]?])[] = [
   [
     'another service of the same name',
     { swarm: { services: [db] }, skep: { services: [service('shop_db')] } },
-    'different service named shop_db',
+    'service shop_db has other settings in Skep',
   ],
   [
     'another config of the same name',
