@@ -40,6 +40,7 @@ services:
     environment: { POSTGRES_PASSWORD: honey }
     volumes: [data:/var/lib/postgresql/data]
     labels: { skep.backup.schedule: "0 3 * * *" }
+    deploy: { update_config: { ${monitor} } }
   migrate:
     <<: *application
     command: [pos, migrate]
