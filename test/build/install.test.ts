@@ -100,9 +100,11 @@ t.test('with --key, only a release that this key has signed is installed', { ski
   cpSync(join(served, 'signed/SHA256SUMS.sig'), join(served, 'altered/SHA256SUMS.sig'))
   // The lab's Debian has no SSH client, so this machine's program and libraries stand in for it.
   const bin = join(lab.directory, 'keygen')
-  const copy = `mkdir "$1"; p=$(command -v ssh-keygen); cp $p "$1"; cp $(ldd $p | grep -o '/.*libcrypto\\S*') "$1"`
-  execFileSync('sh', ['-ec', copy, 'sh', bin])
-  const prefix = `PATH=$PATH:${bin} LD_LIBRARY_PATH=${bin}`
+  const copy = `mkdir -p "$1"; p=$(command -v ssh-keygen); cp $p $(ldd $p | grep -o '/\\S*') "$1"`
+  execFileSync('sh', ['-ec', copy, 'sh', `${bin}/lib`])
+  const start = `#!/bin/sh\nL=${bin}/lib; exec $L/ld-linux* --library-path $L $L/ssh-keygen "$@"\n`
+  writeFileSync(`${bin}/ssh-keygen`, start, { mode: 0o755 })
+  const prefix = `PATH=$PATH:${bin}`
   for (const [words, code, stderr] of [
     [`--key ${other}.pub ${signed}`, 1, 'is not signed with the given key'],
     [`--key ${own}.pub ${altered}`, 1, 'is not signed with the given key'],
