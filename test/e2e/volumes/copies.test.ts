@@ -17,7 +17,13 @@ async function awaitRound(primary: number, copy: number): Promise<number> {
 
 async function awaitSetAside(place: number): Promise<string> {
   const pattern = new RegExp(`(db_diverged\\S+) on ${site.lab.host(place).name} was set aside`)
-  return (await site.awaitStatus(pattern))[1] ?? ''
+  const [, name = ''] = await site.awaitStatus(pattern)
+  // A node records the new volume before it moves the files, so that an interruption hides none of them.
+  await site.until(
+    `the files in ${name}`,
+    async () => (await site.inVolume(place, name, 'ls')) !== '',
+  )
+  return name
 }
 
 t.test('a copy follows its volume, and cannot be removed', async (t) => {
