@@ -273,7 +273,9 @@ t.test('a worker gets only the files that the state names', async (t) => {
 t.test('an absent manager reports the missing file until it has copied it', async (t) => {
   const { m1, m2, want, clock } = makeCluster(t, ['m1', 'm2'])
   m2.isDown = true
-  t.match((await m1.upload()).warnings, [/^Manager m2 does not have the file yet: the node is down/])
+  t.match((await m1.upload()).warnings, [
+    /^Manager m2 does not have the file yet: the node is down/,
+  ])
   Object.assign(m2, { isDown: false })
   m1.isDown = true
   want([file])
