@@ -3,7 +3,6 @@
 
 import { contain } from '../../core/base/bugs.ts'
 import type { NodeId } from '../../core/base/id.ts'
-import { isEarlyRun } from '../../core/control/restart.ts'
 import { imagePolicyOf } from '../../core/object/image-policy.ts'
 import type { ObjectKind } from '../../core/object/object.ts'
 import type { Service } from '../../core/object/service.ts'
@@ -120,6 +119,7 @@ export function createLeaderJobs(options: NodeOptions, parts: LeaderJobParts): L
     hasWork: () => held().length > 0,
     open: async (scope) => {
       const { SwarmWatch } = await import('./swarm-watch.ts')
+      const { isEarlyRun } = await import('../../core/control/restart.ts')
       return new SwarmWatch({
         ...scope,
         dockerSocket,
