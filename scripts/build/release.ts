@@ -112,7 +112,12 @@ async function addNpmPackage(commit: string, directory: string): Promise<void> {
   const commitFile = join(dist, 'commit')
   writeFileSync(commitFile, commit)
   try {
-    await must('npm', ['pack', root, '--silent', '--pack-destination', directory])
+    // npm keeps the modes of the clone's files, which depend on the builder's umask.
+    const script = `work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
+      npm pack "$1" --silent --pack-destination "$work"
+      tar -xzf "$work"/*.tgz -C "$work" && chmod -R u=rwX,go=rX "$work/package"
+      npm pack "$work/package" --silent --ignore-scripts --pack-destination "$2"`
+    await must('sh', ['-ec', script, 'sh', root, directory])
   } finally {
     rmSync(commitFile)
   }
