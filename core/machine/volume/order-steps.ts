@@ -160,10 +160,10 @@ function withUnrecordedWrites(
   order: GroupOrder,
   volumes: readonly LocalVolume[],
 ): readonly LocalVolume[] {
+  if (order.type === 'primary' || !order.isAhead) return volumes
   const record = volumes.find(
     (each) => isOf(order, each) && each.record?.state === 'writing',
   )?.record
-  if (order.type === 'primary' || !order.isAhead) return volumes
   return volumes.map((each) =>
     each.record || each.content !== 'filled' || each.isHostDirectory ? each : { ...each, record },
   )
