@@ -22,7 +22,7 @@ export const firstCommands: Readonly<Record<string, Readonly<Record<string, stri
     login: 'Store the password of a registry',
     key: 'Let a CI job or a colleague deploy',
   },
-  'See what is happening': {
+  'Monitor the cluster': {
     status: 'Show the problems of the cluster, and how to fix them',
     ps: 'List the containers of all services',
     top: 'Show the use of CPU, memory and disks',

@@ -140,7 +140,7 @@ export interface Store {
 export interface DirectStore extends Store {
   /** Gives a file another name, and replaces any file of that name. Throws `not-found`. */
   readonly move: (from: string, to: string) => Promise<void>
-  /** Asks a server for the size of its disk. S3 and some SFTP servers cannot tell. */
+  /** Asks a server for the size of its disk. S3 and some SFTP servers do not report it. */
   readonly measure?: () => Promise<DiskSize | undefined>
 }
 

@@ -77,7 +77,7 @@ function describeSecrets(view: View, task: Task): readonly string[] {
   )
 }
 
-/** Skep cannot tell which variables hold passwords. */
+/** Skep does not know which variables hold passwords. */
 function describeVariables(tasks: readonly Task[]): readonly string[] {
   const users = tasks.filter(({ spec }) => spec.container.env?.length)
   const names = [...new Set(users.map(({ serviceName }) => serviceName))].sort().join(', ')

@@ -49,7 +49,7 @@ export function wholeLayerWarnings(view: View, { steps }: StackPlan): readonly s
     if (step.type !== 'service' || step.before === undefined) return []
     const { spec } = step.wanted
     const [is, was] = [spec.task.container.image, step.before.spec.task.container.image]
-    // A digest that is only added or dropped is no sign of new layers.
+    // A digest that is only added or dropped does not mean that there are new layers.
     const isRepinned = is.startsWith(`${was}@`) || was.startsWith(`${is}@`)
     const isNew = step.hasNewImage || (is !== was && !isRepinned)
     return isNew && isOnEachNode(spec.labels) ? [step.wanted] : []

@@ -128,7 +128,7 @@ fetch() {
   [ $status = 0 ] || fail "Cannot copy $shown/$1 to ${2%/*}, so nothing was installed."
 }
 
-# The key comes from the user, because whoever can alter the release could also replace a key in it.
+# The key comes from the user, because an attacker who can alter the release could also replace a key in it.
 verify_signature() {
   has ssh-keygen || fail 'ssh-keygen is missing, so the signature cannot be verified. Install the client of OpenSSH 8.1 or later.'
   if [ -f "$key" ]; then cat -- "$key"; else printf '%s\n' "$key"; fi |

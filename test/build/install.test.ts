@@ -98,7 +98,7 @@ t.test('with --key, only a release that this key has signed is installed', { ski
   const altered = spoil('altered', files.deb, () => 'another file')
   writeChecksums(join(served, 'altered'))
   cpSync(join(served, 'signed/SHA256SUMS.sig'), join(served, 'altered/SHA256SUMS.sig'))
-  // The lab's Debian has no SSH client, so this machine's program and libraries stand in for it.
+  // The lab's Debian has no SSH client, so the test uses this machine's program and libraries.
   const bin = join(lab.directory, 'keygen')
   const copy = `mkdir -p "$1"; p=$(command -v ssh-keygen); cp $p $(ldd $p | grep -o '/\\S*') "$1"`
   execFileSync('sh', ['-ec', copy, 'sh', `${bin}/lib`])

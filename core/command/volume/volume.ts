@@ -261,7 +261,7 @@ function retireGroupsOf(
     const { primaryId, names, removedNames = [] } = group
     if (primaryId !== nodeId || !names.includes(name)) continue
     // A user who abandons lost data may not know of a copy on a node that is down. That copy may also be all that
-    // is left of data that was lost earlier, and the managers cannot tell, because an empty volume has no identity.
+    // is left of data that was lost earlier, and the managers cannot detect that, because an empty volume has no identity.
     const isKnown =
       !isVolumeLost(draft, nodeId, name) &&
       holdersOf(group).every((id) => draft.get('node', id)?.status.state === 'ready')

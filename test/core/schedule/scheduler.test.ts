@@ -88,16 +88,22 @@ t.test('tasks are spread evenly, taking existing tasks into account', async (t) 
   t.same(counts, [1, 1, 2])
 })
 
-t.test('a slot leaves a node at once if the engine could not execute its program', async (t) => {
-  const placeAfter = (error: string): string | undefined => {
-    const status = { state: 'failed', atMs: 0, message: '', error } as const
-    const failed = task('t1', { nodeId: asId<NodeId>('a'), status })
-    const restarts = withFailedNode({ count: 1, failures: 1 }, failed, { isStable: false })
-    return place([node('a'), node('b')], [task('t1', { restarts })])['t1']
-  }
-  t.equal(placeAfter('task: non-zero exit (1)'), 'a')
-  t.equal(placeAfter('task: non-zero exit (1): exec format error: the image is for linux/arm'), 'b')
-})
+t.test(
+  'a slot leaves a node immediately if the engine could not execute its program',
+  async (t) => {
+    const placeAfter = (error: string): string | undefined => {
+      const status = { state: 'failed', atMs: 0, message: '', error } as const
+      const failed = task('t1', { nodeId: asId<NodeId>('a'), status })
+      const restarts = withFailedNode({ count: 1, failures: 1 }, failed, { isStable: false })
+      return place([node('a'), node('b')], [task('t1', { restarts })])['t1']
+    }
+    t.equal(placeAfter('task: non-zero exit (1)'), 'a')
+    t.equal(
+      placeAfter('task: non-zero exit (1): exec format error: the image is for linux/arm'),
+      'b',
+    )
+  },
+)
 
 t.test('each filter excludes nodes and explains why', async (t) => {
   const rows: readonly {
