@@ -68,8 +68,8 @@ registerHooks({
 })
 
 const files = process.argv.slice(2)
-/** The time limit for each file. It includes loading the file, which is slow on a busy machine. */
-const timeoutMs = 300_000
+/** The time limit for each file. It only ends a file that hangs, and leaves half of the batch's time to the others. */
+const timeoutMs = 600_000
 root.setTimeout(0) // The runner enforces the time limit for the whole batch.
 for (const file of files) {
   void root.test(file, { timeout: timeoutMs }, async (test) => {

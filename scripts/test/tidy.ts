@@ -767,7 +767,7 @@ function checkLines(path: string, text: SourceText): string[] {
       const why = 'import test/support/fast-check.ts, which fixes the seed'
       report(/^import .* from 'fast-check'/.exec(text.lines[index] ?? ''), why)
     }
-    if (/^test\/(e2e|long)\//.test(path)) {
+    if (path.endsWith('.test.ts')) {
       const why = 'the runner limits the time of a file, and a lower limit fails on a slow machine'
       report(/\bt\.setTimeout\(|\{ timeout: \d[\d_]* \}(?!\))/.exec(code), why)
     }

@@ -10,8 +10,6 @@ import { hiddenWrites, Image } from '../../scripts/build/elf.ts'
 import { compareIcu } from './icu-comparison.ts'
 import { build, bytesMax, root } from './run-build.ts'
 
-t.setTimeout(600_000)
-
 /** Returns the reason why arm64 programs cannot be emulated here, or false if they can. */
 function reasonToSkip(): string | false {
   if (process.arch !== 'x64') return 'this machine is arm64, so dist/agent is tested natively'

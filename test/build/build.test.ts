@@ -11,9 +11,6 @@ import { Image, segmentTypes } from '../../scripts/build/elf.ts'
 import { nodeLibraries } from '../../scripts/build/node-libraries.ts'
 import { build, bytesMax, root } from './run-build.ts'
 
-// The build can take longer than tap's default limit of 30 seconds.
-t.setTimeout(600_000)
-
 t.test('dist/agent is one file of at most 100 MB that prints its version', async (t) => {
   const built = build(process.arch)
   t.equal(built.status, 0, built.output)

@@ -9,10 +9,9 @@ import { strippedNode } from '../../scripts/build/node-binary.ts'
 import { trimIcu } from '../../scripts/build/trim-icu.ts'
 import { compareIcu } from './icu-comparison.ts'
 
-t.setTimeout(600_000)
 const node = readFileSync(await strippedNode(process.arch))
 
-t.test('the trimmed data gives the results of an unmodified Node', { timeout: 600_000 }, (t) =>
+t.test('the trimmed data gives the results of an unmodified Node', (t) =>
   compareIcu(t, process.arch),
 )
 

@@ -54,7 +54,6 @@ let host: Host
 let served: string
 let url: string
 
-t.setTimeout(20 * 60_000)
 t.before(async () => {
   if (skip !== false) return
   lab = await openLab({ hosts: 3, root: await composeRoot() })

@@ -18,8 +18,6 @@ const root = join(import.meta.dirname, '../..')
 const timeoutMs = 10 * 60_000
 const skip = process.getuid?.() === 0 ? false : 'needs root to create lab hosts'
 
-t.setTimeout(20 * 60_000)
-
 let lab: Lab
 t.before(async () => {
   if (skip === false) lab = await openLab({ hosts: 3, root: await engineRoot('trixie') })

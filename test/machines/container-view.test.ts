@@ -13,8 +13,6 @@ import { startMachine } from '../support/machines/machine.ts'
 const isAsked = /\b(all|docker)\b/.test(process.env['MACHINES'] ?? '')
 const skip = machineSkipReason() ?? (isAsked ? false : 'part of "make machines"')
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 t.test('with cgroup v2, programs see the same on both runtimes', { skip }, async (t) => {
   const [agent, parts] = [await freshAgent(), await machineParts('docker')]
   const lab = await openLab({ hosts: 1 })

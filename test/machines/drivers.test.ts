@@ -54,8 +54,6 @@ volumes:
     driver_opts: { type: cifs, o: 'username=ann,password=se,,cret', device: //nas/share }
 `
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 await t.test(machineKinds.servers.about, { skip }, async (t) => {
   const note = startNotes(t)
   const agent = await freshAgent()

@@ -38,8 +38,6 @@ const programs = {
   arm64: '/usr/bin/agent',
 } as const
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 for (const name of otherInits) {
   const isAsked = asked.includes('all') || asked.includes(name)
   const skip = machineSkipReason() ?? (isAsked ? false : 'part of "make machines"')

@@ -29,8 +29,6 @@ const scripts = {
 /** The agent needs up to two of its checks to find a shortage. */
 const quietMs = 25_000
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 t.test(
   "containers cannot take the agent's reserve",
   { skip: skipReasonOf('debian') },

@@ -11,8 +11,6 @@ import { openSlowWorkerSetup, reportLateHeartbeats } from '../support/machines/s
 const isAsked = /\b(all|debian)\b/.test(process.env['MACHINES'] ?? '')
 const skip = machineSkipReason() ?? (isAsked ? false : 'part of "make machines"')
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 t.test(
   'a slow machine is not marked Down while it starts its first containers',
   { skip },

@@ -54,8 +54,6 @@ const sampler = `while sleep 1; do
   echo $available $agent $kills >>/root/samples
 done 2>/dev/null`
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t) => {
   const parts = withMemory(await machineParts('debian'), 256)
   const lab = await openLab({ hosts: 0 })

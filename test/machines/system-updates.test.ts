@@ -25,8 +25,6 @@ const runApt = `mkdir -p empty/DEBIAN
 const updateLibrary = `library=$(realpath /usr/lib/x86_64-linux-gnu/libstdc++.so.6)
   cp -p $library $library.new && mv $library.new $library`
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 await t.test('Debian 12 with needrestart', { skip: skipReasonOf('needrestart') }, async (t) => {
   const note = startNotes(t)
   const [agent, deb] = [await freshAgent(), await freshPackage('x64')]

@@ -110,8 +110,6 @@ const cuts: readonly Cut[] = [
   },
 ]
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 await t.test(machineKinds.debian.about, { skip: skipReasonOf('debian') }, async (t) => {
   const note = startNotes(t)
   const site = await openUpgradeSite(t, 'debian', tripwire)

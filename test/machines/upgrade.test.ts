@@ -25,8 +25,6 @@ const brokenFiles = [
   { fault: 'exit', what: 'exits', reason: /Rolled back: the new agent exited or was killed/ },
 ] as const
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 for (const name of ['debian', 'sysvinit', 'selinux', 'docker'] as const) {
   await t.test(machineKinds[name].about, { skip: skipReasonOf(name) }, async (t) => {
     const note = startNotes(t)

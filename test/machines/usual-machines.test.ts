@@ -56,8 +56,6 @@ sleep 1000000 & wait
 const firstRelease = '521d9f5'
 const skip = machineSkipReason() ?? (await releasedSkipReason(firstRelease)) ?? false
 
-t.setTimeout(0) // The test runner's time limit still applies.
-
 const wanted = known.filter((name) => asked.includes('all') || asked.includes(name))
 for (const name of wanted)
   await t.test(machineKinds[name].about, { skip }, (t) => testMachine(t, name))

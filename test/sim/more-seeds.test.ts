@@ -5,8 +5,6 @@ import { firstSeed, seeds } from '../support/seeds.ts'
 import { runFleet } from './fleet-faults.ts'
 import { shortSeedCount, simulateSeeds } from './simulate-seeds.ts'
 
-t.setTimeout(0) // The runner limits the time of the file.
-
 t.test('simulated clusters with further seeds stay safe, converge and serve requests', async (t) =>
   simulateSeeds(t, seeds(115, shortSeedCount)),
 )

@@ -7,8 +7,6 @@ import { runManagers } from './managers.ts'
 import { runSeed } from './run.ts'
 import { shortSeedCount, simulateSeeds } from './simulate-seeds.ts'
 
-t.setTimeout(0) // The runner limits the time of the file.
-
 t.test('simulated clusters under faults stay safe, converge and serve requests', async (t) =>
   simulateSeeds(t, seeds(shortSeedCount)),
 )

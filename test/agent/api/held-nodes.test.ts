@@ -5,8 +5,6 @@ import { only, Shops, shop } from '../../core/stack/support/shops.ts'
 import { run } from '../cli/support/memory-io.ts'
 import { startCluster } from './api.ts'
 
-t.setTimeout(300_000)
-
 const { view } = new Shops().settle(shop(1)).settle(shop(2), { only }).cluster
 const api = await startCluster()
 t.teardown(api.close)

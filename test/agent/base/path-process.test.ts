@@ -10,7 +10,6 @@ import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { waitFor } from '../../support/wait.ts'
 
-t.setTimeout(300_000)
 const [hung, healthy] = [scratchDirectory(t), scratchDirectory(t)]
 execFileSync('mkfifo', [`${hung}/fifo`])
 

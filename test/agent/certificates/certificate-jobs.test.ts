@@ -27,8 +27,6 @@ import {
   startSmallAuthority,
 } from '../../support/web/small-authority.ts'
 
-t.setTimeout(300_000)
-
 const name = 'shop.example'
 
 /**

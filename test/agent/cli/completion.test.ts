@@ -10,9 +10,6 @@ import { waitFor } from '../../support/wait.ts'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
-// Shells take seconds to start on a busy machine.
-t.setTimeout(120_000)
-
 const server = await startApiServer({
   'GET /services': () => ({
     body: ['web', 'worker', 'db'].map((Name) => ({

@@ -10,9 +10,6 @@ import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { startApiServer } from './support/api-server.ts'
 import { run } from './support/memory-io.ts'
 
-// The remote agent runs from source, which takes seconds to start on a busy machine.
-t.setTimeout(120_000)
-
 const skip = !hasSsh && 'no ssh or sshd here'
 const far = hasSsh ? prepareSsh(t).url : ''
 

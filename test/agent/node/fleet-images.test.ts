@@ -7,8 +7,6 @@ import { only, Shops, shop } from '../../core/stack/support/shops.ts'
 import { inPieces, makeStore, savedImage } from '../../support/images/image-store.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
-t.setTimeout(300_000)
-
 t.test('only a forced removal deletes a build that a fleet deploys', async (t) => {
   const { store } = await makeStore(t)
   const names = ['held:1', 'pilot:1', 'unused:1']

@@ -14,8 +14,6 @@ import { manualClock } from '../../support/memory-net.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { testAuthority, testServer } from '../../support/web/certificates.ts'
 
-t.setTimeout(120_000)
-
 const message: AlertMessage = {
   id: 'c-1',
   state: 'begun',

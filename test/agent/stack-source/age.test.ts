@@ -9,8 +9,6 @@ import { limits } from '../../../core/base/limits.ts'
 import { learnLevel, startCluster } from '../api/api.ts'
 import { run } from '../cli/support/memory-io.ts'
 
-t.setTimeout(600_000)
-
 const { signal } = new AbortController()
 const seed = new Uint8Array(32).fill(7)
 const shop = identityOf(seed, 'shop')

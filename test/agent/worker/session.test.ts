@@ -19,7 +19,6 @@ import { makeClusterKeys, nodeIdOf } from '../../support/cluster-keys.ts'
 import { waitFor } from '../../support/wait.ts'
 import { description } from './description.ts'
 
-t.setTimeout(60_000)
 const timeoutMs = 10_000
 const epoch = { counter: 1, id: 'e', parent: undefined }
 

@@ -306,41 +306,37 @@ function doOne(story: Story, round: number): void {
   }
 }
 
-t.test(
-  'no address is assigned twice across many leader changes',
-  { timeout: 300_000 },
-  async (t) => {
-    const story = new Story()
-    for (const id of workers) {
-      story.submit({
-        type: 'node.join',
-        id: asId<NodeId>(id),
-        role: 'worker',
-        keys: { worker: new Uint8Array(32) },
-        address: '192.168.0.9',
-        availability: 'active',
-      })
-      story.reopen(id)
-    }
-    for (const [name, subnet] of [
-      ['wide', undefined],
-      ['narrow', '10.77.0.0/25'],
-      ['tiny', '10.78.0.0/28'],
-    ] as const) {
-      const answer = story.submit({ type: 'network.create', spec: networkSpec(name, subnet) })
-      if (answer instanceof CodedError) throw answer
-      story.networks.push(asId<NetworkId>(answer.id))
-    }
-    for (let round = 0; round < 320; round++) {
-      doOne(story, round)
-      story.work(10)
-      story.check()
-      story.pass(200)
-      story.work()
-      story.check()
-    }
-    t.comment(`${story.given.size} addresses assigned, ${story.leaders} leaders`)
-    t.ok(story.given.size > 2_000, `${story.given.size} addresses`)
-    t.ok(story.leaders > 5, `${story.leaders} leader changes`)
-  },
-)
+t.test('no address is assigned twice across many leader changes', async (t) => {
+  const story = new Story()
+  for (const id of workers) {
+    story.submit({
+      type: 'node.join',
+      id: asId<NodeId>(id),
+      role: 'worker',
+      keys: { worker: new Uint8Array(32) },
+      address: '192.168.0.9',
+      availability: 'active',
+    })
+    story.reopen(id)
+  }
+  for (const [name, subnet] of [
+    ['wide', undefined],
+    ['narrow', '10.77.0.0/25'],
+    ['tiny', '10.78.0.0/28'],
+  ] as const) {
+    const answer = story.submit({ type: 'network.create', spec: networkSpec(name, subnet) })
+    if (answer instanceof CodedError) throw answer
+    story.networks.push(asId<NetworkId>(answer.id))
+  }
+  for (let round = 0; round < 320; round++) {
+    doOne(story, round)
+    story.work(10)
+    story.check()
+    story.pass(200)
+    story.work()
+    story.check()
+  }
+  t.comment(`${story.given.size} addresses assigned, ${story.leaders} leaders`)
+  t.ok(story.given.size > 2_000, `${story.given.size} addresses`)
+  t.ok(story.leaders > 5, `${story.leaders} leader changes`)
+})

@@ -7,8 +7,6 @@ import t from 'tap'
 import { boxFaults, PilotStory } from '../../sim/fleet-pilots.ts'
 import { seeds } from '../../support/seeds.ts'
 
-t.setTimeout(600_000)
-
 t.test('every box runs only its own version, whatever interrupts a step', async (t) => {
   for (const seed of seeds(Number(process.env['SEEDS'] ?? 3))) {
     t.doesNotThrow(() => {

@@ -8,8 +8,6 @@ import { chance, pick } from '../../support/fuzz/corrupt.ts'
 import { seeds } from '../../support/seeds.ts'
 import { everywhere, Fleet, release } from './support/fleet.ts'
 
-t.setTimeout(600_000)
-
 /** The job has the restart policy of a Compose service without the key `restart`. */
 function project(version: number, dbVersion: number, images = {}) {
   const { job, web } = release(version, images)

@@ -13,8 +13,6 @@ import {
   withUpdate,
 } from './support/shops.ts'
 
-t.setTimeout(300_000)
-
 const guarded = { isGuarded: true, timeoutMs: 600_000 }
 /** A release without a new migration. */
 const patch = (version: number, images = {}) => shop(version, { schema: 1, ...images })

@@ -13,8 +13,6 @@ import { everywhere, Fleet, release } from './support/fleet.ts'
 import { outcomeOf } from './support/outcome.ts'
 import { Shops, shopWithDatabase } from './support/shops.ts'
 
-t.setTimeout(600_000)
-
 for (const awaySeconds of [0, 30]) {
   t.test(
     `a node that left ${awaySeconds} s before a deployment migrates first, like a new one`,

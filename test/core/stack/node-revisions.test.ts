@@ -4,8 +4,6 @@ import t from 'tap'
 import { everywhere } from './support/fleet.ts'
 import { onEachNode, only, Shops, shop } from './support/shops.ts'
 
-t.setTimeout(300_000)
-
 const revisions = ({ fleet }: Shops): string =>
   fleet.Nodes.map(({ Revision }) => Revision).join(' ')
 

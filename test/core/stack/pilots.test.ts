@@ -7,8 +7,6 @@ import { requireHistory } from '../../../core/stack/proposal.ts'
 import { everywhere, release } from './support/fleet.ts'
 import { onEachNode, only, Shops, shop, shopWithDatabase, withLabels } from './support/shops.ts'
 
-t.setTimeout(300_000)
-
 function piloted(project = shop): Shops {
   const fleet = new Shops().settle(project(1)).settle(project(2), { only })
   fleet.takeStarts()

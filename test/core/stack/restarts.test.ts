@@ -11,8 +11,6 @@ import { many } from './support/outcome.ts'
 import { onEachNode, only, Shops, withLabels } from './support/shops.ts'
 import { type Entry, type Services, specOf } from './support/site.ts'
 
-t.setTimeout(300_000)
-
 function after(dependency: string, entry: Entry = { image: 'good:0_1' }): Entry {
   const name = `shop_${dependency.split(':')[0]}`
   return withLabels(entry, { 'skep.depends-on': `shop_${dependency}`, [restartAfterLabel]: name })

@@ -12,8 +12,6 @@ import { withEnv } from '../stack/support/labelled-fleet.ts'
 import { only, Shops, shop } from '../stack/support/shops.ts'
 import { manager, viewOf, worker } from './objects.ts'
 
-t.setTimeout(300_000)
-
 function open(names?: string) {
   const [fleet, inbox] = [new Shops(names).settle(shop(1)), new Inbox()]
   const { cluster } = fleet

@@ -11,8 +11,6 @@ const root = join(import.meta.dirname, '../../..')
 const program = join(root, 'test/support/programs/node-internals.program.ts')
 const timeoutMs = 60_000
 
-t.setTimeout(2 * timeoutMs)
-
 /** Runs the checks after `preload`, which is JavaScript that can simulate another Node. */
 function check(preload = ''): ReturnType<typeof run> {
   const url = `data:text/javascript,${encodeURIComponent(preload)}`

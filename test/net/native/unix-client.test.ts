@@ -7,8 +7,6 @@ import { run } from '../../../scripts/process.ts'
 const clientTests = join(import.meta.dirname, '../../agent/cli/client/unix-http.test.ts')
 const timeoutMs = 60_000
 
-t.setTimeout(3 * timeoutMs)
-
 const otherNodes = {
   'process.binding is absent': 'delete process.binding',
   'a binding is no longer exposed': 'process.binding = (name) => { throw new Error(name) }',

@@ -21,7 +21,7 @@ t.test('the text that each mutant replaces occurs exactly once in its file', asy
   t.same(outdated, [])
 })
 
-t.test('the simulator and the scenarios run in the copy of the tree', { timeout: 0 }, async (t) => {
+t.test('the simulator and the scenarios run in the copy of the tree', async (t) => {
   const args = ['scripts/test/mutants/raft.ts', '--only', 'commit-old-term', '--seeds', '1']
   const ended = await run(process.execPath, args, { timeoutMs: 300_000, cwd: root })
   t.match(ended, { code: 0, stdout: /1 of 1 bugs killed \(1 by a scenario\)/ })
@@ -48,7 +48,7 @@ t.test('each operand is removed, and each decision is forced both ways', async (
   )
 })
 
-t.test('a mutant survives unless a test notices it', { timeout: 0 }, async (t) => {
+t.test('a mutant survives unless a test notices it', async (t) => {
   const subject = {
     sources: ['test/scripts/test/mutated/sign.ts'],
     tests: ['test/scripts/test/mutated'],

@@ -11,7 +11,6 @@ import { type Ended, openCheckout, write } from './scratch-checkout.ts'
 
 const root = join(import.meta.dirname, '../../..')
 const timeoutMs = 120_000
-t.setTimeout(300_000)
 
 /** The bodies of test files. `isFirst` is true when the file runs for the first time. */
 const passing = "t.pass('it passes')"

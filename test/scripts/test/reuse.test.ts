@@ -7,7 +7,6 @@ import { openCheckout } from './scratch-checkout.ts'
 const passing = "t.pass('it passes')"
 const plain = ['scripts/test/test.ts', 'unit']
 const reusing = [...plain, '--reuse']
-t.setTimeout(300_000)
 
 t.test('a changed import, fixture, setting or executable causes a new run', async (t) => {
   const checkout = openCheckout(t)

@@ -5,7 +5,6 @@ import t, { type Test } from 'tap'
 import { type Ended, openCheckout } from './scratch-checkout.ts'
 
 const soak = 'scripts/test/soak.ts'
-t.setTimeout(300_000)
 
 /** Returns a checkout whose list consists of programs with these bodies. */
 function openList(t: Test, bodies: readonly string[]) {

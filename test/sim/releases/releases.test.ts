@@ -7,8 +7,6 @@ import { drawPlan } from './draw.ts'
 import { play } from './play.ts'
 import { regressions } from './regressions.ts'
 
-t.setTimeout(0) // The runner limits the time of the file.
-
 t.test('generated stories keep the rules', async (t) => {
   for (const seed of seeds(100))
     t.same(

@@ -17,7 +17,6 @@ import { type Json, learnLevel, startCluster, type TestApi } from '../api.ts'
 import { startUpstream, type Upstream } from '../upstream.ts'
 
 const timeoutMs = 60_000
-t.setTimeout(4 * timeoutMs)
 
 const imageId = `sha256:${'a'.repeat(64)}`
 const deploy: Rights = { role: 'deploy', stack: 'shop' }

@@ -7,8 +7,6 @@ import { only, Shops, shop } from '../../../core/stack/support/shops.ts'
 import { learnLevel, startCluster } from '../../api/api.ts'
 import { run } from '../support/memory-io.ts'
 
-t.setTimeout(300_000)
-
 const api = await startCluster()
 t.teardown(api.close)
 await learnLevel(api, 5)

@@ -9,7 +9,6 @@ import { allCommands } from '../../../../scripts/build/man-pages.ts'
 import { idsOf, openNamedCluster } from '../../api/named-cluster.ts'
 import { memoryIo } from '../support/memory-io.ts'
 
-t.setTimeout(300_000)
 const { api, create, standalone, taskOf } = await openNamedCluster(t)
 const files = {
   'compose.yaml': 'name: blog\nservices: {db: {}, idle: {}, absent: {}, tool_db: {}}',

@@ -18,8 +18,6 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { learnLevel, startCluster } from '../../api/api.ts'
 
-t.setTimeout(300_000)
-
 const context = {
   settings: { proxies: {} },
   clock: systemClock,

@@ -15,8 +15,6 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 import { learnLevel, startCluster } from '../../api/api.ts'
 import { run } from '../../cli/support/memory-io.ts'
 
-t.setTimeout(300_000)
-
 const context = {
   settings: { proxies: {} },
   clock: systemClock,

@@ -5,8 +5,6 @@ import t from 'tap'
 import { inspectDestination } from '../../../../agent/volume/backups/destination.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
-t.setTimeout(300_000)
-
 t.test('a restore warns of a long stop if the root has very many entries', async (t) => {
   const root = scratchDirectory(t)
   const access = {

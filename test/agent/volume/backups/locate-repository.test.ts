@@ -20,7 +20,6 @@ const parents = {
 
 for (const [kind, parent] of Object.entries(parents)) {
   t.test(`${kind}: only a new repository inside a repository is renamed`, async (t) => {
-    t.setTimeout(300_000)
     const store = openStore(targetAt(parent, s3Credentials), 'site')
     t.teardown(() => store.close())
     const locate = (name: string) =>

@@ -18,12 +18,10 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { cheapenKeys } from '../restic/cheap-key.ts'
 
-t.setTimeout(300_000)
 // The last case only waits, for five seconds, and does so while the others run.
 t.jobs = 6
 
 function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
-  t.setTimeout(300_000)
   const root = scratchDirectory(t)
   for (const each of ['target', 'volume']) mkdirSync(`${root}/${each}`)
   writeFileSync(

@@ -13,7 +13,6 @@ import { movePaths } from '../../../../agent/volume/files/tree-transfer.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
-t.setTimeout(300_000)
 const { signal } = new AbortController()
 const identity = { id: 'data', epoch: 2, nodeId: 'n'.repeat(25) }
 const common = { identify: async () => identity, isIntact: true, tasks: [], signal }
@@ -144,7 +143,6 @@ for (const [kind, paths, after] of [
   ['single paths', ['both', 'new'], [{ ...newFiles, old: 'old' }, { both: 'old' }]],
 ] as const) {
   t.test(`an undo of ${kind} loses no file, whichever step crashes or is refused`, async (t) => {
-    t.setTimeout(300_000)
     const outcomes = new Set<boolean>()
     for (let crashAt = -1, isDone = false; !isDone; crashAt++) {
       const { volume, reserved, start, all } = setUp(t)

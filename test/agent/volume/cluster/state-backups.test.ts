@@ -12,8 +12,6 @@ import { linesOf } from '../../../core/status/objects.ts'
 import { targetAt } from '../../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
-t.setTimeout(300_000)
-
 const settings = {
   schedule: '*/20 * * * *',
   targetName: 'backup',
@@ -22,7 +20,6 @@ const settings = {
 }
 
 function start(t: Test) {
-  t.setTimeout(300_000)
   const path = `${scratchDirectory(t)}/disk`
   const small = open()
   const createSecret = (name: string, text: string) =>

@@ -8,8 +8,6 @@ import { scanTree } from '../../../../agent/volume/files/tree-reader.ts'
 import { run } from '../../../../scripts/process.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
-t.setTimeout(120_000)
-
 t.test(
   'a scratch overflows into an unnamed file, and leaves the reserve of the disk',
   async (t) => {

@@ -11,8 +11,6 @@ import {
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { describeTree, fillTree } from '../restic/support.ts'
 
-t.setTimeout(120_000)
-
 t.test('a copy keeps names, modes, times, links and holes', async (t) => {
   const [from, to] = [scratchDirectory(t), scratchDirectory(t)]
   fillTree(from, randomBytes)

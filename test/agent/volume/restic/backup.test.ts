@@ -18,9 +18,6 @@ import {
   writeAt,
 } from './support.ts'
 
-// Each opening of a repository runs scrypt, which is slow on a loaded machine.
-t.setTimeout(300_000)
-
 const mebibyte = 1024 * 1024
 
 t.test('a restore reproduces names, modes, times, links and holes', async (t) => {

@@ -11,8 +11,6 @@ import { Packs } from '../../../../agent/volume/restic/packs.ts'
 import { openRepository } from '../../../../agent/volume/restic/repository.ts'
 import { describeTree, openQuickSite } from './support.ts'
 
-t.setTimeout(300_000)
-
 const idAt = (at: number) => idOf(Buffer.from(String(at)))
 const blobAt = (at: number) => ({ id: idAt(at), type: 'data', offset: at, length: 40 }) as const
 

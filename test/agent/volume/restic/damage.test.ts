@@ -11,8 +11,6 @@ import { openRepository, writeJsonFile } from '../../../../agent/volume/restic/r
 import { CodedError } from '../../../../core/base/error.ts'
 import { describeTree, openQuickSite, writeAt } from './support.ts'
 
-t.setTimeout(300_000)
-
 /** The clock is ahead, so that the next backup takes the unchanged file from its parent. */
 async function oneBackup(t: Test, sizeBytes: number) {
   const site = openQuickSite(t)

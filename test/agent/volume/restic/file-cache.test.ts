@@ -10,10 +10,7 @@ import { expiredOf } from '../../../../core/object/volume/retention.ts'
 import { addSnapshots, serveHistory } from './long-history.ts'
 import { describeTree, keepNothing, openQuickSite, origin, writeAt } from './support.ts'
 
-t.setTimeout(300_000)
-
 async function openHistory(t: Test, count: number) {
-  t.setTimeout(300_000)
   const site = openQuickSite(t)
   fs.writeFileSync(`${site.directory}/file`, 'data')
   await site.backUp()

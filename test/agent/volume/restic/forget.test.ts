@@ -13,8 +13,6 @@ import {
   writeAt,
 } from './support.ts'
 
-t.setTimeout(300_000)
-
 const keep = { ...keepNothing, last: 1 }
 
 /** Makes two backups. The second needs a quarter of the first one's pack. */

@@ -11,8 +11,6 @@ import {
   writeAt,
 } from './support.ts'
 
-t.setTimeout(300_000)
-
 t.test('no job keeps the entries of a volume in its heap', async (t) => {
   const site = openQuickSite(t)
   await site.backUp()

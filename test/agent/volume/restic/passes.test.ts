@@ -14,8 +14,6 @@ import { waitFor } from '../../../support/wait.ts'
 import { backUpWhileEditing, editRounds } from './edits.ts'
 import { describeTree, openQuickSite, origin } from './support.ts'
 
-t.setTimeout(300_000)
-
 t.test('a snapshot holds the state of its last pause, whatever changed before', async (t) => {
   const site = openQuickSite(t)
   const property = fc.asyncProperty(editRounds, editRounds, async (...backups) => {

@@ -13,9 +13,6 @@ import { dayMs, minuteMs } from '../../../../core/base/time.ts'
 import { nextStamp } from '../../../../core/object/volume/retention.ts'
 import { describeTree, openSite, origin, writeAt } from './support.ts'
 
-// Each opening of a repository runs scrypt, which is slow on a loaded machine.
-t.setTimeout(300_000)
-
 t.test('a wrong password or a lost configuration never starts a new repository', async (t) => {
   const site = openSite(t)
   await site.backUp()

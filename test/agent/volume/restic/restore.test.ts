@@ -6,7 +6,6 @@ import t from 'tap'
 import { dump, listEntries, restore } from '../../../../agent/volume/restic/restore.ts'
 import { describeTree, openQuickSite } from './support.ts'
 
-t.setTimeout(120_000)
 const site = openQuickSite(t)
 const { directory } = site
 for (const each of ['many', 'größe/deep']) fs.mkdirSync(`${directory}/${each}`, { recursive: true })

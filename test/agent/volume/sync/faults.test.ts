@@ -19,8 +19,6 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 import { connect, finish, jobOf, makePair, type Pair, runRound } from './pair.ts'
 import { describeTrees } from './trees.ts'
 
-t.setTimeout(120_000)
-
 const block = 16_384
 const fileBytes = 4_000_000
 

@@ -8,8 +8,6 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 import { makePair, runRound } from './pair.ts'
 import { describeTrees } from './trees.ts'
 
-t.setTimeout(120_000)
-
 t.test('the pieces equal the whole value, whatever the paths contain', async (t) => {
   const header = { roundId: 'r', cipher: 'aes-256-gcm', key: '00', tagsBytes: 16 } as const
   const parts = ['}]', '}],[', ',{', ',{"type":"', '\\', '\xff\xe9', ']],[[', ',"volumes":[[']

@@ -20,7 +20,6 @@ import { finish, makePair, runRound } from './pair.ts'
 import { changeTree, describeTrees } from './trees.ts'
 
 const seedCount = Number(process.env['SEEDS'] ?? 4)
-t.setTimeout(seedCount * 60_000)
 
 const { apply } = Copy.prototype
 const { locate } = TreeCursor.prototype

@@ -11,8 +11,6 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 import { makePair, runThreads } from './pair.ts'
 import { changeTree, describeTrees } from './trees.ts'
 
-t.setTimeout(120_000)
-
 const { signal } = new AbortController()
 
 t.test(

@@ -19,7 +19,6 @@ import { startApiServer } from '../../cli/support/api-server.ts'
 import { run } from '../../cli/support/memory-io.ts'
 import { runningUi } from './running-ui.ts'
 
-t.setTimeout(600_000)
 const timeoutMs = 120_000
 const hourMs = 3_600_000
 

@@ -3,8 +3,6 @@
 import t from 'tap'
 import { fuzzHeads } from '../../../support/web/web-fuzz.ts'
 
-t.setTimeout(300_000)
-
 t.test(
   "Node's parser agrees with ours on accepted requests and on the requests that we write",
   async (t) => {
