@@ -85,7 +85,7 @@ for (const runtime of ['built-in', 'docker']) {
         const query = { count: 10, ackmode: 'ack_requeue_true', encoding: 'auto' }
         const answer = await call('POST', `queues/%2F/${type}/get`, query)
         const found = answer.match(/(?<="payload":")[^"]+/g)
-        t.same(found?.toSorted(), sent.toSorted(), `the ${type} queue after ${payload}`)
+        t.same(found?.toSorted(), sent.toSorted(), `the ${type} queue after ${payload}`, { answer })
       }
     }
 
@@ -103,6 +103,12 @@ for (const runtime of ['built-in', 'docker']) {
     const hostname = await agent.mustCli('exec', client, 'hostname')
     t.match(await daemon.json({ path: `/containers/${hostname}/json` }), { Id: client })
 
+    // RabbitMQ stores the name of a new quorum queue some seconds after it has confirmed the declaration. If it is killed
+    // before that, the queue never gets a leader again (https://github.com/rabbitmq/rabbitmq-server/issues/15725).
+    const findName = 'grep -q %2F_quorum /var/lib/rabbitmq/mnesia/*/quorum/*/names.dets'
+    await until('the stored name of the quorum queue', async () => {
+      return (await agent.cli('exec', queue, 'sh', '-c', findName)).code === 0
+    })
     await agent.cli('exec', queue, 'sh', '-c', 'kill -KILL $(pidof beam.smp)')
     await awaitContainer('queue', queue)
     await checkAfter('a crash')
