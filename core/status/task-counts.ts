@@ -8,7 +8,7 @@ import { isOnEachNode } from '../object/node-scope.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { slotKey, type Task } from '../object/task.ts'
-import { isPeriodic } from '../schedule/restart-policy.ts'
+import { isPeriodic, restingUntilMs } from '../schedule/restart-policy.ts'
 import type { ServiceCounts } from '../store/query.ts'
 import type { View } from '../store/view.ts'
 
@@ -71,15 +71,19 @@ function isOwed(view: View, service: Service, nodeId: Task['nodeId']): boolean {
 function countFinishedSlots(view: View, { id, spec }: Service): number {
   const { condition = 'any', delayNs } = spec.task.restart ?? {}
   if (condition === 'any' && !isPeriodic(delayNs)) return 0
+  const rests = (task: Task): boolean =>
+    task.desiredState === 'ready' && restingUntilMs(task) !== undefined
   const tasks = view
     .tasksOfService(id)
     .filter(
-      ({ desiredState }) =>
-        desiredState !== 'remove' && (condition !== 'any' || desiredState !== 'ready'),
+      (task) =>
+        task.desiredState !== 'remove' &&
+        (condition !== 'any' || task.desiredState !== 'ready' || rests(task)),
     )
   const byAge = tasks.toSorted((a, b) => a.createdAtMs - b.createdAtMs)
   const latest = new Map(byAge.map((task) => [slotKey(task), task]))
-  return [...latest.values()].filter(({ status }) => status.state === 'complete').length
+  return [...latest.values()].filter((task) => task.status.state === 'complete' || rests(task))
+    .length
 }
 
 /** Counts the nodes whose only task waits, for example for a migration or for its restart. */

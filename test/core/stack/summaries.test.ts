@@ -3,6 +3,7 @@
 import t from 'tap'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { countTasks } from '../../../core/status/task-counts.ts'
+import { setNode } from '../machine/support/one-service.ts'
 import { withEnv } from './support/labelled-fleet.ts'
 import { only, Shops, shop } from './support/shops.ts'
 import { Site } from './support/site.ts'
@@ -17,6 +18,14 @@ t.test('a nightly service counts as completed only after a successful run', asyn
     const site = new Site().settle({ web: { image, task } })
     t.same(countTasks(site.cluster.view, site.service('web')), counts, image)
   }
+})
+
+t.test('a nightly service still counts as completed after a drain of its node', async (t) => {
+  const task = { restart: { condition: 'any', delayNs: 86_400e9 } }
+  const site = new Site().settle({ web: { image: 'done:1000', task } })
+  const [run] = site.cluster.view.tasksOfService(site.service('web').id)
+  setNode(site.cluster, run.nodeId, 'drain')
+  t.equal(countTasks(site.run(30).cluster.view, site.service('web')).completed, 1)
 })
 
 t.test('a box outside a pilot is held, even during its earlier migration', async (t) => {
