@@ -32,6 +32,16 @@ export function placeOn(
   return volume && placesByNode(volume).get(nodeId)
 }
 
+/** Returns the value that selects the node's volume in a command, if several nodes have a volume of this name. */
+export function selectorOf(view: View, nodeId: NodeId, name: string): string | undefined {
+  if ((view.get('volume', name)?.places.length ?? 0) <= 1) return undefined
+  // A node may have a `backupName` because its host name is ambiguous.
+  const hostname = nameOfNode(view, nodeId)
+  const isAmbiguous =
+    view.get('node', nodeId)?.backupName !== undefined || view.nodesNamed(hostname).length > 1
+  return isAmbiguous ? nodeId : hostname
+}
+
 /** Reports whether the node has a copy of the volume, which includes a copy that it must delete. */
 export function holdsCopy(view: View, nodeId: NodeId, name: string): boolean {
   return view

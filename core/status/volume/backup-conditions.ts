@@ -12,7 +12,7 @@ import { type BackupVerdict, backupFaults, judgeBackup } from '../../schedule/us
 import { isStopped } from '../../spec/stopped.ts'
 import { checkTarget } from '../../store/backup-targets.ts'
 import type { View } from '../../store/view.ts'
-import { endedBackupsOf, groupOn, nameOfNode } from '../../store/volume-groups.ts'
+import { endedBackupsOf, groupOn, nameOfNode, selectorOf } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { graceMsMin, missedRunMs } from '../schedule-conditions.ts'
 import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
@@ -78,7 +78,7 @@ export function findBackupConditions(
       const outcomes = isTestNewer ? [backup, verify] : [backup]
       return findRepositoryConditions({
         name,
-        node: selectorOf(view, group, name),
+        node: selectorOf(view, group.primaryId, name),
         isDump: policy.command !== undefined,
         survey,
         warnings: [...new Set(outcomes.flatMap((each) => each?.warnings ?? []))],
@@ -109,7 +109,7 @@ function damagedBackups(
       isUrgent: false,
       follows: [],
       help: damageHelp,
-      command: volumeCommand('backups', name, selectorOf(view, { primaryId }, name)),
+      command: volumeCommand('backups', name, selectorOf(view, primaryId, name)),
       routine,
       causeIds: nodeCauses(nodeId),
     }
@@ -137,22 +137,6 @@ function describeLast(noun: string, atMs: number | undefined, { nowMs }: StatusC
   return atMs === undefined
     ? `No ${noun} has succeeded yet.`
     : `The last successful ${noun} was ${formatAge(nowMs - atMs)} ago.`
-}
-
-/** Returns the value for --node, if several nodes have a volume of this name. */
-function selectorOf(
-  view: View,
-  { primaryId }: Pick<VolumeGroup, 'primaryId'>,
-  name: string,
-): string | undefined {
-  const isOnSeveral = (view.get('volume', name)?.places.length ?? 0) > 1
-  if (!isOnSeveral) return undefined
-  const node = view.get('node', primaryId)
-  // A node may have a `backupName` because its host name is ambiguous.
-  const hostname = nameOfNode(view, primaryId)
-  return node?.backupName !== undefined || view.nodesNamed(hostname).length > 1
-    ? primaryId
-    : hostname
 }
 
 function unusableTarget(
@@ -197,7 +181,7 @@ function uselessBackup(
     service?.updatedAtMs ?? 0,
     group.lastMove?.atMs ?? 0,
   )
-  const command = volumeCommand('backup', name, selectorOf(view, group, name))
+  const command = volumeCommand('backup', name, selectorOf(view, group.primaryId, name))
   // After the user's own command, the volume waits for its schedule like a new volume.
   const isNote = type === 'new-data' || type === 'deleted' || isSuspended
   return {
@@ -249,11 +233,11 @@ function failedJob(
     : isDamaged
       ? {
           help: damageHelp,
-          command: volumeCommand('backups', name, selectorOf(view, group, name)),
+          command: volumeCommand('backups', name, selectorOf(view, group.primaryId, name)),
         }
       : {
           help: 'Correct the cause, and then try again:',
-          command: volumeCommand(job.command, name, selectorOf(view, group, name)),
+          command: volumeCommand(job.command, name, selectorOf(view, group.primaryId, name)),
         }
   return {
     id: `volume-backup:${job.key}:${group.primaryId}:${name}`,

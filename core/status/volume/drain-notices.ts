@@ -13,7 +13,7 @@ import { describeVolume, pinLabel } from '../../object/volume/volume.ts'
 import { stackHomeOf } from '../../spec/project-home.ts'
 import { unpinnedPaths } from '../../spec/writers.ts'
 import type { View } from '../../store/view.ts'
-import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
+import { groupOn, nameOfNode, selectorOf } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
 import { describeSoleData, soleDataOn } from './sole-data.ts'
 
@@ -76,8 +76,8 @@ export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
       const text = `${slot} stops, and ${data} cannot move while the disk of ${nodeName(node)} is read-only. Copy the files by hand before you reboot or repair that node.`
       return { text, slots: [slot], names, isStranded: true }
     }
-    const isOnSeveral = (view.get('volume', names[0] ?? '')?.places.length ?? 0) > 1
-    const from = isOnSeveral ? `--from ${shellWord(nodeName(node))} ` : ''
+    const source = selectorOf(view, node.id, names[0] ?? '')
+    const from = source === undefined ? '' : `--from ${shellWord(source)} `
     const text =
       toNodeId === undefined
         ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${from}${shellWord(names[0] ?? '')} NODE".`

@@ -31,15 +31,18 @@ interface Plan {
   /** The contents of the secret "backup". An empty text omits the secret. */
   readonly target?: string
   readonly stateBackup?: object
+  /** True if n3 has a separate volume of the same name. */
+  readonly isOnBoth?: boolean
 }
 
 /** Builds a cluster in which db.1 runs on n2 with the volume data. */
-function site({ labels = {}, group, n2, n3, target = validTarget, stateBackup }: Plan) {
+function site({ labels = {}, group, n2, n3, target = validTarget, stateBackup, isOnBoth }: Plan) {
   const meta = { version: 1, createdAtMs: minutesAgo(30), updatedAtMs: minutesAgo(1) }
   const mounts = [{ type: 'volume', source: 'data', target: '/data' }]
   const plain = service('db', { container: { image: 'db:1', mounts } })
   const db = { ...plain, spec: { ...plain.spec, labels } }
   const places = [{ nodeId: 'n2', slots: ['db.1'], isMade: true }]
+  if (isOnBoth) places.push({ nodeId: 'n3', slots: [], isMade: true })
   const base = { names: ['data'], primaryId: 'n2', epoch: 1, copies: [], backups: [], setAside: [] }
   const plugins = [{ type: 'Feature', name: 'volume-copies' }]
   const says = { engine: { version: '1', labels: {}, plugins } }
@@ -267,6 +270,9 @@ t.test('a drain names the tasks that move and the tasks that wait', async (t) =>
   ])
   const waits = [/^db\.1 stops and waits for n2.*"agent volume mv data NODE"/]
   t.match(notices({}), waits)
+  t.match(notices({ isOnBoth: true }), ['"agent volume mv --from n2 data NODE"'])
+  const twin = { says: { hostname: 'twin' } }
+  t.match(notices({ isOnBoth: true, n2: twin, n3: twin }), ['--from n2 data'], 'the ID')
   const n2 = { says: { isDiskReadOnly: true } }
   t.match(notices({ labels: two, group: copy(1), n2 }), [/cannot move while the disk of n2/])
   t.match(notices({ labels: two, group: copy(1), n3: downFor(1) }), waits)
