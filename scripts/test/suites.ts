@@ -41,15 +41,24 @@ const minuteMs = 60_000
 export const buildTest = 'test/build/build.test.ts'
 
 /**
- * Slow files whose features other files already test in CI. The comments name those files. Only
- * `make soak` runs these.
+ * Slow files whose subjects other files also test in CI, in less depth. The comments name those files.
+ * Only `make soak` runs these.
  */
 export const soakTests: readonly string[] = [
+  'test/agent/stack-source/git/deploy-revision.test.ts', // git/source and stack-source/follow
+  'test/agent/stack-source/git/revision-files.test.ts', // git/source and git/packfile
+  'test/agent/volume/restic/file-cache.test.ts', // restic/backup
+  'test/agent/volume/stores/served-store.test.ts', // volumes/backups
   'test/build/arm64.test.ts', // build/machine-code and runtime/launcher/syscall-program
+  'test/build/install.test.ts', // build/build and cluster/init-scripts
   'test/build/packages.test.ts', // build/build and cluster/init-scripts
+  'test/core/machine/address-failover.test.ts', // network/floating-address
   'test/e2e/api/swarm-output.test.ts', // api/conformance and api/other-clients
-  'test/e2e/api/wrong-input.test.ts', // api/wrong-requests, hosts/hostile and network/node-connections
+  'test/e2e/api/wrong-input.test.ts', // api/errors, hosts/hostile and network/node-connections
+  'test/e2e/api/wrong-requests.test.ts', // api/errors, api/roles and agent/api/bad-input
+  'test/e2e/cluster/cluster-keys.test.ts', // cluster/autolock and agent/keys/key-rotation
   'test/e2e/cluster/executable-trial.test.ts', // cluster/released-upgrade
+  'test/e2e/cluster/failure-boundaries.test.ts', // core/machine/bugs
   'test/e2e/cluster/join-faults.test.ts', // cluster/join-tokens and cluster/mixed-versions
   'test/e2e/cluster/killed-agents.test.ts', // cluster/power-loss and storage/start-on-full-disk
   'test/e2e/cluster/lost-workers.test.ts', // cluster/several-nodes and cluster/chaos
@@ -62,20 +71,30 @@ export const soakTests: readonly string[] = [
   'test/e2e/cluster/upgrade.test.ts', // cluster/mixed-versions and cluster/released-upgrade
   'test/e2e/cluster/upgrade-files.test.ts', // cluster/released-upgrade
   'test/e2e/cluster/wrong-clocks.test.ts', // cluster/stepped-clocks and cluster/chaos
+  'test/e2e/containers/container-view.test.ts', // containers/differential
   'test/e2e/containers/docker-client.test.ts', // containers/nodes-without-docker and services/docker-compose
+  'test/e2e/containers/file-kinds.test.ts', // containers/differential and volumes/restic-format
   'test/e2e/containers/image-push-transfer.test.ts', // containers/image-push-ssh and containers/layer-transfers
+  'test/e2e/containers/limited-hosts.test.ts', // containers/runtime
   'test/e2e/containers/log-rotation.test.ts', // containers/docker-executor
+  'test/e2e/containers/registry-outages.test.ts', // containers/image-pull and containers/images-between-nodes
   'test/e2e/examples.test.ts', // tutorial, volumes/backups and services/docker-compose
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
   'test/e2e/hosts/no-loss.test.ts', // services/updates and restart/kept-sockets
-  'test/e2e/monitoring/page-address.test.ts', // monitoring/page and hosts/certificates
+  'test/e2e/monitoring/failing-traffic.test.ts', // monitoring/truthful-status
+  'test/e2e/monitoring/page.test.ts', // monitoring/page-played and monitoring/page-fleet
+  'test/e2e/monitoring/page-address.test.ts', // monitoring/page-played and hosts/certificates
   'test/e2e/monitoring/service-metrics.test.ts', // monitoring/container-metrics and monitoring/scrape
+  'test/e2e/network/across-nat.test.ts', // cluster/fleet and network/ingress-mesh
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
+  'test/e2e/network/host-claims.test.ts', // network/subnet-collisions and network/published-ports
+  'test/e2e/network/macvlan.test.ts', // core/machine/lan-networks
   'test/e2e/services/platforms.test.ts', // core/machine/platforms and containers/runtime
   'test/e2e/services/project-life.test.ts', // services/second-deployment and volumes/compose-data
   'test/e2e/services/stacks.test.ts', // services/stack-revisions and services/docker-compose
   'test/e2e/services/volumes.test.ts', // volumes/identity and volumes/removals
   'test/e2e/storage/managers-on-bad-disks.test.ts', // storage/read-only-disk and storage/wal
+  'test/e2e/volumes/access.test.ts', // volumes/backups and volumes/copies
   'test/e2e/volumes/backup-origins.test.ts', // volumes/backups and volumes/rebuild
   'test/e2e/volumes/hung-target.test.ts', // agent/base/path-process
   'test/e2e/volumes/move-faults.test.ts', // volumes/moves and core/machine/volume/copy-property
@@ -93,13 +112,10 @@ export const variantTests: readonly string[] = [
   'test/e2e/cluster/swarm-migration.test.ts',
   'test/e2e/containers/differential.test.ts',
   'test/e2e/containers/engines.test.ts',
-  'test/e2e/containers/limited-hosts.test.ts',
   'test/e2e/hosts/commands.test.ts',
   'test/e2e/hosts/old-node-guards.test.ts',
   'test/e2e/hosts/routes.test.ts',
-  'test/e2e/monitoring/failing-traffic.test.ts',
   'test/e2e/monitoring/page-fleet.test.ts',
-  'test/e2e/network/host-claims.test.ts',
   'test/e2e/network/ipv6-only.test.ts',
   'test/e2e/network/paths-on-demand.test.ts',
   'test/e2e/network/port-forward.test.ts',
@@ -199,9 +215,7 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/agent/cli/ssh.test.ts', // sshd and a recent Docker client
   'test/agent/web-ui/server/ui.test.ts', // sshd
   'test/agent/containers/runtime/launcher/syscall-program.test.ts', // qemu
-  'test/agent/stack-source/git/deploy-revision.test.ts', // git
   'test/agent/stack-source/git/packfile.test.ts', // git
-  'test/agent/stack-source/git/revision-files.test.ts', // git
   'test/agent/stack-source/git/source.test.ts', // git
   'test/agent/stack-source/age.test.ts', // age
   'test/agent/volume/backups/locate-repository.test.ts', // sshd
@@ -211,18 +225,42 @@ export const unitTestsWithPrograms: readonly string[] = [
 
 /** Unit tests that need too much CPU time for the short suite. */
 export const slowUnitTests: readonly string[] = [
+  'test/agent/api/label-places.test.ts',
+  'test/agent/base/path-process.test.ts',
+  'test/agent/containers/images/near-matches.test.ts',
+  'test/agent/containers/volume-keeper.test.ts',
+  'test/agent/peers/layer-deltas.test.ts',
+  'test/agent/peers/registry-cache.test.ts',
   'test/agent/storage/raft-storage.test.ts',
+  'test/agent/upgrade/files/agent-files.test.ts',
+  'test/agent/volume/backups/node-backups.test.ts',
+  'test/agent/volume/cluster/state-backups.test.ts',
+  'test/agent/volume/restic/backup.test.ts',
   'test/agent/volume/restic/blob-index.test.ts',
   'test/agent/volume/restic/damage.test.ts',
-  'test/agent/volume/restic/file-cache.test.ts',
   'test/agent/volume/restic/forget.test.ts',
   'test/agent/volume/restic/large-trees.test.ts',
-  'test/agent/volume/stores/served-store.test.ts',
+  'test/agent/volume/restic/passes.test.ts',
+  'test/agent/volume/restic/repository.test.ts',
   'test/agent/volume/sync/faults.test.ts',
-  'test/core/machine/address-failover.test.ts',
+  'test/agent/volume/sync/property.test.ts',
+  'test/core/machine/access.test.ts',
+  'test/core/machine/stories.test.ts',
+  'test/core/machine/trusted-nodes.test.ts',
+  'test/core/machine/volume/backup-property.test.ts',
+  'test/core/machine/volume/change-property.test.ts',
   'test/core/machine/volume/copy-property.test.ts',
+  'test/core/machine/volume/data-property.test.ts',
   'test/core/stack/fleet-work.test.ts',
   'test/core/stack/interrupted-pilots.test.ts',
+  'test/core/stack/node-fallbacks.test.ts',
+  'test/core/stack/property.test.ts',
+  'test/core/stack/sources.test.ts',
+  'test/core/stack/windows.test.ts',
+  'test/net/overlay/path-demand.test.ts',
+  'test/scripts/test/retries.test.ts',
+  'test/scripts/test/reuse.test.ts',
+  'test/scripts/test/soak.test.ts',
 ]
 
 /**
@@ -254,7 +292,6 @@ export const coreTests: readonly string[] = [
 /** The longest files of each suite. They start first, so that no core is idle at the end of the run. */
 export const longestTests: readonly string[] = [
   'test/e2e/cluster/fleet.test.ts',
-  'test/e2e/monitoring/page.test.ts',
   'test/e2e/services/docker-compose.test.ts',
   'test/e2e/services/self-healing.test.ts',
   'test/e2e/services/services.test.ts',
