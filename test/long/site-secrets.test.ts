@@ -8,7 +8,6 @@ import { startAgent } from '../support/agent.ts'
 import { startEngine } from '../support/engine.ts'
 import { importImage, shellImage } from '../support/images/images.ts'
 import { openLab } from '../support/lab.ts'
-import { waitFor } from '../support/wait.ts'
 
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
@@ -25,10 +24,6 @@ const secretOn = (node: string) =>
   must(`exec shop_pos.${node} sh -c`, 'cd /run/secrets; echo $(cat key; echo; stat -c "%u %a" key)')
 const taskOn = (node: string) =>
   must(`service ps -q -f desired-state=running -f node=${node} shop_pos`)
-const becomes = (node: string, expected: string) =>
-  waitFor({ what: `${expected} on ${node}`, timeoutMs: 120_000 }, async () =>
-    (await secretOn(node)).startsWith(expected),
-  )
 
 await must('init --trusted-nodes node.role==manager')
 await importImage(cluster.agent(0), shellImage())
@@ -71,10 +66,10 @@ t.test("a changed value waits for its box's window, unless the deployment has --
   write('berlin', 'berlin-2')
   write('paris', 'paris-2')
   await deploy()
-  await becomes('n3', 'paris-2')
+  t.match(await secretOn('n3'), /^paris-2/, 'the command has waited for the box')
   t.same([await secretOn('n2'), await taskOn('n2')], ['berlin-1 1000 400', berlinTask])
   const parisTask = await taskOn('n3')
   await deploy('--now')
-  await becomes('n2', 'berlin-2')
+  t.match(await secretOn('n2'), /^berlin-2/)
   t.equal(await taskOn('n3'), parisTask)
 })

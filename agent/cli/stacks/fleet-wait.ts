@@ -49,6 +49,7 @@ export async function waitOnFleet(
   let error: string | undefined
   let isRollback = false
   let hasAdmitted: boolean
+  let settledAtMs = Infinity
   const poll = async (signal: AbortSignal): Promise<boolean> => {
     const request = { signal, headers: { 'skep-read': 'strict' } }
     const history = await api.get<HistoryJson>(stackPath(stack, 'history'), request)
@@ -62,7 +63,9 @@ export async function waitOnFleet(
       summaryEveryMs.least,
       summaryEveryMs.perNode * (fleet?.Nodes.length ?? 0),
     )
-    if (!isSettled(history) && io.now() < shownAtMs + pauseMs) return false
+    const isJustSettled = isSettled(history) && settledAtMs === Infinity
+    if (isJustSettled) settledAtMs = io.now()
+    else if (io.now() < shownAtMs + pauseMs) return false
     const before = fleet
     fleet = await api.get<FleetJson>(stackPath(stack, 'nodes'), request)
     hasAdmitted ||= before !== undefined && heldCountOf(fleet) < heldCountOf(before)
@@ -74,7 +77,12 @@ export async function waitOnFleet(
       error = `revision ${revision} of stack ${stack} failed: ${history.Rollout.Failure}`
     else if (io.now() >= movedAtMs + blockedMsMax)
       error = `no node can start revision ${revision} of stack ${stack}; the cluster keeps trying`
-    return error !== undefined || isSettled(history)
+    // A revision that only brings a box its secret has nothing to prove, but that box still replaces its tasks.
+    const isCatchingUp =
+      history.Rollout.State === 'finished' &&
+      Boolean(updating) &&
+      io.now() < settledAtMs + blockedMsMax
+    return error !== undefined || (isSettled(history) && !isCatchingUp)
   }
   const wait = (): Promise<PollEnding> =>
     pollWithinLimit(context, (signal) =>
@@ -89,6 +97,7 @@ export async function waitOnFleet(
     hasAdmitted = false
     ending = await wait()
   } while (ending === 'timeout' && hasAdmitted && !isBrief)
+  if (ending === 'timeout' && settledAtMs < Infinity) ending = 'finished'
   if (ending === 'interrupted') writeContinuing(write, `agent stack nodes ${stack}`)
   else await explainTasks(context, deployment, startMs)
   if (ending === 'timeout' && !isBrief)
