@@ -13,6 +13,7 @@ import { isGlobal, type Service } from '../object/service.ts'
 import { isUp, type Task } from '../object/task.ts'
 import { failuresMin } from '../schedule/restart-policy.ts'
 import { isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { nodeWord } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
 import { checkEach } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -94,6 +95,10 @@ function nodeFailed(fleet: Fleet, entry: FleetNode): FoundCondition | undefined 
     fallback?.type === 'done'
       ? 'The node tries again at the next deployment.'
       : 'Correct the cause, and deploy again.'
+  const activate =
+    node.spec.availability === 'pause'
+      ? ` The correction reaches the node only after "agent node update --availability active ${nodeWord(view, node)}".`
+      : ''
   return withSourceCause(view, service, {
     // An outage needs an alert of its own, even while that of an earlier fallback is open.
     id: `task-fails:${stack}:${node.id}${entry.hasOutage ? ':outage' : ''}`,
@@ -109,7 +114,7 @@ function nodeFailed(fleet: Fleet, entry: FleetNode): FoundCondition | undefined 
     sinceMs: task.restarts?.failingSinceMs ?? atMs,
     isUrgent: !isServing(fleet, node.id),
     follows: [],
-    help: `${retry} To see the cause, run:`,
+    help: `${retry}${activate} To see the cause, run:`,
     command:
       isFailedStart(task.status) || node.status.state === 'down'
         ? `agent service ps --no-trunc --filter node=${node.id} ${task.serviceName}`

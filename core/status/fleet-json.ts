@@ -115,7 +115,7 @@ function downloadOn(view: View, nodeId: NodeId, stack: string): string | undefin
 /** Says when a held node will start. */
 function waitText({ node, state, wait }: FleetNode): string {
   if (state === 'inactive' && node.spec.availability === 'pause')
-    return 'it is paused, and starts when you activate it'
+    return 'it is paused, and takes the current revision when you activate it'
   if (wait?.type === 'restore') return 'it keeps what it runs until the next deployment'
   if (wait?.opensAtMs === undefined || state === 'inactive') return ''
   return wait.opensAtMs === 0
@@ -130,5 +130,9 @@ export function failureText({ node, reason = '', fallback }: FleetNode): string 
       ? `; the node does not fall back, because ${fallback.reason}`
       : fallback && '; the node has fallen back to its last good version'
   const absence = reason && node.status.state === 'down' ? '; the node is now offline' : ''
-  return `${sanitizeText(reason, limits.reasonCharactersMax)}${outcome ?? ''}${absence}`
+  const pause =
+    reason && node.spec.availability === 'pause'
+      ? '; the node is paused, and takes no new revision'
+      : ''
+  return `${sanitizeText(reason, limits.reasonCharactersMax)}${outcome ?? ''}${absence}${pause}`
 }

@@ -223,3 +223,15 @@ t.test('the download of a box that waits for its turn is visible', async (t) => 
   const { transitions } = conditionsOf(shops.cluster.view, { nowMs: shops.cluster.nowMs })
   t.notMatch(transitions.map(({ message }) => message).join(), /being monitored/)
 })
+
+t.test('the advice for a failed box names the pause that keeps the correction away', async (t) => {
+  const fleet = new Shops().fail('b web 1').settle(shop(1)).run(60)
+  fleet.set('b', 'pause').settle(shop(2)).run(60)
+  const { cluster } = fleet
+  const helps = () =>
+    conditionsOf(cluster.view, { nowMs: cluster.nowMs }).conditions.map(({ help }) => help)
+  t.match(fleet.fleet.Nodes[1], { State: /^failed$/, Message: 'the node is paused' })
+  t.match(helps(), ['"agent node update --availability active b"'])
+  fleet.set('b', 'active').run(120)
+  t.same([fleet.versions(), helps()], ['2 2 2', []])
+})
