@@ -14,6 +14,7 @@ import { isOnEachNode } from '../object/node-scope.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { displacedHistory, isPrevented, isStarted, isUp, isWaitingVersion } from '../object/task.ts'
+import { withoutLossAdvice } from '../object/update-message.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
 import { outsideDataFailure } from '../schedule/outside-data.ts'
 import { restingUntilMs, stableMs } from '../schedule/restart-policy.ts'
@@ -375,5 +376,6 @@ function causeOf(service: Service, first: Task | undefined): string {
     state === 'pending'
       ? `because task ${first?.id} could not be scheduled`
       : `due to failure or early termination of task ${first?.id ?? ''}`
-  return error === '' ? what : `${what}: ${error}`
+  const reason = state === 'pending' ? withoutLossAdvice(error) : error
+  return reason === '' ? what : `${what}: ${reason}`
 }

@@ -16,6 +16,15 @@ export function formatPaused(what: 'update' | 'rollback', cause: string): string
   return `${what} paused ${cause}`
 }
 
+/**
+ * Removes the advice that abandons data from the reason why a task waits. The message of an update outlives that
+ * wait, and the same command may later delete the data of a running task.
+ */
+export function withoutLossAdvice(reason: string): string {
+  const sentences = reason.split(/(?<=\.)\s(?=[A-Z])/)
+  return sentences.filter((each) => !each.includes(' WITHOUT ')).join(' ')
+}
+
 /** Returns a clause such as "a new task failed: non-zero exit (3)". */
 export function pauseCauseOf(message: string): string {
   const cause = message

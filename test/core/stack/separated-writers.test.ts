@@ -24,3 +24,12 @@ t.test('the advice offers a move if both services can follow it', async (t) => {
   const both = (node: string) => ({ a: on(node, 'shop_data'), b: on(node, 'shop_data') })
   t.match(waitOf(new Site().settle(both('n1')).settle(both('w1')), 'b'), 'agent volume mv')
 })
+
+t.test('no stored message keeps the command that abandons data', async (t) => {
+  const site = new Site().settle({ a: on('n1', 'shop_data') })
+  site.settle({ a: on('w1', 'shop_data') }).run(60)
+  t.match(waitOf(site, 'a'), 'agent volume rm -f')
+  const stored = [site.service('a').updateStatus?.message, site.history.rollout.failure]
+  t.match(stored, [/agent volume mv/, /agent volume mv/])
+  t.notMatch(stored.join(), /volume rm/)
+})
