@@ -195,7 +195,17 @@ function explainPlace(
     return `waits for ${name} (${state}), ${which}.\n${explain(wait, `If ${name} is permanently lost`)}`
   }
   const { availability } = node.spec
-  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${shellWord(name)}", or move the data with "${move}".`
+  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${shellWord(name)}", or move the data with "${move}".${moveCaveat(view, task, node)}`
+}
+
+/** Returns a sentence to follow the advice to move a task's data, if the task's constraints exclude all other nodes. */
+export function moveCaveat(view: View, task: Task, { id }: Node): string {
+  const written = writtenConstraints(task)
+  const constraints = parseConstraints(written)
+  const others = view.all('node').filter((node) => node.id !== id)
+  return others.length === 0 || others.some((node) => satisfiesAll(constraints, node))
+    ? ''
+    : ` Before a move, another node must satisfy the service's constraints (${written.join(', ')}).`
 }
 
 /** Names a service that prevents both a move of the data to the task's nodes and its removal. */

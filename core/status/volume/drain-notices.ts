@@ -10,6 +10,7 @@ import { namespaceLabel } from '../../object/name-scope.ts'
 import { type Node, nodeName, survivorsOf } from '../../object/node.ts'
 import { slotName, type Task } from '../../object/task.ts'
 import { describeVolume, pinLabel } from '../../object/volume/volume.ts'
+import { moveCaveat } from '../../schedule/volume-waits.ts'
 import { stackHomeOf } from '../../spec/project-home.ts'
 import { unpinnedPaths } from '../../spec/writers.ts'
 import type { View } from '../../store/view.ts'
@@ -80,7 +81,7 @@ export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
     const from = source === undefined ? '' : `--from ${shellWord(source)} `
     const text =
       toNodeId === undefined
-        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${from}${shellWord(names[0] ?? '')} NODE".`
+        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${from}${shellWord(names[0] ?? '')} NODE".${moveCaveat(view, task, node)}`
         : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
     return { text, slots: [slot], names, isStranded: toNodeId === undefined }
   }

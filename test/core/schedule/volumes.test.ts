@@ -215,6 +215,13 @@ t.test(
         want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c", or move the data with "agent volume mv data NODE".',
       },
       {
+        name: "the volume's node is drained, and no other node satisfies the constraints",
+        nodes: [node('a'), node('b'), node('c', drained)],
+        volumes: [volume('data', { c: ['pg.1'] })],
+        task: task([named('data')], { constraints: ['node.hostname==c'] }),
+        want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c", or move the data with "agent volume mv data NODE". Before a move, another node must satisfy the service\'s constraints (node.hostname==c).',
+      },
+      {
         name: "the volume's node has left the cluster",
         volumes: [volume('data', { x: ['pg.1'] })],
         task: task([named('data')]),
