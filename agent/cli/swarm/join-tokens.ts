@@ -3,6 +3,7 @@
 
 import { hostOfNodeAddress } from '../../../core/base/address.ts'
 import { isPrivateName } from '../../../core/object/domains/host-name.ts'
+import { nodeDomainLabel } from '../../../core/object/domains/node-domain.ts'
 import type { ClusterJson, InfoJson, NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine } from '../messages.ts'
@@ -88,5 +89,6 @@ export async function writeJoinLines(
   )
   // Scripts read the command from standard output.
   const isPrivate = isPrivateName(hostOfNodeAddress(address))
-  if (join.isDockerForm !== true && isPrivate) writeLine(io.stderr, natAdvice)
+  const hasDomain = Boolean(cluster.Spec?.Labels?.[nodeDomainLabel])
+  if (join.isDockerForm !== true && isPrivate && !hasDomain) writeLine(io.stderr, natAdvice)
 }

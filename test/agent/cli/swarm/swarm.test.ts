@@ -4,6 +4,7 @@ import t from 'tap'
 import { atLeast, type CliCommand } from '../../../../agent/cli/command.ts'
 import { joinByToken } from '../../../../agent/cli/swarm/swarm.ts'
 import { joinFlags } from '../../../../agent/cli/swarm/swarm-flags.ts'
+import { nodeDomainLabel } from '../../../../core/object/domains/node-domain.ts'
 import { type Routes, startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
@@ -224,3 +225,14 @@ t.test(
     t.notMatch(out, /public address/)
   },
 )
+
+t.test('a cluster with a node domain needs no public address in the command', async (t) => {
+  const Spec = { Labels: { [nodeDomainLabel]: 'fleet.example' } }
+  const server = await startApiServer({
+    ...manager(ours),
+    'GET /swarm': () => ({ body: { Spec, JoinTokens: ours } }),
+    'GET /nodes/node1': () => ({ body: { ID: 'node1', ManagerStatus: { Addr: '10.0.0.1:2377' } } }),
+  })
+  t.teardown(server.close)
+  t.match(await run(['-H', server.host, 'token', 'worker']), { out: 'agent join', err: /^$/ })
+})
