@@ -58,6 +58,13 @@ const groupTasks: Readonly<Record<string, Readonly<Record<string, readonly strin
     'For a service outside any stack': [
       'agent service update --label-add skep.host=shop.example web',
     ],
+    'To require a password': [
+      'htpasswd -nB ann > users.txt',
+      '# Add this to the service, and then to the top of the Compose file:',
+      '#   labels: {skep.host: shop.example, skep.host.auth: "secret:users"}',
+      '#   secrets: {users: {file: ./users.txt}}',
+      'agent stack deploy',
+    ],
   },
   image: {
     'To send an image from Docker on this machine to the cluster, without a registry': [
@@ -106,6 +113,12 @@ const groupTasks: Readonly<Record<string, Readonly<Record<string, readonly strin
       'agent stack deploy --wait',
     ],
     'To undo a deployment': ['agent stack rollback'],
+    'To run a service every night': [
+      '# Add this to the service in the Compose file:',
+      '#   labels: {skep.schedule: "0 3 * * *"}',
+      '#   deploy: {mode: replicated-job}',
+      'agent stack deploy',
+    ],
     'To run the project separately on each box of a fleet': [
       '# Add this to the top of the Compose file:',
       '#   x-skep-each-node: [node.role==worker]',

@@ -43,7 +43,7 @@ export function secretObstacles(view: View, labels: Labels, node: Node): readonl
       isCertain: true,
       requirement: `the secret ${sanitizeText(key, 100)}`,
       key: 'labels',
-      reason: 'its label selects this secret, which does not exist',
+      reason: 'the secret that its label selects does not exist',
       remedy:
         labels[namespaceLabel] === undefined
           ? 'create it with "agent secret create"'

@@ -195,7 +195,8 @@ function checkCommand(
   if ('id' in command) {
     const spec = scope.view.get(kind, command.id)?.spec
     if (spec === undefined || !belongsTo(spec, scope.stack)) {
-      throw new CodedError('not-found', `${kind} ${command.id} not found in stack ${scope.stack}`)
+      const text = `${kind} ${command.id} not found in stack ${scope.stack}, the only stack that this request may change`
+      throw new CodedError('not-found', text)
     }
   }
   const request = requestOf(command, scope)
