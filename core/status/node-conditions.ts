@@ -226,7 +226,7 @@ function managersLeft(managerCount: number, lost: readonly Node[]): readonly Fou
       sinceMs: downSinceMs(last),
       isUrgent: false,
       follows: [],
-      help: `Bring ${oldestFirst.map(displayName).join(' and ')} back online, or promote another node.`,
+      help: `Bring ${oldestFirst.map(displayName).join(' and ')} back online. A promotion alone does not replace a manager that is permanently lost: demote that manager first, and then promote another node.`,
       causeIds: oldestFirst.flatMap(({ id }) => [`node:${id}`, `manager:${id}`]),
     },
   ]
