@@ -22,6 +22,7 @@ import { slotsOf, type TaskSlot } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isHalted, retryAtMs } from './update-settings.ts'
 import { fallbackOn, targetOn } from './version/node-version.ts'
+import { currentSlotOn } from './version/obstacle.ts'
 import { hasPassedTrial } from './version/trial.ts'
 
 /** A job gets the new value in its next run. */
@@ -76,6 +77,24 @@ function isTakingValue(
   const isUnproved = (task: Task): boolean =>
     !hasOutdatedSecret(draft, task, node) && !hasPassedTrial(service, task, draft.nowMs)
   return active.length > 1 || active.some(isUnproved)
+}
+
+/** Says whether a node is trying a new value of its secrets, or keeps the old one because the new one has failed. */
+export function secretStateOn(
+  view: View,
+  services: readonly Service[],
+  node: Node,
+  nowMs: number,
+): 'trying' | 'rejected' | undefined {
+  const states = services.flatMap((service) => {
+    const isFollowing = service.spec.labels[nodeSecretLabel] && service.job === undefined
+    const slot = isFollowing ? currentSlotOn(view, service, node.id) : undefined
+    return (slot?.active ?? []).flatMap((task) => {
+      if (hasOutdatedSecret(view, task, node)) return task === slot?.tasks.at(-1) ? [] : 'rejected'
+      return task.nodeSecrets && !hasPassedTrial(service, task, nowMs) ? 'trying' : []
+    })
+  })
+  return states.includes('trying') ? 'trying' : states[0]
 }
 
 /** Returns 0 if the box need not wait. `--now` applies to the deployment's values, and not to a later label. */

@@ -1,9 +1,11 @@
 // Summarizes a fleet in one line, and lists the nodes behind each of its numbers.
 
+import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { formatTime } from '../base/time.ts'
+import { secretStateOn } from '../control/node-secrets.ts'
 import { type NodeRevision, nodeRevisionsOf } from '../control/version/node-revisions.ts'
 import type { FleetNode } from '../control/version/node-states.ts'
 import { fleetsOf, nodeStates, nodeStatesOf } from '../control/version/node-states.ts'
@@ -11,7 +13,7 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import { nodeName } from '../object/node.ts'
 import type { BoxWait } from '../object/service.ts'
 import { windowLabel } from '../object/window.ts'
-import { historyOf } from '../store/stack-history.ts'
+import { historyOf, servicesOfStack } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { fleetPhrases } from './fleet-phrases.ts'
 import type { FleetRow } from './overview.ts'
@@ -37,6 +39,8 @@ export interface FleetNodeJson {
   readonly HasOutage?: true
   /** Present if the node is down. Its state is then `offline` or `failed`. */
   readonly IsDown?: true
+  /** Present if the node is trying a new value of its own secrets, or keeps the old one because the new one has failed. */
+  readonly Secret?: 'trying' | 'rejected'
 }
 
 export interface FleetJson extends FleetRow {
@@ -50,13 +54,15 @@ export type FleetSummaryJson = Omit<FleetJson, 'Nodes'>
 
 export function formatFleet(view: View, stack: string, nowMs: number): FleetJson {
   const nodes = nodeStatesOf(view, stack, nowMs)
-  const revisions = nodeRevisionsOf(view, stack)
+  const [revisions, services] = [nodeRevisionsOf(view, stack), servicesOfStack(view, stack)]
   return {
     ...summarize(view, stack, nodes),
     Nodes: nodes
-      .map((each) =>
-        formatNode(each, revisions.get(each.node), downloadOn(view, each.node.id, stack)),
-      )
+      .map((each) => ({
+        ...formatNode(each, revisions.get(each.node), downloadOn(view, each.node.id, stack)),
+        ...(['current', 'updating', 'held'].includes(each.state) &&
+          defined({ Secret: secretStateOn(view, services, each.node, nowMs) })),
+      }))
       .sort((a, b) => (a.Name < b.Name ? -1 : 1)),
   }
 }
@@ -115,7 +121,7 @@ function downloadOn(view: View, nodeId: NodeId, stack: string): string | undefin
 /** Says when a held node will start. */
 function waitText({ node, state, wait }: FleetNode): string {
   if (state === 'inactive' && node.spec.availability === 'pause')
-    return 'it is paused, and takes the current revision when you activate it'
+    return 'it is paused, and takes no new revision until you activate it'
   if (wait?.type === 'restore') return 'it keeps what it runs until the next deployment'
   if (wait?.opensAtMs === undefined || state === 'inactive') return ''
   return wait.opensAtMs === 0

@@ -28,6 +28,12 @@ const blockedMsMax = minuteMs
 /** The summary is asked for this often, because it examines every node. */
 const summaryEveryMs = { least: 1_000, perNode: 5 }
 const namedNodesMax = 3
+/** A node may never finish the trial of a new secret. */
+const secretMsMax = 10 * minuteMs
+const secretWarnings = [
+  ['trying', 'a task with a secret of its own has not passed its trial yet'],
+  ['rejected', 'a new secret has failed, and the previous one stays in use'],
+] as const
 
 /** Reports whether the leader has its verdict, or cannot have one until a node returns. */
 export function isSettled({ Rollout: { State, AwaitsNodes } }: HistoryJson): boolean {
@@ -49,23 +55,22 @@ export async function waitOnFleet(
   let error: string | undefined
   let isRollback = false
   let hasAdmitted: boolean
-  let settledAtMs = Infinity
+  let isFinished = false
   const poll = async (signal: AbortSignal): Promise<boolean> => {
     const request = { signal, headers: { 'skep-read': 'strict' } }
     const history = await api.get<HistoryJson>(stackPath(stack, 'history'), request)
     isRollback = history.Rollout.Kind === 'rollback'
     if (history.Current !== revision) {
       fleet = undefined
-      error = `revision ${revision} of stack ${stack} did not finish`
+      if (!isFinished) error = `revision ${revision} of stack ${stack} did not finish`
       return true
     }
     const pauseMs = Math.max(
       summaryEveryMs.least,
       summaryEveryMs.perNode * (fleet?.Nodes.length ?? 0),
     )
-    const isJustSettled = isSettled(history) && settledAtMs === Infinity
-    if (isJustSettled) settledAtMs = io.now()
-    else if (io.now() < shownAtMs + pauseMs) return false
+    if ((isFinished || !isSettled(history)) && io.now() < shownAtMs + pauseMs) return false
+    isFinished = history.Rollout.State === 'finished'
     const before = fleet
     fleet = await api.get<FleetJson>(stackPath(stack, 'nodes'), request)
     hasAdmitted ||= before !== undefined && heldCountOf(fleet) < heldCountOf(before)
@@ -77,12 +82,12 @@ export async function waitOnFleet(
       error = `revision ${revision} of stack ${stack} failed: ${history.Rollout.Failure}`
     else if (io.now() >= movedAtMs + blockedMsMax)
       error = `no node can start revision ${revision} of stack ${stack}; the cluster keeps trying`
-    // A revision that only brings a box its secret has nothing to prove, but that box still replaces its tasks.
-    const isCatchingUp =
-      history.Rollout.State === 'finished' &&
-      Boolean(updating) &&
-      io.now() < settledAtMs + blockedMsMax
-    return error !== undefined || (isSettled(history) && !isCatchingUp)
+    // A box's new secret is not a release, so the revision does not wait for its trial.
+    const isTrying =
+      isFinished &&
+      io.now() < startMs + secretMsMax &&
+      fleet.Nodes.some(({ Secret }) => Secret === 'trying')
+    return error !== undefined || (isSettled(history) && !isTrying)
   }
   const wait = (): Promise<PollEnding> =>
     pollWithinLimit(context, (signal) =>
@@ -97,7 +102,6 @@ export async function waitOnFleet(
     hasAdmitted = false
     ending = await wait()
   } while (ending === 'timeout' && hasAdmitted && !isBrief)
-  if (ending === 'timeout' && settledAtMs < Infinity) ending = 'finished'
   if (ending === 'interrupted') writeContinuing(write, `agent stack nodes ${stack}`)
   else await explainTasks(context, deployment, startMs)
   if (ending === 'timeout' && !isBrief)
@@ -173,6 +177,10 @@ function warningsOf(
     warnings.push(
       `${Stack}: the pause keeps this revision from ${formatNames(paused.map(({ Name }) => Name))}.`,
     )
+  for (const [state, text] of secretWarnings) {
+    const names = Nodes.filter(({ Secret }) => Secret === state).map(({ Name }) => Name)
+    if (names.length > 0) warnings.push(`${Stack}: ${text} on ${formatNames(names)}.`)
+  }
   if (absence !== undefined && Pilot === undefined) warnings.push(`${Stack}: ${absence}`)
   return warnings
 }

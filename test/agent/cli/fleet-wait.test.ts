@@ -1,8 +1,10 @@
-// Tests which failures of single boxes make a deployment exit with an error.
+// Tests how long a deployment waits for single boxes, and which of their failures make it exit with an error.
 
 import t from 'tap'
-import { nodeError } from '../../../agent/cli/stacks/fleet-wait.ts'
+import { nodeError, waitOnFleet } from '../../../agent/cli/stacks/fleet-wait.ts'
+import { formatHistory } from '../../../core/stack/history-json.ts'
 import { Shops, shop } from '../../core/stack/support/shops.ts'
+import { app, first, opened } from '../../core/stack/support/sites.ts'
 
 for (const [what, start, schema, options, isError] of [
   ['has fallen back', 'b web 2', 1, {}, false],
@@ -26,3 +28,45 @@ t.test('a failed box that has gone offline causes only a warning', async (t) => 
   const { fleet } = shops.cut('b').run(60)
   t.same([fleet.Counts.failed, nodeError(fleet)], [1, undefined])
 })
+
+/** Deploys a new secret for the box b, and waits for that deployment in virtual time. */
+async function deploySecret(value: string, timeout: string) {
+  const sites = opened()
+  const { cluster } = sites
+  sites.deploy(app(), sites.values({ ...first, b: value }))
+  let output = ''
+  const out = {
+    write: (text) => {
+      output += text?.text ?? text
+    },
+  }
+  const io = {
+    env: {},
+    stdout: out,
+    stderr: out,
+    now: () => cluster.nowMs,
+    onInterrupt: () => () => undefined,
+    sleep: async (ms: number) => cluster.advance(ms),
+  }
+  const get = async (path: string) => {
+    if (path.endsWith('nodes')) return sites.fleet
+    return path.endsWith('history')
+      ? formatHistory(cluster.view, sites.history, { shown: String })
+      : []
+  }
+  const context = { flags: { text: () => timeout }, io, api: { get } }
+  const { errors } = await waitOnFleet(context, { stack: 'shop', revision: 2, ids: [] }, {})
+  return { error: errors.join(), output, mounted: sites.mounted() }
+}
+
+for (const [what, value, timeout, expected] of [
+  ['works', 'b2', '', { error: /^$/, mounted: 'key=b2' }],
+  ['starts slowly', 'slow', '', { error: /^$/, mounted: 'key=slow' }],
+  ['starts too slowly', 'slow', '10s', { error: 'not ready within 10s', output: /trial yet on b/ }],
+  ['crashes the program', 'crash', '', { error: 'has failed on b' }],
+  ['is rejected', 'broken', '', { error: /^$/, output: /stays in use on b/, mounted: 'key=b1' }],
+]) {
+  t.test(`a deployment reports a box's new secret that ${what}`, async (t) => {
+    t.match(await deploySecret(value, timeout), expected)
+  })
+}

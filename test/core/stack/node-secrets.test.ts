@@ -8,61 +8,7 @@ import { conditionsOf } from '../../../core/status/conditions.ts'
 import { secretSpec } from '../command/access/support.ts'
 import { everywhere } from './support/fleet.ts'
 import { onEachNode, only, shop, withLabels, withUpdate } from './support/shops.ts'
-import { TimedShops } from './support/windows.ts'
-
-/** A Compose file's `labels` are those of the container. */
-const withKey = (entry) => ({
-  ...entry,
-  container: { ...entry.container, labels: { 'skep.node-secret': 'key=site' } },
-})
-const app = (version = 1) => ({ web: withKey(onEachNode(everywhere(`good:0_${version}`))) })
-
-class Sites extends TimedShops {
-  /** The site of each box has the name of the box. */
-  constructor(boxes = 'abc') {
-    super(boxes)
-    const imageOn = this.cluster.imageOn
-    // A value such as "broken" or "crash" decides how the task behaves.
-    this.cluster.imageOn = (box, task) => {
-      const [, fault] = /\.(broken|crash)$/.exec(task.spec.container.secrets?.[0]?.secretName) ?? []
-      return { broken: 'broken', crash: 'crash:1000' }[fault] ?? imageOn(box, task)
-    }
-    for (const box of this.boxes) this.label(box, { site: box, ring: box === 'a' ? 'pilot' : '' })
-  }
-
-  /** Uploads the sites' values as a client does. A value after "#" only changes the version's name. */
-  values(values, more = {}) {
-    const files = Object.entries(values).map(([site, value]) => {
-      const family = `shop_key.${site}`
-      const name = `${family}.${value.replace('#', '-')}`
-      const spec = { ...secretSpec(name), data: encodeText(value.split('#')[0]) }
-      const { id } =
-        this.cluster.view.named('secret', name) ??
-        this.cluster.submit({ type: 'secret.create', spec })
-      return { kind: 'secret', id, name, labels: { ...spec.labels, [versionLabel]: family } }
-    })
-    return { files, ...more }
-  }
-
-  /** Returns the files of the running containers of each box. */
-  mounted() {
-    const contents = ({ secretId, file }) =>
-      `${file.name}=${decodeText(this.cluster.view.get('secret', secretId).spec.data)}`
-    return this.boxes
-      .map((box) =>
-        this.tasksOn(box).flatMap(({ spec }) => (spec.container.secrets ?? []).map(contents)),
-      )
-      .join(' ')
-  }
-}
-
-const first = { a: 'a1', b: 'b1', c: 'c1' }
-
-function opened(files = app()) {
-  const fleet = new Sites()
-  fleet.settle(files, fleet.values(first)).takeStarts()
-  return fleet
-}
+import { app, first, opened, Sites, withKey } from './support/sites.ts'
 
 t.test('a changed value restarts only its box, and no rollback returns the old one', async (t) => {
   const fleet = opened()
