@@ -7,6 +7,7 @@ import type { NodeId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
 import type { Service } from '../object/service.ts'
 import { compareInSlot, isEnded, isWanted, slotKey, type Task } from '../object/task.ts'
+import { withoutLossAdvice } from '../object/update-message.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
 import { taskCountOf, workloadShareOf } from '../spec/workload.ts'
 import type { View } from '../store/view.ts'
@@ -122,7 +123,7 @@ export function goalOf(service: Service): 'running' | 'complete' {
  */
 export function putShutdown(pass: Pick<ControlPass, 'draft' | 'wake'>, task: Task): void {
   if (!isWanted(task) || hasCompleted(task)) return
-  const { state } = task.status
+  const { state, error } = task.status
   const isWithNode = state !== 'new' && state !== 'pending'
   // A node's status report normally triggers the next controller pass. This task has no node to
   // send a report, so the pass is requested here.
@@ -135,6 +136,7 @@ export function putShutdown(pass: Pick<ControlPass, 'draft' | 'wake'>, task: Tas
       : {
           status: {
             ...task.status,
+            ...(error !== undefined && { error: withoutLossAdvice(error) }),
             state: 'shutdown',
             atMs: pass.draft.nowMs,
             message: 'shutdown',

@@ -17,12 +17,13 @@ export function formatPaused(what: 'update' | 'rollback', cause: string): string
 }
 
 /**
- * Removes the advice that abandons data from the reason why a task waits. The message of an update outlives that
- * wait, and the same command may later delete the data of a running task.
+ * Removes the advice that abandons data from the reason why a task waits. The message of an update and the error of
+ * a stopped task outlive that wait, and the same command may later delete the data of a running task.
  */
 export function withoutLossAdvice(reason: string): string {
   const sentences = reason.split(/(?<=\.)\s(?=[A-Z])/)
-  return sentences.filter((each) => !each.includes(' WITHOUT ')).join(' ')
+  const at = sentences.findIndex((each) => each.includes(' WITHOUT '))
+  return at < 0 ? reason : sentences.slice(0, at).join(' ')
 }
 
 /** Returns a clause such as "a new task failed: non-zero exit (3)". */

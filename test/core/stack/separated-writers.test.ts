@@ -32,4 +32,11 @@ t.test('no stored message keeps the command that abandons data', async (t) => {
   const stored = [site.service('a').updateStatus?.message, site.history.rollout.failure]
   t.match(stored, [/agent volume mv/, /agent volume mv/])
   t.notMatch(stored.join(), /volume rm/)
+  site.rollBack()
+  const errors = site
+    .run(60)
+    .cluster.view.all('task')
+    .map(({ status }) => status.error)
+  t.match(errors.join(), /agent volume mv/)
+  t.notMatch(errors.join(), /volume rm/, 'the stopped task')
 })
