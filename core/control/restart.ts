@@ -21,6 +21,7 @@ import { withFailedNode } from '../schedule/failed-nodes.ts'
 import {
   decideRestart,
   fixedDelayMs,
+  isPeriodic,
   isResting,
   restingUntilMs,
   stableMs,
@@ -132,7 +133,9 @@ export function endDelaysAround(draft: Draft, service: Service): void {
         const due = task.startAtMs !== undefined && {
           startAtMs: Math.min(task.startAtMs, soonestMs),
         }
-        draft.put<Task>({ ...task, ...due, restarts: { ...task.restarts, failures: 0 } })
+        // The last run of a periodic program stays failed until its next run.
+        const failures = isPeriodic(task.spec.restart?.delayNs) ? task.restarts.failures : 0
+        draft.put<Task>({ ...task, ...due, restarts: { ...task.restarts, failures } })
       }
     }
   }

@@ -1,14 +1,14 @@
 // Counts the tasks of a service for lists and metrics.
 
 import { nodesOfAny } from '../control/absence.ts'
-import { hasCompleted, slotsOf } from '../control/slots.ts'
+import { hasCompleted, hasEverStarted, slotsOf } from '../control/slots.ts'
 import { isDueOn, offeredOn } from '../control/version/node-version.ts'
 import { isAvailable, isCutOff } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import { isGlobal, type Service } from '../object/service.ts'
 import { slotKey, type Task } from '../object/task.ts'
-import { isPeriodic, restingUntilMs } from '../schedule/restart-policy.ts'
+import { isPeriodic } from '../schedule/restart-policy.ts'
 import type { ServiceCounts } from '../store/query.ts'
 import type { View } from '../store/view.ts'
 
@@ -71,19 +71,16 @@ function isOwed(view: View, service: Service, nodeId: Task['nodeId']): boolean {
 function countFinishedSlots(view: View, { id, spec }: Service): number {
   const { condition = 'any', delayNs } = spec.task.restart ?? {}
   if (condition === 'any' && !isPeriodic(delayNs)) return 0
-  const rests = (task: Task): boolean =>
-    task.desiredState === 'ready' && restingUntilMs(task) !== undefined
+  // A drain or the loss of a node replaces the task that waits for the next run.
+  const isUnstarted = (task: Task): boolean =>
+    task.desiredState === 'ready' ||
+    (task.desiredState === 'shutdown' && !hasEverStarted(task) && task.status.state !== 'rejected')
   const tasks = view
     .tasksOfService(id)
-    .filter(
-      (task) =>
-        task.desiredState !== 'remove' &&
-        (condition !== 'any' || task.desiredState !== 'ready' || rests(task)),
-    )
+    .filter((task) => task.desiredState !== 'remove' && (condition !== 'any' || !isUnstarted(task)))
   const byAge = tasks.toSorted((a, b) => a.createdAtMs - b.createdAtMs)
   const latest = new Map(byAge.map((task) => [slotKey(task), task]))
-  return [...latest.values()].filter((task) => task.status.state === 'complete' || rests(task))
-    .length
+  return [...latest.values()].filter(({ status }) => status.state === 'complete').length
 }
 
 /** Counts the nodes whose only task waits, for example for a migration or for its restart. */

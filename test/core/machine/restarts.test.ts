@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import { conditionsOf } from '../../../core/status/conditions.ts'
+import { countTasks } from '../../../core/status/task-counts.ts'
 import { create, open, spec } from './support/one-service.ts'
 
 t.test('a task that keeps failing reports a delay that grows from its restart delay', async (t) => {
@@ -68,3 +69,20 @@ t.test('one failed run is a problem if a long delay follows it', async (t) => {
     t.match(failures, expected)
   }
 })
+
+t.test(
+  'a server with a long restart delay does not count as completed while it cannot start',
+  async (t) => {
+    const cluster = open()
+    const id = create(cluster, spec('good', { restart: { delayNs: 60e9 } }))
+    cluster.advance(120_000)
+    cluster.isDiskFull = () => true
+    cluster.restart('n1', { isReboot: true, cause: 'machine' })
+    cluster.advance(20_000)
+    t.same(countTasks(cluster.view, cluster.view.get('service', id)), {
+      running: 0,
+      desired: 1,
+      completed: 0,
+    })
+  },
+)

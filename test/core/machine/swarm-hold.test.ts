@@ -4,6 +4,7 @@ import t from 'tap'
 import { asId, type NetworkId, type ServiceId } from '../../../core/base/id.ts'
 import { isEarlyRun } from '../../../core/control/restart.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import { Site } from '../stack/support/site.ts'
 import { networkSpec } from './support/network-story.ts'
 import { create, open, places, service, spec, update } from './support/one-service.ts'
@@ -144,4 +145,6 @@ t.test('a release ends the restart delays of the services that networks connect'
     [3, 3, 0, 0],
     'they try twice immediately, and again after 5 seconds',
   )
+  const { conditions } = conditionsOf(cluster.view, { nowMs: cluster.nowMs })
+  t.match(conditions.map(({ message }) => message).join(), 'nightly.1 has failed in its last run')
 })
