@@ -25,6 +25,7 @@ import {
   type VolumePlace,
 } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
+import { judgeBackup } from '../../schedule/usable-backup.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { isVolumeLost } from '../../store/volume-data.ts'
@@ -96,7 +97,10 @@ function putData(draft: Draft, node: Node, reported: readonly DataReport[]): voi
     if (!isKept) forgetSetAside(draft, name, node.id)
   }
   for (const { name } of before.filter(({ damagedTargets }) => damagedTargets !== undefined))
-    if (data.some((each) => each.name === name && each.damagedTargets === undefined))
+    if (
+      data.some((each) => each.name === name) &&
+      judgeBackup(draft, { name, nodeId: node.id }).type !== 'damaged'
+    )
       forgetDamage(draft, node.id, name)
 }
 

@@ -173,6 +173,7 @@ t.test('the report of a damaged backup ends when a backup has been read', async 
       site.settle()
       return group().backups[0].backup.error
     }
+    data.set(name, withDamage(data.get(name), 'a-former-target', true))
     const { id, epoch } = group()
     const reports = [{ type: 'backed-up', id, epoch, name, ageMs: 0, error }]
     cluster.submit({ type: 'storage.report', nodeId, reports })
