@@ -3,7 +3,7 @@
 
 import { hostOfNodeAddress } from '../../../core/base/address.ts'
 import { isPrivateName } from '../../../core/object/domains/host-name.ts'
-import { nodeDomainLabel } from '../../../core/object/domains/node-domain.ts'
+import { nodeDomainOf } from '../../../core/object/domains/node-domain.ts'
 import type { ClusterJson, InfoJson, NodeJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine } from '../messages.ts'
@@ -89,6 +89,6 @@ export async function writeJoinLines(
   )
   // Scripts read the command from standard output.
   const isPrivate = isPrivateName(hostOfNodeAddress(address))
-  const hasDomain = Boolean(cluster.Spec?.Labels?.[nodeDomainLabel])
+  const hasDomain = nodeDomainOf({ labels: cluster.Spec?.Labels ?? {} }) !== undefined
   if (join.isDockerForm !== true && isPrivate && !hasDomain) writeLine(io.stderr, natAdvice)
 }

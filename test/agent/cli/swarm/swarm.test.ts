@@ -235,4 +235,6 @@ t.test('a cluster with a node domain needs no public address in the command', as
   })
   t.teardown(server.close)
   t.match(await run(['-H', server.host, 'token', 'worker']), { out: 'agent join', err: /^$/ })
+  Spec.Labels[nodeDomainLabel] = 'off'
+  t.match(await run(['-H', server.host, 'token', 'worker']), { err: 'public address' })
 })
