@@ -2,7 +2,6 @@
 // the checks, because the old node may return at any time.
 
 import { CodedError } from '../base/error.ts'
-import { shellWord } from '../base/shell-word.ts'
 import { passHolds } from '../control/fleet/records.ts'
 import { forgetRemoved } from '../control/replace/former-node.ts'
 import {
@@ -29,10 +28,7 @@ import { describeVolume } from '../object/volume/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
-import { nodeWord } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
-import { rankCopies } from '../store/volume-copies.ts'
-import { groupOn, nameOfNode } from '../store/volume-groups.ts'
 import type { CommandAnswer } from './command.ts'
 import { removeNode } from './node.ts'
 
@@ -121,14 +117,10 @@ function remainingWork(view: View, { old, node, volumes }: ReplacementPlan): rea
     return matchesNode(constraints, asFormer(node, old)) && !matchesNode(constraints, node)
   })
   return [
-    ...left.map(({ name }) => {
-      const group = groupOn(view, old.id, [name])
-      const [copy] = group ? rankCopies(view, group, [name]) : []
-      const fromCopy = copy
-        ? ` To start from its copy, run "agent volume mv --force ${shellWord(name)} ${shellWord(nameOfNode(view, copy.nodeId))}".`
-        : ''
-      return `A replicated service used ${describeVolume(name)} on ${old.hostname}, and waits for that data.${fromCopy} To restore its latest backup, run "${volumeCommand('restore', name, nodeWord(view, node))}".`
-    }),
+    ...left.map(
+      ({ name }) =>
+        `A replicated service used ${describeVolume(name)} on ${old.hostname}, and waits for that data. "agent status" lists the ways to recover it. If it has a backup but no copy, run "${volumeCommand('restore', name, node.id)}".`,
+    ),
     ...excluded.map(
       ({ spec }) =>
         `A constraint of ${spec.name} selects the old node by its name or ID. Change the constraint to run the service on the new node.`,

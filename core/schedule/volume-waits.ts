@@ -25,7 +25,13 @@ import { heldData } from '../spec/writers.ts'
 import { canSpread } from '../store/replica-sharing.ts'
 import type { View } from '../store/view.ts'
 import { beforeRestoreText, isCurrent, rankCopies, readyCopies } from '../store/volume-copies.ts'
-import { groupOn, hasLastChanges, isNodeLost, nameOfNode } from '../store/volume-groups.ts'
+import {
+  groupOn,
+  hasLastChanges,
+  isNodeLost,
+  nameOfNode,
+  selectorOf,
+} from '../store/volume-groups.ts'
 import { judgeBackup, mayRestore } from './usable-backup.ts'
 import {
   choosePlaces,
@@ -161,7 +167,11 @@ function explainPlace(
     return `waits for node ${place.nodeId} (removed), ${which}.\n${explain(rejoin, 'If the machine is permanently lost')}`
   }
   const name = nodeName(node)
-  const move = `agent volume mv ${shellWord(names[0] ?? '')} ${home}`
+  const source = selectorOf(view, node.id, names[0] ?? '')
+  const from = source === undefined ? '' : `--from ${shellWord(source)} `
+  const moveTo = (word: string): string =>
+    `agent volume mv ${from}${shellWord(names[0] ?? '')} ${word}`
+  const move = moveTo(home)
   if (!isAllowed) {
     const by = writtenConstraints(task).filter(
       (one) => !satisfiesAll(parseConstraints([one]), node),
@@ -170,7 +180,7 @@ function explainPlace(
       return `waits for ${name}, ${which} but is not a trusted node. To stay there, ${selectAdvice}. To move the data, run "${move}".`
     if (by.length === 0) {
       const other = nameOfNode(view, asId<NodeId>(homeOf(task.serviceLabels) ?? ''))
-      return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${shellWord(other)}".`
+      return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "${moveTo(shellWord(other))}".`
     }
     const lead = `waits for ${name}, ${which} but is excluded by ${by.join(', ')}.`
     const holder = findHolder(view, task, { place, names })

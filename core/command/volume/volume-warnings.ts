@@ -59,14 +59,22 @@ function replicaWarnings(view: View, spec: ServiceSpec): readonly string[] {
   const warnings = []
   if (contested !== undefined) {
     // If each node has its own volume, fewer replicas would take some of the data out of service.
-    const [command, key] =
+    const count = Math.min(mode.replicas, view.get('volume', contested)?.places.length || Infinity)
+    const [flag, more] =
+      count < mode.replicas
+        ? [` --replicas ${count}`, ` and deploy.replicas to ${count}`]
+        : ['', '']
+    const [command, edit] =
       common === undefined
-        ? [`update --replicas-max-per-node 1 ${name}`, 'placement.max_replicas_per_node']
-        : [`scale ${name}=1`, 'replicas']
+        ? [
+            `update --replicas-max-per-node 1${flag} ${name}`,
+            `placement.max_replicas_per_node to 1${more}`,
+          ]
+        : [`scale ${name}=1`, 'replicas to 1']
     const remedy =
       owningStack(spec) === undefined
         ? `Run "agent service ${command}"`
-        : `Set deploy.${key} to 1 in the Compose file`
+        : `Set deploy.${edit} in the Compose file`
     warnings.push(
       `Replicas of service ${name} on the same node all write to ${describeVolume(contested)}, and two writers can corrupt a database. ${remedy}, or set the label ${sharedVolumesLabel}=true if the program can share its files.`,
     )
