@@ -228,7 +228,7 @@ function awaitsDependencies(
   // Another pass would examine all boxes of the fleet, and nothing but its turn limits a box.
   const isImmediate = isTold && hold.next === 'ready' && isOnEachNode(service.spec.labels)
   if (!isImmediate) wakeAfterScheduling(pass, task)
-  if (hold.next !== 'ready' && slot.active.length > 1) {
+  if (hold.next !== 'ready' && slot.active[0]?.id !== task.id) {
     // The task should run alongside its predecessor. However, the scheduler placed it on the
     // assumption that the predecessor stops first, so the task must be scheduled again.
     pass.draft.put<Task>({ ...task, desiredState: 'remove' })

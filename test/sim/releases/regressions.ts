@@ -1404,4 +1404,18 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'agents' },
     ],
   },
+  'a drained box resumes its old version beside a waiting one with the same host port': {
+    isFleet: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, healthyAfterS: 1 },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' }, hasHostPort: true },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: { a: 'faulty' },
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'missing' },
+      { do: 'release', keys: ['db'], thenS: 1 },
+      { do: 'drain', node: 'a', forS: 90 },
+    ],
+  },
 }
