@@ -97,7 +97,7 @@ function nodeFailed(fleet: Fleet, entry: FleetNode): FoundCondition | undefined 
       : 'Correct the cause, and deploy again.'
   const activate =
     node.spec.availability === 'pause'
-      ? ` The correction reaches the node only after "agent node update --availability active ${nodeWord(view, node)}".`
+      ? ` A new revision reaches the node only after "agent node update --availability active ${nodeWord(view, node)}".`
       : ''
   return withSourceCause(view, service, {
     // An outage needs an alert of its own, even while that of an earlier fallback is open.

@@ -25,7 +25,6 @@ import {
   type VolumePlace,
 } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
-import { judgeBackup } from '../../schedule/usable-backup.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
 import { isVolumeLost } from '../../store/volume-data.ts'
@@ -96,12 +95,11 @@ function putData(draft: Draft, node: Node, reported: readonly DataReport[]): voi
       data.length === 0 || data.some((each) => each.name === name && each.loss !== 'missing')
     if (!isKept) forgetSetAside(draft, name, node.id)
   }
-  for (const { name } of before.filter(({ damagedTargets }) => damagedTargets !== undefined))
-    if (
-      data.some((each) => each.name === name) &&
-      judgeBackup(draft, { name, nodeId: node.id }).type !== 'damaged'
-    )
-      forgetDamage(draft, node.id, name)
+  for (const { name, damagedTargets = [] } of before) {
+    const isCleared = (target: string): boolean =>
+      data.some((each) => each.name === name && !each.damagedTargets?.includes(target))
+    if (damagedTargets.some(isCleared)) forgetDamage(draft, node.id, name)
+  }
 }
 
 /**
