@@ -3,6 +3,7 @@
 
 import { equal } from '../base/equal.ts'
 import { memoized } from '../base/maps.ts'
+import { shellWord } from '../base/shell-word.ts'
 import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import { hostAuthLabel } from '../object/domains/host-middleware.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
@@ -56,6 +57,25 @@ export function planFiles(
     const isNewest = file.kind === 'config' || newest.get(familyOf(file))?.id === file.id
     return isNewest && equal(labels, file.labels) ? [] : [{ type: 'file', file }]
   })
+}
+
+/** Names the sites' secrets that the files no longer define. No service lists them, so a deployment does not remove them. */
+export function formerSiteWarnings(
+  { stack, files }: StackState,
+  content: StackContent,
+): readonly string[] {
+  // An upload gets the name of its family only when its deployment is applied.
+  const listed = new Set(content.files.flatMap((file) => [familyOf(file), file.id]))
+  const specs = content.services.flatMap(({ spec, isUnlisted }) => (isUnlisted ? [] : spec))
+  const names = siteFiles(stack, files, specs)
+    .filter(({ labels }) => labels[namespaceLabel] === stack)
+    .filter((file) => !listed.has(familyOf(file)) && !listed.has(file.id))
+    .map(({ name }) => shellWord(name))
+  return names.length === 0
+    ? []
+    : [
+        `The files no longer define the secrets of some sites, but a node with such a site's label still gets its secret. To remove them, run "agent secret rm ${names.join(' ')}".`,
+      ]
 }
 
 /** Says what a rollback does to the passwords of host names, if they have changed since. */

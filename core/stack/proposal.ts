@@ -33,7 +33,7 @@ import {
 } from './deployment.ts'
 import { checkLostNodes, unmatchedWarnings, wholeLayerWarnings } from './each-node.ts'
 import { plannedExposureWarnings } from './exposures.ts'
-import { familyOf } from './files.ts'
+import { familyOf, formerSiteWarnings } from './files.ts'
 import { plannedSiteWarnings } from './immediate-changes.ts'
 import { lanRefusals } from './networks.ts'
 import { createPacker } from './parts.ts'
@@ -198,6 +198,7 @@ export function proposeDeployment(
         ...plan.warnings,
         ...ofJobs,
         ...plannedSiteWarnings(view, stack, plan.steps),
+        ...formerSiteWarnings(state, content),
         ...wholeLayerWarnings(view, plan),
         ...(plan.refusals.length > 0 ? [] : unmatchedWarnings(view, specs)),
       ],
