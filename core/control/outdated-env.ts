@@ -97,7 +97,10 @@ function remedyFor(
       command: `agent service ps ${first.serviceName}`,
     }
   }
-  const help = `To replace its tasks on that node only, run${node.status.state === 'down' ? ' this after the node has returned' : ''}:`
+  const lead = hasOutdatedSecret(view, first, node)
+    ? 'Its secret has changed too, so Skep replaces its tasks there, unless an update window or a pause delays that. In that case, to'
+    : 'To'
+  const help = `${lead} replace its tasks on that node only, run${node.status.state === 'down' ? ' this after the node has returned' : ''}:`
   const stack = first.serviceLabels[namespaceLabel]
   if (stack !== undefined) {
     const command = `agent stack restart --node ${nodeWord(view, node)} -p ${shellWord(stack)} ${first.serviceName}`

@@ -18,6 +18,8 @@ interface NodeSecret {
   readonly fileName: string
   /** The name of the secret in a Compose file. */
   readonly key: string
+  /** The node label that selects the secret. */
+  readonly label: string
   /** The newest version. A stack's service gets only a secret of that stack. */
   readonly secret: Secret | undefined
 }
@@ -31,23 +33,23 @@ export function findNodeSecrets(view: View, labels: Labels, node: Node): readonl
     const key = `${fileName}.${site}`
     const found = currentSecret(view, stack === undefined ? key : secretName(stack, key))
     const isOwn = found !== undefined && (stack === undefined || belongsTo(found.spec, stack))
-    return { fileName, key, secret: isOwn ? found : undefined }
+    return { fileName, key, label, secret: isOwn ? found : undefined }
   })
 }
 
 export function secretObstacles(view: View, labels: Labels, node: Node): readonly Obstacle[] {
   return findNodeSecrets(view, labels, node)
     .filter(({ secret }) => secret === undefined)
-    .map(({ key }) => ({
+    .map(({ key, label }) => ({
       type: 'label',
       isCertain: true,
       requirement: `the secret ${sanitizeText(key, 100)}`,
       key: 'labels',
-      reason: 'the secret that its label selects does not exist',
+      reason: `the secret that its label ${sanitizeText(label, 100)} selects does not exist`,
       remedy:
         labels[namespaceLabel] === undefined
-          ? 'create it with "agent secret create"'
-          : 'add it to the secrets of the Compose file, and deploy the stack',
+          ? 'create it with "agent secret create", or correct that label'
+          : 'add it to the secrets of the Compose file and deploy the stack, or correct that label',
     }))
 }
 

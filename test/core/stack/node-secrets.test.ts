@@ -267,3 +267,22 @@ t.test('a preview and a deployment name the box that a changed value restarts', 
   const { warnings } = fleet.propose(app(), fleet.values({ ...first, b: 'b2' })).plan
   t.same(warnings, ['A new value of the secret shop_key.b restarts the tasks that use it on b.'])
 })
+
+t.test("a deployment names the command that removes a former site's secret", async (t) => {
+  const fleet = opened().set('c', 'drain')
+  const { c: _, ...two } = first
+  const warningsOf = () => fleet.run(60).deploy(app(), fleet.values(two)).join()
+  const [, name] = /"agent secret rm (\S+)"/.exec(warningsOf()) ?? []
+  t.equal(name, 'shop_key.c.c1')
+  fleet
+    .run(60)
+    .cluster.submit({ type: 'secret.remove', id: fleet.cluster.view.named('secret', name).id })
+  t.notMatch(warningsOf(), 'secret rm')
+})
+
+t.test('the advice after a label change says that a new secret replaces the task', async (t) => {
+  const { web } = app()
+  const labels = { ...web.container.labels, 'skep.node-env': 'SITE=site' }
+  const fleet = opened({ web: { ...web, container: { ...web.container, labels } } })
+  t.match(fleet.label('c', { site: 'a' }), [/Skep replaces its tasks there/])
+})
