@@ -1,6 +1,6 @@
 // Changes the secret of one site on a box with Docker, whose update window is closed.
 
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { Cluster } from '../e2e/support/cluster.ts'
@@ -72,4 +72,28 @@ t.test("a changed value waits for its box's window, unless the deployment has --
   await deploy('--now')
   t.match(await secretOn('n2'), /^berlin-2/)
   t.equal(await taskOn('n3'), parisTask)
+})
+
+/** Edits the Compose file, and deploys it. */
+function deployEdit(from: string, to: string, flag: string) {
+  const path = join(lab.directory, 'compose.yaml')
+  writeFileSync(path, readFileSync(path, 'utf8').replace(from, to))
+  return cluster.cli(0, 'stack', 'deploy', flag, '-c', path, 'shop')
+}
+
+t.test("the command that a deployment names removes a retired site's secret", async (t) => {
+  await must('node update --availability drain --wait n3')
+  const { stderr } = await deployEdit('  key.paris: { file: ./paris }\n', '', '--wait')
+  const [, command = ''] = /"agent (secret rm [^"]+)"/.exec(stderr.replace(/\s+/g, ' ')) ?? []
+  t.notMatch(command, 'berlin')
+  await must(command)
+  t.notMatch(await must('secret ls'), 'paris')
+})
+
+t.test('a rollback says how to read the logs of the new service that it removes', async (t) => {
+  await must('node update --label-rm skep.window n2')
+  const service = 'services:\n  new: { image: "skep/shell:1", restart: always, command: "false" }\n'
+  const { code, stderr } = await deployEdit('services:\n', service, '--rollback-on-failure')
+  t.equal(code, 1)
+  t.match(stderr, 'removes the new service shop_new with its logs')
 })

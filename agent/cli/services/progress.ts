@@ -53,7 +53,7 @@ interface Wait {
 }
 
 /** A task that cannot start is explained after this time, because short waits are normal. */
-const noticeMs = { blocked: 3000, waiting: 60_000 }
+const noticeMs = { blocked: 3000, unplaced: 15_000, waiting: 60_000 }
 /** A task of the command's change can fail this long before the wait begins. */
 const leadMs = 10_000
 /** A published range can have many closed ports. */
@@ -211,7 +211,8 @@ function taskToExplain(
   if (isFailure(task) || verdict !== undefined) return task
   // The output of a health check can differ every time, so it is shown only when the wait ends.
   if (task.Status?.FailedHealthCheck !== undefined) return undefined
-  return nowMs - sinceMs >= noticeMs[type === 'blocked' ? type : 'waiting'] ? task : undefined
+  const wait = task.Status?.State === 'pending' ? 'unplaced' : 'waiting'
+  return nowMs - sinceMs >= noticeMs[type === 'blocked' ? type : wait] ? task : undefined
 }
 
 /**

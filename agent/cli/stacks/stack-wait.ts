@@ -221,6 +221,15 @@ async function followGuarded(context: CommandContext, deployed: Deployed): Promi
     `Revision ${revision} failed: ${reason}\nRolling stack ${stack} back to revision ${Current}`,
   )
   writePlanWarnings(io, Rollout)
+  // A fleet's release ends at its first crash, so the task is usually gone before its log can be quoted.
+  const added = deployed.changes.find(
+    ({ name, before, isOnEachNode }) => isOnEachNode && !before && reason?.startsWith(name),
+  )
+  if (added !== undefined)
+    writeLine(
+      io.stderr,
+      `The rollback removes the new service ${added.name} with its logs. To read them, deploy with --wait instead of --rollback-on-failure.`,
+    )
   const { Failure } = (await until(isSettled)).Rollout
   const outcome =
     Failure === ''

@@ -342,3 +342,20 @@ t.test('a deployment does not wait for the first box of a fleet', async (t) => {
   const { seconds, errors } = await wait(t, { services: { web: () => [] }, fields })
   t.same([seconds, errors], [0, []])
 })
+
+t.test(
+  'a task that waits for a node is explained sooner than one that waits for a service',
+  async (t) => {
+    const errorsAt = async (state: string, error: string) => {
+      const { err } = await wait(t, {
+        services: { web: (now) => [now < 30 ? task(state, 0, error) : task('running')] },
+      })
+      return err
+    }
+    t.match(
+      await errorsAt('pending', 'waits for n3 (down), which stores its volume data.'),
+      'n3 (down)',
+    )
+    t.equal(await errorsAt('ready', 'waits for db to be healthy'), '')
+  },
+)
