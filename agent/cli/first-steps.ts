@@ -88,13 +88,18 @@ const groupTasks: Readonly<Record<string, Readonly<Record<string, readonly strin
       'agent node update --availability active n2',
     ],
     'To add a machine, run the command that this prints there': ['agent token worker'],
+    'To rename a machine, run these commands there': [
+      'hostnamectl set-hostname NAME',
+      'agent restart',
+    ],
   },
   secret: {
     'To store a password, which a Compose file names with "external: true"': [
       'agent secret create db_password ./password.txt',
     ],
-    'To receive problems as alerts, for example through ntfy': [
+    'To receive problems as alerts through ntfy (or else slack or webhook)': [
       'echo https://ntfy.sh/TOPIC | agent secret create -l skep.alert=ntfy phone -',
+      '# The test sends the current problems, or "No problems".',
       'agent status --test-alert phone',
     ],
   },
