@@ -17,7 +17,7 @@ export function formatStatus(volume: VolumeJson, widthMax = Infinity): string {
   const short = notes
     .toSorted((a, b) => Number(b.IsProblem === true) - Number(a.IsProblem === true))
     .map(({ Text }) => abbreviateAges(Text))
-  const use = formatUse({ ...volume, Tasks: [] })
+  const use = formatUse(volume, false)
   const forms = [
     [formatUse(volume), ...notes.map(({ Text }) => Text)],
     [formatUse(volume), ...short],
@@ -34,9 +34,10 @@ function joinParts(parts: readonly string[]): string {
 }
 
 /** Returns a text such as "In use by shop_pg.1" or "Missing, shop_pg.1 waits". */
-function formatUse({ State, Role, Tasks = [] }: VolumeJson): string {
-  // The engine counts a copy as used while the containers of finished tasks refer to it.
-  if (State === 'used' && Role === 'copy' && Tasks.length === 0) return ''
+function formatUse({ State, Role, Tasks: all = [] }: VolumeJson, hasNames = true): string {
+  // The engine counts a volume as used while any container refers to it, also that of a finished task.
+  if (State === 'used' && all.length === 0) return Role === 'copy' ? '' : 'Attached to a container'
+  const Tasks = hasNames ? all : []
   const others = Tasks.length - tasksShown
   const names = Tasks.slice(0, tasksShown).join(', ') + (others > 0 ? ` and ${others} others` : '')
   const waiting = names === '' ? '' : `, ${names} ${Tasks.length === 1 ? 'waits' : 'wait'}`

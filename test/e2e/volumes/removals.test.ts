@@ -36,7 +36,7 @@ async function deploy(constraint: string): Promise<number> {
   writeFileSync(file, JSON.stringify({ services: { db }, volumes }))
   await site.must(n1, 'stack', 'deploy', '--detach', '--resolve-image', 'never', '-c', file, 'ten')
   await site.awaitRunning('ten_db', 1)
-  return /ten_v0 +n2 +In use/.test(await list()) ? n2 : n3
+  return /ten_v0 +n2 +(In use|Attached)/.test(await list()) ? n2 : n3
 }
 
 const down = (): Promise<string> => site.must(n1, 'stack', 'down', '-v', '--force', 'ten')
@@ -82,7 +82,7 @@ t.test("only a prune on Docker's own socket deletes a stopped service's data", a
   const [engine] = site.engines
   await site.until('an unused volume', async () => {
     await engine?.request({ method: 'POST', path: '/containers/prune' })
-    return !/db2_new +n2 +In use/.test(await list())
+    return !/db2_new +n2 +(In use|Attached)/.test(await list())
   })
   const prune = { method: 'POST', path: '/v1.41/volumes/prune' } as const
   t.strictSame(await site.agent(n2).json(prune), { VolumesDeleted: [], SpaceReclaimed: 0 })
@@ -128,7 +128,10 @@ t.test(
     await site.must(n1, 'service', 'scale', '--detach', 'db2=1')
     await site.awaitCounting(n2, 'db2_new')
     await site.must(n1, 'service', 'rm', 'db2')
-    await site.until('an unused volume', async () => !/db2_new +n2 +In use/.test(await list()))
+    await site.until(
+      'an unused volume',
+      async () => !/db2_new +n2 +(In use|Attached)/.test(await list()),
+    )
     await site.agent(n1).stop()
     await site.agent(n2).json({ method: 'POST', path: '/v1.41/volumes/prune' })
     t.ok(await site.hasVolume(n2, 'db2_new'))

@@ -24,11 +24,15 @@ t.test('the list shows copies and backups, and never calls a copy used', async (
   const Volumes = [
     volume('n1', 'primary', ['db.1'], 'backup 9 hours ago'),
     volume('n2', 'copy', [], 'copy from n1'),
+    volume('n3', 'primary', [], 'no backup'),
   ]
   const server = await startApiServer({ 'GET /skep/volumes': () => ({ body: { Volumes } }) })
   t.teardown(server.close)
   const { out } = await run(['-H', server.host, 'volume', 'ls', '--format', '{{.Status}}'])
-  t.equal(out, 'In use by db.1, backup 9 hours ago\nCopy from n1\n')
+  t.equal(
+    out,
+    'In use by db.1, backup 9 hours ago\nCopy from n1\nAttached to a container, no backup\n',
+  )
 })
 
 t.test('the default table fits 120 columns, and keeps the problems visible', async (t) => {
