@@ -48,6 +48,8 @@ export class Oracle {
   #redeployed: Set<Version> | undefined
   /** False from a restore until a sound revision has arrived. */
   #hasTarget = true
+  /** False until that revision has a successor, because a rollback by hand leaves the current revision. */
+  #hasEarlierTarget = true
   /** What ran at the time of the restore, until the next deployment. */
   #frozenRuns: readonly Run[] = []
   #hasSeenFlaw = false
@@ -98,6 +100,7 @@ export class Oracle {
         new Set(),
         [],
       ]
+    if (/release|revert|restore/.test(step.do)) this.#hasEarlierTarget = this.#hasTarget
     if (step.do === 'restore') this.#restoredRunCount = this.#world.runs.length
     if (step.do === 'release') this.#isGuarded = step.isGuarded === true
     if (step.do === 'promote') this.#isGuarded = true
@@ -203,7 +206,7 @@ export class Oracle {
     if (step.do === 'release' && step.isPilot)
       for (const each of this.#asked) this.#tolerated.add(each)
     // After a restore, a user who rolls back by hand may get a revision that no box has tried.
-    for (const version of step.do === 'rollback' && !this.#hasTarget
+    for (const version of step.do === 'rollback' && !this.#hasEarlierTarget
       ? (this.#redeployed ?? [])
       : [])
       if (!runs.some((run) => run.version === version)) this.#tolerated.add(version)

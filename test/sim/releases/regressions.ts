@@ -1418,4 +1418,18 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'drain', node: 'a', forS: 90 },
     ],
   },
+  'a rollback from the first good revision after a restore gets an untried one': {
+    isFleet: true,
+    isMetered: true,
+    parts: [{ key: 'cache', kind: 'server', needs: {} }],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'restore' },
+      { do: 'release', keys: ['cache'], flaw: 'brief' },
+      { do: 'release', keys: ['cache'], thenS: 1 },
+      { do: 'calm' },
+      { do: 'rollback' },
+    ],
+  },
 }
