@@ -126,7 +126,14 @@ function chooseBoxes(fleet: Fleet): readonly Box[] {
     ),
   )
   const rankMax = firstRank === rank.repair ? rank.ordinary : firstRank
-  const isInTurn = (box: Box): boolean => box.broken.length > 0 || (ranks.get(box) ?? 0) <= rankMax
+  // A broken service has nothing to lose, but the box's other programs must not spread a version that has failed before.
+  const isAtRisk = (box: Box): boolean =>
+    rankMax === rank.tried &&
+    wavesOf(fleet, box).some(
+      ([service, { hasProof }]) => !hasProof && !box.broken.includes(service),
+    )
+  const isInTurn = (box: Box): boolean =>
+    (box.broken.length > 0 && !isAtRisk(box)) || (ranks.get(box) ?? 0) <= rankMax
   const added = new Map<Service, number>()
   const hasPlace = (box: Box): boolean => {
     const limit = parallelismOf(box.due, services)

@@ -1432,4 +1432,22 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'rollback' },
     ],
   },
+  'a box with a crashing service does not take a failed migration out of turn': {
+    isFleet: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['migrate', 'web'], flaw: 'crash' },
+      { do: 'replace', node: 'c', thenS: 4 },
+      { do: 'release', keys: ['web'], flaw: 'late', thenS: 45 },
+      { do: 'revert' },
+      { do: 'calm' },
+      { do: 'repeat' },
+    ],
+  },
 }
