@@ -167,11 +167,8 @@ function explainPlace(
     return `waits for node ${place.nodeId} (removed), ${which}.\n${explain(rejoin, 'If the machine is permanently lost')}`
   }
   const name = nodeName(node)
-  const source = selectorOf(view, node.id, names[0] ?? '')
-  const from = source === undefined ? '' : `--from ${shellWord(source)} `
-  const moveTo = (word: string): string =>
-    `agent volume mv ${from}${shellWord(names[0] ?? '')} ${word}`
-  const move = moveTo(home)
+  const start = moveCommand(view, node, names[0] ?? '')
+  const move = `${start} ${home}`
   if (!isAllowed) {
     const by = writtenConstraints(task).filter(
       (one) => !satisfiesAll(parseConstraints([one]), node),
@@ -180,7 +177,7 @@ function explainPlace(
       return `waits for ${name}, ${which} but is not a trusted node. To stay there, ${selectAdvice}. To move the data, run "${move}".`
     if (by.length === 0) {
       const other = nameOfNode(view, asId<NodeId>(homeOf(task.serviceLabels) ?? ''))
-      return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "${moveTo(shellWord(other))}".`
+      return `waits for ${name}, ${which}, but its other files are on ${other}. To bring them together, run "${start} ${shellWord(other)}".`
     }
     const lead = `waits for ${name}, ${which} but is excluded by ${by.join(', ')}.`
     const holder = findHolder(view, task, { place, names })
@@ -206,6 +203,13 @@ function explainPlace(
   }
   const { availability } = node.spec
   return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${shellWord(name)}", or move the data with "${move}".${moveCaveat(view, task, node)}`
+}
+
+/** Returns the command that moves the node's volume, without its last argument, which is the destination. */
+export function moveCommand(view: View, { id }: Node, name: string): string {
+  const source = selectorOf(view, id, name)
+  const from = source === undefined ? '' : `--from ${shellWord(source)} `
+  return `agent volume mv ${from}${shellWord(name)}`
 }
 
 /** Returns a sentence to follow the advice to move a task's data, if the task's constraints exclude all other nodes. */

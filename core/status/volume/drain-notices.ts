@@ -1,7 +1,6 @@
 // Lists the volumes that move when a node is drained, the tasks that will wait for the node, and the
 // data that stays only there.
 
-import { shellWord } from '../../base/shell-word.ts'
 import { isActive } from '../../control/slots.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { drainDestination } from '../../control/volume/moves.ts'
@@ -10,11 +9,11 @@ import { namespaceLabel } from '../../object/name-scope.ts'
 import { type Node, nodeName, survivorsOf } from '../../object/node.ts'
 import { slotName, type Task } from '../../object/task.ts'
 import { describeVolume, pinLabel } from '../../object/volume/volume.ts'
-import { moveCaveat } from '../../schedule/volume-waits.ts'
+import { moveCaveat, moveCommand } from '../../schedule/volume-waits.ts'
 import { stackHomeOf } from '../../spec/project-home.ts'
 import { unpinnedPaths } from '../../spec/writers.ts'
 import type { View } from '../../store/view.ts'
-import { groupOn, nameOfNode, selectorOf } from '../../store/volume-groups.ts'
+import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
 import { describeSoleData, soleDataOn } from './sole-data.ts'
 
@@ -77,11 +76,9 @@ export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
       const text = `${slot} stops, and ${data} cannot move while the disk of ${nodeName(node)} is read-only. Copy the files by hand before you reboot or repair that node.`
       return { text, slots: [slot], names, isStranded: true }
     }
-    const source = selectorOf(view, node.id, names[0] ?? '')
-    const from = source === undefined ? '' : `--from ${shellWord(source)} `
     const text =
       toNodeId === undefined
-        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${from}${shellWord(names[0] ?? '')} NODE".${moveCaveat(view, task, node)}`
+        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "${moveCommand(view, node, names[0] ?? '')} NODE".${moveCaveat(view, task, node)}`
         : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
     return { text, slots: [slot], names, isStranded: toNodeId === undefined }
   }
