@@ -45,7 +45,7 @@ export function createKey(
   const stack = rights.role === 'deploy' ? openStack(draft, rights.stack) : undefined
   const risky = stack?.grants.filter(isHostAccess) ?? []
   if (risky.length > 0 && command.isHostAccessAllowed !== true) {
-    const text = `stack ${stack?.name} may use ${formatGrants(risky)}, so anyone who has the key may be able to take control of its nodes: pass --allow-host-access to accept this risk, or deploy the stack without that access, for example with a config instead of a mounted file, and remove the grant with "agent stack allow --rm"`
+    const text = `stack ${stack?.name} may use ${formatGrants(risky)}, so a client with this key may be able to take control of its nodes: pass --allow-host-access to accept this risk, or deploy the stack without that access, for example with a config instead of a mounted file, and remove the grant with "agent stack allow --rm"`
     throw new CodedError('failed-precondition', text)
   }
   // Existing volumes are adopted only while the state level is low, and a key raises the level.
