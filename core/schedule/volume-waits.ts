@@ -3,7 +3,7 @@
 import { asId, type NodeId } from '../base/id.ts'
 import { shellWord } from '../base/shell-word.ts'
 import { isRestarting } from '../object/agent-restart.ts'
-import { hasFault, type Node, nodeName } from '../object/node.ts'
+import { hasFault, isAvailable, listNodes, type Node, nodeName } from '../object/node.ts'
 import { isOnEachNode } from '../object/node-scope.ts'
 import { isOneOff } from '../object/one-off.ts'
 import type { Task } from '../object/task.ts'
@@ -212,14 +212,16 @@ export function moveCommand(view: View, { id }: Node, name: string): string {
   return `agent volume mv ${from}${shellWord(name)}`
 }
 
-/** Returns a sentence to follow the advice to move a task's data, if the task's constraints exclude all other nodes. */
+/** Returns a sentence to follow the advice to move a task's data, if no other node could run the task. */
 export function moveCaveat(view: View, task: Task, { id }: Node): string {
   const written = writtenConstraints(task)
   const constraints = parseConstraints(written)
   const others = view.all('node').filter((node) => node.id !== id)
-  return others.length === 0 || others.some((node) => satisfiesAll(constraints, node))
-    ? ''
-    : ` Before a move, another node must satisfy the service's constraints (${written.join(', ')}).`
+  const allowed = others.filter((node) => satisfiesAll(constraints, node))
+  if (others.length === 0 || allowed.some(isAvailable)) return ''
+  return allowed.length === 0
+    ? ` Before a move, another node must satisfy the service's constraints (${written.join(', ')}).`
+    : ` Before a move, a node that can run the service must be ready and active (${listNodes(allowed)}).`
 }
 
 /** Names a service that prevents both a move of the data to the task's nodes and its removal. */
@@ -368,5 +370,5 @@ function placeNames(view: NodeLookup, places: readonly VolumePlace[]): string {
 
 function isReady(view: NodeLookup, { nodeId }: VolumePlace): boolean {
   const node = view.get('node', nodeId)
-  return node?.status.state === 'ready' && node.spec.availability === 'active'
+  return node !== undefined && isAvailable(node)
 }

@@ -215,6 +215,13 @@ t.test(
         want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c", or move the data with "agent volume mv data NODE".',
       },
       {
+        name: "the volume's node is drained, and so are all others",
+        nodes: [node('a', drained), node('b', drained), node('c', drained)],
+        volumes: [volume('data', { c: ['pg.1'] })],
+        task: task([named('data')]),
+        want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c", or move the data with "agent volume mv data NODE". Before a move, a node that can run the service must be ready and active (a, b).',
+      },
+      {
         name: "the volume's node is drained, and no other node satisfies the constraints",
         nodes: [node('a'), node('b'), node('c', drained)],
         volumes: [volume('data', { c: ['pg.1'] })],
