@@ -194,7 +194,10 @@ function summaryOf(
     upgrade.nodeIds === undefined
       ? ''
       : ' To upgrade the other nodes, run the command again without --node.'
-  return `The ${noun} is complete: ${count}.${absent}${rest}`
+  const left = Nodes.filter((node) => node.State === 'skipped' || node.State === 'unable')
+  const exception =
+    left.length === 0 ? '' : `, except on ${formatNames(left.map(({ Hostname }) => Hostname))}`
+  return `The ${noun} is complete${exception}: ${count}.${absent}${rest}`
 }
 
 function nodeProgress(view: View, upgrade: UpgradeState, node: Node): NodeProgress | undefined {

@@ -158,6 +158,7 @@ t.test('a full disk pauses the upgrade before anything stops, and --skip continu
   fleet.change({ type: 'resume', skipIds: [fleet.agent('w1').id] })
   t.equal(fleet.finish(), 'completed')
   t.same(fleet.states(), { m1: 'done', w1: 'skipped' })
+  t.equal(fleet.progress.Message, 'The upgrade is complete, except on w1: 1 of 2 nodes is done.')
   t.match(statusOf(fleet).notes, [/has left out w1/])
 })
 
