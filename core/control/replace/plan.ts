@@ -124,7 +124,11 @@ function newFault(view: View, old: FormerNode, node: Node): string | undefined {
  * volumes, because its token has given it labels. Returns a clause that follows "because".
  */
 function signOfUse(view: View, old: FormerNode, node: Node, nowMs: number): string | undefined {
-  if (node.spec.role === 'manager') return 'it is a manager'
+  const joined =
+    node.createdAtMs < old.lostAtMs
+      ? 'joined before the old node was lost'
+      : nowMs - node.createdAtMs > dayMs && 'joined more than a day ago'
+  if (joined && node.spec.role === 'manager') return `it is a manager and ${joined}`
   if (node.replacement !== undefined) return `it has replaced ${node.replacement.oldHostname}`
   const volume = view.all('volume').find(({ name }) => isUsedOn(view, node.id, name))
   if (volume === undefined && !view.tasksOfNode(node.id).some(isWanted)) return undefined
@@ -133,10 +137,9 @@ function signOfUse(view: View, old: FormerNode, node: Node, nowMs: number): stri
   )
   if (label !== undefined)
     return `it has run tasks and has the label ${label.join('=')}, which the old node lacks`
-  if (volume === undefined) return undefined
-  const data = `it has data in ${describeVolume(volume.name)}`
-  if (node.createdAtMs < old.lostAtMs) return `${data} and joined before the old node was lost`
-  return nowMs - node.createdAtMs > dayMs ? `${data} and joined more than a day ago` : undefined
+  return volume && joined
+    ? `it has data in ${describeVolume(volume.name)} and ${joined}`
+    : undefined
 }
 
 /** A machine that has joined again with the same disk has newer data than any backup. */

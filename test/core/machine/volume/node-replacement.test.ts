@@ -102,6 +102,14 @@ t.test('the wrong nodes are refused', async (t) => {
   t.throws(() => begin(shops), /agent node demote a/)
 })
 
+t.test('a manager that has just joined can replace a node without --force', async (t) => {
+  const shops = open()
+  const { old, node } = planReplacement(shops.view, pair)
+  const plan = { old, node: { ...node, spec: { ...node.spec, role: 'manager' } } }
+  t.doesNotThrow(() => requireUnused(shops.view, plan, shops.nowMs))
+  t.throws(() => requireUnused(shops.view, plan, shops.nowMs + 25 * 3_600_000), /is a manager/)
+})
+
 t.test('a box that returns during its replacement keeps its place', async (t) => {
   const shops = open()
   begin(shops)
