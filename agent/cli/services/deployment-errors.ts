@@ -25,7 +25,7 @@ export function pauseError(service: ServiceJson, isOfDeployment = false): CodedE
     labels: Rollback === 'service' ? {} : (Spec?.Labels ?? {}),
   })
   const rollback = canRollBack ? `, or "${command}" to undo the update` : ''
-  const advice = `The ${what} of ${name} is paused, and some replicas may be down. ${inspectAdvice(name)}${rollback}.`
+  const advice = `The ${what} of ${name} is paused. ${inspectAdvice(name)}${rollback}.`
   return exitError(`service ${what} paused: ${message}\n${advice}`, 1)
 }
 

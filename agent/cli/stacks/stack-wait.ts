@@ -223,7 +223,8 @@ async function followGuarded(context: CommandContext, deployed: Deployed): Promi
   writePlanWarnings(io, Rollout)
   // A fleet's release ends at its first crash, so the task is usually gone before its log can be quoted.
   const added = deployed.changes.find(
-    ({ name, before, isOnEachNode }) => isOnEachNode && !before && reason?.startsWith(name),
+    ({ name, before, isOnEachNode }) =>
+      isOnEachNode && !before && reason?.split(/[ :]/, 1)[0] === name,
   )
   if (added !== undefined)
     writeLine(

@@ -111,12 +111,12 @@ const failures: readonly (Script & { readonly name: string; readonly want: strin
   {
     name: 'a paused update',
     polls: [updating, status('paused', 'task x failed')],
-    want: `service update paused: task x failed\nThe update of shop_web is paused, and some replicas may be down. ${inspect}, or "agent service rollback shop_web" to undo the update.\n`,
+    want: `service update paused: task x failed\nThe update of shop_web is paused. ${inspect}, or "agent service rollback shop_web" to undo the update.\n`,
   },
   {
     name: 'a paused rollback',
     polls: [rollingBack, status('rollback_paused', 'task y failed')],
-    want: `service rollback paused: task y failed\nThe rollback of shop_web is paused, and some replicas may be down. ${inspect}.\n`,
+    want: `service rollback paused: task y failed\nThe rollback of shop_web is paused. ${inspect}.\n`,
   },
 ]
 

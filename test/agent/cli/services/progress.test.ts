@@ -292,7 +292,7 @@ t.test('a paused update is an error, and a rollback is shown in the progress', a
     [stopped.exitCode, stopped.err],
     [
       1,
-      'service update paused: task x failed\nThe update of svc is paused, and some replicas may be down. Run "agent service ps --no-trunc svc" to see the task errors.\n',
+      'service update paused: task x failed\nThe update of svc is paused. Run "agent service ps --no-trunc svc" to see the task errors.\n',
     ],
   )
 
