@@ -120,7 +120,7 @@ export function statusMessage(
   return {
     id: `${sender.id}-${sender.nowMs}`,
     cluster: sender.cluster,
-    title: headline,
+    title: `Test alert: ${headline}`,
     state: first === undefined ? 'over' : 'begun',
     subject: first?.subject ?? sender.cluster,
     sinceMs: first?.sinceMs ?? sender.nowMs,

@@ -48,6 +48,7 @@ await t.test('an alert is sent although its first SYN is lost', async (t) => {
   t.has(await lab.runOnSwitch(['iptables', '--append', ...rule, '--jump', 'DROP']), { code: 0 })
   t.has(await manager.cli('status', '--test-alert', 'hook'), { code: 0 })
   t.match(target.log(), '"path":"/hook"')
+  t.match(target.log(), 'Test alert: ')
   const { stdout } = await lab.runOnSwitch(['iptables', '--list', 'INPUT', '--verbose', '-n'])
   t.match(stdout, /^ +[1-9]\d* +\d+ DROP/m)
 })
