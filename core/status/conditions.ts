@@ -37,6 +37,7 @@ import { findServiceConditions } from './service-conditions.ts'
 import { findSocketConditions } from './socket-conditions.ts'
 import { findSourceConditions } from './source-conditions.ts'
 import { findStackConditions } from './stack-conditions.ts'
+import { findStoppedNotes } from './stopped-notes.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findTokenConditions } from './token-conditions.ts'
 import { findTrafficConditions } from './traffic-conditions.ts'
@@ -95,6 +96,7 @@ const finders: readonly Finder[] = [
   { area: 'mounts', kinds: ['volume', 'volume-outside'], find: findStorageConditions },
   { area: 'storage labels', kinds: ['volume'], find: findUnprotectedConditions },
   { area: 'removed services', kinds: [], find: findRemovedTaskNotes },
+  { area: 'stopped services', kinds: [], find: findStoppedNotes },
   { area: 'exposed services', kinds: [], find: findExposureNotes },
   { area: 'labels', kinds: [], find: findLabelNotes },
   { area: 'variables from node labels', kinds: [], find: findNodeEnvNotes },

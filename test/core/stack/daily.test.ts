@@ -45,7 +45,19 @@ function startRun(site: Site, key: string, options: Partial<OneOffOptions> = {})
   return create(site.cluster, oneOffSpec(spec, { ...common, ...options }))
 }
 
-t.test('a stopped stack runs nothing, reports nothing, and starts as it was', async (t) => {
+t.test('the note about one stopped service starts only that service', async (t) => {
+  const site = new Site().settle(files)
+  update(site.cluster, site.service('db').id, withStop(site.service('db').spec))
+  const { view, nowMs } = site.run(30).cluster
+  t.strictSame(conditionsOf(view, { nowMs }).notes, [
+    {
+      text: 'Service shop_db is stopped. To start it, run: agent stack start -p shop shop_db',
+      serviceId: site.service('db').id,
+    },
+  ])
+})
+
+t.test('a stopped stack runs nothing, is only noted, and starts as it was', async (t) => {
   const site = new Site().settle(files)
   const { view } = site.cluster
   const stoppedAtMs = site.cluster.nowMs
@@ -58,7 +70,10 @@ t.test('a stopped stack runs nothing, reports nothing, and starts as it was', as
   const { conditions, transitions, notes } = conditionsOf(view, {
     nowMs: site.cluster.nowMs + 3_600_000,
   })
-  t.strictSame([conditions, transitions, notes], [[], [], undefined])
+  t.strictSame([conditions, transitions], [[], []])
+  t.strictSame(notes, [
+    { text: 'Stack shop is stopped. To start it, run: agent stack start shop', stack: 'shop' },
+  ])
   const startedAtMs = site.cluster.nowMs
   changeAll(site, withoutStop).run(60)
   t.strictSame([counts(site), site.problems(), numbers(site)], [[3, 1, 2], [], [1]])
