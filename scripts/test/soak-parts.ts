@@ -34,11 +34,19 @@ export function soakSteps({ seed, seconds }: SoakSettings): readonly Step[] {
     files.map((file) => ({ name: file, file, args: [], env, type: 'test', timeoutMs }))
   const chaos = { SEED: String(seed), MINUTES: String(chaosMinutes) }
   const wrongInput = { SURFACES_SEED: String(seed), SURFACES_SECONDS: '60' }
+  const longFiles = long.paths.flatMap(findTestFiles)
+  const newSeeds = { FIRST_SEED: String(seed) }
   const jobs = [
     ...fuzzers(seconds),
-    ...tests(random, { FIRST_SEED: String(seed) }, long),
+    ...tests(
+      random.filter((file) => !longFiles.includes(file)),
+      newSeeds,
+      long,
+    ),
     ...tests(findTestFiles('test/e2e/api/wrong-input.test.ts'), wrongInput, long),
-    ...tests(long.paths.flatMap(findTestFiles), { VARIANTS: 'all' }, long),
+    ...longFiles.flatMap((file) =>
+      tests([file], { ...(random.includes(file) && newSeeds), VARIANTS: 'all' }, long),
+    ),
     ...[[], ['site']].map((args) =>
       program('scripts/test/chaos.ts', args, chaos, chaosMinutes * minuteMs + slackMs),
     ),
