@@ -16,7 +16,7 @@ import { nodesOfAny } from '../absence.ts'
 import { failureOf } from '../version/failure.ts'
 import { holdsNodes, isDueOn, isFrozenOn, keptOn, targetOn } from '../version/node-version.ts'
 import { currentSlotOn, isUnprepared, usageAfterUpdates } from '../version/obstacle.ts'
-import { downloadMsMax, slotStateOf } from '../version/slot-state.ts'
+import { downloadMsMax, isExcusedSlot, slotStateOf } from '../version/slot-state.ts'
 import { type Download, downloadsOf, errorOf, hasArrived } from './downloads.ts'
 import { isLackingOn } from './records.ts'
 import { hasRunOn } from './running.ts'
@@ -49,9 +49,10 @@ export function boxesOf(draft: Draft, services: readonly Service[]): readonly Bo
   const closedUntilMs = windowsAt(draft)
   return [...Map.groupBy(waiting, ({ node }) => node)].map(([node, own]) => {
     const due = own.map(({ service }) => service)
-    const broken = due.filter((service) => isBroken(draft, service, node))
+    const faults = due.map((service) => faultOf(draft, service, node))
+    const broken = due.filter((_, at) => faults[at] === 'broken')
     const isExempt =
-      broken.length > 0 || due.some((each) => each.hold?.isUrgent || isLackingOn(each, node.id))
+      faults.some(Boolean) || due.some((each) => each.hold?.isUrgent || isLackingOn(each, node.id))
     // Without waves and a window, the box's own tasks can fetch their images.
     const isDirect = !windowOf(node) && parallelismOf(due, services) === Infinity
     return {
@@ -85,19 +86,29 @@ function followWindow(
   }
 }
 
-/** A crash that a reboot or a starting dependency has caused does not count, or every power cut would open the window. */
-function isBroken(draft: Draft, service: Service, node: Node): boolean {
+/**
+ * Says why the box's old version does not serve, which opens the box's window. An `unstarted` version may be about to
+ * work, and so the box still needs its place in the waves. A crash that a reboot or a starting dependency has caused
+ * does not count, or every power cut would open the window.
+ */
+function faultOf(draft: Draft, service: Service, node: Node): 'broken' | 'unstarted' | undefined {
   const { id } = node
   const kept = keptOn(service, id)?.version
-  if (service.job || isFrozenOn(service, id)) return false
+  if (service.job || isFrozenOn(service, id)) return undefined
+  const slot = currentSlotOn(draft, service, id)
   if (kept !== undefined && !hasRunOn(draft, service, id)) {
     const task = exampleOf(targetOn(draft, service, id), node)
-    return ownFilters.every(({ passes }) => passes(withTasks(node, []), task, draft))
+    if (!ownFilters.every(({ passes }) => passes(withTasks(node, []), task, draft)))
+      return undefined
+    const state = slot && slotStateOf(draft, service, slot, draft.nowMs)
+    const isStuck = state && (state.type === 'failed' || isExcusedSlot(state, draft.nowMs))
+    return isStuck ? 'broken' : 'unstarted'
   }
-  const slot = currentSlotOn(draft, service, id)
-  if (slot === undefined || failureOf(slot, draft.nowMs) === undefined) return false
+  if (slot === undefined || failureOf(slot, draft.nowMs) === undefined) return undefined
   const state = slotStateOf(draft, service, slot, draft.nowMs)
-  return state.type === 'failed' && !state.isCovered && (state.isBlamed || state.wasFailing)
+  const isFailing =
+    state.type === 'failed' && !state.isCovered && (state.isBlamed || state.wasFailing)
+  return isFailing ? 'broken' : undefined
 }
 
 /** These filters depend only on the node, and not on the order in which its tasks start. */
