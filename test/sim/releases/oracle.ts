@@ -485,9 +485,18 @@ export class Oracle {
             isStranded && !current.includes(last.version) && !isSound && !this.#isGuarded
           const isExcused = isStuck || isOvertaken
           this.#expect(!mustServe || isExcused, `serves: ${place} has lost ${key}`)
-          const isNamed = new RegExp(
+          const isListed = new RegExp(
             `shop_${key}\\b|shop on ${place} |nodes of shop|(begin|runs|running) on .*\\b${place}\\b`,
           ).test(claims.status)
+          // `status` abbreviates a long list of boxes, and `stack nodes` then shows the rest in the same state.
+          const own = claims.boxes.find(({ name }) => name === place)
+          const isAmongOthers = claims.boxes.some(
+            ({ name, message }) =>
+              message === own?.message &&
+              message !== '' &&
+              new RegExp(` on .*\\b${name}\\b.* and \\d+ others`).test(claims.status),
+          )
+          const isNamed = isListed || isAmongOthers
           this.#expect(
             serving.length > 0 || isNamed,
             `reported: status hides that ${place} has lost ${key}`,

@@ -1450,4 +1450,37 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'repeat' },
     ],
   },
+  'a box whose services are still starting after a restore waits for its place in the next release':
+    {
+      isFleet: true,
+      parts: [
+        { key: 'api', kind: 'server', needs: {}, healthyAfterS: 8 },
+        { key: 'web', kind: 'server', needs: { api: 'healthy' } },
+      ],
+      nodes: ['b', 'c', 'd'],
+      odd: {},
+      steps: [
+        { do: 'calm' },
+        { do: 'restore' },
+        { do: 'release', keys: ['web'], thenS: 45 },
+        { do: 'release', keys: ['web'], flaw: 'late' },
+      ],
+    },
+  'a restored box is reported among others in a long list': {
+    isFleet: true,
+    parts: [
+      { key: 'web', kind: 'server', needs: {}, healthyAfterS: 8 },
+      { key: 'cache', kind: 'server', needs: {} },
+    ],
+    nodes: ['b', 'c', 'd', 'e', 'f'],
+    odd: { a: 'hung', z: 'hung' },
+    steps: [
+      { do: 'release', keys: ['cache', 'web'], flaw: 'crash', isGuarded: true },
+      { do: 'calm' },
+      { do: 'release', keys: ['cache'], flaw: 'late' },
+      { do: 'off', node: 'z', forS: 20, thenS: 45 },
+      { do: 'restore' },
+      { do: 'release', keys: ['web'], flaw: 'sick', thenS: 45 },
+    ],
+  },
 }
