@@ -13,7 +13,7 @@ import type { View } from '../../store/view.ts'
 import { nodesOfAny } from '../absence.ts'
 import type { ControlPass } from '../controller.ts'
 import { hasEverStarted, tasksOn } from '../slots.ts'
-import { hasLeftPlace, placeMsMax } from '../update-progress.ts'
+import { hasLeftPlace } from '../update-progress.ts'
 import { forwardConfigOf, isHalted } from '../update-settings.ts'
 import { hasCrashed } from '../version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../version/judge.ts'
@@ -62,13 +62,8 @@ export function waveOf(pass: ControlPass, service: Service): Wave {
     // A box that has gone silent since its admission may have been cut off by the version.
     if (state === undefined || state.type === 'absent')
       return node.status.state === 'ready' || hasRunOn(draft, service, node.id)
-    // A box that has just been admitted may look unfit until its services have agreed on their order.
-    const freeAtMs =
-      state.type === 'blocked'
-        ? Math.max(state.excusedAtMs, state.task.createdAtMs + placeMsMax)
-        : 0
-    if (freeAtMs > nowMs) wake(freeAtMs)
-    return freeAtMs > nowMs || !isExcusedSlot(state, nowMs) || state.tries.some(hasEverStarted)
+    if (state.type === 'blocked' && state.excusedAtMs > nowMs) wake(state.excusedAtMs)
+    return !isExcusedSlot(state, nowMs) || state.tries.some(hasEverStarted)
   })
   const moving = onTrial.filter(({ id }) => {
     const state = stateOn.get(id)

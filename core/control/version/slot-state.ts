@@ -77,6 +77,8 @@ export const downloadMsMax = 2 * minuteMs
 
 /** Other nodes go on after a node has waited this long for a dependency to start or to complete. */
 export const startMsMax = 10 * minuteMs
+/** The new tasks of a box may wait for each other in a circle, until dependencies.ts has chosen their order. */
+const orderMsMax = 30_000
 
 /** The first row that applies decides. */
 const table: readonly ((subject: Subject) => Phase | undefined)[] = [
@@ -335,7 +337,11 @@ function followWaits(
     for (const next of further)
       if (!isSwapped || keyOf(next.slot) !== keyOf(state.slot)) awaited.set(keyOf(next.slot), next)
   }
-  if (awaited.has(keyOf(state.slot))) excusedAtMs = -Infinity
+  if (awaited.has(keyOf(state.slot))) {
+    const agreedAtMs = state.task.createdAtMs + orderMsMax
+    const isAgreeing = isOnEachNode(state.task.serviceLabels) && agreedAtMs > scope.nowMs
+    excusedAtMs = isAgreeing ? Math.min(excusedAtMs, agreedAtMs) : -Infinity
+  }
   const isUnfit = state.obstacle.type === 'room' && excusedAtMs === -Infinity
   return { ...state, excusedAtMs, obstacle: isUnfit ? { type: 'unfit' } : state.obstacle }
 }

@@ -1483,4 +1483,20 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web'], flaw: 'sick', thenS: 45 },
     ],
   },
+  'a box that has just been admitted does not prove that a release fits nowhere': {
+    isFleet: true,
+    isTight: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'migrate', kind: 'migration', needs: { db: 'healthy' } },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' }, memoryGiB: 2 },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: { a: 'faulty' },
+    steps: [
+      { do: 'release', keys: ['web', 'db'], isShifting: true },
+      { do: 'pause', node: 'b', forS: 90 },
+      { do: 'pause', node: 'd', forS: 300 },
+    ],
+  },
 }

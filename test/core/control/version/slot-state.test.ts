@@ -916,9 +916,10 @@ t.test('on a box, other waits of the service that has the room still count', asy
   const onBox = (of, needs?: string) =>
     withSpec(of, { labels: { ...fleet.spec.labels, ...(needs && { 'skep.depends-on': needs }) } })
   const database = needing(onBox(db), 6)
-  const stateWith = (needs: string, others) => {
+  const stateWith = (needs: string, others, ageMs = 0) => {
     const client = needing(onBox(fleet, needs), 2)
-    const tasks = [running(needing(oldOf(client), 6), 99), held(client), refused(database)]
+    const waiting = { ...refused(database), createdAtMs: nowMs - ageMs }
+    const tasks = [running(needing(oldOf(client), 6), 99), held(client), waiting]
     return describe(stateOf(database, [client, ...tasks, ...others]))
   }
   const [broken, between] = [onBox(first), onBox(first, 'db:healthy')]
@@ -927,10 +928,10 @@ t.test('on a box, other waits of the service that has the room still count', asy
     'blocked unfit excused',
     'a second dependency that crashes',
   )
-  t.equal(
-    stateWith('first:healthy', [between, held(between)]),
-    'blocked unfit excused',
-    'a dependency through another service',
+  t.same(
+    [29_999, 30_000].map((ageMs) => stateWith('first:healthy', [between, held(between)], ageMs)),
+    ['blocked room', 'blocked unfit excused'],
+    'a dependency through another service, if the services do not agree on their order',
   )
 })
 
@@ -943,7 +944,10 @@ t.test('on a box, two services that need the room of each other are both unfit',
   const objects = [
     ...services,
     ...before.map((each) => running(each, 99, each.spec.endpoint)),
-    ...services.map((each) => refused(each, each.spec.endpoint)),
+    ...services.map((each) => ({
+      ...refused(each, each.spec.endpoint),
+      createdAtMs: nowMs - 30_000,
+    })),
   ]
   for (const each of services) t.equal(describe(stateOf(each, objects)), 'blocked unfit excused')
 })
