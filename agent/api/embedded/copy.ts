@@ -80,9 +80,15 @@ async function run(
   const { parts, query, signal } = call
   const container = param(call)
   const { config } = requireContainer(call, container)
+  const path = query.get('path') ?? ''
+  if (path.includes('\0'))
+    throw new CodedError(
+      'bad-request',
+      `the path ${JSON.stringify(path)} contains a NUL character, which no file name can have`,
+    )
   const view = await parts.runtime.containers.files(config.id, { hasMounts, signal })
   const { mountPoints, absentMounts } = view
-  const job = jobAt({ container, path: query.get('path') ?? '', mountPoints, absentMounts })
+  const job = jobAt({ container, path, mountPoints, absentMounts })
   await runFileJob(job, { ...streams, rootFd: view.fd, signal }).finally(view.close)
   if (job.type !== 'stat' && job.type !== 'fill')
     parts.events.addContainer(actions[job.type], config)
