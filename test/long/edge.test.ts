@@ -57,7 +57,8 @@ t.test('a manager keeps working with a thousand half-open connections', async (t
     const later = () => setTimeout(again, 1000)
     const again = () => connect(2377, '${address}', tell).on('error', () => {}).on('close', later)
     for (let at = 0; at < 1000; at++) again()`
-  const crowd = edgeHost.start('crowd', [process.execPath, '-e', source])
+  // The limit is fair between sources, so the crowd must not share the address of the client below.
+  const crowd = cluster.lab.host(0).start('crowd', [process.execPath, '-e', source])
   await waitFor({ what: 'a thousand connections', timeoutMs: 20_000 }, () =>
     crowd.log().includes('all'),
   )
