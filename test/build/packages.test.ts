@@ -111,7 +111,10 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   t.match(conffiles, exemption, 'the package exempts the agent from needrestart')
   const documents = '/usr/share/doc/skep'
   t.same(missingPages(host.pathOf(documents)), [], 'the package contains the manual')
-  t.match(await must(['/usr/bin/agent', '--help'], host), `${documents}/docs`)
+  t.match(
+    await must(['/usr/bin/agent', '--help'], host),
+    `docs/getting-started.md, in ${documents} `,
+  )
   const copyright = await must(['cat', '/usr/share/doc/skep/copyright'], host)
   t.ok(
     copyright === (await must(['/usr/bin/agent', 'licenses'], host)),
