@@ -210,10 +210,14 @@ function createHistory(
     },
     isReadmittable: (certificate, isCurrent) => {
       const view = viewOf()
+      const { role, epoch = 1 } = certificate
       // A manager that was restored while its clock was wrong seems to be in an earlier epoch.
-      if (view === undefined) return certificate.role === 'manager' && (certificate.epoch ?? 1) > 1
-      const isListed = known.member(certificate.nodeId) !== undefined
-      return (isCurrent || isListed) && isUndecided(view, certificate)
+      if (view === undefined && role === 'manager') return epoch > 1
+      if (!isCurrent && known.member(certificate.nodeId) === undefined) return false
+      // A locked or starting manager cannot know whether a worker from before a restore was removed.
+      if (view?.cluster() === undefined)
+        return role === 'worker' && epoch < (known.table()?.epoch ?? 1)
+      return isUndecided(view, certificate)
     },
     accepted: (certificate, shortcutKey) => {
       const [view, table] = [viewOf(), known.table()]

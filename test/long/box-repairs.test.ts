@@ -95,6 +95,7 @@ await t.test('a box that joined after the backup is re-admitted with its contain
   await must('node readmit --label site=rome', id)
   await awaitNodes('Ready,Ready,Ready,Ready')
   t.same(JSON.parse(await must('node inspect n4'))[0].Spec.Labels, { site: 'rome' })
+  t.notMatch(cluster.agent(3).log(), 'node.expelled')
   await until('the report of n4', async () =>
     /keeps what it runs on n2, n3 and n4/.test(await status()),
   )

@@ -15,6 +15,7 @@ import type { NodeRole } from '../../../core/object/node.ts'
 import type { Draft } from '../../../core/store/draft.ts'
 import { originOf } from '../../../core/store/key-order.ts'
 import { Store } from '../../../core/store/store.ts'
+import type { View } from '../../../core/store/view.ts'
 import {
   type Certificate,
   encodeCertificate,
@@ -109,6 +110,8 @@ class World {
     })
   }
 
+  viewOfManager = (): View | undefined => this.store.committed
+
   signedTable(): Uint8Array {
     const table = tableOf(this.store.committed, this.index)
     if (table === undefined) throw new Error('there is no table')
@@ -124,7 +127,7 @@ class World {
     const certificate = encodeCertificate({ ...body, ...position, ...claims }, key.privateKey)
     const successions = successionsOf(this.cluster)
     const trust = createTrust([key.publicKey], successions, {
-      view: () => (role === 'manager' ? this.store.committed : undefined),
+      view: () => (role === 'manager' ? this.viewOfManager() : undefined),
       listener: {
         rotatedKey: (node, claim) => {
           const change = { from: node.keys, keys: { worker: claim.key } }
@@ -216,6 +219,19 @@ t.test('a node that joined after the backup needs a token, and is reported', asy
   world.readmit(late, 'worker')
   t.equal(await meet(late, world.manager()), 'worker')
 })
+
+t.test(
+  'a manager that has not read its restored state makes no worker stop its tasks',
+  async (t) => {
+    for (const view of [undefined, new Store().committed]) {
+      const world = new World()
+      const sides = [world.later(lateId, 0), world.later(workerId, 1)]
+      world.restore()
+      world.viewOfManager = () => view
+      for (const side of sides) t.equal(await meet(side, world.manager()), 'permission-denied')
+    }
+  },
+)
 
 t.test('a former manager is reported only if it has a later cluster key', async (t) => {
   for (const isRotated of [false, true]) {
