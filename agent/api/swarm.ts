@@ -205,7 +205,7 @@ const leavePrefix =
 const leaveSuffix =
   'The only way to restore a swarm that has lost consensus is to reinitialize it with `--force-new-cluster`. Use `--force` to suppress this message.'
 
-/** Returns Docker's explanation of what would happen to the cluster if this manager left, and the safe way. */
+/** Returns Docker's explanation of what would happen to the cluster if this manager left. */
 async function whyNotLeave(call: ClusterRequestContext): Promise<string> {
   const { backend } = call.api
   const view = await backend.read().catch((error: unknown) => {
@@ -218,10 +218,7 @@ async function whyNotLeave(call: ClusterRequestContext): Promise<string> {
     return `${leavePrefix}Removing the last manager erases all current state of the swarm. Use \`--force\` to ignore this message. `
   }
   const left = others.filter(({ id }) => backend.managerStatus(id)?.reachability === 'reachable')
-  const danger =
-    left.length < quorumOf(voters.length)
-      ? `Removing this node leaves ${left.length} managers out of ${voters.length}. Without a Raft quorum your swarm will be inaccessible. `
-      : ''
-  const remedy = `To leave safely, run "agent node demote ${backend.state().nodeId}", and then leave without --force.`
-  return `${leavePrefix}${danger}${leaveSuffix}\n${remedy}`
+  return left.length < quorumOf(voters.length)
+    ? `${leavePrefix}Removing this node leaves ${left.length} managers out of ${voters.length}. Without a Raft quorum your swarm will be inaccessible. ${leaveSuffix}`
+    : `${leavePrefix}${leaveSuffix}`
 }

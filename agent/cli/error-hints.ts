@@ -81,7 +81,7 @@ const hints: readonly Hint[] = [
     commands: leaveCommands,
     pattern: /--force-new-cluster/,
     text: () =>
-      'To leave safely, first run "agent node demote NODE" for this node, and then run "agent leave" again.',
+      'To leave safely, run "agent node update --availability drain --wait NODE" for this node, and move the data that it lists. Then run "agent node demote NODE", and "agent leave" again.',
   },
   {
     commands: ['node rm'],

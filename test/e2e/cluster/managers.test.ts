@@ -102,7 +102,7 @@ t.test(
     }
     t.match(
       await text('leave'),
-      /^Error response from daemon: You are attempting to leave the swarm on a node that is participating as a manager\. The only way to restore.*\nTo leave safely, run "agent node demote \w+"/,
+      /^Error response from daemon: You are attempting to leave the swarm on a node that is participating as a manager\. The only way to restore/,
     )
     t.equal(await text('node', 'rm', 'nope'), 'Error response from daemon: node nope not found')
     t.equal(await text('node', 'demote', 'nope'), 'Error response from daemon: node nope not found')
