@@ -121,13 +121,13 @@ export class Project {
     })
   }
 
-  /** Waits until n2, n3 and n4 answer on this port with these versions. */
+  /** Waits until n2 and the following boxes answer on this port with these versions. */
   async awaitServing(port: number, versions: string): Promise<void> {
     const describe = async () => (await this.stack('ps --no-trunc')).stdout
     await waitFor({ what: `${versions} on port ${port}`, timeoutMs, describe }, async () => {
       const answers = await Promise.all(
         this.#cluster.lab.hosts
-          .slice(1, 4)
+          .slice(1, 1 + versions.split(' ').length)
           .map((host) => host.run(['curl', '-sm2', '--noproxy', '*', `127.0.0.1:${port}`])),
       )
       const found = answers.map(({ stdout }) => stdout.trim() || '-').join(' ')
