@@ -9,6 +9,7 @@ import type { Task } from '../../../core/object/task.ts'
 import {
   handedOver,
   withDamage,
+  withIdentity,
   withSeenRepository,
 } from '../../../core/object/volume/backup-evidence.ts'
 import { withPredecessor } from '../../../core/object/volume/data-identity.ts'
@@ -80,10 +81,7 @@ class NodeVolumeAccess implements VolumeAccess {
 
   readonly adopt: VolumeAccess['adopt'] = async (name, identity, signal) => {
     await requireDirectory(this.#keeper, name, signal)
-    await this.#keeper.data.change(name, ({ identity: _old, isNew: _isNew, ...record }) => ({
-      ...record,
-      ...defined({ identity }),
-    }))
+    await this.#keeper.data.change(name, (record) => withIdentity(record, identity))
   }
 
   // The backup has succeeded even if this node's disk is full.

@@ -5,6 +5,7 @@
 import { defined } from '../../base/defined.ts'
 import type { NodeId, SecretId } from '../../base/id.ts'
 import { type BackupEvidence, type SeenRepository, seenRepositoriesMax } from './backup-survey.ts'
+import { type DataIdentity, isExchanged } from './data-identity.ts'
 import type { DataRecord } from './data-record.ts'
 import { type Asker, type Backup, historyOf, stampedOf } from './retention.ts'
 
@@ -46,6 +47,21 @@ export function handedOver(record: DataRecord | undefined): readonly SeenReposit
       ? []
       : { location, evidence: { ...evidence, epoch: evidence.epoch + 1 } },
   )
+}
+
+/** Returns the record with another identity. The evidence outlasts a restore, because the data has stayed on its node. */
+export function withIdentity(
+  { identity: old, isNew: _isNew, ...record }: DataRecord,
+  identity: DataIdentity | undefined,
+): DataRecord {
+  const epoch = isExchanged(old, identity) ? identity?.epoch : undefined
+  const repositories = record.repositories?.map(({ evidence, ...seen }) => ({
+    ...seen,
+    ...(evidence && {
+      evidence: epoch && evidence.epoch === old?.epoch ? { ...evidence, epoch } : evidence,
+    }),
+  }))
+  return { ...record, ...defined({ identity, repositories }) }
 }
 
 /** Returns the record of a volume after a job has found the latest backup at a target damaged, or whole. */
