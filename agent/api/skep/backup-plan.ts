@@ -3,8 +3,8 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
-import { asId, type NodeId } from '../../../core/base/id.ts'
-import { formerNodeOf } from '../../../core/control/replace/former-node.ts'
+import { asId, isId, type NodeId } from '../../../core/base/id.ts'
+import { formerNodeOf, removedNodesOf } from '../../../core/control/replace/former-node.ts'
 import { pauseOf } from '../../../core/control/volume/group-policy.ts'
 import { type VolumeUse, volumeUses } from '../../../core/control/volume/volume-uses.ts'
 import { backupOrderOf } from '../../../core/machine/volume/order-feed.ts'
@@ -65,7 +65,7 @@ const readingTypes: readonly JobType[] = ['list', 'files', 'download', 'download
 
 /** Chooses the node that does the work, and builds its request. */
 export function planJob(call: ClusterRequestContext, view: View, type: JobType): BackupPlan {
-  const query = readQuery(call, type)
+  const query = readQuery(call, view, type)
   const { name, target, backupId, paths } = query
   const ownId = asId<NodeId>(call.api.backend.state().nodeId ?? '')
   const nodeId = chooseNode(view, query, type) ?? ownId
@@ -107,7 +107,7 @@ export function readAcceptance(call: ClusterRequestContext): Acceptance {
   }
 }
 
-function readQuery(call: ClusterRequestContext, type: JobType): Query {
+function readQuery(call: ClusterRequestContext, view: View, type: JobType): Query {
   const { query } = call
   const name = readName(param(call))
   const [node, target, backupId, from] = ['node', 'target', 'backup', 'from'].map(
@@ -132,12 +132,19 @@ function readQuery(call: ClusterRequestContext, type: JobType): Query {
   const source = from === undefined ? name : readName(from)
   return {
     name,
-    askedId: node === undefined ? undefined : asId<NodeId>(node),
+    askedId: node === undefined ? undefined : readNode(view, node),
     target,
     backupId,
     from: source === name ? undefined : source,
     paths: selectPaths(query.getAll('path')),
   }
+}
+
+/** Clients resolve the names of members. The name of a removed node means the latest node that had it. */
+function readNode(view: View, word: string): NodeId {
+  const id = isId(word) ? word : removedNodesOf(view).find(({ hostname }) => hostname === word)?.id
+  if (id !== undefined) return asId<NodeId>(id)
+  throw new CodedError('not-found', `node ${word} not found`)
 }
 
 function chooseNode(view: View, { name, askedId, from }: Query, type: JobType): NodeId | undefined {

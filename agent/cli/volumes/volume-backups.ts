@@ -281,5 +281,10 @@ function pathOf({ args: [name = ''] }: CommandContext, action: string): string {
 async function queryOf(context: CommandContext): Promise<Query> {
   const { flags } = context
   const target = flags.isSet('target') ? flags.text('target') : undefined
-  return { ...(await nodeQuery(context)), target }
+  // The managers remember the names of removed boxes, whose backups still exist.
+  const node = await nodeQuery(context).catch((error: unknown) => {
+    if (!hasCode(error, 'not-found')) throw error
+    return { node: flags.text('node') }
+  })
+  return { ...node, target }
 }

@@ -8,7 +8,9 @@ import type { Cluster } from '../../object/cluster.ts'
 import { backupNameOf, type Node, nodeName } from '../../object/node.ts'
 import { type FormerNode, type FormerVolume, isReplacing } from '../../object/node-replacement.ts'
 import { isOneOff } from '../../object/one-off.ts'
+import type { Service } from '../../object/service.ts'
 import { isWanted } from '../../object/task.ts'
+import { isDataMount } from '../../object/volume/task-storage.ts'
 import { isGlobalSlot } from '../../object/volume/volume.ts'
 import { trialTask } from '../../schedule/placement-check.ts'
 import { slotOf, volumesOn } from '../../schedule/volumes.ts'
@@ -42,10 +44,13 @@ export function removedNodesOf(view: View): readonly FormerNode[] {
   return (view.cluster()?.removedNodes ?? []).filter(({ id }) => view.get('node', id) === undefined)
 }
 
-/** Call this before the node's volumes are released. */
+/** Call this before the node's volumes are released. A retired box has no volumes left, but it still has backups. */
 export function rememberRemoved(draft: Draft, id: NodeId): void {
   const former = formerNodeOf(draft, id)
-  if (former === undefined || former.volumes.length === 0) return
+  const isBoxWithData = ({ spec }: Service): boolean =>
+    spec.task.container.mounts?.some(isDataMount) === true &&
+    nodesOfAny(draft, [spec]).some((node) => node.id === id)
+  if (!former || (former.volumes.length === 0 && !draft.all('service').some(isBoxWithData))) return
   let room = removedCharactersMax
   const removedNodes = [former, ...removedNodesOf(draft)].filter((each) => {
     const { length } = JSON.stringify(each)

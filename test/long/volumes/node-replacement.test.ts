@@ -176,3 +176,28 @@ t.test('the command that a restore suggests for undoing it selects the box', asy
   const [, undo] = /run "agent (.*--undo.*)"/.exec(await must('volume restore --node n6 data'))
   t.match(await cli(undo), { code: 0 })
 })
+
+t.test(
+  'a manual backup still counts after a restore of one path, and after its undo',
+  async (t) => {
+    await must('node update --availability active n6')
+    await sell(fourth, 'kiwi')
+    for (const flag of ['--path=log', '--undo', '--target=backup', '--undo']) {
+      await must(`volume restore --node n6 ${flag} data`)
+      // The node's report of the restore precedes that of its new task.
+      await read(fourth)
+      t.match(await must('volume ls'), / data +n6 .* {2}manual backup$/m, flag)
+    }
+  },
+)
+
+t.test('the last backup of a retired box is found by its name', async (t) => {
+  await must('node update --availability drain --wait n6')
+  await must('volume backup --node n6 data')
+  await must('volume rm --node n6 data')
+  await cluster.must(fourth, 'leave')
+  await awaitState(fourth, 'down')
+  await must('node rm n6')
+  t.match(await must('volume restore --node n6 --path log --output - data'), /kiwi/)
+  t.match(await cli('volume backups --node n7 data'), { code: 1, stderr: 'node n7 not found' })
+})
