@@ -1,7 +1,7 @@
 // Keeps a task on the home of its Compose project (core/spec/project-home.ts).
 
 import { namespaceLabel } from '../object/name-scope.ts'
-import { type Node, nodeName } from '../object/node.ts'
+import { hasLeft, type Node, nodeName } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import { homeOf, isBoundToHome, stackHomeOf } from '../spec/project-home.ts'
 import type { View } from '../store/view.ts'
@@ -22,7 +22,10 @@ export function explainHome(view: View, { serviceLabels, spec }: Task): string {
   const id = homeOf(serviceLabels) ?? ''
   const node = view.get('node', id)
   const name = node === undefined ? `the removed node ${id}` : nodeName(node)
-  return isBoundToHome({ labels: serviceLabels, task: spec })
-    ? `${name} has the files of the service; to use other nodes, mount the project's files with :ro, and deploy with several replicas`
-    : `stack ${serviceLabels[namespaceLabel]} is kept together on ${name}; to let this service run elsewhere, give it a placement constraint`
+  const stack = serviceLabels[namespaceLabel]
+  if (!isBoundToHome({ labels: serviceLabels, task: spec }))
+    return `stack ${stack} is kept together on ${name}; to let this service run elsewhere, give it a placement constraint`
+  return node === undefined || hasLeft(node)
+    ? `${name} had the files of the service; deploy stack ${stack} again to give the service another node`
+    : `${name} has the files of the service; to use other nodes, mount the project's files with :ro, and deploy with several replicas`
 }

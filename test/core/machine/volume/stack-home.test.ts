@@ -97,6 +97,14 @@ t.test('a stack with data waits for its node, and the reason names no constraint
   t.strictSame(site.settle(), ['n2', 'n2'])
 })
 
+t.test('a service whose files were on a node that has left asks for a deployment', async (t) => {
+  const site = new Site({ web: { constraints: ['node.id==n2'] } })
+  site.settle()
+  site.cluster.rejoin('n2')
+  t.strictSame(site.settle(), [''])
+  t.match(site.waitOf(0), /n2 had the files of the service; deploy stack shop again/)
+})
+
 t.test('a drain moves all groups and the services without data to one node', async (t) => {
   const site = new Site({
     web: {},
