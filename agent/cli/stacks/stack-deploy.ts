@@ -4,6 +4,7 @@
 import { type CodedError, hasCode } from '../../../core/base/error.ts'
 import { rulesTitles } from '../../../core/compose/rules.ts'
 import { restartNote } from '../../../core/compose/service/lifecycle.ts'
+import { hostSecretsOf } from '../../../core/object/domains/host-labels.ts'
 import { scopedName } from '../../../core/object/stack-names.ts'
 import { describeLabel } from '../../../core/spec/label-table.ts'
 import { protectionLabels } from '../../../core/spec/protections.ts'
@@ -123,10 +124,15 @@ function activeLabelLines({ loaded, deployed }: ResolvedStack): readonly string[
   return Object.keys(loaded.file.services).flatMap((key) => {
     const name = scopedName(loaded.stack, key)
     const active = deployed.get(name)?.Spec?.Labels ?? {}
+    // The cluster has its own name for the secret that a label names, and the plan warns about a changed protection.
+    const secrets = hostSecretsOf(active)
+    const isChanged = (label: string, value: string): boolean =>
+      !protectionLabels.includes(label) &&
+      (label in secrets
+        ? active[label]?.split(':')[0] !== value.split(':')[0]
+        : active[label] !== value)
     const added = Object.entries(loaded.movedLabels.get(key) ?? {}).filter(
-      // The plan warns about a changed protection.
-      ([label, value]) =>
-        !active[label] || (active[label] !== value && !protectionLabels.includes(label)),
+      ([label, value]) => !active[label] || isChanged(label, value),
     )
     const texts = added.map(([label, value]) => describeLabel(label, value))
     return texts.length === 0 ? [] : `Service ${name} now uses ${texts.join(', ')}.`

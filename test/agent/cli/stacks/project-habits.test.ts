@@ -299,6 +299,17 @@ services:
   t.notMatch(await warnings('deploy'), loss, 'only the first deployment chooses the rules')
 })
 
+t.test('an unchanged label that names a secret is not announced again', async (t) => {
+  const { stack } = await open(t)
+  const labels = 'skep.host: "a.example:80", skep.host.https: "secret:tls"'
+  const files = {
+    'compose.yaml': `name: shop\nservices: {web: {image: a, labels: {${labels}}}}\nsecrets: {tls: {file: ./tls}}`,
+    tls: 'x',
+  }
+  t.match((await stack('deploy', files)).err, /now uses .*secret:tls/)
+  t.notMatch((await stack('deploy', files)).err, /now uses/)
+})
+
 t.test("Skep's labels work under labels, and leave the rules alone", async (t) => {
   const { server, stack } = await open(t)
   const deploy = (labels: string) =>
