@@ -175,7 +175,7 @@ function updatePaused(
   const isBack = status.state === 'rollback_paused'
   const runningCount = countNew(service, slots)
   const updatedCount = countUpdated(service, slots)
-  const progress = `${updatedCount} of ${formatCount(slots.length, 'task')} ${updatedCount === 1 ? 'was' : 'were'} ${isBack ? 'rolled back' : 'updated'}`
+  const progress = `${updatedCount} of ${formatCount(slots.length, 'task')} ${updatedCount === 1 || slots.length === 1 ? 'was' : 'were'} ${isBack ? 'rolled back' : 'updated'}`
   const running = updatedCount === 0 ? '' : ` (${runningCount} of those running)`
   const mayGoBack = !isBack && status.isWaiting !== true
   return [
