@@ -2,6 +2,7 @@
 
 import { present } from '../../base/assert.ts'
 import { defined } from '../../base/defined.ts'
+import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
 import {
   changeSource,
@@ -117,10 +118,20 @@ export function applyRevision(
         ...(hadFleets || !isInUse(draft, 'node-scope')
           ? raised
           : levelWarnings(draft, fleetLevelWarning)),
+        ...(intent === 'deploy' ? repetitionWarnings(past, target) : []),
         ...warnings,
       ]),
     ].slice(0, answerWarningsMax),
   }
+}
+
+/** A new revision does not inherit the failure of an equal one, and its nodes may have forgotten that failure. */
+function repetitionWarnings(past: Past, target: number): readonly string[] {
+  const { parts } = present(revisionOf(past, target), 'the target')
+  const twin = past.revisions.findLast((each) => each.number < target && equal(each.parts, parts))
+  return twin?.verdict === 'failed'
+    ? [`Revision ${target} is the same as revision ${twin.number}, which has failed.`]
+    : []
 }
 
 export function inheritVerdict(draft: Draft, command: Of<'stack.inherit'>): CommandAnswer {

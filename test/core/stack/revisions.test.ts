@@ -332,3 +332,14 @@ t.test('a port that is bound to another address causes a warning', async (t) => 
   const on = (address: string) => ({ web: { labels: { 'skep.ports': `${address}:80:80/tcp` } } })
   t.match(new Site().settle(on('127.0.0.1')).deploy(on('10.0.0.5')), [/now reachable on 10.0.0.5/])
 })
+
+t.test('a return to the files of a failed revision is warned about', async (t) => {
+  const site = new Site().settle({ web: { image: 'good:1' } })
+  const [broken, other] = [{ web: { image: 'crash:500' } }, { web: { image: 'good:2' } }]
+  t.notMatch(site.settle(broken).run(60).deploy(other).join(), /same as/)
+  t.match(
+    site.run(60).deploy(broken).join(),
+    /Revision 4 is the same as revision 2, which has failed/,
+  )
+  t.notMatch(site.run(60).deploy(other).join(), /same as/)
+})
