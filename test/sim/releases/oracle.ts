@@ -420,13 +420,28 @@ export class Oracle {
   #checkContainment(): void {
     const { plan, runs } = this.#world
     const forgotten = runs.slice(0, this.#restoredRunCount)
-    const hit = runs.filter(
-      ({ version, node }) =>
-        isFlawed(version) &&
-        plan.nodes.includes(node) &&
-        !this.#disturbed.has(node) &&
-        !forgotten.some((each) => each.node === node && each.version === version),
-    )
+    // By rule 7, a box that has since kept crashing with another version no longer shows that it has tried this one.
+    const isDisplaced = ({ version, node, atMs }: Run): boolean => {
+      const later = runs.filter(
+        (each) => each.node === node && each.version.part === version.part && each.atMs > atMs,
+      )
+      const before = later.slice(
+        0,
+        Math.max(
+          0,
+          later.findLastIndex((each) => each.version === version),
+        ),
+      )
+      return before.filter((each) => each.version !== version && isFlawed(each.version)).length >= 3
+    }
+    const hit = runs
+      .filter((run) => isFlawed(run.version) && !isDisplaced(run))
+      .filter(
+        ({ version, node }) =>
+          plan.nodes.includes(node) &&
+          !this.#disturbed.has(node) &&
+          !forgotten.some((each) => each.node === node && each.version === version),
+      )
     for (const [{ image }, own] of plan.isFleet ? Map.groupBy(hit, (each) => each.version) : []) {
       // A box has nothing to lose if it runs another flawed version, or if the service keeps crashing there.
       const hadServed = ({ node, version }: Run): boolean => {

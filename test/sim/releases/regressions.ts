@@ -1499,4 +1499,33 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'pause', node: 'd', forS: 300 },
     ],
   },
+  'a version that was cut short on a box that has broken since gets two healthy boxes': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: {}, hasHostPort: true },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web', 'migrate'], flaw: 'late', thenS: 4 },
+      { do: 'release', keys: ['web'], flaw: 'crash', thenS: 45 },
+      { do: 'revert' },
+    ],
+  },
+  'a failed version gets two more boxes after another version has crashed on its first ones': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' }, hasHostPort: true },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web', 'migrate'], flaw: 'late' },
+      { do: 'calm' },
+      { do: 'release', keys: ['web'], flaw: 'crash', thenS: 45 },
+      { do: 'revert' },
+    ],
+  },
 }

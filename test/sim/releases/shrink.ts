@@ -41,7 +41,10 @@ function simpler(plan: Plan): readonly Plan[] {
       [
         ...reduced(step, /^(do|keys?|node|forS|replicas|count)$/),
         ...(step.do === 'release' && step.keys.length > 1 && !step.isShifting
-          ? step.keys.map((_, index) => ({ ...step, keys: step.keys.toSpliced(index, 1) }))
+          ? // A flaw belongs to the first key, and may make no sense for another kind of part.
+            step.keys.flatMap((_, index) =>
+              index === 0 && step.flaw ? [] : { ...step, keys: step.keys.toSpliced(index, 1) },
+            )
           : []),
       ].map((each) => ({ ...plan, steps: steps.with(at, each) })),
     ),
