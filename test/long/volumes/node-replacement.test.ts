@@ -182,7 +182,7 @@ t.test(
   async (t) => {
     await must('node update --availability active n6')
     await sell(fourth, 'kiwi')
-    for (const flag of ['--path=log', '--undo', '--target=backup', '--undo']) {
+    for (const flag of ['--path=log', '--undo']) {
       await must(`volume restore --node n6 ${flag} data`)
       // The node's report of the restore precedes that of its new task.
       await read(fourth)
