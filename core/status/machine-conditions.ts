@@ -3,8 +3,9 @@
 // out of date.
 
 import { parseBug } from '../base/bugs.ts'
+import { errorEvents } from '../base/error-events.ts'
 import { isAgentRoute } from '../object/domains/web-ui-name.ts'
-import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
+import { type Finding, type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import { commandOnNode, shellOn } from '../store/node-commands.ts'
 import type { View } from '../store/view.ts'
 import { findAddressConditions } from './address-conditions.ts'
@@ -82,6 +83,11 @@ function unavailablePorts(view: View, node: Node): readonly FoundCondition[] {
   })
 }
 
+/** The remedy for a clone erases a node's keys, and a shell would open on the original. */
+function isAboutClone({ text }: Finding): boolean {
+  return text.startsWith(errorEvents['peer.twin'].text)
+}
+
 /**
  * Reports the findings of `agent doctor` on a node. The suggested remedy comes from that node and
  * is not trusted, so it is shown as text and never offered as a command to run.
@@ -99,6 +105,9 @@ function faults(view: View, node: Node): readonly FoundCondition[] {
     message: `${name}: ${finding.text}`,
     ...(finding.remedy === ''
       ? {}
-      : { help: `Suggested fix on ${name}: ${finding.remedy}`, ...shellOn(view, node) }),
+      : {
+          help: `Suggested fix on ${name}: ${finding.remedy}`,
+          ...(!isAboutClone(finding) && shellOn(view, node)),
+        }),
   }))
 }

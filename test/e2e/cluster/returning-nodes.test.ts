@@ -2,7 +2,7 @@
 // after a recovery, and nodes whose managers were replaced.
 
 import { cpSync, existsSync, readdirSync } from 'node:fs'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
@@ -84,7 +84,7 @@ async function awaitWorking(manager: Agent, nodes: readonly Agent[]): Promise<vo
 }
 
 /** Starts the spare machine with a copy of the node's state, and waits until it knows that. */
-async function bootCopy(original: Agent, manager: Agent): Promise<void> {
+async function bootCopy(t: Test, original: Agent, manager: Agent): Promise<void> {
   const { stateDirectory, host } = original
   await Promise.all([spare.stop(), original.stop()])
   for (const name of readdirSync(stateDirectory)) {
@@ -96,12 +96,17 @@ async function bootCopy(original: Agent, manager: Agent): Promise<void> {
   await spare.start()
   await awaitStatus(spare, 'is a clone of node', host.address, 'agent leave --force')
   await awaitContainers(spare, 0)
-  await awaitStatus(manager, `original at ${host.address}`, `copy at ${spare.host.address}`)
+  const status = await awaitStatus(
+    manager,
+    `original at ${host.address}`,
+    `clone at ${spare.host.address}`,
+  )
+  t.notMatch(status, `node exec ${host.name}`, 'no advice leads to the original')
 }
 
 await t.test('a copy of a worker stays out while the original restarts', async (t) => {
   await awaitContainers(worker)
-  await bootCopy(worker, n1)
+  await bootCopy(t, worker, n1)
   await worker.stop()
   await spare.restart()
   await awaitStatus(spare, 'is a clone of node')
@@ -118,7 +123,7 @@ await t.test('a copy of a worker stays out while the original restarts', async (
 
 await t.test('a copy of the only manager gives way to the original', async (t) => {
   const containers = await awaitContainers(n1)
-  await bootCopy(n1, n1)
+  await bootCopy(t, n1, n1)
   await spare.mustCli('leave', '--force')
   await awaitNodes(n1, 'n1 Ready Reachable', 'n4 Ready')
   t.same(await awaitContainers(n1), containers)
@@ -127,7 +132,7 @@ await t.test('a copy of the only manager gives way to the original', async (t) =
 await t.test('a copy of a follower does not cost the original its vote', async (t) => {
   for (const agent of [n2, n3]) await join(agent, 'manager')
   await awaitNodes(n1, 'n2 Ready Reachable', 'n3 Ready Reachable')
-  await bootCopy(n3, n2)
+  await bootCopy(t, n3, n2)
   await spare.mustCli('leave', '--force')
   await n2.kill()
   await awaitOutput(n3, ['service', 'update', '-d', '--label-add', 'a=b', 'all'], Boolean)
