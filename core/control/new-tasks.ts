@@ -138,11 +138,17 @@ function hasVersionRun(
   const { state = '' } = service.updateStatus ?? {}
   if (state.startsWith('rollback')) {
     if (nodeId === undefined || ran.some(isSame)) return true
-    // A node that has run neither the target nor the failed version still lacks the migration.
+    // A node that has run neither the target nor the failed version still lacks the migration. So does a node
+    // whose version is older than the target, even if the failed release has returned to that version.
+    const all = draft.tasksOfService(service.id)
+    const isBehind = all.some(
+      (task) => task.specVersion > otherVersion && task.specVersion < service.specVersion,
+    )
     return (
       state !== 'rollback_completed' &&
       otherVersion > 0 &&
-      otherVersion === newestOther(draft.tasksOfService(service.id))
+      !isBehind &&
+      otherVersion === newestOther(all)
     )
   }
   // A version that is deployed again after another one needs its migration again.
