@@ -553,7 +553,7 @@ export class Oracle {
         failure === '',
         `reported: a ${intent} that has worked is called failed: ${failure}`,
       )
-      // A box that waits for its window still has the migration that has failed there.
+      // A box that waits for its window still has the migration that has failed or hangs there.
       const behind = world.nodes.filter((node) => {
         const job = world.runs.findLast(
           (each) => each.node === node && each.version.part.kind === 'migration',
@@ -561,7 +561,10 @@ export class Oracle {
         return world.plan.windows !== undefined && job !== undefined && isFlawed(job.version)
       })
       const [alarm] = problems.filter(
-        (text) => !behind.some((node) => text.includes(`on ${node} has failed`)),
+        (text) =>
+          !behind.some((node) =>
+            new RegExp(`on ${node} (has failed|is waiting for shop_migrate)`).test(text),
+          ),
       )
       this.#expect(alarm === undefined, `reported: false alarm: ${alarm}`)
     }

@@ -1528,4 +1528,36 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'revert' },
     ],
   },
+  'a rollback starts no version before its migration on a box that has stayed behind': {
+    isFleet: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, healthyAfterS: 8 },
+      { key: 'migrate', kind: 'migration', needs: { db: 'healthy' } },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: { z: 'faulty' },
+    steps: [
+      { do: 'release', keys: ['db', 'migrate', 'web'] },
+      { do: 'calm' },
+      { do: 'revert' },
+      { do: 'release', keys: ['migrate'], flaw: 'missing', isGuarded: true },
+    ],
+  },
+  'a box keeps reporting its hanging migration until its window opens': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    windows: { c: 1, e: 0, a: 0 },
+    steps: [
+      { do: 'release', keys: ['migrate', 'web'], flaw: 'hang' },
+      { do: 'calm' },
+      { do: 'calm' },
+      { do: 'release', keys: ['web'], flaw: 'crash', isGuarded: true },
+    ],
+  },
 }
