@@ -12,7 +12,7 @@ import {
 } from '../support/images/limited-registry.ts'
 import { awaitRunning, loadLayers, randomLayer } from '../support/images/transfers.ts'
 import { openLab } from '../support/lab.ts'
-import { lastRelease, releasedCommand, releasedCommits } from '../support/released.ts'
+import { releasedCommand, releasedCommits } from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
 
 for (const commit of releasedCommits) {
@@ -42,11 +42,11 @@ for (const commit of releasedCommits) {
 }
 
 await t.test(
-  'an image that the last release has pulled moves while its registry is down',
+  'an image that 0.3.0 has pulled without its manifests moves while its registry is down',
   async (t) => {
     const lab = await openLab({ hosts: 3 })
     t.teardown(() => lab.close())
-    const command = await releasedCommand(`${lab.directory}/released`, lastRelease)
+    const command = await releasedCommand(`${lab.directory}/released`, '72a6e077')
     const [registry, manager, source, destination] = await Promise.all([
       startLimitedRegistry(lab, ['web']),
       startAgent(lab.host(0), limitedAccess),
