@@ -69,6 +69,9 @@ export function judgeService(
 /** Returns the time since which a slot has been failing to start, although no other slot or node is the cause. */
 function stuckSinceMs(state: SlotState): number {
   const { type, slot, task } = state
+  // A long restart delay must not hide that the first run has failed.
+  const [failed] = state.hasProved ? [] : state.failedTries
+  if (type === 'starting' && failed !== undefined && !isStarted(task)) return failed.createdAtMs
   if (type === 'starting')
     return isStarted(task) ? task.status.atMs : Math.max(task.updatedAtMs, task.startAtMs ?? 0)
   const isLasting =

@@ -1560,4 +1560,34 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web'], flaw: 'crash', isGuarded: true },
     ],
   },
+  'a nightly service that fails on one restored box does not keep the release open': {
+    isFleet: true,
+    parts: [
+      { key: 'migrate', kind: 'migration', needs: {} },
+      { key: 'web', kind: 'server', needs: { migrate: 'completed' } },
+      { key: 'nightly', kind: 'nightly', needs: { web: 'started' } },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: { z: 'faulty' },
+    steps: [
+      { do: 'release', keys: ['nightly'] },
+      { do: 'restore', thenS: 1 },
+      { do: 'release', keys: ['migrate'] },
+    ],
+  },
+  'a dependency that fails on one restored box does not keep the release open': {
+    isFleet: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' } },
+      { key: 'nightly', kind: 'nightly', needs: {} },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: { a: 'faulty' },
+    steps: [
+      { do: 'release', keys: ['db'] },
+      { do: 'restore', thenS: 0 },
+      { do: 'release', keys: ['web'] },
+    ],
+  },
 }
