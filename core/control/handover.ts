@@ -56,6 +56,8 @@ import { isUnstoppable } from './survivors.ts'
 import { isDirty } from './task-change.ts'
 import { nextStateOf, updateConfigOf } from './update-settings.ts'
 import { isFrozenOn, serviceOn } from './version/node-version.ts'
+import { roomCheckMs } from './version/obstacle.ts'
+import { slotStateOf } from './version/slot-state.ts'
 import { needsHealth, servingOf, trialMsOf, trialStartMs } from './version/trial.ts'
 
 /**
@@ -427,7 +429,14 @@ function switchToStopFirst(
   const others = slot.active.filter((other) => other !== newest)
   if (newest.desiredState === 'ready' || others.length === 0) return false
   if (!isUnschedulable(pass, newest)) return false
-  if (!fitsAfterStopping(pass, others, newest)) return false
+  if (!fitsAfterStopping(pass, others, newest)) {
+    // A node that has returned takes a completed update, which no longer looks for room.
+    const state =
+      slot.number === 0 ? slotStateOf(pass.draft, service, slot, pass.draft.nowMs) : undefined
+    if (state?.type === 'blocked' && state.obstacle.type === 'room')
+      pass.wake(pass.draft.nowMs + roomCheckMs)
+    return false
+  }
   if (others.some(isStarted) && summary.isLastToStay(slot)) return false
   const untilMs = newest.createdAtMs + otherTasksWaitMsMax
   if (pass.draft.nowMs < untilMs && summary.isRoomSoon(newest)) {

@@ -49,12 +49,9 @@ import {
   updateConfigOf,
 } from './update-settings.ts'
 import { fallbackOn } from './version/node-version.ts'
-import { isRefused } from './version/obstacle.ts'
+import { isRefused, roomCheckMs } from './version/obstacle.ts'
 import type { SlotState } from './version/slot-state.ts'
 import { slotStatesOf, statesOfSlots } from './version/slot-state.ts'
-
-/** How often an update looks at a slot that waits for another service's room. */
-const roomCheckMs = 5_000
 
 /**
  * Runs the rolling update controller once for a service. Read `service` from the draft of the

@@ -43,6 +43,8 @@ export type Obstacle =
   /** `awaited` has the dependencies on the task's own node. */
   | { readonly type: 'dependency'; readonly awaited: readonly AwaitedSlot[] }
 
+/** How often an update looks at a slot that waits for another service's room. */
+export const roomCheckMs = 5_000
 /** The longest wait for room that no other service's update is about to free. */
 const ownRoomMsMax = 5 * minuteMs
 

@@ -1590,4 +1590,21 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['web'] },
     ],
   },
+  'a box that returns after a completed update gives up start-first once it has the room': {
+    isFleet: true,
+    isTight: true,
+    parts: [
+      { key: 'web', kind: 'server', needs: {}, memoryGiB: 2, isStartFirst: true },
+      { key: 'cache', kind: 'server', needs: {}, memoryGiB: 2 },
+    ],
+    nodes: ['b', 'c', 'd', 'e'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['cache', 'web'], isShifting: true },
+      { do: 'replace', node: 'e' },
+      { do: 'restore', thenS: 10 },
+      { do: 'agents' },
+      { do: 'cut', node: 'c', forS: 300 },
+    ],
+  },
 }
