@@ -10,7 +10,7 @@ import { isGlobal } from '../../object/service.ts'
 import type { Task } from '../../object/task.ts'
 import { servicesOfStack } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
-import { attendanceOf } from '../absence.ts'
+import { attendanceOf, nodesOfAny } from '../absence.ts'
 import { lateBootMsMax } from '../dropouts.ts'
 import { updateConfigOf } from '../update-settings.ts'
 import { holdsNodes } from './node-version.ts'
@@ -80,13 +80,15 @@ export function judgeVersion(
   return { ...verdict, type: isAwaited ? 'absent' : 'open' }
 }
 
-/** Returns the time until which a failure on this node alone decides nothing, because the fleet may have lost its power. */
+/** Returns the time until which a failure on this node alone decides nothing, because other boxes may be about to return. */
 export function othersDueMs(view: View, service: Service, nodeId: NodeId | undefined): number {
   if (!isOnEachNode(service.spec.labels) || attendanceOf(view, service).absentCount === 0)
     return -Infinity
   const node = view.get('node', nodeId ?? '')
   if (node === undefined) return -Infinity
-  return node.status.state === 'ready' ? node.updatedAtMs + lateBootMsMax : Infinity
+  if (node.status.state !== 'ready') return Infinity
+  const lostMs = nodesOfAny(view, [service.spec]).map(({ status }) => status.downAtMs ?? 0)
+  return Math.max(node.updatedAtMs, ...lostMs) + lateBootMsMax
 }
 
 export interface Tally {

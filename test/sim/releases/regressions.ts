@@ -1607,4 +1607,16 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'cut', node: 'c', forS: 300 },
     ],
   },
+  'a faulty box does not fail a release during a short dropout of the only other box': {
+    isFleet: true,
+    parts: [{ key: 'cache', kind: 'server', needs: {} }],
+    nodes: ['b', 'c', 'd'],
+    odd: { a: 'faulty' },
+    steps: [
+      { do: 'off', node: 'd', forS: 90 },
+      { do: 'pause', node: 'b', forS: 300, thenS: 4 },
+      { do: 'release', keys: ['cache'], thenS: 1 },
+      { do: 'cut', node: 'c', forS: 3 },
+    ],
+  },
 }
