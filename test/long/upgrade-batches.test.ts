@@ -11,7 +11,12 @@ import type { Agent } from '../support/agent.ts'
 import { builtAgent, startInstalled } from '../support/executables.ts'
 import { importImage, webImage } from '../support/images/images.ts'
 import { openLab } from '../support/lab.ts'
-import { releasedExecutable, releasedSkipReason, upgradableReleases } from '../support/released.ts'
+import {
+  isAtLeast,
+  releasedExecutable,
+  releasedSkipReason,
+  upgradableReleases,
+} from '../support/released.ts'
 import { waitFor } from '../support/wait.ts'
 
 const boxCount = 12
@@ -144,9 +149,10 @@ for (const release of upgradableReleases) {
         [],
         'the released leader has continued',
       )
-      t.ok(
+      t.equal(
         agents.some((agent) => agent.log().includes(withdrawnReason)),
-        'a trial was repeated',
+        !isAtLeast(release, '805e6899'),
+        'only a leader that knows no batches repeats a trial',
       )
       const wanted = readFileSync(current)
       t.ok(agents.every(({ installedPath }) => readFileSync(installedPath).equals(wanted)))
