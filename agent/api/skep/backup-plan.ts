@@ -142,7 +142,10 @@ function readQuery(call: ClusterRequestContext, view: View, type: JobType): Quer
 
 /** Clients resolve the names of members. The name of a removed node means the latest node that had it. */
 function readNode(view: View, word: string): NodeId {
-  const id = isId(word) ? word : removedNodesOf(view).find(({ hostname }) => hostname === word)?.id
+  const id =
+    isId(word) || formerNodeOf(view, asId<NodeId>(word))
+      ? word
+      : removedNodesOf(view).find(({ hostname }) => hostname === word)?.id
   if (id !== undefined) return asId<NodeId>(id)
   throw new CodedError('not-found', `node ${word} not found`)
 }
