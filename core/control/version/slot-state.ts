@@ -354,8 +354,9 @@ export function isExcusedSlot(state: SlotState, nowMs: number): boolean {
   if (state.type === 'absent') return true
   if (state.type === 'failed') {
     // A box whose dependency keeps failing would keep the release of all others open.
-    const { serviceLabels, createdAtMs } = state.tries[0] ?? state.task
-    const isOverdue = isOnEachNode(serviceLabels) && nowMs >= createdAtMs + startMsMax
+    const { serviceLabels, restarts, createdAtMs } = state.task
+    const sinceMs = restarts?.failingSinceMs ?? createdAtMs
+    const isOverdue = isOnEachNode(serviceLabels) && nowMs >= sinceMs + startMsMax
     return !state.isBlamed && (state.wasFailing || isOverdue)
   }
   return state.type === 'blocked' && state.slot.number === 0 && state.excusedAtMs <= nowMs

@@ -935,6 +935,18 @@ t.test('on a box, other waits of the service that has the room still count', asy
   )
 })
 
+t.test('only a box that has failed without blame for ten minutes is excused', async (t) => {
+  const stateAfter = (of, seconds: number, others = [db, waiting(db)]) => {
+    const restarts = failures(3, { failingSinceMs: ago(seconds) })
+    const tasks = [ran(of, [9, 8]), waiting(of, restarts)]
+    return describe(stateOf(of, [...others, ...tasks]))
+  }
+  t.equal(stateAfter(needsDb(fleet), 599), 'failed looping unblamed')
+  t.equal(stateAfter(needsDb(fleet), 600), 'failed looping unblamed excused')
+  t.equal(stateAfter(needsDb(everywhere), 600), 'failed looping unblamed')
+  t.equal(stateAfter(fleet, 600, []), 'failed looping')
+})
+
 t.test('on a box, two services that need the room of each other are both unfit', async (t) => {
   const database = withSpec(db, { labels: fleet.spec.labels })
   const onPort = (of, publishedPort: number) =>
