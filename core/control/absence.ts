@@ -26,6 +26,8 @@ export interface Attendance {
   readonly comingCount: number
   /** The held boxes that lack something. */
   readonly blockedCount: number
+  /** Those of the blocked boxes that lack only an image whose download is slow. */
+  readonly downloadingCount: number
 }
 
 type Attended = Pick<Service, 'spec' | 'pilot' | 'hold'>
@@ -39,6 +41,7 @@ export function attendanceOf(view: View, service: Attended): Attendance {
     excusedCount: 0,
     comingCount: 0,
     blockedCount: 0,
+    downloadingCount: 0,
   }
   const kindOf = (node: Node): keyof Attendance => {
     if (node.spec.availability !== 'active') return 'excusedCount'
@@ -46,11 +49,13 @@ export function attendanceOf(view: View, service: Attended): Attendance {
     if (!isDueOn(view, service, node.id)) return 'presentCount'
     const { type = 'turn', opensAtMs } = service.hold?.waits?.[node.id] ?? {}
     if (opensAtMs !== undefined || type === 'restore' || type === 'retry') return 'delayedCount'
+    if (type === 'download') return 'downloadingCount'
     return type === 'turn' ? 'comingCount' : 'blockedCount'
   }
   for (const node of nodesOfAny(view, [service.spec]))
     if (!isOutsidePilot(view, service, node.id)) counts[kindOf(node)]++
   counts.absentCount += counts.delayedCount
+  counts.blockedCount += counts.downloadingCount
   return counts
 }
 

@@ -59,7 +59,7 @@ export function judgeVersion(
   // A node that is still downloading will try the version, so the first failure must not decide alone.
   const slowCount =
     others.filter((state) => isExcusedSlot(state, nowMs) && isDownloading(state)).length +
-    Object.values(service.hold?.waits ?? {}).filter(({ type }) => type === 'download').length
+    (held?.downloadingCount ?? 0)
   const slotCount = isGlobal(service.spec.mode)
     ? failed.length + counted.length + comingCount + (hasProof ? 0 : slowCount)
     : states.length
