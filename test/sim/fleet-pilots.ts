@@ -141,9 +141,9 @@ export class PilotStory {
       .some(({ status }) => status.state === 'orphaned' && (status.runningSinceMs ?? 0) > sinceMs)
     if (isAwaitingNodes && isLastSeenRunning) return this.recover().wait(calmMs)
     // A box on which the restored database fails waits for its migration until its patience ends.
-    const hasFallenBack = this.shops.service('db').fallbacks !== undefined
+    const hasFaultyDatabase = [...this.shops.faults.keys()].some((each) => each.includes(' db '))
     const isReturning = ['return', 'rollback'].includes(intent) && Object.keys(awaited).length > 0
-    return isReturning && hasFallenBack ? this.wait(600_000) : this
+    return isReturning && hasFaultyDatabase ? this.wait(600_000) : this
   }
 
   #deploy(step: Step): void {

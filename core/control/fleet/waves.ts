@@ -65,8 +65,10 @@ export function waveOf(pass: ControlPass, service: Service): Wave {
     if (state.type === 'blocked' && state.excusedAtMs > nowMs) wake(state.excusedAtMs)
     return !isExcusedSlot(state, nowMs) || state.tries.some(hasEverStarted)
   })
-  const moving = onTrial.filter(({ id }) => {
+  const moving = onTrial.filter(({ id, status }) => {
     const state = stateOn.get(id)
+    // A good version has not cut the box off, and the other boxes must not keep a bad one until that box returns.
+    if (hold?.isRollback && status.state === 'down') return false
     return state === undefined || !hasLeftPlace(pass, service, state)
   })
   const provedCount = states.filter((state) => state.hasProved && !failedIn(state)).length

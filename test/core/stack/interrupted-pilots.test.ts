@@ -4,7 +4,7 @@
 //   SEEDS=200 node test/core/stack/interrupted-pilots.test.ts     tries more stories
 
 import t from 'tap'
-import { boxFaults, PilotStory } from '../../sim/fleet-pilots.ts'
+import { boxFaults, PilotStory, runPilots } from '../../sim/fleet-pilots.ts'
 import { seeds } from '../../support/seeds.ts'
 
 t.test('every box runs only its own version, whatever interrupts a step', async (t) => {
@@ -28,4 +28,12 @@ t.test('the checker notices a box that escapes its hold', async (t) => {
   const story = new PilotStory(1).take('deploy').calmDown().take('pilot')
   story.shops.label('d', { ring: 'pilot' })
   t.throws(() => story.calmDown(), /hold.*d starts/)
+})
+
+t.test('the download of an offline box does not keep a broken pilot from failing', async (t) => {
+  for (const seed of [80_000, 80_006]) t.equal(runPilots(seed).failure, undefined, `seed ${seed}`)
+})
+
+t.test('a box that went offline during its trial does not hold up a rollback', async (t) => {
+  for (const seed of [70_084, 70_090]) t.equal(runPilots(seed).failure, undefined, `seed ${seed}`)
 })
