@@ -139,7 +139,9 @@ export class PilotStory {
     const isLastSeenRunning = cluster.view
       .all('task')
       .some(({ status }) => status.state === 'orphaned' && (status.runningSinceMs ?? 0) > sinceMs)
-    if (isAwaitingNodes && isLastSeenRunning) return this.recover().wait(calmMs)
+    // By rule 2, such a box also keeps its place, which is the only one until a box has proved a release.
+    const isForward = intent === 'deploy' && Object.keys(awaited).length > 0
+    if ((isAwaitingNodes || isForward) && isLastSeenRunning) return this.recover().wait(calmMs)
     // A box on which the restored database fails waits for its migration until its patience ends.
     const hasFaultyDatabase = [...this.shops.faults.keys()].some((each) => each.includes(' db '))
     const isReturning = ['return', 'rollback'].includes(intent) && Object.keys(awaited).length > 0
