@@ -10,7 +10,7 @@ import type { Service } from '../../object/service.ts'
 import type { Task } from '../../object/task.ts'
 import { isEnded } from '../../object/task.ts'
 import type { View } from '../../store/view.ts'
-import { nodesOfAny } from '../absence.ts'
+import { isPresent, nodesOfAny } from '../absence.ts'
 import type { ControlPass } from '../controller.ts'
 import { hasEverStarted, tasksOn } from '../slots.ts'
 import { hasLeftPlace } from '../update-progress.ts'
@@ -65,10 +65,10 @@ export function waveOf(pass: ControlPass, service: Service): Wave {
     if (state.type === 'blocked' && state.excusedAtMs > nowMs) wake(state.excusedAtMs)
     return !isExcusedSlot(state, nowMs) || state.tries.some(hasEverStarted)
   })
-  const moving = onTrial.filter(({ id, status }) => {
-    const state = stateOn.get(id)
+  const moving = onTrial.filter((node) => {
+    const state = stateOn.get(node.id)
     // A good version has not cut the box off, and the other boxes must not keep a bad one until that box returns.
-    if (hold?.isRollback && status.state === 'down') return false
+    if (hold?.isRollback && !isPresent(node)) return false
     return state === undefined || !hasLeftPlace(pass, service, state)
   })
   const provedCount = states.filter((state) => state.hasProved && !failedIn(state)).length
