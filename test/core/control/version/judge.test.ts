@@ -145,12 +145,13 @@ t.test('one failure decides nothing while its own box has no power', async (t) =
   t.match(judge(fleet, 'Ra'), { untilMs: ago(-1) })
 })
 
-/** Each held box waits for its turn (t), its window (w), a slow download (d) or a label (l). */
-function judgeHeld(letters: string, held: string, subject = fleet): string {
+/** Each held box waits for its turn (t), its window (w), a slow download (d), both (b), or a label (l). */
+function judgeHeld(letters: string, held: string, subject = fleet, plan = {}): string {
   const waits = {
     t: undefined,
     w: { type: 'window', opensAtMs: 1 },
     d: { type: 'download' },
+    b: { type: 'download', opensAtMs: 1 },
     l: { type: 'unprepared' },
   }
   const nodeIds = [...held].map((_, at) => `h${at}`)
@@ -163,7 +164,7 @@ function judgeHeld(letters: string, held: string, subject = fleet): string {
   return judge(
     { ...subject, hold },
     letters,
-    nodeIds.map((id) => box(id)),
+    nodeIds.map((id) => box(id, plan)),
   ).type
 }
 
@@ -181,6 +182,12 @@ t.test('a held box counts only if it is about to try the version', async (t) => 
   ])
     t.equal(judgeHeld(letters, held), type, `${letters} ${held}`)
   t.equal(judgeHeld('FF', 't'.repeat(30), migration), 'failed', 'a migration has waves too')
+})
+
+t.test('the download of a box that cannot begin defers no verdict', async (t) => {
+  t.equal(judgeHeld('F', 'b'), 'failed', 'its window is closed')
+  t.equal(judgeHeld('F', 'd', fleet, { availability: 'pause' }), 'failed', 'it is paused')
+  t.equal(judgeHeld('F', 'd', fleet, downFor(999)), 'failed', 'it is offline')
 })
 
 t.test('a service that holds no box is judged by its slots alone', async (t) => {
