@@ -155,7 +155,11 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   ps: ['ps', 'ps --filter desired-state=running --no-trunc'],
   reconnect: ['reconnect 192.168.1.20', 'reconnect manager1.example.com:2377 192.168.1.21'],
   recover: ['recover --dry-run', 'recover'],
-  restore: ['restore cluster.backup', 'restore --target target.env --key-file backup.key'],
+  restore: [
+    'restore cluster.backup',
+    'restore --target target.env --key-file backup.key',
+    'restore --verify --target target.env --key-file backup.key',
+  ],
   'secret create': ['secret create db_password ./password.txt', 'secret create db_password -'],
   'secret inspect': ['secret inspect --pretty db_password'],
   'secret ls': ['secret ls', 'secret ls --quiet'],

@@ -171,6 +171,7 @@ const restoreCommandRow: CliCommand = {
     },
     listFormatFlag,
     { name: 'target', kind: 'string', help: 'File that names the backup target to read from' },
+    { name: 'verify', kind: 'bool', help: 'Test the backup and its key, and restore nothing' },
     ...daemonFlagRows,
     serviceFlag,
   ],
@@ -186,6 +187,7 @@ const restoreCommandRow: CliCommand = {
     }
     if (flags.isSet('format')) throw exitError('--format requires --target and --list', 125)
     const bytes = await (source?.readStoredBackup(call) ?? io.readFile(args[0] ?? ''))
+    if (flags.isOn('verify')) return (await import('./verify-backup.ts')).verifyBackup(call, bytes)
     const { restoreSwarm } = await import('../cli/swarm/backup.ts')
     const run: CliCommand['run'] = (started) => restoreSwarm(started, bytes)
     return await startingAgent(async () => ({ run, check: async () => undefined })).run(call)

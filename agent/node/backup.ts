@@ -101,9 +101,7 @@ export async function restoreBackup(
   { bytes, key, addresses, isForced }: RestoreRequest,
   clock: Clock,
 ): Promise<Restored> {
-  const [first, ...rest] = decodeBackup(key, bytes)
-  const head = checkHead(first)
-  const objects = rest as readonly ClusterObject[]
+  const { head, objects } = openBackup(key, bytes)
   const log = `${directory}/raft`
   // Check for an existing Raft log first. The restore would overwrite the keys that decrypt that
   // log.
@@ -126,14 +124,20 @@ export async function restoreBackup(
   }
 }
 
-interface OpenedBackup extends Pick<RestoreRequest, 'addresses'> {
+interface OpenedBackup {
   readonly head: BackupHead
   readonly objects: readonly ClusterObject[]
 }
 
+/** Decrypts a whole backup. Throws `bad-request` for a wrong key, `damaged-data`, or `not-supported` for a newer format. */
+export function openBackup(key: Uint8Array, bytes: Uint8Array): OpenedBackup {
+  const [first, ...rest] = decodeBackup(key, bytes)
+  return { head: checkHead(first), objects: rest as readonly ClusterObject[] }
+}
+
 async function writeManager(
   directory: string,
-  { head, objects, addresses }: OpenedBackup,
+  { head, objects, addresses }: OpenedBackup & Pick<RestoreRequest, 'addresses'>,
   clock: Pick<Clock, 'nowMs' | 'randomBytes' | 'soon'>,
 ): Promise<Restored> {
   const { identity, snapshot } = head

@@ -47,11 +47,7 @@ export async function restoreSwarm(
 ): Promise<undefined> {
   const bytes = stored ?? (await io.readFile(args[0] ?? ''))
   await checkEmpty(api)
-  const keyFile = flags.text('key-file')
-  const key =
-    keyFile === ''
-      ? await askForKey(io, 'Enter the encryption key of the backup: ')
-      : await readKeyFile(io, keyFile)
+  const key = await readBackupKey({ flags, io })
   const advertise = flags.text('advertise-addr')
   const nodeId = await api.post<string>('/skep/restore', {
     body: bytes,
@@ -73,6 +69,17 @@ export async function restoreSwarm(
   return undefined
 }
 
+/** Reads the key from --key-file, or else asks for it. */
+export function readBackupKey({
+  flags,
+  io,
+}: Pick<CommandContext, 'flags' | 'io'>): Promise<string> {
+  const keyFile = flags.text('key-file')
+  return keyFile === ''
+    ? askForKey(io, 'Enter the encryption key of the backup: ')
+    : readKeyFile(io, keyFile)
+}
+
 /**
  * Throws if the node is already part of a cluster. This check runs before the user is asked for the
  * backup's encryption key.
@@ -81,7 +88,7 @@ async function checkEmpty(api: ApiClient): Promise<void> {
   const info = await api.get<InfoJson>('/info')
   if ((info.Swarm?.LocalNodeState ?? 'inactive') === 'inactive') return
   throw exitError(
-    'this node is part of a cluster, perhaps from an earlier restore: restore on another machine, or, to ERASE the cluster state on this one, run "agent leave --force" first',
+    'this node is part of a cluster, perhaps from an earlier restore: restore on another machine, add --verify to only test the backup, or, to ERASE the cluster state on this one, run "agent leave --force" first',
     1,
   )
 }

@@ -1,7 +1,7 @@
 // Checks that a cluster survives the loss of its manager when a backup is restored on an empty
 // machine.
 
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { openCluster } from '../support/cluster.ts'
@@ -31,11 +31,18 @@ t.test('a manager is restored on an empty machine, and the worker keeps running'
     code: 1,
     stderr: /this node is part of a cluster/,
   })
+  writeFileSync(`${keyFile}.other`, `SWMKEY-1-${'A'.repeat(43)}`)
+  writeFileSync(`${file}.cut`, readFileSync(file).subarray(0, -1))
+  const verify = (key: string, path: string) =>
+    cluster.cli(0, 'restore', '--verify', '--key-file', key, path)
+  t.match(await verify(keyFile, file), { code: 0, stdout: /2 nodes, 1 service and 1 secret\./ })
+  t.match(await verify(`${keyFile}.other`, file), { code: 1, stderr: /a different key/ })
+  t.match(await verify(keyFile, `${file}.cut`), { code: 1, stderr: /truncated/ })
 
   await manager.kill()
   manager.wipe()
   await manager.start()
-  writeFileSync(`${keyFile}.other`, `SWMKEY-1-${'A'.repeat(43)}`)
+  t.match(await verify(keyFile, file), { code: 0 }, 'the machine stays empty for the restore below')
   t.match(await cluster.cli(0, 'restore', '--key-file', `${keyFile}.other`, file), {
     code: 1,
     stderr: /it was created with a different key/,
