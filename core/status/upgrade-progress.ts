@@ -9,7 +9,7 @@ import { type NodePlan, planOf } from '../control/upgrade/upgrade-plan.ts'
 import { isPrepared } from '../control/upgrade/upgrade-turn.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { type Node, nodeName } from '../object/node.ts'
-import { findDowngraded, isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
+import { findDowngraded, isNewerBuild, isOnTrial, type Turn, upgradeId } from '../object/upgrade.ts'
 import { type UpgradeState, unpackUpgrade } from '../object/upgrade-state.ts'
 import { hasReplacedPassword } from '../store/target-warnings.ts'
 import type { View } from '../store/view.ts'
@@ -190,14 +190,23 @@ function summaryOf(
     closedCount > 0 ? ` ${formatCount(closedCount, 'node')} will follow in an update window.` : '',
   ].join('')
   if (isFutile(Nodes)) return `The ${noun} has ended without changing any node.${absent}`
-  const rest =
-    upgrade.nodeIds === undefined
-      ? ''
-      : ' To upgrade the other nodes, run the command again without --node.'
+  const rest = view.all('node').some((node) => isLeftBehind(view, upgrade, node))
+    ? ' To upgrade the other nodes, run the command again without --node.'
+    : ''
   const left = Nodes.filter((node) => node.State === 'skipped' || node.State === 'unable')
   const exception =
     left.length === 0 ? '' : `, except on ${formatNames(left.map(({ Hostname }) => Hostname))}`
   return `The ${noun} is complete${exception}: ${count}.${absent}${rest}`
+}
+
+/** Reports whether --node has left out a node whose agent is older than its file. */
+function isLeftBehind(view: View, upgrade: UpgradeState, node: Node): boolean {
+  const { nodeIds, ...ofAll } = upgrade
+  if (nodeIds === undefined || nodeIds.includes(node.id)) return false
+  const plan = planOf(view, ofAll, node)
+  const { agentVersion: version = '', executable } = node.description ?? {}
+  const commitSeconds = executable?.commitSeconds ?? 0
+  return plan.type === 'pending' && isNewerBuild(plan.file, { version, commitSeconds })
 }
 
 function nodeProgress(view: View, upgrade: UpgradeState, node: Node): NodeProgress | undefined {

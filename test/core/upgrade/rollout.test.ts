@@ -295,6 +295,17 @@ t.test('a node that misses a rollback does not prevent the next one', async (t) 
   t.equal(fleet.versions(), 'm1=1.0.0 w1=2.0.0')
 })
 
+t.test('an upgrade of some nodes mentions the others only if they are behind', async (t) => {
+  const fleet = new Fleet(['m1', 'w1'])
+  const messageAfter = (name: string): string => {
+    fleet.start([good], { nodeIds: [fleet.agent(name).id] })
+    fleet.finish()
+    return fleet.progress.Message
+  }
+  t.match(messageAfter('w1'), 'without --node')
+  t.notMatch(messageAfter('m1'), 'without --node')
+})
+
 t.test('a rollback includes a node whose confirmation never arrived', async (t) => {
   const fleet = new Fleet(['m1', 'w1'])
   fleet.start([good])
