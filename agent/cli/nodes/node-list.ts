@@ -7,7 +7,7 @@ import { type ApiClient, formatFilters } from '../api.ts'
 import type { InfoJson, NodeJson, SwarmInfoJson, TlsInfoJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
-import { writeLine } from '../messages.ts'
+import { writeLines } from '../messages.ts'
 import { capitalize, type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
 
@@ -82,18 +82,33 @@ export async function listNodes({ api, flags, io }: CommandContext): Promise<und
       fields: { ...nodeFields(node, swarm), IsBehind: isBehind(node) },
     })),
   })
-  const untrusted = sorted.flatMap((node) =>
+  // Scripts rely on the table's columns.
+  if (!isQuiet && flags.text('format') === '')
+    writeLines(io.stderr, [...untrustedNotes(sorted), ...sharedNameNotes(sorted)])
+  return undefined
+}
+
+function untrustedNotes(nodes: readonly NodeJson[]): readonly string[] {
+  const names = nodes.flatMap((node) =>
     node.IsUntrusted ? (node.Description?.Hostname ?? node.ID) : [],
   )
-  // Scripts rely on the table's columns.
-  if (untrusted.length > 0 && !isQuiet && flags.text('format') === '') {
-    const all = ' To list all nodes, add --format "table {{.Hostname}}\\t{{.IsTrusted}}".'
-    writeLine(
-      io.stderr,
-      `--trusted-nodes excludes ${formatNames(untrusted, namesMax)}.${untrusted.length > namesMax ? all : ''}`,
-    )
-  }
-  return undefined
+  if (names.length === 0) return []
+  const all = ' To list all nodes, add --format "table {{.Hostname}}\\t{{.IsTrusted}}".'
+  return [
+    `--trusted-nodes excludes ${formatNames(names, namesMax)}.${names.length > namesMax ? all : ''}`,
+  ]
+}
+
+/** A node that is down may share its name with its replacement. */
+function sharedNameNotes(nodes: readonly NodeJson[]): readonly string[] {
+  const ready = nodes.filter(({ Status }) => Status?.State === 'ready')
+  const names = [...Map.groupBy(ready, ({ Description }) => Description?.Hostname)].flatMap(
+    ([name, alike]) => (name && alike.length > 1 ? name : []),
+  )
+  if (names.length === 0) return []
+  return [
+    `Several nodes are named ${formatNames(names, namesMax)}, so commands need their IDs. To rename a node, run "hostnamectl set-hostname NAME" and "agent restart" on it.`,
+  ]
 }
 
 /**

@@ -323,6 +323,20 @@ t.test('inspect prints the objects that exist and reports the missing ones', asy
   t.match((await at('service inspect web-fe -f json')).out, /^\[\{"ID":"a73.*\}\]\n$/)
 })
 
+t.test('node ls points out a host name that two connected nodes share', async (t) => {
+  const [first, second] = [formatNode(worker('pi')), formatNode(worker('pi'))]
+  let body: readonly object[] = [first, { ...second, ID: 'other' }]
+  const fleet = await startApiServer({
+    'GET /nodes': () => ({ body }),
+    'GET /info': () => ({ body: {} }),
+  })
+  t.teardown(fleet.close)
+  const list = () => run(['-H', fleet.host, 'node', 'ls'])
+  t.match((await list()).err, /^Several nodes are named pi, so commands need their IDs/)
+  body = [first, { ...second, ID: 'other', Status: { State: 'down' } }]
+  t.equal((await list()).err, '')
+})
+
 t.test('node ls names the untrusted nodes without changing its table', async (t) => {
   const trustedNodes = 'node.role==manager'
   const body = [manager('n1'), worker('shop7')].map((node) => formatNode({ ...node, trustedNodes }))
