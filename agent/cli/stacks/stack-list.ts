@@ -5,7 +5,8 @@ import { hasCode } from '../../../core/base/error.ts'
 import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { isOneOff } from '../../../core/object/one-off.ts'
-import { stoppedLabel } from '../../../core/spec/stopped.ts'
+import { parseServiceSpec } from '../../../core/spec/service-json.ts'
+import { stoppedLabel, withStop } from '../../../core/spec/stopped.ts'
 import { type ApiClient, type FilterValues, formatFilters, isUnknownRoute } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -156,7 +157,25 @@ export async function listStacks({ api, flags, io }: CommandContext): Promise<un
   const form = { ...stackForm, table: columns.join('\t') }
   const format = listFormat(form, { format: flags.text('format'), isQuiet: false })
   writeList(io.stdout, { form, format, rows })
+  const stopped = [...stacks].filter(([, services]) => isStoppedStack(services))
+  if (!flags.isSet('format')) for (const [name] of stopped) noteStop(io, name)
   return undefined
+}
+
+function hasStopLabel({ Spec: spec }: ServiceJson): boolean {
+  return Boolean(spec?.Labels?.[stoppedLabel])
+}
+
+/** `stack stop` does not mark a service without replicas, and a marked service may have been scaled up since. */
+function isStoppedStack(services: readonly ServiceJson[]): boolean {
+  const specs = services.some(hasStopLabel)
+    ? services.map(({ Spec }) => parseServiceSpec(Spec))
+    : []
+  return specs.length > 0 && specs.every((spec) => withStop(spec) === spec)
+}
+
+function noteStop({ stderr }: CommandContext['io'], stack: string): void {
+  writeLine(stderr, `Stack ${stack} is stopped. To start it, run "agent stack start ${stack}".`)
 }
 
 /** Runs `stack ps` for the chosen services, or else for the whole stack. `hint` follows the error for an empty stack. */
@@ -174,12 +193,8 @@ export async function listStackTasks(
   const tasks = all.filter(({ ServiceID }) => chosen?.some(({ ID }) => ID === ServiceID) ?? true)
   if (all.length === 0) {
     const services = await stackServices(context.api, stack)
-    if (!services.some(({ Spec: spec }) => spec?.Labels?.[stoppedLabel]))
-      throw exitError(`nothing found in stack: ${stack}${hint}`, 1)
-    writeLine(
-      context.io.stderr,
-      `Stack ${stack} is stopped. To start it, run "agent stack start ${stack}".`,
-    )
+    if (!services.some(hasStopLabel)) throw exitError(`nothing found in stack: ${stack}${hint}`, 1)
+    noteStop(context.io, stack)
   }
   await printStackTasks(context, stack, tasks)
   const services = new Set(tasks.flatMap(({ ServiceID }) => ServiceID ?? []))

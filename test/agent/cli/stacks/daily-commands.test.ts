@@ -38,7 +38,9 @@ async function open(
     'GET /services': ({ query }) => {
       const wanted = Object.keys(JSON.parse(query.get('filters') ?? '{}').label ?? {})
       const has = (labels: object) =>
-        wanted.every((each) => Object.entries(labels).some((pair) => pair.join('=') === each))
+        wanted.every((each) =>
+          Object.entries(labels).some((pair) => [pair[0], pair.join('=')].includes(each)),
+        )
       return { body: services.filter(({ Spec }) => has(Spec.Labels)) }
     },
     'GET /tasks/web': () => ({ status: 404 }),
@@ -77,6 +79,17 @@ t.test('in a project, commands find the stack and accept short service names', a
   })
   t.match(await cli('stack stop cache'), { exitCode: 1, err: 'cache is neither a deployed stack' })
   t.match(await cli('service rm db', { files: { 'compose.yaml': '{' } }), { exitCode: 0 })
+})
+
+t.test('stack ls names a stack only if all its services are stopped', async (t) => {
+  const marked = service('shop_db', { labels: { 'io.skep.stack.stopped': '2' } })
+  const empty = ({ ID, Spec }) => ({ ID, Spec: { ...Spec, Mode: { Replicated: { Replicas: 0 } } } })
+  const noteFor = async (...services) => (await (await open(t, { services }))('stack ls')).err
+  const note = 'Stack shop is stopped. To start it, run "agent stack start shop".\n'
+  t.equal(await noteFor(empty(marked), empty(service('shop_web'))), note)
+  t.equal(await noteFor(empty(marked), service('shop_web')), '')
+  t.equal(await noteFor(marked), '', 'the service was scaled up after the stop')
+  t.equal(await noteFor(empty(service('shop_web'))), '')
 })
 
 t.test('a lone number is a revision of the project', async (t) => {
