@@ -52,6 +52,10 @@ export interface LocalFile {
   readonly isDirectory: boolean
 }
 
+export interface FoundFile extends LocalFile {
+  readonly modifiedAtMs: number
+}
+
 /** Reads and writes local files as tar archives. All failures are reported as invalid-argument. */
 export interface LocalFiles {
   /** True if the files are those of a followed repository, which exist on no disk. */
@@ -63,7 +67,7 @@ export interface LocalFiles {
   /** Reports whether a process of this machine has mounted something that is no longer at `source`. */
   readonly isReplaced: (pid: number, source: string, target: string) => boolean
   /** Returns the type of the file at a path, or undefined if the path does not exist. */
-  readonly find: (path: string, isFollowed: boolean) => LocalFile | undefined
+  readonly find: (path: string, isFollowed: boolean) => FoundFile | undefined
   /**
    * Packs a file or a directory tree under the given name. If `isOwned` is true, files keep their
    * owners; otherwise root owns them.

@@ -13,11 +13,13 @@ import {
   treeLimits,
 } from '../../core/compose/service/sent-files.ts'
 import { isWithin } from '../../core/object/volume/task-storage.ts'
-import type { LocalFile } from '../cli/cli-io.ts'
+import type { FoundFile } from '../cli/cli-io.ts'
 
-export function findFile(path: string, isFollowed: boolean): LocalFile | undefined {
+export function findFile(path: string, isFollowed: boolean): FoundFile | undefined {
   const stat = (isFollowed ? statSync : lstatSync)(path, { throwIfNoEntry: false })
-  return stat === undefined ? undefined : { isDirectory: stat.isDirectory() }
+  return stat === undefined
+    ? undefined
+    : { isDirectory: stat.isDirectory(), modifiedAtMs: stat.mtimeMs }
 }
 
 export function kindAt(path: string): LocalKind {

@@ -160,4 +160,8 @@ function writeSteps(io: CliIo, { Steps }: PlanJson, { deployed, loaded }: Resolv
     lines.push(`Unchanged services: ${unchanged.map(({ Name }) => Name).join(', ')}`)
   }
   for (const line of lines) writeLine(io.stdout, line)
+  const notes = isRestarting
+    ? []
+    : unchanged.flatMap(({ Name }) => loaded.editNotes?.get(Name) ?? [])
+  for (const note of notes) writeLine(io.stderr, note)
 }

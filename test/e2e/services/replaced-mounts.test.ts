@@ -59,7 +59,11 @@ for (const runtime of selectVariants(['built-in', 'Docker'], ['built-in'])) {
     t.match(await deployAfter('true'), 'Unchanged services', "the program's writes change nothing")
     t.match(await deployAfter('sed -i s/a/b/ motd'), 'to mount the new ./motd.')
     await awaitStarts('a a\nb a\n')
-    t.match(await deployAfter('true'), 'Unchanged services')
+    t.notMatch(await deployAfter('true'), 'motd')
+    t.match(
+      await deployAfter('echo b >motd'),
+      /edit of \.\/motd does not restart .*"agent stack restart -p shop shop_app".*Unchanged services/s,
+    )
     const clone = 'mv "$0" ../old; cp -a ../old "$0"; cd "$0"; echo c >conf/a; rm -r data/*'
     const tasks = await agent.mustCli('service', 'ps', '-q', 'shop_app')
     t.match(

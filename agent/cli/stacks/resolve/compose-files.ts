@@ -70,6 +70,8 @@ export interface LoadedFiles {
   readonly projectPaths: ProjectPaths
   /** The paths that a deployment must copy to their nodes. The plan for the bind mounts sets this. */
   readonly copies?: readonly NodeCopy[]
+  /** The advice about edited files for a service that the deployment leaves alone, by the service's name. */
+  readonly editNotes?: ReadonlyMap<string, string>
   /**
    * Adds the file name and line number to an error that refers to a value in the YAML document,
    * such as `services.web.image`.

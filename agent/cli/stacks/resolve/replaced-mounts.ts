@@ -1,6 +1,7 @@
 // A container keeps the file or directory that it has mounted, even after "sed -i" or a new clone has
 // put another one at that path. A deployment on the node finds such containers and replaces their
 // tasks. Writes into a mounted file or directory already reach the container, and replace nothing.
+// Most programs do not read a configuration file again, so the deployment points out such an edit.
 
 import type { ComposeFile } from '../../../../core/compose/compose-file.ts'
 import { type BindUse, hasContent } from '../../../../core/compose/service/bind-uses.ts'
@@ -13,6 +14,7 @@ import type { ServiceJson, TaskJson } from '../../api-json.ts'
 import type { CommandContext } from '../../command.ts'
 import { writeLine, writeWarning } from '../../messages.ts'
 import { stackFilter } from '../stack-list.ts'
+import type { LoadedFiles } from './compose-files.ts'
 
 /** The container label with the ID of the last task that had an outdated mount. */
 const remountedLabel = 'io.skep.stack.remounted'
@@ -30,7 +32,7 @@ export async function withRemounts(
   context: CommandContext,
   file: ComposeFile,
   { stack, services, uses, nodeId }: Deployment,
-): Promise<ComposeFile> {
+): Promise<Pick<LoadedFiles, 'file' | 'editNotes'>> {
   const tasks =
     nodeId === undefined || services.length === 0 || uses.length === 0
       ? []
@@ -45,27 +47,36 @@ export async function withRemounts(
   const tasksOf = Map.groupBy(tasks, ({ ServiceID }) => ServiceID)
   const usesOf = Map.groupBy(uses, ({ key }) => key)
   const labelled = { ...file.services }
+  const editNotes = new Map<string, string>()
   for (const [key, service] of Object.entries(file.services)) {
     const name = scopedName(stack, key)
     const { ID, Spec } = deployed.get(name) ?? {}
+    const mounting = {
+      service: { name, labels: Spec?.Labels ?? {} },
+      tasks: tasksOf.get(ID) ?? [],
+      uses: usesOf.get(key) ?? [],
+    }
+    const note = await describeEdits(context, mounting)
+    if (note !== undefined) editNotes.set(name, note)
     const value =
-      (await findOutdatedTask(
-        context,
-        { name, labels: Spec?.Labels ?? {} },
-        tasksOf.get(ID) ?? [],
-        usesOf.get(key) ?? [],
-      )) ?? Spec?.TaskTemplate?.ContainerSpec?.Labels?.[remountedLabel]
+      (await findOutdatedTask(context, mounting)) ??
+      Spec?.TaskTemplate?.ContainerSpec?.Labels?.[remountedLabel]
     if (value === undefined) continue
     labelled[key] = { ...service, labels: { ...service.labels, [remountedLabel]: value } }
   }
-  return { ...file, services: labelled }
+  return { file: { ...file, services: labelled }, editNotes }
+}
+
+/** A deployed service, with its tasks on this node. */
+interface Mounting {
+  readonly service: Pick<ServiceSpec, 'name' | 'labels'>
+  readonly tasks: readonly TaskJson[]
+  readonly uses: readonly BindUse[]
 }
 
 async function findOutdatedTask(
   { io }: CommandContext,
-  service: Pick<ServiceSpec, 'name' | 'labels'>,
-  tasks: readonly TaskJson[],
-  uses: readonly BindUse[],
+  { service, tasks, uses }: Mounting,
 ): Promise<string | undefined> {
   const { isReplaced } = await io.localFiles()
   // The program itself may replace a path that lies in one of its writable directories.
@@ -73,12 +84,10 @@ async function findOutdatedTask(
     ({ path }) =>
       !uses.some((each) => each.isWritable && each.path !== path && isWithin(path, each.path)),
   )
-  for (const { ID, Spec, Status } of tasks) {
-    const pid = Status?.ContainerStatus?.PID ?? 0
-    const mounted = (use: BindUse) =>
-      Spec?.ContainerSpec?.Mounts?.find(({ Source }) => Source === use.path)?.Target
+  for (const task of tasks) {
+    const pid = task.Status?.ContainerStatus?.PID ?? 0
     const isOutdated = (use: BindUse): boolean => {
-      const target = mounted(use)
+      const target = targetIn(task, use)
       return target !== undefined && (use.local === 'missing' || isReplaced(pid, use.path, target))
     }
     const replaced = pid === 0 ? [] : outer.filter(isOutdated)
@@ -95,7 +104,7 @@ async function findOutdatedTask(
         io.stderr,
         `Service ${service.name} needs new tasks to mount the new ${namesOf(replaced)}.`,
       )
-      return ID
+      return task.ID
     }
     writeWarning(
       io,
@@ -104,6 +113,32 @@ async function findOutdatedTask(
     break
   }
   return undefined
+}
+
+/** Names the read-only files of the project that were edited in place while a task was running. */
+async function describeEdits(
+  { io }: CommandContext,
+  { service, tasks, uses }: Mounting,
+): Promise<string | undefined> {
+  const { find, isReplaced } = await io.localFiles()
+  const isEditedIn = (task: TaskJson, use: BindUse): boolean => {
+    const { State, Timestamp = '', ContainerStatus } = task.Status ?? {}
+    const target = targetIn(task, use)
+    if (State !== 'running' || target === undefined) return false
+    // A file from a machine whose clock was ahead must not cause this note after every restart.
+    const { modifiedAtMs = 0 } = find(use.path, true) ?? {}
+    const isNewer = modifiedAtMs > Date.parse(Timestamp) && modifiedAtMs <= io.now()
+    return isNewer && !isReplaced(ContainerStatus?.PID ?? 0, use.path, target)
+  }
+  const edited = uses
+    .filter(({ name, local, isWritable }) => name !== undefined && local === 'file' && !isWritable)
+    .filter((use) => tasks.some((task) => isEditedIn(task, use)))
+  if (edited.length === 0) return undefined
+  return `An edit of ${namesOf(edited)} does not restart service ${service.name}. If its program reads files only when it starts, run "${restartCommand(service)}".`
+}
+
+function targetIn({ Spec }: TaskJson, { path }: BindUse): string | undefined {
+  return Spec?.ContainerSpec?.Mounts?.find(({ Source }) => Source === path)?.Target
 }
 
 function namesOf(uses: readonly BindUse[]): string {

@@ -121,7 +121,7 @@ export async function withPlannedBinds(
   const planned = {
     ...loaded,
     copies: plan.copies,
-    file: await withRemounts(context, plan.file, { stack, services, uses, nodeId }),
+    ...(await withRemounts(context, plan.file, { stack, services, uses, nodeId })),
   }
   const all = await readContents(io, planned)
   // Only the plan shows whether a service that asks for copies or backups has a pinned directory.
