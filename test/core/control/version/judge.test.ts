@@ -186,7 +186,7 @@ t.test('a held box counts only if it is about to try the version', async (t) => 
 
 t.test('the download of a box that cannot begin defers no verdict', async (t) => {
   t.equal(judgeHeld('F', 'b'), 'failed', 'its window is closed')
-  t.equal(judgeHeld('F', 'd', fleet, { availability: 'pause' }), 'failed', 'it is paused')
+  t.equal(judgeHeld('F', 'd', fleet, { spec: { availability: 'pause' } }), 'failed', 'it is paused')
   t.equal(judgeHeld('F', 'd', fleet, downFor(999)), 'failed', 'it is offline')
 })
 
