@@ -106,6 +106,12 @@ t.test('a release writes only the objects that it changes', async (t) => {
   }
 })
 
+t.test('ending a wait that does not exist writes nothing', async (t) => {
+  const draft = draftOf([cluster({ heldData }), writer('db')])
+  followHold(draft, writer('db').id, { asked: writer('db', labelled('false')).spec })
+  t.strictSame(draft.changes(), [])
+})
+
 t.test('the label is not stored, and a spec without it stays the same object', async (t) => {
   const { spec } = writer('db')
   t.strictSame(withoutHoldLabel(writer('db', labelled('false')).spec), spec)
