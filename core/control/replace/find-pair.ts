@@ -6,7 +6,7 @@ import { asId, type NodeId } from '../../base/id.ts'
 import { nodeName } from '../../object/node.ts'
 import type { NodePair } from '../../object/node-replacement.ts'
 import type { View } from '../../store/view.ts'
-import { removedNodesOf } from './former-node.ts'
+import { replaceableNodesOf } from './former-node.ts'
 
 interface Candidate {
   readonly id: NodeId
@@ -27,7 +27,7 @@ export function findPair(view: View, oldName: string, newName: string): NodePair
   const begun = view.get('node', newId)?.replacement
   if (begun !== undefined && isNamed({ id: begun.oldId, hostname: begun.oldHostname }, oldName))
     return { oldId: begun.oldId, newId }
-  const removed = removedNodesOf(view).map(({ id, hostname }) => ({
+  const removed = replaceableNodesOf(view).map(({ id, hostname }) => ({
     id,
     hostname,
     state: 'removed',

@@ -24,10 +24,10 @@ import { isFrozenOn } from '../version/node-version.ts'
 /** The records are part of the cluster object. This is room for about 100 nodes with two volumes each. */
 const removedCharactersMax = 64 * 1024
 
-/** Returns the description of a node, which may have been removed. */
+/** Returns the description of a member, or of a removed node that can still be replaced. */
 export function formerNodeOf(view: View, id: NodeId): FormerNode | undefined {
   const node = view.get('node', id)
-  if (node === undefined) return removedNodesOf(view).find((each) => each.id === id)
+  if (node === undefined) return replaceableNodesOf(view).find((each) => each.id === id)
   return {
     id,
     hostname: nodeName(node),
@@ -39,9 +39,14 @@ export function formerNodeOf(view: View, id: NodeId): FormerNode | undefined {
   }
 }
 
-/** Returns the removed nodes that can still be replaced, starting with the latest. */
+/** Returns the removed nodes that may have backups, starting with the latest. */
 export function removedNodesOf(view: View): readonly FormerNode[] {
   return (view.cluster()?.removedNodes ?? []).filter(({ id }) => view.get('node', id) === undefined)
+}
+
+/** Leaves out the retired boxes, whose volumes were deleted on purpose. */
+export function replaceableNodesOf(view: View): readonly FormerNode[] {
+  return removedNodesOf(view).filter(({ volumes }) => volumes.length > 0)
 }
 
 /** Call this before the node's volumes are released. A retired box has no volumes left, but it still has backups. */

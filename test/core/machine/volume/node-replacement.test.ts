@@ -223,3 +223,16 @@ t.test("a volume that is named after the node's ID gets the new ID", async (t) =
     t.has(volumes, [{ name: 'data.a', newName: 'data.new' }], template)
   }
 })
+
+t.test('a retired box cannot be replaced, and does not hide a box of the same name', async (t) => {
+  const shops = new Shops(['b'])
+  shops.add('old', { hostname: 'shop7' })
+  shops.change('old', { availability: 'drain', labels: { kind: 'shop', site: 'x' } })
+  shops.lose('shop7')
+  t.same(shops.submit({ type: 'node.remove', id: 'old', force: false }).warnings, [])
+  t.match(shops.view.cluster().removedNodes, [{ id: 'old' }], 'its backups can still be named')
+  shops.add('second', { hostname: 'shop7', site: 'y' })
+  shops.add('new')
+  t.equal(findPair(shops.view, 'shop7', 'new').oldId, 'second')
+  t.throws(() => planReplacement(shops.view, { oldId: 'old', newId: 'new' }), { code: 'not-found' })
+})
