@@ -127,9 +127,9 @@ export function applyRevision(
 
 /** A new revision does not inherit the failure of an equal one, and its nodes may have forgotten that failure. */
 function repetitionWarnings(past: Past, target: number): readonly string[] {
-  const { parts } = present(revisionOf(past, target), 'the target')
+  const { parts, verdict } = present(revisionOf(past, target), 'the target')
   const twin = past.revisions.findLast((each) => each.number < target && equal(each.parts, parts))
-  return twin?.verdict === 'failed'
+  return twin?.verdict === 'failed' && verdict !== 'good'
     ? [`Revision ${target} is the same as revision ${twin.number}, which has failed.`]
     : []
 }

@@ -342,4 +342,7 @@ t.test('a return to the files of a failed revision is warned about', async (t) =
     /Revision 4 is the same as revision 2, which has failed/,
   )
   t.notMatch(site.run(60).deploy(other).join(), /same as/)
+  site.cluster.imageOn = () => 'good:1'
+  t.match(site.run(60).deploy(broken).join(), /same as/)
+  t.notMatch(site.run(60).deploy(broken).join(), /same as/, 'the revision has become good')
 })
