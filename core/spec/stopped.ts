@@ -6,7 +6,8 @@
 
 import { shellWord } from '../base/shell-word.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
-import type { ServiceMode, ServiceSpec } from '../object/service.ts'
+import { scheduleLabel } from '../object/schedule.ts'
+import { isJob, type ServiceMode, type ServiceSpec } from '../object/service.ts'
 
 export const stoppedLabel = 'io.skep.stack.stopped'
 
@@ -16,6 +17,17 @@ export const noNode = 'node.id==stopped'
 export function isStopped({ labels, mode, task }: ServiceSpec): boolean {
   if (!labels[stoppedLabel]) return false
   return countOf(mode) === 0 || task.placement?.constraints?.includes(noNode) === true
+}
+
+/** Reports whether `stack stop` has left none of a stack's services running, or waiting for its schedule. */
+export function isStoppedStack(specs: readonly ServiceSpec[]): boolean {
+  const lasting = specs.filter(isLasting)
+  return lasting.some(isStopped) && lasting.every((spec) => withStop(spec) === spec)
+}
+
+/** A job without a schedule ends by itself, so it makes no difference whether that job is stopped. */
+export function isLasting({ mode, labels }: ServiceSpec): boolean {
+  return !isJob(mode) || labels[scheduleLabel] !== undefined
 }
 
 /** Returns the stopped spec, or the same object if the spec already has no replicas or is stopped. */

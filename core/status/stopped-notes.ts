@@ -3,14 +3,14 @@
 
 import { shellWord } from '../base/shell-word.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
-import { isStopped, startCommand } from '../spec/stopped.ts'
+import { isLasting, isStopped, isStoppedStack, startCommand } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 
 export function findStoppedNotes(view: View, context: StatusContext): readonly FoundCondition[] {
   // A worker knows only parts of the specs.
   if (context.alone !== undefined) return []
-  const servers = view.all('service').filter(({ job }) => job === undefined)
+  const lasting = view.all('service').filter(({ spec }) => isLasting(spec))
   const note = (kind: 'stack' | 'service', name: string, command: string): FoundCondition => ({
     id: `stopped:${kind}:${name}`,
     kind,
@@ -24,10 +24,10 @@ export function findStoppedNotes(view: View, context: StatusContext): readonly F
     isNote: true,
     follows: [],
   })
-  return [...Map.groupBy(servers, ({ spec }) => spec.labels[namespaceLabel])].flatMap(
+  return [...Map.groupBy(lasting, ({ spec }) => spec.labels[namespaceLabel])].flatMap(
     ([stack, services]) => {
       const stopped = services.filter(({ spec }) => isStopped(spec))
-      return stack !== undefined && stopped.length === services.length
+      return stack !== undefined && isStoppedStack(services.map(({ spec }) => spec))
         ? note('stack', stack, `agent stack start ${shellWord(stack)}`)
         : stopped.map(({ id, spec }) => ({
             ...note('service', spec.name, startCommand(spec)),

@@ -6,7 +6,7 @@ import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { isOneOff } from '../../../core/object/one-off.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
-import { stoppedLabel, withStop } from '../../../core/spec/stopped.ts'
+import { isStoppedStack, stoppedLabel } from '../../../core/spec/stopped.ts'
 import { type ApiClient, type FilterValues, formatFilters, isUnknownRoute } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -157,21 +157,17 @@ export async function listStacks({ api, flags, io }: CommandContext): Promise<un
   const form = { ...stackForm, table: columns.join('\t') }
   const format = listFormat(form, { format: flags.text('format'), isQuiet: false })
   writeList(io.stdout, { form, format, rows })
-  const stopped = [...stacks].filter(([, services]) => isStoppedStack(services))
+  const stopped = [...stacks].filter(
+    ([, services]) =>
+      services.some(hasStopLabel) &&
+      isStoppedStack(services.map(({ Spec }) => parseServiceSpec(Spec))),
+  )
   if (!flags.isSet('format')) for (const [name] of stopped) noteStop(io, name)
   return undefined
 }
 
 function hasStopLabel({ Spec: spec }: ServiceJson): boolean {
   return Boolean(spec?.Labels?.[stoppedLabel])
-}
-
-/** `stack stop` does not mark a service without replicas, and a marked service may have been scaled up since. */
-function isStoppedStack(services: readonly ServiceJson[]): boolean {
-  const specs = services.some(hasStopLabel)
-    ? services.map(({ Spec }) => parseServiceSpec(Spec))
-    : []
-  return specs.length > 0 && specs.every((spec) => withStop(spec) === spec)
 }
 
 function noteStop({ stderr }: CommandContext['io'], stack: string): void {

@@ -57,6 +57,14 @@ t.test('the note about one stopped service starts only that service', async (t) 
   ])
 })
 
+t.test('a stack counts as stopped only if its scheduled jobs are stopped too', async (t) => {
+  for (const key of ['db', 'job']) {
+    const site = new Site().settle({ db: files['db'], job: files['job'] })
+    update(site.cluster, site.service(key).id, withStop(site.service(key).spec))
+    t.match(site.run(30).notes().join(), new RegExp(`^Service shop_${key} is stopped`))
+  }
+})
+
 t.test('a stopped stack runs nothing, is only noted, and starts as it was', async (t) => {
   const site = new Site().settle(files)
   const { view } = site.cluster
