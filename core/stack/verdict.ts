@@ -4,7 +4,7 @@
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import { attendanceOf, hasNodes, isAwaitingNodes } from '../control/absence.ts'
 import { isHalted, isUnderWay } from '../control/update-settings.ts'
-import { reasonOfFailure } from '../control/version/failure.ts'
+import { hasCrashed, reasonOfFailure } from '../control/version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../control/version/judge.ts'
 import type { SlotState } from '../control/version/slot-state.ts'
 import { isProof, slotStatesOf } from '../control/version/slot-state.ts'
@@ -45,9 +45,9 @@ export function judgeService(
     return { type: 'failed', reason: reasonOf(outside.task) }
   const failedIn = (state: SlotState): Task | undefined =>
     blamedTaskOf(state) ?? (nowMs - stuckSinceMs(state) >= timeoutMs ? state.task : undefined)
-  const { type } = judgeVersion(view, service, states, { nowMs, failedIn })
+  const { type, failed } = judgeVersion(view, service, states, { nowMs, failedIn })
   if (type === 'failed') {
-    const [task] = states.flatMap((state) => blamedTaskOf(state) ?? [])
+    const [task = failed.find(hasCrashed)] = states.flatMap((state) => blamedTaskOf(state) ?? [])
     return { type, reason: task ? reasonOf(task) : lateText(service, timeoutMs) }
   }
   const hasProof = states.some(isProof)
@@ -70,8 +70,9 @@ export function judgeService(
 function stuckSinceMs(state: SlotState): number {
   const { type, slot, task } = state
   // A long restart delay must not hide that the first run has failed.
-  const [failed] = state.hasProved ? [] : state.failedTries
-  if (type === 'starting' && failed !== undefined && !isStarted(task)) return failed.createdAtMs
+  const [failed] = state.hasProved || state.wasFailing ? [] : state.failedTries
+  if (type === 'starting' && failed !== undefined && !isStarted(task))
+    return failed.status.runningSinceMs ?? failed.status.atMs
   if (type === 'starting')
     return isStarted(task) ? task.status.atMs : Math.max(task.updatedAtMs, task.startAtMs ?? 0)
   const isLasting =

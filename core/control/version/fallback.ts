@@ -32,7 +32,7 @@ import { lastGoodTask, lostPartOf, newMsMax } from './last-good.ts'
 import { findMigration, latestMigrationsOf } from './migrations.ts'
 import { fallbackOn, isFrozenOn, offeredOn, serviceOn } from './node-version.ts'
 import type { SlotState } from './slot-state.ts'
-import { slotStateOf } from './slot-state.ts'
+import { failingPredecessorOf, slotStateOf } from './slot-state.ts'
 import { hasPassedTrial, recheckMs } from './trial.ts'
 
 export function fallBackNodes(pass: ControlPass, stored: Service): void {
@@ -159,7 +159,7 @@ export function withFallbacks(service: Service, isKept: (nodeId: NodeId) => bool
   return kept.length === 0 ? rest : { ...rest, fallbacks: Object.fromEntries(kept) }
 }
 
-/** Returns the tasks of a slot that a present or future fallback needs. reap.ts keeps them. */
+/** Returns the tasks of a slot that a verdict or a present or future fallback needs. reap.ts keeps them. */
 export function evidenceOf(
   view: View,
   service: Service,
@@ -171,9 +171,11 @@ export function evidenceOf(
     return service.spec.labels[scheduleLabel]
       ? []
       : [...latestMigrationsOf(slot), ...slot.tasks.slice(-1)]
-  if (!mayFallBack(service)) return []
   const nodeId = slot.tasks[0]?.nodeId
   const offered = offeredOn(view, service, nodeId)
+  const failing = failingPredecessorOf(offered, slot)
+  const excuse = failing && !slotStateOf(view, service, slot, nowMs).hasProved ? [failing] : []
+  if (!mayFallBack(service)) return excuse
   const good = lastGoodTask(offered, slot, nowMs)
   const tries = slot.tasks
     .slice(good ? slot.tasks.indexOf(good) : 0)
@@ -183,6 +185,14 @@ export function evidenceOf(
   const proof = tries.findLast((task) => hasPassedTrial(offered, task, nowMs))
   const crash =
     (slot.active.at(-1)?.restarts?.failures ?? 0) > 0 ? tries.findLast(hasCrashed) : undefined
-  const ids = [good?.id, good && tries[0]?.id, proof?.id, crash?.id, goodTaskId, failedTaskId]
+  const ids = [
+    excuse[0]?.id,
+    good?.id,
+    good && tries[0]?.id,
+    proof?.id,
+    crash?.id,
+    goodTaskId,
+    failedTaskId,
+  ]
   return slot.tasks.filter(({ id }) => ids.includes(id) || id === slot.tasks.at(-1)?.id)
 }

@@ -13,7 +13,7 @@ import type { View } from '../../store/view.ts'
 import { attendanceOf, nodesOfAny } from '../absence.ts'
 import { lateBootMsMax } from '../dropouts.ts'
 import { updateConfigOf } from '../update-settings.ts'
-import { holdsNodes } from './node-version.ts'
+import { holdsNodes, isOutsidePilot } from './node-version.ts'
 import { isDownloading, isExcusedSlot, isProof, type SlotState } from './slot-state.ts'
 
 /** The share of a fleet's nodes that may fail, unless the service sets `max_failure_ratio`. */
@@ -60,12 +60,15 @@ export function judgeVersion(
   const slowCount =
     others.filter((state) => isExcusedSlot(state, nowMs) && isDownloading(state)).length +
     (held?.downloadingCount ?? 0)
+  const remainingCount = comingCount + slowCount + (held?.delayedCount ?? 0)
+  const hopeless = remainingCount === 0 ? failuresEverywhere(states) : []
   const slotCount = isGlobal(service.spec.mode)
     ? failed.length + counted.length + comingCount + (hasProof ? 0 : slowCount)
     : states.length
-  const untilMs =
-    failed.length === 1 && !hasProof ? othersDueMs(view, service, failed[0]?.nodeId) : -Infinity
+  const [doubtful] = failed.length === 1 && !hasProof ? failed : hopeless
+  const untilMs = doubtful ? othersDueMs(view, service, doubtful.nodeId) : -Infinity
   if (untilMs > nowMs) return { type: 'open', failed, untilMs }
+  if (hopeless.length > 0) return { type: 'failed', failed: hopeless, untilMs: Infinity }
   const verdict = { failed, untilMs: Infinity }
   // The first failures of a job without waves may precede its first success.
   const mayWork = hasProof || (service.job !== undefined && counted.length > 0)
@@ -80,6 +83,15 @@ export function judgeVersion(
   return { ...verdict, type: isAwaited ? 'absent' : 'open' }
 }
 
+/** The failures of the previous version excuse a box only while another box could show that the new version works. */
+function failuresEverywhere(states: readonly SlotState[]): readonly Task[] {
+  const present = states.filter(({ type }) => type !== 'absent')
+  const tasks = present.flatMap(({ type, wasFailing, failedTries }) =>
+    type === 'failed' && wasFailing ? failedTries.slice(-1) : [],
+  )
+  return tasks.length === present.length && !states.some(isProof) ? tasks : []
+}
+
 /** Returns the time until which a failure on this node alone decides nothing, because other boxes may be about to return. */
 export function othersDueMs(view: View, service: Service, nodeId: NodeId | undefined): number {
   if (!isOnEachNode(service.spec.labels) || attendanceOf(view, service).absentCount === 0)
@@ -87,7 +99,9 @@ export function othersDueMs(view: View, service: Service, nodeId: NodeId | undef
   const node = view.get('node', nodeId ?? '')
   if (node === undefined) return -Infinity
   if (node.status.state !== 'ready') return Infinity
-  const lostMs = nodesOfAny(view, [service.spec]).map(({ status }) => status.downAtMs ?? 0)
+  const lostMs = nodesOfAny(view, [service.spec])
+    .filter(({ id, spec }) => spec.availability === 'active' && !isOutsidePilot(view, service, id))
+    .map(({ status }) => status.downAtMs ?? 0)
   return Math.max(node.updatedAtMs, ...lostMs) + lateBootMsMax
 }
 

@@ -142,7 +142,7 @@ function directStateOf(scope: Scope, { service, slot }: AwaitedSlot): SlotState 
 function factsOf(view: View, offered: Service, slot: TaskSlot, nowMs: number): SlotFacts {
   const { tasks, active } = slot
   const task = present(active.at(-1) ?? tasks.at(-1), 'a task of the slot')
-  const oldAt = tasks.findLastIndex((each) => hasEverStarted(each) && isDirty(offered, each))
+  const oldAt = predecessorAt(offered, slot)
   const old = tasks[oldAt]
   const tries = tasks.filter(
     (each, at) => (at > oldAt || isActive(each)) && !isDirty(offered, each),
@@ -164,9 +164,19 @@ function factsOf(view: View, offered: Service, slot: TaskSlot, nowMs: number): S
   const failedTries = (provedAt < 0 ? tries : tries.slice(0, provedAt)).filter(
     (each) => (hasEnded(each) || isUnhealthy(each)) && isBlamed(view, each, nowMs),
   )
-  const wasFailing =
-    isOnEachNode(offered.spec.labels) && !offered.job && old !== undefined && wasLooping(old)
+  const wasFailing = failingPredecessorOf(offered, slot) !== undefined
   return { slot, task, tries, failedTries, hasProved: provedAt >= 0, isCovered, wasFailing }
+}
+
+function predecessorAt(offered: Service, { tasks }: TaskSlot): number {
+  return tasks.findLastIndex((each) => hasEverStarted(each) && isDirty(offered, each))
+}
+
+/** Returns the task which shows that the previous version was failing on a box. */
+export function failingPredecessorOf(offered: Service, slot: TaskSlot): Task | undefined {
+  if (!isOnEachNode(offered.spec.labels) || offered.job) return undefined
+  const old = slot.tasks[predecessorAt(offered, slot)]
+  return old && wasLooping(old) ? old : undefined
 }
 
 /** Reports whether a task that is being replaced belongs to a series of crashes. */
@@ -352,6 +362,7 @@ function followWaits(
  */
 export function isExcusedSlot(state: SlotState, nowMs: number): boolean {
   if (state.type === 'absent') return true
+  if (state.type === 'starting') return state.wasFailing && state.failedTries.length > 0
   if (state.type === 'failed') {
     // A box whose dependency keeps failing would keep the release of all others open.
     const { serviceLabels, restarts, createdAtMs } = state.task

@@ -18,6 +18,7 @@ import {
 import { cluster, downFor, nowMs, viewOf } from '../status/objects.ts'
 import { everywhere } from './support/fleet.ts'
 import { onEachNode, Shops } from './support/shops.ts'
+import { Site } from './support/site.ts'
 
 const guarded = (seconds: number) => ({ isGuarded: true, timeoutMs: seconds * 1_000 })
 const replicas = (image: string, count: number, update = {}) => ({
@@ -156,4 +157,17 @@ t.test('without a limit, only a fleet stops waiting for a box that does not star
     t.equal(verdictOf(site.run(590)), 'unproven', what)
     t.equal(verdictOf(site.run(60)), verdict, what)
   }
+})
+
+t.test('the wait for a migration does not count as starting after a crash', async (t) => {
+  const site = new Site().settle({ api: 'good:1' })
+  let firstId: string | undefined
+  site.cluster.imageOn = (_node, { id, serviceName, slot, spec }) => {
+    if (serviceName === 'shop_web' && slot === 2) firstId ??= id
+    return id === firstId ? 'crash:20000' : spec.container.image
+  }
+  const labels = { 'skep.depends-on': 'shop_job:completed' }
+  const web = { ...replicas('good:2', 2, { monitorNs: 30e9 }), labels }
+  site.deploy({ api: 'good:1', job: 'done:285000', web }, guarded(300))
+  t.equal(site.run(500).history.good, 2)
 })

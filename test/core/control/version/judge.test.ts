@@ -28,6 +28,25 @@ const slots = {
   R: (of, at) => [box(at.nodeId, { updatedAtMs: ago(59) }), waiting(of, { ...at, ...failures(3) })],
   o: (of, at) => [box(at.nodeId), running(oldOf(of), 99, at)],
   a: (of, at) => [box(at.nodeId, downFor(9)), running(oldOf(of), 99, at)],
+  // The old version was failing here. The new one has crashed three times (W) or once (V).
+  W: (of, at) => [
+    box(at.nodeId),
+    ran(oldOf(of), [20, 9], {}, { ...at, ...failures(3) }),
+    ran(of, [9, 8], {}, at),
+    waiting(of, { ...at, ...failures(3) }),
+  ],
+  V: (of, at) => [
+    box(at.nodeId),
+    ran(oldOf(of), [20, 9], {}, { ...at, ...failures(3) }),
+    ran(of, [9, 8], {}, at),
+    waiting(of, { ...at, ...failures(1) }),
+  ],
+  // Only the new version has crashed here.
+  L: (of, at) => [box(at.nodeId), ran(of, [9, 8], {}, at), waiting(of, { ...at, ...failures(3) })],
+  // This box has proved the version, and is now offline.
+  A: (of, at) => [box(at.nodeId, downFor(999)), running(of, 99, { ...at, ...passed })],
+  // This box has just gone offline.
+  z: (of, at) => [box(at.nodeId, downFor(0)), running(oldOf(of), 99, at)],
   // These two have downloaded for long, and the second has stalled.
   d: (of, at) => [
     box(at.nodeId),
@@ -188,6 +207,32 @@ t.test('the download of a box that cannot begin defers no verdict', async (t) =>
   t.equal(judgeHeld('F', 'b'), 'failed', 'its window is closed')
   t.equal(judgeHeld('F', 'd', fleet, { spec: { availability: 'pause' } }), 'failed', 'it is paused')
   t.equal(judgeHeld('F', 'd', fleet, downFor(999)), 'failed', 'it is offline')
+})
+
+t.test('boxes that were failing before fail a version only if no other box is left', async (t) => {
+  for (const [letters, held, type] of [
+    ['W', '', 'failed'],
+    ['WWa', 'l', 'failed'],
+    ['WWz', '', 'open'],
+    ['WV', '', 'open'],
+    ['WA', '', 'good'],
+    ['WW', 't', 'open'],
+    ['WW', 'd', 'open'],
+    ['WW', 'w', 'absent'],
+    ['WWo', '', 'open'],
+    ['WWP', '', 'good'],
+  ])
+    t.equal(judgeHeld(letters, held), type, `${letters} ${held}`)
+  t.equal(judge(tolerating(everywhere, 1), 'LL').type, 'open', 'a site keeps its ratio')
+})
+
+t.test('only the loss of a box that could try the version defers a verdict', async (t) => {
+  const pilot = { ...fleet, pilot: { constraints: ['node.hostname!=lost'], nodeIds: ['n0', 'n1'] } }
+  const typeWith = (subject, plan = {}) =>
+    judge(subject, 'Fa', [box('lost', { ...downFor(0), ...plan })]).type
+  t.equal(typeWith(fleet), 'open')
+  t.equal(typeWith(fleet, { spec: { availability: 'pause' } }), 'failed')
+  t.equal(typeWith(pilot), 'failed')
 })
 
 t.test('a service that holds no box is judged by its slots alone', async (t) => {

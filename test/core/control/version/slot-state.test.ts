@@ -362,6 +362,18 @@ check('a slot fails through its program', [
     'failed looping unblamed excused',
   ],
   [
+    'a box that was failing before, and has crashed once',
+    fleet,
+    [ran(oldFleet, [20, 9], {}, failures(3)), ran(fleet, [9, 8]), waiting(fleet, failures(1))],
+    'starting excused',
+  ],
+  [
+    'a box that was failing before, and has not tried yet',
+    fleet,
+    [ran(oldFleet, [20, 9], {}, failures(3)), waiting(fleet)],
+    'starting',
+  ],
+  [
     'a box that had recovered',
     fleet,
     [ran(oldFleet, [99, 9], stopped, failures(3)), ...loop(fleet)],
