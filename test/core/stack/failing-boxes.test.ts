@@ -29,7 +29,7 @@ for (const [delayS, seconds] of [
     const fleet = open('de', delayS)
     fleet.deploy(web(2, delayS), guarded)
     fleet.cluster.advance(seconds * 1_000)
-    t.match(fleet.history.revisions[1], { verdict: 'good' })
+    t.equal(fleet.history.revisions[1]?.verdict, 'good')
   })
 
 for (const historyLimit of [5, 500])
@@ -38,6 +38,6 @@ for (const historyLimit of [5, 500])
     async (t) => {
       const fleet = open('abcde').keepTasks(historyLimit)
       fleet.cut('e').run(200).deploy(web(2))
-      t.match(fleet.run(30).history.revisions[1], { verdict: 'failed', failure: /non-zero exit/ })
+      t.match(fleet.run(30).history.revisions[1], { verdict: /^failed$/, failure: /non-zero exit/ })
     },
   )
