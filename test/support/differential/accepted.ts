@@ -31,6 +31,7 @@ export const accepted: Readonly<Record<string, readonly [Rule, ...Rule[]]>> = {
     },
     { key: /: cgroup cgroup.controllers$/, embedded: /^cpuset cpu io memory pids$/ },
   ],
+  'CPU shares': [{ key: /: cgroup cpu.weight$/, docker: /^20$/, embedded: /^59$/ }],
   Processes: [{ key: new RegExp(`${unlimited}: cgroup pids.max$`), embedded: /^\d+$/ }],
   'Open files': [{ key: new RegExp(`${unlimited}: limit open files$`), embedded: /^1024 \d+$/ }],
   // The shell of container-view.sh ignores SIGQUIT itself.
