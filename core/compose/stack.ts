@@ -37,7 +37,7 @@ import { securityPrivileges } from './security-opt.ts'
 import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
 import { hardwareLabels } from './service/hardware.ts'
 import { macOptions } from './service/lan.ts'
-import { entrypointOf, isRunOnce, lifecycleLabels } from './service/lifecycle.ts'
+import { entrypointOf, isRunOnce, lifecycleLabels, updateSettingsOf } from './service/lifecycle.ts'
 import { withLiteralBraces } from './service/literal-braces.ts'
 import { nameLabels, projectLabels, serviceAliases } from './service/names.ts'
 import { canPublishPorts, modeNetworkOf, namespaceLabels } from './service/namespaces.ts'
@@ -243,7 +243,7 @@ export function stackService(key: string, around: ServiceContext): Json {
     ...(isJob && deploy.mode === undefined
       ? {}
       : defined({
-          UpdateConfig: updateConfig(deploy.update_config, isInWaves),
+          UpdateConfig: updateConfig(updateSettingsOf(file, service), isInWaves),
           RollbackConfig: updateConfig(deploy.rollback_config, isInWaves),
         })),
     EndpointSpec: prune({

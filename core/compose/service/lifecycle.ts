@@ -2,7 +2,7 @@
 // exits or fails its health check.
 
 import { healthLabel, restartLabel } from '../../spec/lifecycle-labels.ts'
-import type { ComposeFile, ComposeService } from '../compose-file.ts'
+import type { ComposeFile, ComposeService, ComposeUpdateConfig } from '../compose-file.ts'
 import { isAwaitedToComplete } from '../depends-on.ts'
 import { runsOnEachNode } from '../each-node.ts'
 import type { ReadFile } from '../read.ts'
@@ -50,6 +50,22 @@ export function lifecycleLabels(file: ComposeFile, service: ComposeService, isJo
     [healthLabel]: labels[healthLabel] ?? (update === undefined ? 'report' : ''),
     [restartLabel]: labels[restartLabel] ?? (isOnce ? 'interrupted' : ''),
   })
+}
+
+/**
+ * Returns the update settings of a service. Without a health check, only time shows that a new replica works. Swarm
+ * does not wait for that, so a program that exits during its start would replace all replicas.
+ */
+export function updateSettingsOf(
+  file: ComposeFile,
+  { deploy = {}, scale, healthcheck }: ComposeService,
+): ComposeUpdateConfig | undefined {
+  const { mode = 'replicated', replicas = scale ?? 1, update_config: written } = deploy
+  const hasSeveral = mode === 'global' || (mode === 'replicated' && replicas > 1)
+  const isChecked =
+    healthcheck !== undefined && !healthcheck.disable && healthcheck.test?.[0] !== 'NONE'
+  const isPaced = file.rules === 'compose' && !runsOnEachNode(file) && hasSeveral && !isChecked
+  return written ?? (isPaced ? { delay: '5s' } : undefined)
 }
 
 /** Returns the API's Command, in which a single empty string clears the image's entrypoint. */

@@ -217,3 +217,32 @@ t.test('names lead to containers in a new stack, unless the service needs a VIP'
     t.equal(labelOf({ deploy }), undefined, JSON.stringify(deploy))
   }
 })
+
+t.test('several replicas without a health check get an update delay', async (t) => {
+  const two = { deploy: { replicas: 2 } }
+  const delayOf = (web: object, rules?: StackRules, rest = {}) =>
+    specOf(fileOf({ web }, rules, rest)).UpdateConfig?.Delay
+  for (const web of [
+    two,
+    { scale: 2 },
+    { deploy: { mode: 'global' } },
+    { ...two, healthcheck: { disable: true } },
+    { ...two, healthcheck: { test: ['NONE'] } },
+  ])
+    t.equal(delayOf(web), 5e9, JSON.stringify(web))
+  for (const web of [
+    {},
+    { ...two, healthcheck: { test: ['CMD', 'true'] } },
+    { deploy: { replicas: 2, update_config: { order: 'start-first' } } },
+    { deploy: { replicas: 2, mode: 'replicated-job' } },
+  ])
+    t.equal(delayOf(web), undefined, JSON.stringify(web))
+  t.equal(delayOf(two, 'swarm'), undefined)
+  t.equal(
+    delayOf({ deploy: { mode: 'global' } }, 'compose', {
+      'x-skep-each-node': ['node.role==worker'],
+    }),
+    undefined,
+  )
+  t.equal(specOf(fileOf({ web: two })).Labels['skep.health'], 'report')
+})
