@@ -13,6 +13,7 @@ import { encodeText, sanitizeText } from '../base/text.ts'
 import { minuteMs } from '../base/time.ts'
 import type { Alert, AlertMessage } from '../object/alert.ts'
 import { urlOfWebUi } from '../object/domains/web-ui.ts'
+import { splitSlot } from '../object/name-meaning.ts'
 import { hasLeft } from '../object/node.ts'
 import type { Condition, Conditions } from '../status/condition.ts'
 import { conditionFragment } from '../status/condition-link.ts'
@@ -64,7 +65,7 @@ export function textOf({ message, follows, help, command }: Condition): string {
 export function messageOf(
   alerts: readonly Alert[],
   options: {
-    readonly view: Pick<View, 'get' | 'cluster'>
+    readonly view: Pick<View, 'get' | 'named' | 'cluster'>
     readonly sender: Sender
     readonly target: SecretId
     readonly lateReason: string | undefined
@@ -133,7 +134,7 @@ export function statusMessage(
 
 type Words = Pick<AlertMessage, 'title' | 'text'>
 
-function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
+function wordsOf(alert: Alert, view: Pick<View, 'get' | 'named'>): Words {
   const { state, sinceMs, goneAtMs = alert.turnMs } = alert
   if (state === 'begun') return alert
   const subject = sentenceSubjectOf(alert)
@@ -149,10 +150,16 @@ function wordsOf(alert: Alert, view: Pick<View, 'get'>): Words {
  * Describes how a problem ended. If the user removed or drained the affected object, the text must
  * not claim a recovery.
  */
-function endWords({ id, kind, nodeId, serviceId }: Alert, view: Pick<View, 'get'>): string {
+function endWords(
+  { id, kind, subject, nodeId, serviceId }: Alert,
+  view: Pick<View, 'get' | 'named'>,
+): string {
   if (isGroupId(id)) return 'has ended'
   if (serviceId !== undefined) {
-    if (view.get('service', serviceId) === undefined) return 'was removed'
+    // The service may have been created again before this message is due.
+    const service =
+      view.get('service', serviceId) ?? view.named('service', splitSlot(subject).service)
+    if (service === undefined) return 'was removed'
   } else if (nodeId !== undefined) {
     const node = view.get('node', nodeId)
     if (node === undefined || hasLeft(node)) return 'was removed'

@@ -172,6 +172,16 @@ t.test('a crash loop sends one message, and a pending task is reported after 60 
   t.same(inbox.texts().slice(2), ['bad.1 was removed after 31 min.'])
 })
 
+t.test('a service that has been created again is not reported as removed', async (t) => {
+  const { cluster, inbox } = open('phone')
+  const id = create(cluster, 'bad', 'crash:500')
+  pass(cluster, 2)
+  cluster.submit({ type: 'service.remove', id })
+  create(cluster, 'bad', 'good')
+  pass(cluster, 6)
+  t.match(inbox.texts().slice(1), [/^bad\.1 is no longer failing/])
+})
+
 function flap(
   cluster: SmallCluster,
   { times, upMinutes }: { times: number; upMinutes: number },
