@@ -11,7 +11,7 @@ import { isSourceOf } from '../object/volume/reservation.ts'
 import { copiesLabel } from '../object/volume/storage-labels.ts'
 import { describeVolume } from '../object/volume/volume.ts'
 import type { VolumeGroup } from '../object/volume/volume-group.ts'
-import { hostPathsOf, kindAt } from '../schedule/host-paths.ts'
+import { findUnmovedPath } from '../schedule/host-paths.ts'
 import { isAllowedOn, trialTask } from '../schedule/placement-check.ts'
 import { volumesOn } from '../schedule/volumes.ts'
 import { homeOf, withHome, withoutHome } from '../spec/project-home.ts'
@@ -87,13 +87,9 @@ export function homeObstacle(
     if (!isAllowedOn(node, task)) {
       return `service ${name} also mounts this data, but its constraints or its platform exclude ${nodeName(node)}`
     }
-    const absent = hostPathsOf(task, node)
-      .filter(
-        ({ path, isOptional }) => !isOptional && !names.some((each) => isSourceOf(path, each)),
-      )
-      .find(({ path }) => (kindAt(node.description?.paths, path) ?? 'missing') === 'missing')
+    const absent = findUnmovedPath(task, node, names)
     if (absent !== undefined) {
-      return `service ${name} also needs ${absent.path}, which does not move and was not found on ${nodeName(node)}; copy it to the same path there, or mount the project's files with ":ro" and deploy with ${copiesLabel}=2, which sends them to any node`
+      return `service ${name} also needs ${absent}, which does not move and was not found on ${nodeName(node)}; copy it to the same path there, or deploy the service with the label ${copiesLabel}=2, which sends the project's files that are mounted with ":ro" to any node`
     }
   }
   return undefined

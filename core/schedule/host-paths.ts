@@ -12,6 +12,7 @@ import { devicesLabel, hostAccessOf } from '../object/host-access.ts'
 import type { Node, PathKind, PathReport } from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { isSourceOf } from '../object/volume/reservation.ts'
 import { expandMounts } from '../template/expand.ts'
 import { isLocalDriver } from './features.ts'
 import type { Obstacle } from './obstacle.ts'
@@ -123,4 +124,15 @@ export function kindAt(report: PathReport | undefined, path: string): PathKind |
   const index = indexes.get(report) ?? new Map(report.found.map((each) => [each.path, each.kind]))
   indexes.set(report, index)
   return index.get(path) ?? (report.isPartial === true ? 'unchecked' : undefined)
+}
+
+/** Returns a path that the task would lack on the node after a move of these volumes and directories. */
+export function findUnmovedPath(
+  task: Task,
+  node: Node,
+  names: readonly string[],
+): string | undefined {
+  return hostPathsOf(task, node)
+    .filter(({ path, isOptional }) => !isOptional && !names.some((each) => isSourceOf(path, each)))
+    .find(({ path }) => (kindAt(node.description?.paths, path) ?? 'missing') === 'missing')?.path
 }

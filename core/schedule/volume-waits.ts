@@ -32,6 +32,7 @@ import {
   nameOfNode,
   selectorOf,
 } from '../store/volume-groups.ts'
+import { findUnmovedPath } from './host-paths.ts'
 import { judgeBackup, mayRestore } from './usable-backup.ts'
 import {
   choosePlaces,
@@ -202,7 +203,7 @@ function explainPlace(
     return `waits for ${name} (${state}), ${which}.\n${explain(wait, `If ${name} is permanently lost`)}`
   }
   const { availability } = node.spec
-  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${shellWord(name)}", or move the data with "${move}".${moveCaveat(view, task, node)}`
+  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${shellWord(name)}", or move the data with "${move}".${moveCaveat(view, task, node, names)}`
 }
 
 /** Returns the command that moves the node's volume, without its last argument, which is the destination. */
@@ -213,12 +214,14 @@ export function moveCommand(view: View, { id }: Node, name: string): string {
 }
 
 /** Returns a sentence to follow the advice to move a task's data, if no other node could run the task. */
-export function moveCaveat(view: View, task: Task, { id }: Node): string {
+export function moveCaveat(view: View, task: Task, { id }: Node, names: readonly string[]): string {
   const written = writtenConstraints(task)
   const constraints = parseConstraints(written)
   const others = view.all('node').filter((node) => node.id !== id)
   const allowed = others.filter((node) => satisfiesAll(constraints, node))
-  if (others.length === 0 || allowed.some(isAvailable)) return ''
+  const paths = allowed.filter(isAvailable).map((node) => findUnmovedPath(task, node, names))
+  if (others.length === 0 || paths.includes(undefined)) return ''
+  if (paths.length > 0) return ` Before a move, copy ${paths[0]} to the same path on that node.`
   return allowed.length === 0
     ? ` Before a move, another node must satisfy the service's constraints (${written.join(', ')}).`
     : ` Before a move, a node that can run the service must be ready and active (${listNodes(allowed)}).`

@@ -78,7 +78,7 @@ export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
     }
     const text =
       toNodeId === undefined
-        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "${moveCommand(view, node, names[0] ?? '')} NODE".${moveCaveat(view, task, node)}`
+        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "${moveCommand(view, node, names[0] ?? '')} NODE".${moveCaveat(view, task, node, names)}`
         : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
     return { text, slots: [slot], names, isStranded: toNodeId === undefined }
   }

@@ -90,6 +90,11 @@ const named = (source: string, more: Partial<Mount> = {}): Mount => ({
   ...more,
 })
 
+const withoutPaths = (of: Node): Node => ({
+  ...of,
+  description: { ...of.description, paths: { found: [] } },
+})
+
 /** Returns a volume that the user created on these nodes and that no task has used. */
 function byHand(name: string, ...nodeIds: readonly string[]): Volume {
   const places = nodeIds.map((id, at) => {
@@ -213,6 +218,13 @@ t.test(
         volumes: [volume('data', { c: ['pg.1'] })],
         task: task([named('data')]),
         want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c", or move the data with "agent volume mv data NODE".',
+      },
+      {
+        name: "the volume's node is drained, and the others lack a mounted file",
+        nodes: [withoutPaths(node('a')), node('c', drained)],
+        volumes: [volume('data', { c: ['pg.1'] })],
+        task: task([named('data'), { type: 'bind', source: '/srv/pg.conf', target: '/pg.conf' }]),
+        want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c", or move the data with "agent volume mv data NODE". Before a move, copy /srv/pg.conf to the same path on that node.',
       },
       {
         name: "the volume's node is drained, and so are all others",
