@@ -79,7 +79,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Use this command only if half or more of the managers are permanently lost. Run it on one remaining manager, with --dry-run first. Changes that only the lost managers had received ARE LOST. Workers reconnect automatically. The other managers become workers if they return.',
   restore: `Restores a file written by "agent backup". With --target, which names a file with the contents of the target's secret, it restores the scheduled backup with the ID BACKUP, or else the newest one. You need the key of the backup, and a machine that is not part of a cluster. Changes made after the backup are lost, and volume data and images are not restored. The machine on which the backup was made must not run again. ${startsAgent} With --verify, the command only tests the backup and its key, on any machine.`,
   'secret create':
-    'Stores sensitive data in the cluster. A service that is given the secret with --secret reads it from /run/secrets/NAME. The content cannot be displayed or changed later.',
+    'Stores sensitive data in the cluster. A service that is given the secret with --secret reads it from /run/secrets/NAME. The content cannot be displayed or changed later. To change a value, create a secret with another name, and use that name instead.',
   'secret rm':
     'Deletes the secrets permanently. A secret can be removed only if no service uses it.',
   'service create':

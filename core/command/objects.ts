@@ -16,7 +16,7 @@ import {
 } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
 import { isServedStore } from '../object/volume/backup-target.ts'
-import { backupPolicyOf } from '../object/volume/storage-labels.ts'
+import { backupPolicyOf, backupTargetLabel } from '../object/volume/storage-labels.ts'
 import { alertTargetWarnings } from '../spec/alert-target.ts'
 import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
@@ -152,8 +152,9 @@ function remove(draft: Draft, kind: Kind, id: string): CommandAnswer {
     )
     .map((service) => {
       const { spec } = service
-      const isCurrent = refersTo(spec, kind, id) || isBackupTarget(object, spec)
-      return isCurrent || !isAwaitingNodes(draft, service)
+      if (isBackupTarget(object, spec))
+        return `${spec.name} (as its backup target; to change the target, create another secret, and name it in the label ${backupTargetLabel})`
+      return refersTo(spec, kind, id) || !isAwaitingNodes(draft, service)
         ? spec.name
         : `${spec.name} (all its nodes are down or outside their windows, and a rollback needs the ${kind} until one of them has tried the update)`
     })

@@ -926,7 +926,7 @@ t.test(
     }
     t.throws(
       () => cluster.submit({ type: 'secret.remove', id: asId(id) }),
-      /in use by the following service: pg/,
+      /in use by the following service: pg .*label skep.backup.target/,
     )
   },
 )
