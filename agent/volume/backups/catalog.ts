@@ -52,10 +52,11 @@ export function chooseBackup(
   const larger = backupBeforeShrink(snapshots, snapshot)
   const others = lastOfEachOrigin(snapshots).filter((each) => originOf(each) !== originOf(snapshot))
   const isOwn = asker.id !== undefined && historyOf([snapshot], asker).length > 0
-  const source =
-    stamp?.origin.clusterId === asker.clusterId
-      ? "other data than the volume's present files"
-      : 'ANOTHER CLUSTER'
+  const ownSource =
+    asker.id === undefined
+      ? 'the data that the volume had earlier'
+      : "other data than the volume's present files"
+  const source = stamp?.origin.clusterId === asker.clusterId ? ownSource : 'ANOTHER CLUSTER'
   const remarks = [
     stamp &&
       !isOwn &&
