@@ -95,7 +95,7 @@ function untrustedNotes(nodes: readonly NodeJson[]): readonly string[] {
   if (names.length === 0) return []
   const all = ' To list all nodes, add --format "table {{.Hostname}}\\t{{.IsTrusted}}".'
   return [
-    `--trusted-nodes excludes ${formatNames(names, namesMax)}.${names.length > namesMax ? all : ''}`,
+    `As set with --trusted-nodes, only services that select ${formatNames(names, namesMax)} run there.${names.length > namesMax ? all : ''}`,
   ]
 }
 

@@ -54,6 +54,7 @@ const commands: readonly CliCommand[] = [
       projectNameFlag,
       {
         name: 'index',
+        alias: 'node',
         kind: 'string',
         help: 'Number of the replica, or node of a global service (default: the first running replica)',
       },

@@ -6,7 +6,7 @@ import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine } from '../messages.ts'
 import { pollWithinLimit } from '../wait-limit.ts'
-import { nameResolver, taskName } from './task-list.ts'
+import { nameResolver } from './task-list.ts'
 
 const namesMax = 10
 
@@ -55,7 +55,9 @@ export async function waitUntilStopped(
 
 async function waitingFor(api: ApiClient, tasks: readonly TaskJson[]): Promise<string> {
   const resolver = nameResolver(api, { isResolving: true })
-  const names = await Promise.all(tasks.slice(0, namesMax).map((task) => taskName(resolver, task)))
+  const nameOf = async ({ ServiceID = '', Slot, NodeID = '' }: TaskJson): Promise<string> =>
+    `${await resolver.service(ServiceID)}.${Slot || (await resolver.node(NodeID))}`
+  const names = await Promise.all(tasks.slice(0, namesMax).map(nameOf))
   const more = tasks.length > namesMax ? ` and ${tasks.length - namesMax} more` : ''
   return `waiting for ${names.toSorted().join(', ')}${more}`
 }

@@ -346,7 +346,10 @@ t.test('node ls names the untrusted nodes without changing its table', async (t)
   })
   t.teardown(fleet.close)
   const list = (...flags: readonly string[]) => run(['-H', fleet.host, 'node', 'ls', ...flags])
-  t.match(await list(), { out: /ENGINE VERSION\n/, err: /^--trusted-nodes excludes shop7\.\n$/ })
+  t.match(await list(), {
+    out: /ENGINE VERSION\n/,
+    err: /^As set with --trusted-nodes, only services that select shop7 run there\.\n$/,
+  })
   const formatted = await list('--format', '{{.IsTrusted}}')
   t.same(formatted, { exitCode: 0, out: 'true\nfalse\n', err: '' })
 })
