@@ -65,8 +65,14 @@ await t.test(machineKinds.servers.about, { skip }, async (t) => {
     writeFileSync(join(lab.directory, name), content)
     await machine.copy(join(lab.directory, name), name)
   }
+  const describe = async (): Promise<string> => {
+    const { stdout, stderr } = await machine.run(
+      'agent stack ps --no-trunc app; systemctl --failed; journalctl -b -u skep -n 30',
+    )
+    return `${stdout}${stderr}`
+  }
   const until = (line: string): Promise<string> =>
-    waitFor({ what: line, timeoutMs: waitMs, everyMs: 1_000 }, async () => {
+    waitFor({ what: line, timeoutMs: waitMs, everyMs: 1_000, describe }, async () => {
       return (await machine.must(line)) || 'done'
     })
   const runWith = (options: string, command: string, flags = '') =>
