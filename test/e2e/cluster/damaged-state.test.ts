@@ -73,10 +73,13 @@ async function corrupt(
  */
 async function checkKept(t: Test, spoilt: ReadonlyMap<string, Buffer>): Promise<void> {
   const { Warnings } = (await agent.json({ path: '/info' })) as { Warnings: readonly string[] }
-  const all = globSync(join(state, '**/*')).filter((path) => statSync(path).isFile())
+  // The agent's temporary files may vanish at any time.
+  const kept = globSync(join(state, '**/*')).filter(
+    (path) => /damaged/.test(path) && statSync(path).isFile(),
+  )
   for (const [path, bytes] of spoilt) {
     t.ok(
-      all.some((each) => /damaged/.test(each) && readFileSync(each).equals(bytes)),
+      kept.some((each) => readFileSync(each).equals(bytes)),
       `${path} is kept`,
     )
     const place = path.replace(/\/(config\.json)$/, '')
