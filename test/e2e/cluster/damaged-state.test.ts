@@ -146,7 +146,7 @@ t.test(
     const spoilt = await corrupt(['raft/wal/*'], spoils.garbage)
     t.match(await info(), /^error false .*(demote|restore)/s)
     t.match((await docker({ host: agent.url }, 'service', 'ls')).stderr, /does not vote/)
-    await must('kill', await must('ps', '--quiet', '--filter', 'name=web'))
+    await must('kill', await must('ps', '--quiet', '--filter', 'name=^web'))
     await awaitRunning('linked', 'plain', 'web')
     for (const [path, bytes] of spoilt)
       t.ok(readFileSync(path).equals(bytes), 'the corrupt log is not modified')

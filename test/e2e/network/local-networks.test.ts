@@ -16,8 +16,9 @@ async function createOnAll(name: string, ...networks: readonly string[]): Promis
   await manager.awaitRunning(name, { count: 2 })
 }
 
+/** The random IDs in a task's name can contain the name of another service. */
 function containerOf(node: OneNode, name: string): Promise<string> {
-  return node.must('ps', '--quiet', '--filter', `name=${name}`)
+  return node.must('ps', '--quiet', '--filter', `name=^${name}`)
 }
 
 /** Returns the names of the nodes that answer twenty requests from a container. */

@@ -102,7 +102,7 @@ function ownFiles(host: Host): Promise<string> {
 /** Waits until the task on the first node reaches both tasks over the overlay. */
 function awaitTraffic(): Promise<void> {
   return until('traffic between the tasks', async () => {
-    const id = await manager.mustCli('container', 'ls', '-q', '--filter', 'name=web')
+    const id = await manager.mustCli('container', 'ls', '-q', '--filter', 'name=^web')
     const tasks = (await manager.json({ path: '/tasks' })) as readonly TaskJson[]
     const running = tasks.filter(({ Status }) => Status.State === 'running')
     for (const { NetworksAttachments } of running) {

@@ -65,7 +65,7 @@ function addressOf(id: string): Promise<string> {
  */
 async function unheard(act: (id: string, address: string) => Promise<void>): Promise<void> {
   await awaitPage(host.address, '1.0')
-  const id = await docker('ps', '--quiet', '--filter', 'name=web')
+  const id = await docker('ps', '--quiet', '--filter', 'name=^web')
   const { promise, resolve } = Promise.withResolvers<void>()
   held = promise
   await act(id, await addressOf(id)).finally(resolve)

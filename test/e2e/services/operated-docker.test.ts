@@ -51,7 +51,7 @@ const awaitTasks = (name: string, pattern: RegExp): Promise<unknown> =>
   )
 const containerOf = (name: string, status = 'running'): Promise<string> =>
   waitFor({ what: `a container of ${name}`, timeoutMs: 30_000 }, () =>
-    docker('ps', '--all', '--quiet', `--filter=name=${name}`, `--filter=status=${status}`),
+    docker('ps', '--all', '--quiet', `--filter=name=^${name}`, `--filter=status=${status}`),
   )
 const awaitStatus = (pattern: RegExp): Promise<unknown> => {
   const describe = async (): Promise<string> => (await manager.cli('status')).stdout
