@@ -59,7 +59,9 @@ for (const runtime of selectVariants(['built-in', 'Docker'], ['built-in'])) {
     t.match(await deployAfter('true'), 'Unchanged services', "the program's writes change nothing")
     t.match(await deployAfter('sed -i s/a/b/ motd'), 'to mount the new ./motd.')
     await awaitStarts('a a\nb a\n')
-    t.notMatch(await deployAfter('true'), 'motd')
+    const repeated = await deployAfter('true')
+    t.match(repeated, 'Unchanged services')
+    t.notMatch(repeated, 'motd')
     t.match(
       await deployAfter('echo b >motd'),
       /edit of \.\/motd does not restart .*"agent stack restart -p shop shop_app".*Unchanged services/s,
