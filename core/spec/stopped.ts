@@ -25,7 +25,7 @@ export function isStoppedStack(specs: readonly ServiceSpec[]): boolean {
   return lasting.some(isStopped) && lasting.every((spec) => withStop(spec) === spec)
 }
 
-/** A job without a schedule ends by itself, so it makes no difference whether that job is stopped. */
+/** Reports whether the service keeps running or has a schedule. Any other job runs once, and then ends. */
 export function isLasting({ mode, labels }: ServiceSpec): boolean {
   return !isJob(mode) || labels[scheduleLabel] !== undefined
 }
