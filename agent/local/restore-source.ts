@@ -4,7 +4,7 @@
 
 import { buffer } from 'node:stream/consumers'
 import { CodedError } from '../../core/base/error.ts'
-import { formatTime } from '../../core/base/time.ts'
+import { formatUtc } from '../../core/base/time.ts'
 import { describeTarget, parseTarget } from '../../core/object/volume/backup-target.ts'
 import { stateRepository } from '../../core/object/volume/state-backup.ts'
 import { attempt, type CommandContext } from '../cli/command.ts'
@@ -70,5 +70,5 @@ async function openBackups({
 }
 
 function describeSnapshot({ id, timeMs }: Snapshot): string {
-  return `${id.slice(0, 8)} of ${formatTime(timeMs).slice(0, 19).replace('T', ' ')} UTC`
+  return `${id.slice(0, 8)} of ${formatUtc(timeMs)}`
 }

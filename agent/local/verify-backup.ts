@@ -1,7 +1,7 @@
 // Implements `restore --verify`. The command opens the backup itself and contacts no agent, so it
 // works on any machine, and cannot change a running cluster.
 
-import { formatTime } from '../../core/base/time.ts'
+import { formatUtc } from '../../core/base/time.ts'
 import { formatCount } from '../../core/status/wording.ts'
 import type { CommandContext } from '../cli/command.ts'
 import { writeLine } from '../cli/messages.ts'
@@ -14,10 +14,9 @@ export async function verifyBackup(call: CommandContext, bytes: Uint8Array): Pro
   const [nodes, services, secrets] = ['node', 'service', 'secret'].map((kind) =>
     formatCount(objects.filter((object) => object.kind === kind).length, kind),
   )
-  const time = formatTime(head.madeAtMs).slice(0, 19).replace('T', ' ')
   writeLine(
     call.io.stdout,
-    `The backup from ${time} UTC is intact, and the key opens it. It has ${nodes}, ${services} and ${secrets}. Nothing was restored.`,
+    `The backup from ${formatUtc(head.madeAtMs)} is intact, and the key opens it. It has ${nodes}, ${services} and ${secrets}. Nothing was restored.`,
   )
   return undefined
 }

@@ -104,6 +104,12 @@ export function formatTime(ms: number): string {
   return `${String(year).padStart(4, '0')}-${two(month)}-${two(day)}T${clock}${decimals}Z`
 }
 
+/** Formats a time for messages, as in "2027-03-20 05:24:09 UTC". Text must be an RFC 3339 time in UTC. */
+export function formatUtc(time: number | string, unit: 'second' | 'minute' = 'second'): string {
+  const text = typeof time === 'number' ? formatTime(time) : time
+  return `${text.slice(0, unit === 'second' ? 19 : 16).replace('T', ' ')} UTC`
+}
+
 /** Formats the UTC date, as in "2027-03-20". */
 export function formatDay(ms: number): string {
   return formatTime(ms).slice(0, 10)

@@ -7,7 +7,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
-import { formatTime } from '../../../core/base/time.ts'
+import { formatUtc } from '../../../core/base/time.ts'
 import { requireBegun } from '../../../core/command/node-replacement.ts'
 import type { ChosenBackup } from '../../../core/control/replace/choose-backups.ts'
 import { findPair } from '../../../core/control/replace/find-pair.ts'
@@ -88,9 +88,8 @@ async function runJob(job: ReplacementJob): Promise<void> {
     const { volume, backup } = each
     const { restored } = requireBegun(await backend.read(), pair).replacement
     if (!restored.some(({ backupId }) => backupId === backup.id)) await restore(job, pair, each)
-    const date = formatTime(backup.timeMs).slice(0, 19).replace('T', ' ')
     await send({
-      Message: `Restored backup ${backup.id.slice(0, 8)} from ${date} UTC into ${describeVolume(volume.newName)}.`,
+      Message: `Restored backup ${backup.id.slice(0, 8)} from ${formatUtc(backup.timeMs)} into ${describeVolume(volume.newName)}.`,
       ...defined({ Warning: passwordWarning(view, [volume.name], backup.timeMs) }),
     })
   }

@@ -1,7 +1,7 @@
 // Implements `key create`, `key ls`, `key rm` and `stack allow`.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { parseDuration } from '../../../core/base/time.ts'
+import { formatUtc, parseDuration } from '../../../core/base/time.ts'
 import type { RemainJson } from '../../../core/command/access/key-remains.ts'
 import { type CommandContext, exitError, forEachName, isListVerb } from '../command.ts'
 import { given } from '../flags/flags.ts'
@@ -13,7 +13,7 @@ import {
   writeWarning,
   writeWarnings,
 } from '../messages.ts'
-import { expiryFields, formatMinute, writeExpiry } from '../output/expiry.ts'
+import { expiryFields, writeExpiry } from '../output/expiry.ts'
 import { type ListForm, listFormat, writeFormatted, writeList } from '../output/list.ts'
 
 export interface KeyJson {
@@ -94,7 +94,7 @@ function describeGrants(grants: readonly string[]): string {
 export async function listKeys({ api, flags, io }: CommandContext): Promise<undefined> {
   const keys = await explained(api.get<readonly KeyJson[]>('/skep/keys'))
   const rows = keys.map((key) => ({
-    fields: { ...key, Created: formatMinute(key.CreatedAt), ...expiryFields(key.ExpiresAt) },
+    fields: { ...key, Created: formatUtc(key.CreatedAt, 'minute'), ...expiryFields(key.ExpiresAt) },
   }))
   const format = flags.isOn('quiet')
     ? '{{.Name}}'

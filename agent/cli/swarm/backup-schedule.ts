@@ -1,6 +1,7 @@
 // Chooses what `backup` does, and implements the forms that manage the scheduled backups of the
 // cluster state.
 
+import { formatUtc } from '../../../core/base/time.ts'
 import { describeRetention, parseRetention } from '../../../core/object/volume/storage-labels.ts'
 import { type CommandContext, exitError, isListVerb } from '../command.ts'
 import { acceptanceQuery } from '../flags/acceptance-flags.ts'
@@ -132,8 +133,7 @@ async function showSchedule({ api, flags, io }: CommandContext): Promise<undefin
     })
     return undefined
   }
-  const timeOf = (time?: string): string | undefined =>
-    time && `${time.slice(0, 19).replace('T', ' ')} UTC`
+  const timeOf = (time?: string): string | undefined => time && formatUtc(time)
   const rows = [
     ['Schedule:', json.Schedule],
     ['Target:', json.Target],

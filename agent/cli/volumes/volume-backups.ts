@@ -2,7 +2,7 @@
 
 import { hasCode, reasonOf } from '../../../core/base/error.ts'
 import { printableJson, sanitizeText } from '../../../core/base/text.ts'
-import { formatHumanDuration, minuteMs, parseTime } from '../../../core/base/time.ts'
+import { formatHumanDuration, formatUtc, minuteMs, parseTime } from '../../../core/base/time.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import { collectEagerly, noteBuffer } from '../../../net/native/gc-pressure.ts'
 import { preferMemoryToSpeed } from '../../base/small-machine.ts'
@@ -121,7 +121,7 @@ async function listFiles(context: CommandContext): Promise<undefined> {
       Path: sanitizeText(Path) === Path ? Path : printableJson(Path),
       Type,
       Size: Type === 'file' ? formatDecimalBytes(Size) : '',
-      ModifiedAt: formatDate(ModifiedAt),
+      ModifiedAt: formatUtc(ModifiedAt),
     },
   })
   const chosen = flags.text('format') || (flags.isOn('quiet') ? '{{.Path}}' : '')
@@ -143,10 +143,6 @@ async function listFiles(context: CommandContext): Promise<undefined> {
   return undefined
 }
 
-function formatDate(time: string): string {
-  return `${time.slice(0, 19).replace('T', ' ')} UTC`
-}
-
 /** Lists backups of a volume or of the cluster state, in reverse order. */
 export function writeBackups({ flags, io }: CommandContext, backups: readonly BackupJson[]): void {
   const ageOf = (ms: number): string =>
@@ -162,7 +158,7 @@ export function writeBackups({ flags, io }: CommandContext, backups: readonly Ba
   }: BackupJson): ListRow => ({
     fields: {
       ID: ID.slice(0, 8),
-      CreatedAt: formatDate(CreatedAt),
+      CreatedAt: formatUtc(CreatedAt),
       Time: CreatedAt,
       CreatedSince: ageOf(io.now() - (parseTime(CreatedAt) ?? 0)),
       Node: Hostname,

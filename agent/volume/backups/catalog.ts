@@ -5,7 +5,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
-import { formatTime } from '../../../core/base/time.ts'
+import { formatTime, formatUtc } from '../../../core/base/time.ts'
 import { type BackupSurvey, originsMax } from '../../../core/object/volume/backup-survey.ts'
 import {
   type Asker,
@@ -124,7 +124,7 @@ export function isCurrent({ stamp }: Snapshot, { clusterId, id }: Asker): boolea
 }
 
 export function describeBackup({ id, timeMs }: Snapshot): string {
-  return `backup ${id.slice(0, 8)} from ${formatTime(timeMs).slice(0, 19).replace('T', ' ')} UTC`
+  return `backup ${id.slice(0, 8)} from ${formatUtc(timeMs)}`
 }
 
 export function describeSubject(name: string): string {

@@ -19,7 +19,7 @@ import { sanitizeText } from '../../base/text.ts'
 import {
   dayMs,
   formatHumanDuration,
-  formatTime,
+  formatUtc,
   hourMs,
   minuteMs,
   parseTime,
@@ -215,10 +215,8 @@ function rateLimit(
   const [, what, count, hours] =
     /too many ([a-z ]{1,40}) \((\d{1,9})\).* in the last (\d{1,5})h/.exec(detail) ?? []
   const limit = what === undefined ? '' : ` (${count} ${what} in ${formatHours(Number(hours))})`
-  const until = formatTime(wallMs + waitMs)
-    .slice(0, 16)
-    .replace('T', ' ')
-  const sentence = `${authority} has rate-limited ${name} until ${until} UTC${limit}; the order is retried automatically`
+  const until = formatUtc(wallMs + waitMs, 'minute')
+  const sentence = `${authority} has rate-limited ${name} until ${until}${limit}; the order is retried automatically`
   return { kind: 'rate-limit', sentence, delayMs: () => waitMs }
 }
 

@@ -4,6 +4,7 @@ import t from 'tap'
 import {
   formatDuration,
   formatTime,
+  formatUtc,
   notADuration,
   parseDuration,
   parseTime,
@@ -46,6 +47,11 @@ t.test('a time outside the years 1 to 9999 is clamped', async (t) => {
     t.equal(formatTime(ms), '9999-12-31T23:59:59.999Z')
   }
   t.equal(formatTime(-1e300), '0001-01-01T00:00:00Z')
+})
+
+t.test('a time in a message is cut to the second or to the minute', async (t) => {
+  t.equal(formatUtc(Date.UTC(2027, 2, 20, 5, 24, 9, 999)), '2027-03-20 05:24:09 UTC')
+  t.equal(formatUtc('2027-03-20T05:24:59.123456789Z', 'minute'), '2027-03-20 05:24 UTC')
 })
 
 t.test('durations print as Go prints them', async (t) => {
