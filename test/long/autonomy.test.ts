@@ -1,12 +1,13 @@
 // Checks that a worker without a manager keeps its tasks running and restarts them, even after a
 // reboot. It also checks that a task that requires a lease never runs twice at the same time.
 
-import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { openCluster } from '../e2e/support/cluster.ts'
 import { shell } from '../e2e/support/one-node.ts'
+import { readAllFiles } from '../support/stolen-disk.ts'
 import { waitFor } from '../support/wait.ts'
 
 const cluster = await openCluster(t, { managers: 1, workers: 3 })
@@ -99,10 +100,8 @@ t.test('a worker that reboots while disconnected starts its stored tasks', async
     ...['--listen-addr', `${homeHost.address}:2377`, '--advertise-addr', homeHost.address],
   )
   const command = /^ExecStart=(.*)$/m.exec(unit)?.[1] ?? ''
-  for (const path of readdirSync(agent.stateDirectory, { recursive: true, encoding: 'utf8' })) {
-    const whole = join(agent.stateDirectory, path)
-    if (statSync(whole).isFile()) t.notOk(readFileSync(whole).includes(password), path)
-  }
+  for (const { path, bytes } of readAllFiles(agent.stateDirectory))
+    t.notOk(bytes.includes(password), path)
   homeHost.cut()
   await awaitStatus(home, 'Down')
   await homeHost.powerOff()

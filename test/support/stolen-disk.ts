@@ -2,7 +2,7 @@
 // disk. It reads every file in the directory, tries every key that it finds on the encrypted data,
 // and repeats this with the keys that it decrypts.
 
-import { lstatSync, readdirSync, readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { readImage, sectorsOf, segmentBytes, segmentSectors } from '../../agent/storage/segment.ts'
 import { deriveKey, isEqual, keyBytes, open } from '../../net/secure/crypto.ts'
@@ -18,14 +18,23 @@ const stateHeadBytes = 16
 const snapshotHeadBytes = 28
 const frameHeadBytes = 9
 
+/** Reads all files below a directory. If a running agent renames one of them meanwhile, it starts again. */
+export function readAllFiles(directory: string): readonly (RecoveredData & { bytes: Buffer })[] {
+  for (let attempt = 1; ; attempt++) {
+    try {
+      return readdirSync(directory, { recursive: true, withFileTypes: true })
+        .filter((entry) => entry.isFile())
+        .map(({ parentPath, name }) => join(parentPath, name))
+        .map((path) => ({ path, bytes: readFileSync(path) }))
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || attempt === 20) throw error
+    }
+  }
+}
+
 /** Returns all data that can be read from these directories together. */
 export function readRecoverableData(directories: readonly string[]): readonly RecoveredData[] {
-  const files = directories.flatMap((directory) =>
-    readdirSync(directory, { recursive: true, encoding: 'utf8' })
-      .map((name) => join(directory, name))
-      .filter((path) => lstatSync(path).isFile())
-      .map((path) => ({ path, bytes: readFileSync(path) })),
-  )
+  const files = directories.flatMap(readAllFiles)
   const loot: RecoveredData[] = [...files]
   /**
    * Decrypts the parts that these keys fit, and returns the keys that the decrypted parts contain.

@@ -3,11 +3,11 @@
 // that a stolen disk reveals no sensitive data.
 
 import { spawn, spawnSync } from 'node:child_process'
-import { cpSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { agentCommand } from '../../support/agent.ts'
-import { findWords, readRecoverableData } from '../../support/stolen-disk.ts'
+import { findWords, readAllFiles, readRecoverableData } from '../../support/stolen-disk.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareNode, openOneNode, shell, web1 } from '../support/one-node.ts'
 
@@ -20,12 +20,6 @@ const node = await openOneNode(t)
 function unlock(key: string): { readonly status: number | null; readonly stderr: string } {
   const args = ['--host', node.agent.url, 'swarm', 'unlock']
   return spawnSync('docker', args, { input: `${key}\n`, encoding: 'utf8' })
-}
-
-function filesUnder(directory: string): string[] {
-  return readdirSync(directory, { recursive: true, encoding: 'utf8' })
-    .map((name) => join(directory, name))
-    .filter((path) => statSync(path).isFile())
 }
 
 async function updateLock(flag: string): Promise<string> {
@@ -126,8 +120,7 @@ t.test(
 
 t.test('the unlock key is not stored in the state directory', async (t) => {
   const bytes = Buffer.from(key.slice('SWMKEY-1-'.length), 'base64')
-  for (const path of filesUnder(node.agent.stateDirectory)) {
-    const content = readFileSync(path)
+  for (const { path, bytes: content } of readAllFiles(node.agent.stateDirectory)) {
     t.notOk(content.includes(bytes) || content.includes(key), path)
   }
 })
@@ -214,7 +207,7 @@ t.test(
     const early = await plant('early')
     const { stateDirectory } = bare.agent
     await waitFor({ what: 'stored assignments', timeoutMs: 10_000 }, () =>
-      filesUnder(stateDirectory).includes(join(stateDirectory, 'worker/assignments')),
+      existsSync(join(stateDirectory, 'worker/assignments')),
     )
     const token = await bare.must('swarm', 'join-token', '-q', 'manager')
     const before = [...early, token.split('-')[3] ?? '']

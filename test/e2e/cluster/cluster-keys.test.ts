@@ -2,7 +2,6 @@
 // keys, and the autolock key of the managers.
 
 import { X509Certificate } from 'node:crypto'
-import { readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
@@ -18,6 +17,7 @@ import { isEqual } from '../../../net/secure/crypto.ts'
 import { type ProcessResult, run } from '../../../scripts/process.ts'
 import { agentCommand } from '../../support/agent.ts'
 import { mustDocker } from '../../support/docker-cli.ts'
+import { readAllFiles } from '../../support/stolen-disk.ts'
 import { waitFor } from '../../support/wait.ts'
 import { type NodeLine, openCluster } from '../support/cluster.ts'
 import { shell } from '../support/one-node.ts'
@@ -285,15 +285,7 @@ t.test('no key or secret of a manager is readable on its disk', async (t) => {
     const keys = [managerKey, clusterKey].flatMap((pair) => pair?.privateKey ?? [])
     const hidden = [...secrets, unlockKey, ...keys, ...dataKeys.map((each) => each.key)]
     const state = cluster.agent(index).stateDirectory
-    // The agent is running and may rename a file between the listing and the read, so the read is
-    // retried.
-    const files = await waitFor({ what: `all files of ${state}`, timeoutMs: 20_000 }, () =>
-      readdirSync(state, { recursive: true, encoding: 'utf8' })
-        .map((name) => join(state, name))
-        .filter((path) => statSync(path).isFile())
-        .map((path) => ({ path, content: readFileSync(path) })),
-    )
-    for (const { path, content } of files) {
+    for (const { path, bytes: content } of readAllFiles(state)) {
       t.notOk(
         hidden.some((each) => content.includes(each)),
         path,

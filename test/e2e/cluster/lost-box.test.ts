@@ -1,7 +1,7 @@
 // Follows docs/fleets.md with a central stack and two shops, loses the box in Berlin, and searches its disk.
 // The box in Paris uses Docker. All machines are behind NAT.
 
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { inspect } from 'node:util'
 import t from 'tap'
@@ -14,6 +14,7 @@ import { s3Credentials } from '../../support/backups/s3-server.ts'
 import { startEngine } from '../../support/engine.ts'
 import { importImage, shellImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
+import { readAllFiles } from '../../support/stolen-disk.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 
@@ -110,9 +111,7 @@ async function readDisk(place: number): Promise<{ text: string; keys: string[] }
     ].map(({ target = '' }) => target),
     inspect(memory, { depth: Infinity, maxArrayLength: Infinity, maxStringLength: Infinity }),
   ]
-  const raw = readdirSync(stateDirectory, { recursive: true, withFileTypes: true })
-    .filter((entry) => entry.isFile())
-    .map((entry) => readFileSync(join(entry.parentPath, entry.name)))
+  const raw = readAllFiles(stateDirectory).map(({ bytes }) => bytes)
   const text = [...raw, ...decrypted].map((each) => Buffer.from(each).toString('latin1')).join('\n')
   return {
     text,
