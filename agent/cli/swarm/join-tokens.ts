@@ -5,6 +5,7 @@ import { hostOfNodeAddress } from '../../../core/base/address.ts'
 import { isPrivateName } from '../../../core/object/domains/host-name.ts'
 import { nodeDomainOf } from '../../../core/object/domains/node-domain.ts'
 import type { ClusterJson, InfoJson, NodeJson } from '../api-json.ts'
+import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine } from '../messages.ts'
 import { getCluster, updateCluster } from './cluster-spec.ts'
@@ -31,9 +32,6 @@ export function showToken(context: CommandContext): Promise<undefined> {
   }
   return showTokenLines(context, (role, nodeId) => writeJoinLines(context, { role, nodeId }))
 }
-
-const natAdvice =
-  "On a machine outside this private network, add this manager's public address to the command.\n"
 
 type Role = 'worker' | 'manager'
 
@@ -87,8 +85,15 @@ export async function writeJoinLines(
     io.stdout,
     `To add a ${join.role} to this swarm, run the following command:\n\n    ${command}\n`,
   )
-  // Scripts read the command from standard output.
-  const isPrivate = isPrivateName(hostOfNodeAddress(address))
+  if (join.isDockerForm !== true) writeNatAdvice(io, cluster, hostOfNodeAddress(address))
+}
+
+/** Writes to standard error, because scripts read the join command from standard output. */
+export function writeNatAdvice(io: CliIo, cluster: ClusterJson, host: string): void {
   const hasDomain = nodeDomainOf({ labels: cluster.Spec?.Labels ?? {} }) !== undefined
-  if (join.isDockerForm !== true && isPrivate && !hasDomain) writeLine(io.stderr, natAdvice)
+  if (!isPrivateName(host) || hasDomain) return
+  writeLine(
+    io.stderr,
+    "On a machine outside this private network, add this manager's public address to the command.\n",
+  )
 }

@@ -3,13 +3,16 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { parseDuration } from '../../../core/base/time.ts'
 import { formatNames } from '../../../core/status/wording.ts'
-import { type CommandContext, exitError, forEachName } from '../command.ts'
+import type { InfoJson } from '../api-json.ts'
+import { type CommandContext, exitError, forEachName, unlessFailing } from '../command.ts'
 import { given } from '../flags/flags.ts'
 import { recordOf } from '../flags/key-value.ts'
 import { readInt } from '../flags/number.ts'
 import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { expiryFields, writeExpiry } from '../output/expiry.ts'
 import { formatLabels, type ListForm, listFormat, writeList } from '../output/list.ts'
+import { getCluster } from './cluster-spec.ts'
+import { writeNatAdvice } from './join-tokens.ts'
 
 interface TokenJson {
   readonly ID: string
@@ -67,7 +70,14 @@ export async function createToken({ api, args, flags, io }: CommandContext): Pro
 Save the token now, because it cannot be shown again. In a disk image or in cloud-init, add --defer.`
   writeLine(io.stdout, flags.isOn('quiet') ? Token : advice)
   writeExpiry(io, `Token ${body.Name}`, body.ExpiresIn)
+  // The token exists already, so a failure of these requests must not fail the command.
+  if (!flags.isOn('quiet')) await unlessFailing(adviseOnAddress({ api, io }))
   return undefined
+}
+
+async function adviseOnAddress({ api, io }: Pick<CommandContext, 'api' | 'io'>): Promise<void> {
+  const host = (await api.get<InfoJson>('/info')).Swarm?.NodeAddr
+  if (host) writeNatAdvice(io, await getCluster(api), host)
 }
 
 export async function listTokens({ api, flags, io }: CommandContext): Promise<undefined> {

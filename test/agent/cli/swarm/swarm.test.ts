@@ -238,3 +238,18 @@ t.test('a cluster with a node domain needs no public address in the command', as
   Spec.Labels[nodeDomainLabel] = 'off'
   t.match(await run(['-H', server.host, 'token', 'worker']), { err: 'public address' })
 })
+
+t.test('a named token mentions the public address if the manager has a private one', async (t) => {
+  const Swarm = { NodeAddr: '10.0.0.1' }
+  const server = await startApiServer({
+    'POST /skep/tokens/create': () => ({ body: { Token: ours.Worker } }),
+    ...manager(ours),
+    'GET /info': () => ({ body: { Swarm } }),
+  })
+  t.teardown(server.close)
+  const create = (...flags: string[]) => run(['-H', server.host, 'token', 'create', 'a', ...flags])
+  t.match(await create(), { exitCode: 0, err: /public address/ })
+  t.match(await create('--quiet'), { exitCode: 0, err: /^$/ })
+  Swarm.NodeAddr = '1.2.3.4'
+  t.match(await create(), { exitCode: 0, err: /^$/ })
+})
