@@ -4,7 +4,7 @@
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import { attendanceOf, hasNodes, isAwaitingNodes } from '../control/absence.ts'
 import { isHalted, isUnderWay } from '../control/update-settings.ts'
-import { hasCrashed, reasonOfFailure } from '../control/version/failure.ts'
+import { reasonOfFailure } from '../control/version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../control/version/judge.ts'
 import type { SlotState } from '../control/version/slot-state.ts'
 import { isProof, slotStatesOf } from '../control/version/slot-state.ts'
@@ -43,11 +43,15 @@ export function judgeService(
   const outside = states.find((state) => state.type === 'failed' && state.failure.type === 'data')
   if (outside !== undefined && !isOnEachNode(spec.labels))
     return { type: 'failed', reason: reasonOf(outside.task) }
+  const isLate = (state: SlotState): boolean => nowMs - stuckSinceMs(state) >= timeoutMs
   const failedIn = (state: SlotState): Task | undefined =>
-    blamedTaskOf(state) ?? (nowMs - stuckSinceMs(state) >= timeoutMs ? state.task : undefined)
-  const { type, failed } = judgeVersion(view, service, states, { nowMs, failedIn })
+    blamedTaskOf(state) ?? (isLate(state) ? state.task : undefined)
+  // A box that was failing before is excused for a timeout as it is for a crash.
+  const judged = states.filter((state) => !(state.wasFailing && isLate(state)))
+  const { type, failed } = judgeVersion(view, service, judged, { nowMs, failedIn })
   if (type === 'failed') {
-    const [task = failed.find(hasCrashed)] = states.flatMap((state) => blamedTaskOf(state) ?? [])
+    const blamed = states.flatMap((state) => blamedTaskOf(state) ?? [])
+    const [task] = blamed.length > 0 || judged.some(isLate) ? blamed : failed
     return { type, reason: task ? reasonOf(task) : lateText(service, timeoutMs) }
   }
   const hasProof = states.some(isProof)

@@ -86,9 +86,10 @@ export function judgeVersion(
 /** The failures of the previous version excuse a box only while another box could show that the new version works. */
 function failuresEverywhere(states: readonly SlotState[]): readonly Task[] {
   const present = states.filter(({ type }) => type !== 'absent')
-  const tasks = present.flatMap(({ type, wasFailing, failedTries }) =>
-    type === 'failed' && wasFailing ? failedTries.slice(-1) : [],
-  )
+  const tasks = present.flatMap((state) => {
+    if (state.type !== 'failed' || !state.wasFailing) return []
+    return state.failure.type === 'rejected' ? state.failure.task : state.failedTries.slice(-1)
+  })
   return tasks.length === present.length && !states.some(isProof) ? tasks : []
 }
 

@@ -142,7 +142,7 @@ function directStateOf(scope: Scope, { service, slot }: AwaitedSlot): SlotState 
 function factsOf(view: View, offered: Service, slot: TaskSlot, nowMs: number): SlotFacts {
   const { tasks, active } = slot
   const task = present(active.at(-1) ?? tasks.at(-1), 'a task of the slot')
-  const oldAt = predecessorAt(offered, slot)
+  const oldAt = predecessorAt(offered, tasks)
   const old = tasks[oldAt]
   const tries = tasks.filter(
     (each, at) => (at > oldAt || isActive(each)) && !isDirty(offered, each),
@@ -168,14 +168,17 @@ function factsOf(view: View, offered: Service, slot: TaskSlot, nowMs: number): S
   return { slot, task, tries, failedTries, hasProved: provedAt >= 0, isCovered, wasFailing }
 }
 
-function predecessorAt(offered: Service, { tasks }: TaskSlot): number {
+function predecessorAt(offered: Service, tasks: readonly Task[]): number {
   return tasks.findLastIndex((each) => hasEverStarted(each) && isDirty(offered, each))
 }
 
 /** Returns the task which shows that the previous version was failing on a box. */
-export function failingPredecessorOf(offered: Service, slot: TaskSlot): Task | undefined {
+export function failingPredecessorOf(offered: Service, { tasks }: TaskSlot): Task | undefined {
   if (!isOnEachNode(offered.spec.labels) || offered.job) return undefined
-  const old = slot.tasks[predecessorAt(offered, slot)]
+  // The tasks of a fallback follow the failed try, and so are not its predecessors.
+  const failedId = offered.fallbacks?.[tasks[0]?.nodeId ?? '']?.failedTaskId
+  const failedAt = tasks.findIndex((each) => each.id === failedId && !isDirty(offered, each))
+  const old = tasks[predecessorAt(offered, failedAt < 0 ? tasks : tasks.slice(0, failedAt))]
   return old && wasLooping(old) ? old : undefined
 }
 

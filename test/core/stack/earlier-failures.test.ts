@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, Shops } from './support/shops.ts'
+import { onEachNode, Shops, withLabels, withUpdate } from './support/shops.ts'
 
 const guarded = { isGuarded: true, timeoutMs: 300_000 }
 
@@ -41,3 +41,48 @@ for (const historyLimit of [5, 500])
       t.match(fleet.run(30).history.revisions[1], { verdict: /^failed$/, failure: /non-zero exit/ })
     },
   )
+
+const faults = { crashes: 'crash:1000', sickens: 'sick', hangs: 'well:99000000' }
+const settings = {
+  'the defaults': web,
+  'no pause': (version: number) => {
+    const entry = withUpdate(web(version).web, { failureAction: 'continue' })
+    return { web: withLabels(entry, { 'skep.health': 'report' }) }
+  },
+}
+const cases = Object.entries(faults).flatMap(([fault, image]) =>
+  Object.entries(settings).flatMap(([setting, filesOf]) =>
+    [false, true].map((hasWorked) => ({
+      name: `version 2 ${fault} with ${setting}, and version 1 has ${hasWorked ? 'once' : 'never'} worked`,
+      isHanging: fault === 'hangs',
+      /** Deploys version 2 on boxes of which the last two keep crashing. */
+      play(boxes: string, options: object): Shops {
+        const fleet = new Shops(boxes)
+        if (hasWorked) fleet.deploy(filesOf(1))
+        fleet.cluster.advance(hasWorked ? 4_000_000 : 0)
+        for (const box of 'de') fleet.fail(`${box} web 1`).fail(`${box} web 2`, image)
+        if (hasWorked) for (const box of 'de') fleet.kill(box, 'web')
+        else fleet.deploy(filesOf(1))
+        fleet.cluster.advance(200_000)
+        fleet.deploy(filesOf(2), options)
+        fleet.cluster.advance(400_000)
+        return fleet
+      },
+    })),
+  ),
+)
+
+// Without a timeout, a box that hangs leaves the revision unproven.
+for (const { name, isHanging, play } of cases)
+  for (const options of isHanging ? [guarded] : [guarded, {}]) {
+    const title = `${name}${options === guarded ? ', with a timeout' : ''}`
+    t.test(`the other boxes decide if ${title}`, async (t) => {
+      const fleet = play('abcde', options)
+      t.equal(fleet.history.revisions[1]?.verdict, 'good')
+      t.match(fleet.versions(), /^2 2 2 /)
+    })
+    t.test(`without other boxes, the revision fails if ${title}`, async (t) => {
+      const failure = isHanging ? /not ready within 5m0s/ : /non-zero exit|health/
+      t.match(play('de', options).history.revisions[1], { verdict: /^failed$/, failure })
+    })
+  }
