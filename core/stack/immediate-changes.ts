@@ -166,14 +166,21 @@ function siteValueChangeOf(view: View, { id, labels }: RevisionFile): string | u
 }
 
 function serviceChangeOf(
-  { before, wanted: { spec } }: ServiceStep,
+  { before, wanted: { spec }, isForced, hasNewImage }: ServiceStep,
   mayAdd: boolean,
 ): string | undefined {
   const subject = `service ${spec.name}`
   if (before === undefined) return mayAdd && isGlobal(spec.mode) ? undefined : `${subject} is new`
   if (isStopped(before.stored)) return `${subject} is stopped, and would start`
-  if (!isGlobal(spec.mode)) return `${subject} changes, and is not global`
   const old = before.spec
+  if (!isGlobal(spec.mode)) {
+    // Update settings replace no task, and a newer client may add a default to unchanged files.
+    const isTuned =
+      !isSameService(old, spec) && isSameService(withoutUpdate(old), withoutUpdate(spec))
+    return isTuned && !isForced && !hasNewImage
+      ? undefined
+      : `${subject} changes, and is not global`
+  }
   const held = mayAdd ? [...descriptiveLabels, dependsOnLabel] : descriptiveLabels
   // A backup label on the container also applies to all nodes.
   const [had, has] = [effectiveLabels(old), effectiveLabels(spec)]
@@ -190,4 +197,8 @@ function serviceChangeOf(
   if (part !== undefined) return `the ${part} of ${subject} change`
   const isSameData = gainedData(spec, old).length + gainedData(old, spec).length === 0
   return isSameData ? undefined : `the volumes of ${subject} change`
+}
+
+function withoutUpdate({ update: _update, ...rest }: ServiceSpec): ServiceSpec {
+  return rest
 }

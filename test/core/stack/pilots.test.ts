@@ -133,6 +133,19 @@ t.test("the fleet's revision and secret outlast any number of pilots", async (t)
   t.equal(fleet.run(20).versions(), '1 1 1 1')
 })
 
+t.test(
+  'a pilot may change the update settings of a replicated service, and nothing else',
+  async (t) => {
+    const paced = (image: string) => ({ image, rest: { update: { delayNs: 5e9 } } })
+    const fleet = new Shops().settle({ ...shop(1), cloud: 'good:1' })
+    t.throws(() => fleet.deploy({ ...shop(2), cloud: paced('good:2') }, { only }), /is not global/)
+    fleet.takeStarts()
+    fleet.settle({ ...shop(2), cloud: paced('good:1') }, { only })
+    t.same(fleet.takeStarts(), ['a job 2', 'a web 2'])
+    t.equal(fleet.promote().run(40).history.good, 2)
+  },
+)
+
 t.test('a change that cannot be held is refused', async (t) => {
   const cloud = 'good:1'
   const fleet = new Shops()
