@@ -65,8 +65,7 @@ const kinds: readonly Kind[] = [
       state === 'held' &&
       wait?.type === 'window' &&
       (wait.opensAtMs === 0 || (wait.openedCount ?? 0) >= missedOpeningsMin),
-    describe: (stack, nodes) =>
-      `The latest release of ${stack} keeps missing the update window of ${nodes}`,
+    describe: (stack, nodes) => `Releases of ${stack} keep missing the update window of ${nodes}`,
     help: `Choose a longer label ${windowLabel}, for a time at which the node is online, or deploy with --now. To list the nodes, run:`,
   },
 ]

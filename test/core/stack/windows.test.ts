@@ -151,7 +151,7 @@ t.test(
       switchOn()
     }
     t.equal(fleet.run(120).versions(), '2 2 1')
-    t.match(fleet.problems(), [/keeps missing the update window of c/])
+    t.match(fleet.problems(), [/keep missing the update window of c/])
   },
 )
 
