@@ -58,6 +58,8 @@ export class Oracle {
   /** The last time at which each box could begin a release, and at which it started another version. */
   readonly #openAtMs = new Map<string, number>()
   readonly #changedAtMs = new Map<string, number>()
+  /** The windows that each box has been off for during the story, by the number of their quarter. */
+  readonly #missedWindows = new Map<string, Set<number>>()
   #soundSchema = 1
   #soundRunCount = 0
   /** A restored manager does not know which boxes have tried a version. */
@@ -118,6 +120,10 @@ export class Oracle {
       const isClosed = quarter !== undefined && Math.floor(nowMs / quarterMs) % 2 !== quarter
       if (!this.#world.isPaused(node) && (!isClosed || this.#isUrgent))
         this.#openAtMs.set(node, nowMs)
+      if (quarter !== undefined && !isClosed && !this.#world.isOn(node)) {
+        const missed = this.#missedWindows.get(node) ?? new Set()
+        this.#missedWindows.set(node, missed.add(Math.floor(nowMs / quarterMs)))
+      }
     }
     for (const run of runs.slice(this.#seenCount)) {
       this.#checkStart(run)
@@ -420,19 +426,15 @@ export class Oracle {
   #checkContainment(): void {
     const { plan, runs } = this.#world
     const forgotten = runs.slice(0, this.#restoredRunCount)
-    // By rule 7, a box that has since kept crashing with another version no longer shows that it has tried this one.
+    // By rule 7, a box that has since failed with another version may no longer show that it has tried this one.
     const isDisplaced = ({ version, node, atMs }: Run): boolean => {
-      const later = runs.filter(
-        (each) => each.node === node && each.version.part === version.part && each.atMs > atMs,
-      )
-      const before = later.slice(
-        0,
-        Math.max(
-          0,
-          later.findLastIndex((each) => each.version === version),
-        ),
-      )
-      return before.filter((each) => each.version !== version && isFlawed(each.version)).length >= 3
+      const lastMs = runs.findLast((each) => each.version === version)?.atMs ?? 0
+      return runs
+        .filter((each) => each.node === node && each.atMs > atMs && each.atMs < lastMs)
+        .some(
+          ({ version: other }) =>
+            other.part === version.part && other !== version && isFlawed(other),
+        )
     }
     const hit = runs
       .filter((run) => isFlawed(run.version) && !isDisplaced(run))
@@ -560,8 +562,12 @@ export class Oracle {
         )
         return world.plan.windows !== undefined && job !== undefined && isFlawed(job.version)
       })
+      // `status` reports a box that has missed two windows.
+      const isMissed = (text: string): boolean =>
+        (this.#missedWindows.get(/update window of (\S+)\.$/.exec(text)?.[1] ?? '')?.size ?? 0) >= 2
       const [alarm] = problems.filter(
         (text) =>
+          !isMissed(text) &&
           !behind.some((node) =>
             new RegExp(`on ${node} (has failed|is waiting for shop_migrate)`).test(text),
           ),

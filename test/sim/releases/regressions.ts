@@ -1619,4 +1619,16 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'cut', node: 'c', forS: 3 },
     ],
   },
+  'a box that has missed two windows of different releases is reported': {
+    isFleet: true,
+    parts: [{ key: 'migrate', kind: 'migration', needs: {} }],
+    nodes: ['b', 'c', 'd'],
+    odd: { z: 'absent' },
+    windows: { b: 1, d: 1, z: 1 },
+    steps: [
+      { do: 'release', keys: ['migrate'], flaw: 'hang' },
+      { do: 'calm' },
+      { do: 'release', keys: ['migrate'] },
+    ],
+  },
 }
