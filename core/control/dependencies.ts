@@ -43,7 +43,7 @@ import type { TaskSlot } from './slots.ts'
 import { slotsOf } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isHalted, isUnderWay } from './update-settings.ts'
-import { failureOf, isBlamed } from './version/failure.ts'
+import { failureOf, isBlamed, isEarlierFailure } from './version/failure.ts'
 import { fallbackOn, isDueOn, serviceOn } from './version/node-version.ts'
 import { type AwaitedSlot, currentSlotOn, isRefused, obstacleFinder } from './version/obstacle.ts'
 import { slotStateOf } from './version/slot-state.ts'
@@ -431,12 +431,12 @@ function progressOf(
     isDirty(service, task) && !isHalted(service.updateStatus)
   const failures = slotsOf(tasks).flatMap((slot) =>
     slot.active.length > 0
-      ? [slot.active.every(isRepaired) ? undefined : failureOf(slot, nowMs)?.type]
+      ? [slot.active.every(isRepaired) ? undefined : failureOf(slot, nowMs)]
       : [],
   )
-  if (failures.length > 0 && failures.every((type) => type === 'unhealthy'))
+  if (failures.length > 0 && failures.every((each) => each?.type === 'unhealthy'))
     return { isComing: false, isFailing: true, reason: 'which is unhealthy' }
-  if (failures.every((type) => type !== undefined)) {
+  if (failures.every((each) => each !== undefined)) {
     const [last] = tasks
       .filter(({ status }) => isEnded(status.state) && status.error !== undefined)
       .toSorted((a, b) => b.status.atMs - a.status.atMs)
@@ -445,7 +445,8 @@ function progressOf(
       last?.status.error === undefined ? '' : `${placeOf(pass.draft, last)}: ${last.status.error}`
     // A dependency that crashes because its own one is away says nothing against the waiting version.
     const isExcused = active.length > 0 && last !== undefined && !isBlamed(pass.draft, last, nowMs)
-    return { isComing: false, isFailing: !isExcused, reason: `${how}${why}` }
+    const isRetrying = failures.some((each) => isEarlierFailure(pass.draft, each))
+    return { isComing: false, isFailing: !isExcused && !isRetrying, reason: `${how}${why}` }
   }
   return until(Math.max(...active.map(activeUntilMs)))
 }

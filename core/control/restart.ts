@@ -20,6 +20,7 @@ import { formatRestartDelay } from '../object/task-failure.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
 import {
   decideRestart,
+  failuresMin,
   fixedDelayMs,
   isPeriodic,
   isResting,
@@ -128,17 +129,31 @@ export function endDelaysAround(draft: Draft, service: Service): void {
       for (const each of networksOf(user)) networks.add(each)
       for (const task of draft.tasksOfService(user.id)) {
         if (!isWanted(task) || !task.restarts?.failures) continue
-        // Only the backoff ends. The user's own delay separates any two runs.
-        const soonestMs = Math.max(draft.nowMs, task.createdAtMs + fixedDelayMs(task))
-        const due = task.startAtMs !== undefined && {
-          startAtMs: Math.min(task.startAtMs, soonestMs),
-        }
         // The last run of a periodic program stays failed until its next run.
         const failures = isPeriodic(task.spec.restart?.delayNs) ? task.restarts.failures : 0
-        draft.put<Task>({ ...task, ...due, restarts: { ...task.restarts, failures } })
+        draft.put<Task>({
+          ...withoutBackoff(task, draft.nowMs),
+          restarts: { ...task.restarts, failures },
+        })
       }
     }
   }
+}
+
+/** Lets the slots that keep failing with the service's newest spec try again now. Their count of failures stays. */
+export function endBackoffs(draft: Draft, service: Service): void {
+  for (const task of service.job ? [] : draft.tasksOfService(service.id)) {
+    const isLooping = isWanted(task) && (task.restarts?.failures ?? 0) >= failuresMin
+    if (isLooping && (task.startAtMs ?? 0) > draft.nowMs && !isDirty(service, task))
+      draft.put<Task>(withoutBackoff(task, draft.nowMs))
+  }
+}
+
+/** Only the backoff ends. The user's own delay separates any two runs. */
+function withoutBackoff(task: Task, nowMs: number): Task {
+  if (task.startAtMs === undefined) return task
+  const soonestMs = Math.max(nowMs, task.createdAtMs + fixedDelayMs(task))
+  return { ...task, startAtMs: Math.min(task.startAtMs, soonestMs) }
 }
 
 /**

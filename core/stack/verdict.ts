@@ -4,7 +4,7 @@
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import { attendanceOf, hasNodes, isAwaitingNodes } from '../control/absence.ts'
 import { isHalted, isUnderWay } from '../control/update-settings.ts'
-import { reasonOfFailure } from '../control/version/failure.ts'
+import { isEarlierFailure, reasonOfFailure } from '../control/version/failure.ts'
 import { blamedTaskOf, judgeVersion } from '../control/version/judge.ts'
 import type { SlotState } from '../control/version/slot-state.ts'
 import { isProof, slotStatesOf } from '../control/version/slot-state.ts'
@@ -36,7 +36,12 @@ export function judgeService(
   if (isHalted(updateStatus)) return updateFailure(service)
   if (isStopped(spec)) return { type: 'unproven' }
   if (spec.labels[scheduleLabel]) return { type: 'good' }
-  const states = slotStatesOf(view, service, nowMs)
+  const states = slotStatesOf(view, service, nowMs).map(
+    (state): SlotState =>
+      state.type === 'failed' && isEarlierFailure(view, state.failure)
+        ? { ...state, type: 'starting', failedTries: [] }
+        : state,
+  )
   const reasonOf = (task: Task): string =>
     `${spec.name}${placeOf(view, task)}: ${outsideDataFailure(service, task) ?? reasonOfFailure(task)}`
   // On a site, no ratio excuses a task that would lose its data. In a fleet, that is one box's report.

@@ -1,7 +1,7 @@
 // Describes the states of a service's slots for the commands that wait for them.
 
 import type { TaskId } from '../base/id.ts'
-import type { Failure } from '../control/version/failure.ts'
+import { type Failure, isEarlierFailure } from '../control/version/failure.ts'
 import type { Obstacle } from '../control/version/obstacle.ts'
 import type { SlotState } from '../control/version/slot-state.ts'
 import { isExcusedSlot, slotStatesOf } from '../control/version/slot-state.ts'
@@ -26,13 +26,15 @@ export function formatSlots(
 ): ReadonlyMap<TaskId, SlotJson> {
   return new Map(
     slotStatesOf(view, service, nowMs).map((state) => {
+      const isExcused =
+        state.type === 'failed'
+          ? !state.isBlamed || isEarlierFailure(view, state.failure)
+          : isExcusedSlot(state, nowMs)
       const json: SlotJson = {
         State: state.type,
         ...(state.type === 'failed' && { Failure: state.failure.type }),
         ...(state.type === 'blocked' && { Obstacle: state.obstacle.type }),
-        ...((state.type === 'failed' ? !state.isBlamed : isExcusedSlot(state, nowMs)) && {
-          IsExcused: true,
-        }),
+        ...(isExcused && { IsExcused: true }),
       }
       return [(state.tries.at(-1) ?? state.task).id, json]
     }),

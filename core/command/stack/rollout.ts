@@ -24,6 +24,8 @@ import { defined } from '../../base/defined.ts'
 import { CodedError } from '../../base/error.ts'
 import { limits } from '../../base/limits.ts'
 import { sanitizeText } from '../../base/text.ts'
+import { forgetMissingImages } from '../../control/fleet/downloads.ts'
+import { endBackoffs } from '../../control/restart.ts'
 import {
   afterSuccess,
   changeSource,
@@ -113,7 +115,13 @@ export function startRollout(
     ...defined({ replaced: past.current, inUse: revisionsInUse(draft, stack) }),
     ...(hasDrifted(scope, past, settings) && { hadDrifted: true }),
   }
-  return applyBatch(scope, { ...withCurrent(past, target), rollout }, 0)
+  const warnings = applyBatch(scope, { ...withCurrent(past, target), rollout }, 0)
+  // Earlier failures do not count (`isEarlierFailure`), so the verdict needs new attempts.
+  for (const service of servicesOfStack(draft, stack)) {
+    endBackoffs(draft, service)
+    forgetMissingImages(draft, service)
+  }
+  return warnings
 }
 
 /** Continues the stack's rollout. If nothing has happened, it writes nothing. */

@@ -125,6 +125,12 @@ export function fetchImage(pass: ControlPass, node: Node, { target, task }: Down
   })
 }
 
+/** Deletes the downloads that have found no image, so that the boxes look again before the release fails. */
+export function forgetMissingImages(draft: Draft, target: Service): void {
+  for (const task of downloadTasksOf(draft, target.id))
+    if (isMissing({ target, task })) draft.remove('task', task.id)
+}
+
 /** Deletes the service's downloads, except those that are still needed. They reserve nothing, so nothing waits for their end. */
 export function dropDownloads(draft: Draft, id: ServiceId, kept?: ReadonlySet<TaskId>): void {
   for (const task of downloadTasksOf(draft, id))

@@ -2,6 +2,7 @@
 
 import { minuteMs } from '../../base/time.ts'
 import { knownDependencies } from '../../object/dependency.ts'
+import { namespaceLabel } from '../../object/name-scope.ts'
 import { isGlobal, type Service } from '../../object/service.ts'
 import { hasUnknownEnd, isEnded, isExcused, isWanted, type Task } from '../../object/task.ts'
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
@@ -13,6 +14,7 @@ import {
   wasStable,
 } from '../../schedule/restart-policy.ts'
 import { isUnhealthy } from '../../spec/lifecycle-labels.ts'
+import { historyOf } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
 import { hasCompleted, hasEverStarted, isActive, type TaskSlot } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
@@ -56,6 +58,17 @@ export function failureOf({ tasks, active }: TaskSlot, nowMs: number): Failure |
       return { type: 'looping', task: ended }
   }
   return isUnhealthy(task) ? { type: 'unhealthy', task } : undefined
+}
+
+/**
+ * Reports whether the failure precedes the stack's latest deployment, and the slot will try again. It then says
+ * nothing about that deployment, because the operator may have removed the cause.
+ */
+export function isEarlierFailure(view: View, { type, task }: Failure): boolean {
+  if ((type !== 'looping' && type !== 'rejected') || !isEnded(task.status.state)) return false
+  if (view.get('service', task.serviceId)?.fallbacks?.[task.nodeId ?? '']) return false
+  const history = historyOf(view, task.serviceLabels[namespaceLabel] ?? '')
+  return task.version < (history?.rollout.sinceIndex ?? 0)
 }
 
 /** Reports whether the task has ended through its own program or image. A server fails by exiting at all. */
