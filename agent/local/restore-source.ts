@@ -3,7 +3,7 @@
 // always a local directory, even if the target names a node.
 
 import { buffer } from 'node:stream/consumers'
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import { formatUtc } from '../../core/base/time.ts'
 import { describeTarget, parseTarget } from '../../core/object/volume/backup-target.ts'
 import { stateRepository } from '../../core/object/volume/state-backup.ts'
@@ -63,10 +63,21 @@ async function openBackups({
     },
     signal: new AbortController().signal,
   })
-  const [catalog] = await repositories.list()
+  const { type, node, path: directory } = target.location
+  // The usual remedies would mislead a user who runs the command on another machine than the backups.
+  const elsewhere =
+    type === 'directory' && node !== undefined
+      ? new CodedError(
+          'not-found',
+          `${directory} on this machine contains no backup of the cluster state. The backups are stored on ${node}, and this command reads only local directories: run it on ${node}, or copy the directory here`,
+        )
+      : undefined
+  const [catalog] = await repositories.list().catch((error: unknown) => {
+    throw (hasCode(error, 'failed-precondition') && elsewhere) || error
+  })
   if (catalog.snapshots.length + catalog.damagedIds.length > 0) return { repositories, catalog }
   const text = `${describeTarget(target)} contains no backup of the cluster state: check RESTIC_REPOSITORY in ${path}`
-  throw new CodedError('not-found', text)
+  throw elsewhere ?? new CodedError('not-found', text)
 }
 
 function describeSnapshot({ id, timeMs }: Snapshot): string {

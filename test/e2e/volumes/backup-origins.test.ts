@@ -172,6 +172,15 @@ t.test(
   },
 )
 
+t.test('a check of a directory on another node names that node', async (t) => {
+  const file = `${lab.directory}/elsewhere.env`
+  fs.writeFileSync(file, `RESTIC_REPOSITORY=${target}-2\nRESTIC_PASSWORD=pw\nSKEP_NODE=nas`)
+  const expected = { code: 1, stderr: /run it on nas/ }
+  t.match(await a.cli('restore', '--verify', '--target', file), expected, 'without the directory')
+  fs.mkdirSync(`${target}-2`)
+  t.match(await a.cli('restore', '--verify', '--target', file), expected, 'with an empty one')
+})
+
 t.test('two sites keep their own backups of the cluster state', async (t) => {
   for (const site of [a, b, b]) await site.mustCli('backup', '--schedule', '@yearly', '--keep', '1')
   const origins = (await a.mustCli('restore', '--target', secret, '--list')).match(/\w{6}-\w{6}/g)
