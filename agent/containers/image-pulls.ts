@@ -321,7 +321,7 @@ function explainNoCopy(
   if (isOnEachNode(serviceLabels)) return 'no reachable manager has the image'
   return imageId !== undefined || spec.container.image.includes('@')
     ? 'no reachable node has the image'
-    : "no manager has the image, and a worker's image cannot be verified without a digest"
+    : `no manager has the image, and a worker's image cannot be verified without a digest: check its name, or run "agent image load" on a manager`
 }
 
 /**

@@ -4,6 +4,7 @@
 import { supports } from '../object/agent-capability.ts'
 import { shownStateOf } from '../object/agent-restart.ts'
 import { matchPlatforms, parseArchitecture } from '../object/architecture.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { isAvailable, listNodes, type Node, nodeName, type Platform } from '../object/node.ts'
 import { isHostMode, portKey, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -309,11 +310,19 @@ function explainShortage(out: readonly NodeUsage[], task: Task): string {
   }
   const byCpus = mostOf(withMemory, ({ nanoCpusFree }) => nanoCpusFree)
   if (byCpus !== undefined) {
-    return `it reserves ${nanoCpus / 1e9} CPU${nanoCpus === 1e9 ? '' : 's'}, but ${nodeName(byCpus.node)} has only ${Math.max(0, byCpus.nanoCpusFree) / 1e9} available. Reduce --reserve-cpu or add a node`
+    return `it reserves ${nanoCpus / 1e9} CPU${nanoCpus === 1e9 ? '' : 's'}, but ${nodeName(byCpus.node)} has only ${Math.max(0, byCpus.nanoCpusFree) / 1e9} available. ${shortageAdvice(task, 'cpu')}`
   }
   const byMemory = mostOf(out, ({ memoryBytesFree }) => memoryBytesFree)
   if (byMemory === undefined) return ''
-  return `it reserves ${formatMemory(memoryBytes, Math.ceil)} of memory, but ${nodeName(byMemory.node)} has only ${formatMemory(byMemory.memoryBytesFree, Math.floor)} available. Reduce --reserve-memory or add a node`
+  return `it reserves ${formatMemory(memoryBytes, Math.ceil)} of memory, but ${nodeName(byMemory.node)} has only ${formatMemory(byMemory.memoryBytesFree, Math.floor)} available. ${shortageAdvice(task, 'memory')}`
+}
+
+/** Another node does not help the task of a global service. */
+function shortageAdvice({ serviceLabels, slot }: Task, resource: 'cpu' | 'memory'): string {
+  const setting = serviceLabels[namespaceLabel]
+    ? 'the reservation in the Compose file'
+    : `--reserve-${resource}`
+  return `Reduce ${setting}${slot > 0 ? ' or add a node' : ''}`
 }
 
 /**

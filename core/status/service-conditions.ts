@@ -408,6 +408,8 @@ function tasksWait(
     serviceId: service.id,
   } as const
   const isPending = task.status.state === 'pending'
+  const isServed = waiting.every(({ active }) => active.some(isUp))
+  const isUpdate = waiting.every(({ active }) => active.some((each) => isDirty(service, each)))
   // The task of a lost node does not stop automatically.
   const holder =
     reason?.type === 'stop'
@@ -436,10 +438,11 @@ function tasksWait(
       ...(choices.length > 1 && {
         lines: [`${name} ${formatWait(cause)}`, ...splitChoices(formatChoices(choices)), ...ages],
       }),
+      ...(isPending && isServed && isUpdate && { help: 'The old version keeps running.' }),
       ...missingVolumeHelp(view, task, nowMs),
       sinceMs,
       ...(isExpected ? { expectedUntilMs: sinceMs + minuteMs } : {}),
-      isUrgent: waiting.some(({ active }) => !active.some(isUp)),
+      isUrgent: !isServed,
       follows: others(view, head, {
         service,
         tasks: tasks.filter((each) => each !== task),

@@ -139,6 +139,15 @@ t.test('each filter excludes nodes and explains why', async (t) => {
       want: 'no suitable node (insufficient resources on 1 node): it reserves 9 GiB of memory, but a has only 8 GiB available. Reduce --reserve-memory or add a node',
     },
     {
+      name: 'too little memory for a service of a stack',
+      node: node('a'),
+      task: {
+        serviceLabels: { 'com.docker.stack.namespace': 'shop' },
+        spec: { resources: { reservations: { memoryBytes: 9 * gib } } },
+      },
+      want: 'no suitable node (insufficient resources on 1 node): it reserves 9 GiB of memory, but a has only 8 GiB available. Reduce the reservation in the Compose file or add a node',
+    },
+    {
       name: 'too few CPUs',
       node: node('a'),
       task: { spec: { resources: { reservations: { memoryBytes: gib, nanoCpus: 4e9 } } } },
