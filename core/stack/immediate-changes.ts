@@ -104,7 +104,8 @@ export function outdatedSiteValues(
 /** Describes a change that a fleet's boxes get before their admission. */
 function immediateChangeOf(view: View, step: PlanStep): string | undefined {
   if (step.type === 'file') return sharedFileChangeOf(view, step.file)
-  if (step.type !== 'service' || step.before === undefined) return pilotChangeOf(view, step, true)
+  if (step.type !== 'service' || step.before === undefined || !isGlobal(step.wanted.spec.mode))
+    return pilotChangeOf(view, step, true)
   // A box keeps everything that shapes its containers, which a released leader cannot do for a pilot.
   const [old, { spec }] = [step.before.spec, step.wanted]
   const labels = withHostAccessOf(old.labels, spec.labels)

@@ -68,12 +68,13 @@ export function withinPilot<Plan extends StackPlan>(
   if (only.length === 0) return plan
   const warnings = [...plan.warnings]
   const steps = plan.steps.map((step): PlanStep => {
-    if (step.type !== 'service' || step.action !== 'repeat') return step
+    if (step.type !== 'service') return step
     const { restartCauses, ...plain } = step
     const isUnheldRestart = restartCauses !== undefined && !isGlobal(step.wanted.spec.mode)
-    if (!isUnheldRestart && hasPilotNode(view, step, only)) return step
+    const isRepeat = step.action === 'repeat'
+    if (!isUnheldRestart && (!isRepeat || hasPilotNode(view, step, only))) return step
     if (restartCauses !== undefined) warnings.push(skippedRestartText(step, 'pilot'))
-    return { ...plain, action: 'keep', isForced: false }
+    return { ...plain, action: isRepeat ? 'keep' : step.action, isForced: false }
   })
   return { ...plan, steps, warnings }
 }

@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import { isPromoted } from '../../../core/command/stack/pilot.ts'
+import { restartAfterLabel } from '../../../core/object/dependency.ts'
 import { withoutStop, withStop } from '../../../core/spec/stopped.ts'
 import { requireHistory } from '../../../core/stack/proposal.ts'
 import { everywhere, release } from './support/fleet.ts'
@@ -136,13 +137,23 @@ t.test("the fleet's revision and secret outlast any number of pilots", async (t)
 t.test(
   'a pilot may change the update settings of a replicated service, and nothing else',
   async (t) => {
-    const paced = (image: string) => ({ image, rest: { update: { delayNs: 5e9 } } })
-    const fleet = new Shops().settle({ ...shop(1), cloud: 'good:1' })
+    const labels = { 'skep.depends-on': 'shop_web:started', [restartAfterLabel]: 'shop_web' }
+    const paced = (image: string) => ({ image, labels, rest: { update: { delayNs: 5e9 } } })
+    const fleet = new Shops().settle({ ...shop(1), cloud: { image: 'good:1', labels } })
     t.throws(() => fleet.deploy({ ...shop(2), cloud: paced('good:2') }, { only }), /is not global/)
     fleet.takeStarts()
     fleet.settle({ ...shop(2), cloud: paced('good:1') }, { only })
     t.same(fleet.takeStarts(), ['a job 2', 'a web 2'])
     t.equal(fleet.promote().run(40).history.good, 2)
+  },
+)
+
+t.test(
+  'new update settings do not hide that a replicated service changes immediately',
+  async (t) => {
+    const cloud = { image: 'good:2', rest: { update: { delayNs: 5e9 } } }
+    const fleet = new Shops().settle({ ...shop(1), cloud: 'good:1' }).set('b', 'pause')
+    t.match(fleet.deploy({ ...shop(2), cloud }).join(), /do not wait .* shop_cloud changes/)
   },
 )
 
