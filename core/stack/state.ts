@@ -10,7 +10,6 @@ import { visiblePools } from '../object/lan.ts'
 import type { Annotations } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { IpamConfig, NetworkSpec } from '../object/network.ts'
-import { isOnEachNode } from '../object/node-scope.ts'
 import { isOneOff } from '../object/one-off.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { belongsTo } from '../object/stack.ts'
@@ -129,7 +128,7 @@ function writtenOnce(view: View, spec: ServiceSpec): ServiceSpec {
 }
 
 function endingOf(view: View, { id, spec }: Service): RunningService['ending'] {
-  const isPerNode = spec.mode.type === 'global' && isOnEachNode(spec.labels)
+  const isPerNode = spec.mode.type === 'global'
   const all = spec.mode.type === 'replicated' || isPerNode ? view.tasksOfService(id) : []
   // A node that is absent, drained or no longer matches says nothing about the program.
   const tasks = isPerNode

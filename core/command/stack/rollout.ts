@@ -33,7 +33,7 @@ import {
   isOf,
   withChanged,
 } from '../../control/source-deployment.ts'
-import { reasonOfFailure } from '../../control/version/failure.ts'
+import { isEarlierFailure, reasonOfFailure } from '../../control/version/failure.ts'
 import { blamedTaskOf } from '../../control/version/judge.ts'
 import { revisionsInUse } from '../../control/version/node-revisions.ts'
 import { abandonPilot } from '../../control/version/pilot.ts'
@@ -187,8 +187,8 @@ export function closeRollout(draft: Draft, stack: string): Past {
 /**
  * Describes a failed task of a service that is still awaited. A rollout that is being replaced has no time
  * left for restarts, so one task decides, and a later `stack rollback` skips the revision. A task that is
- * older than the rollout, or that has failed through no fault of its own, says nothing about the revision.
- * Neither does one node of a fleet, if the version works on another.
+ * older than the rollout counts only if its slot is still failing. A task that has failed through no fault of its
+ * own says nothing about the revision. Neither does one node of a fleet, if the version works on another.
  */
 function taskFailure(draft: Draft, { awaited, sinceIndex }: Rollout): string | undefined {
   const [failed] = Object.keys(awaited)
@@ -199,9 +199,12 @@ function taskFailure(draft: Draft, { awaited, sinceIndex }: Rollout): string | u
         isOnEachNode(service.spec.labels) && states.some(({ hasProved }) => hasProved)
       return worksElsewhere
         ? []
-        : states.flatMap((state) => [...state.failedTries, blamedTaskOf(state) ?? []].flat())
+        : states.flatMap((state) => {
+            const tasks = [...state.failedTries, blamedTaskOf(state) ?? []].flat()
+            const isUnrepaired = state.type === 'failed' && isEarlierFailure(draft, state.failure)
+            return tasks.filter(({ specVersion }) => isUnrepaired || specVersion >= sinceIndex)
+          })
     })
-    .filter(({ specVersion }) => specVersion >= sinceIndex)
   return failed && `${failed.serviceName}: ${reasonOfFailure(failed)}`
 }
 

@@ -8,7 +8,9 @@ import { hasUnknownEnd, isEnded, isExcused, isWanted, type Task } from '../../ob
 import { withoutTaskPrefix } from '../../object/task-failure.ts'
 import {
   decideRestart,
+  delayMsMax,
   failuresMin,
+  fixedDelayMs,
   isResting,
   stableMs,
   wasStable,
@@ -61,11 +63,13 @@ export function failureOf({ tasks, active }: TaskSlot, nowMs: number): Failure |
 }
 
 /**
- * Reports whether the failure precedes the stack's latest deployment, and the slot will try again. It then says
- * nothing about that deployment, because the operator may have removed the cause.
+ * Reports whether the failure precedes the stack's latest deployment, and the slot will soon try again. It then
+ * says nothing about that deployment, because the operator may have removed the cause.
  */
 export function isEarlierFailure(view: View, { type, task }: Failure): boolean {
   if ((type !== 'looping' && type !== 'rejected') || !isEnded(task.status.state)) return false
+  const { isAllowed } = decideRestart(task, task.status.atMs)
+  if (type === 'looping' && (!isAllowed || fixedDelayMs(task) >= delayMsMax)) return false
   if (view.get('service', task.serviceId)?.fallbacks?.[task.nodeId ?? '']) return false
   const history = historyOf(view, task.serviceLabels[namespaceLabel] ?? '')
   return task.version < (history?.rollout.sinceIndex ?? 0)

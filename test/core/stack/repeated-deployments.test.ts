@@ -59,3 +59,45 @@ for (const { kind, entryOf, cause, fault, history, keys } of cases) {
     t.equal(site.run(90).history.revisions.at(-1)?.verdict, 'failed')
   })
 }
+
+/** Returns a site on which version 2 of a service with this restart policy has been failing. */
+function failing(entryOf: (image: string) => Entry, restart: object, fault: string, seconds = 100) {
+  const files = (version: number) => {
+    const entry = entryOf(`good:0_${version}`)
+    return { web: { ...entry, task: { ...entry.task, restart } } }
+  }
+  const site = new Shops('ab').settle(files(1))
+  for (const node of ['n1', 'a', 'b']) site.fail(`${node} web 2`, fault)
+  site.deploy(files(2))
+  return { site: site.run(seconds), repeat: () => site.deploy(files(2), guarded) }
+}
+
+for (const [name, restart, fault, seconds] of [
+  ['has used up its attempts', { condition: 'any', maxAttempts: 3 }, 'done:1000', 100],
+  ['has a long restart delay', { condition: 'any', delayNs: 600e9 }, 'crash:8000', 1_260],
+] as const)
+  t.test(`the earlier failure of a replica that ${name} still counts`, async (t) => {
+    const { site, repeat } = failing((image) => ({ image }), restart, fault, seconds)
+    repeat()
+    t.equal(site.run(30).history.current, 1)
+  })
+
+for (const [kind, entryOf] of Object.entries(kinds))
+  t.test(`a deployment of ${kind} tries again after the last attempt`, async (t) => {
+    const { site, repeat } = failing(
+      entryOf,
+      { condition: 'on-failure', maxAttempts: 3 },
+      'crash:1000',
+    )
+    site.faults.clear()
+    repeat()
+    t.equal(site.run(90).history.good, 2)
+  })
+
+t.test('a repetition that is replaced before its next crash stays failed', async (t) => {
+  const site = new Shops('a')
+  for (const node of ['n1', 'a']) site.fail(`${node} web 1`, 'crash:8000')
+  site.settle({ web: 'good:0_1' }).run(70).deploy({ web: 'good:0_1' })
+  site.run(3).settle({ web: 'good:0_2' })
+  t.equal(site.history.revisions[0]?.verdict, 'failed')
+})
