@@ -133,8 +133,10 @@ function wasAway(
     const { state, atMs, runningSinceMs = Infinity } = task.status
     // A node reports a power cut only when it returns, so the task may have ended at any time before.
     if (hasUnknownEnd(task.status)) return false
-    // A task that crashed before the end of its trial may have served for only a moment.
-    if (isChecked && task.hasPassedTrial === false && hasCrashed(task)) return false
+    // A task that crashed before the end of its trial may have served for only a moment. The same holds for a
+    // restarted task that was stopped before its version had passed any trial.
+    const isRetry = isEnded(state) && Boolean(task.restarts?.count) && !task.restarts?.hasProved
+    if (isChecked && task.hasPassedTrial === false && (hasCrashed(task) || isRetry)) return false
     const upMs = state === 'running' && isChecked ? trialStartMs(task) : runningSinceMs
     // A program that keeps crashing also runs now and then.
     const sinceMs = upMs + ((task.restarts?.failures ?? 0) > 1 ? stableMs : 0)

@@ -1631,4 +1631,18 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['migrate'] },
     ],
   },
+  'a dependency that is replaced before it is healthy still excuses a crash of its client': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, healthyAfterS: 40 },
+      { key: 'web', kind: 'server', needs: { db: 'healthy' }, isFragile: true },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['db', 'web'], flaw: 'brief', thenS: 4 },
+      { do: 'calm' },
+      { do: 'release', keys: ['db'] },
+    ],
+  },
 }

@@ -163,6 +163,25 @@ t.test('a dependency excuses a crash if it was away during that run', async (t) 
       [db, ran(db, [999, 20], { ...healthy, state: 'shutdown' }), waiting(db)],
       false,
     ],
+    ...[false, true].map((hasProved) => [
+      `a later stop of a restarted task whose version has ${hasProved ? 'a' : 'no'} proof`,
+      [
+        db,
+        ran(
+          db,
+          [999, 20],
+          { ...healthy, state: 'shutdown' },
+          { restarts: { count: 1, failures: 0, hasProved } },
+        ),
+        waiting(db),
+      ],
+      !hasProved,
+    ]),
+    [
+      'a restarted task in its trial',
+      [db, running(db, 999, { restarts: { count: 1, failures: 0 } }, healthy)],
+      false,
+    ],
     ['a later crash in its trial', [db, ran(db, [999, 20], healthy), waiting(db)], true],
     [
       'a check that has passed before',
