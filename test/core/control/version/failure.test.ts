@@ -7,6 +7,7 @@ import {
   hasCrashed,
   hasUnprovedTry,
   isBlamed,
+  isEarlierFailure,
   reasonOfFailure,
 } from '../../../../core/control/version/failure.ts'
 import { nowMs, service, viewOf } from '../../status/objects.ts'
@@ -263,3 +264,25 @@ t.test('a version has been tried where it has started without a proof', async (t
   ])
     t.equal(hasUnprovedTry(of, [task]), isTried, what)
 })
+
+t.test(
+  'a failure before the latest deployment is earlier only if a new attempt follows soon',
+  async (t) => {
+    const history = { kind: 'stack', id: 'shop/history', history: { rollout: { sinceIndex: 5 } } }
+    const inStack = (of) => withSpec(of, { labels: { 'com.docker.stack.namespace': 'shop' } })
+    const crash = (of, version = 4) => ran(inStack(of), [9, 8], {}, { version })
+    const fallen = { ...web, fallbacks: { a: {} } }
+    for (const [what, type, task, isEarlier, stored = web] of [
+      ['a series of crashes', 'looping', crash(web), true],
+      ['a try beside the old version', 'rejected', crash(once), true],
+      ['a later crash', 'looping', crash(web, 5), false],
+      ['a service without a stack', 'looping', ran(web, [9, 8], {}, { version: 4 }), false],
+      ['a successor without a history', 'looping', waiting(inStack(web), { version: 4 }), false],
+      ['data outside the volumes', 'data', crash(web), false],
+      ['no further attempt', 'looping', crash(once), false],
+      ['a long restart delay', 'looping', crash(nightly), false],
+      ['a fallback', 'rejected', crash(web), false, fallen],
+    ])
+      t.equal(isEarlierFailure(viewOf([history, stored]), { type, task }), isEarlier, what)
+  },
+)

@@ -18,6 +18,7 @@ import {
   waiting,
   web,
   withSpec,
+  withTaskSpec,
 } from './slots.ts'
 
 /** Each letter stands for one slot, which has its own node. */
@@ -237,4 +238,17 @@ t.test('only the loss of a box that could try the version defers a verdict', asy
 
 t.test('a service that holds no box is judged by its slots alone', async (t) => {
   t.equal(judge(fleet, '', [box('away', downFor(9))]).type, 'open')
+})
+
+t.test('a box that was failing stays excused while its fallback runs', async (t) => {
+  const old = oldOf(fleet)
+  const [good, failed] = [ran(old, [20, 9], {}, failures(3)), ran(fleet, [9, 8])]
+  const restored = running({ ...old, specVersion: 3 }, 7)
+  const fallbacks = { a: { goodTaskId: good.id, failedTaskId: failed.id, sinceIndex: 3 } }
+  const [subject, objects] = [{ ...fleet, fallbacks }, [box('a'), good, failed, restored]]
+  t.equal(judge(subject, 'FP', objects).type, 'good')
+  t.equal(judge(subject, '', objects).type, 'failed', 'unless no other box can try the version')
+  const next = { ...withTaskSpec(subject, { forceUpdate: 8 }), specVersion: 4 }
+  const [state] = slotStatesOf(viewOf([cluster(), next, ...objects]), next, nowMs)
+  t.equal(state?.wasFailing, false, 'the fallback is the predecessor of the next version')
 })
