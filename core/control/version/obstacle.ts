@@ -70,7 +70,8 @@ function obstacleOnNode(view: View, task: Task): Obstacle | undefined {
   if (state === 'preparing' && parseTaskWait(error) === undefined) return { type: 'download' }
   if (isWaitingVersion(task)) return { type: 'dependency', awaited: localDependencies(view, task) }
   const wait = state === 'running' || task.hold !== undefined ? undefined : parseTaskWait(error)
-  if (wait === undefined || wait.type === 'local') return undefined
+  // A node orders its own starts by their dependencies, and that wait has a limit.
+  if (wait === undefined || wait.type === 'local' || wait.type === 'dependency') return undefined
   return wait.type === 'stop'
     ? { type: 'room', awaited: [], untilMs: Infinity }
     : { type: 'unprepared' }

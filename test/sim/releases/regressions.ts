@@ -1645,4 +1645,19 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['db'] },
     ],
   },
+  'a migration keeps its place in the wave when its dependency has just started': {
+    isFleet: true,
+    parts: [
+      { key: 'db', kind: 'server', needs: {} },
+      { key: 'migrate', kind: 'migration', needs: { db: 'started' } },
+      { key: 'web', kind: 'server', needs: {} },
+    ],
+    nodes: ['b', 'c', 'd'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['db', 'migrate'], flaw: 'crash', thenS: 1 },
+      { do: 'calm' },
+      { do: 'release', keys: ['migrate', 'web'], flaw: 'crash' },
+    ],
+  },
 }

@@ -538,6 +538,12 @@ check('a circumstance blocks a slot, and excuses only the node of a global servi
     'starting',
   ],
   [
+    'the order in which the node starts its tasks',
+    everywhere,
+    [waiting(everywhere, { desiredState: 'running' }, { error: 'waits for db to be healthy' })],
+    'starting',
+  ],
+  [
     'an outdated reason',
     everywhere,
     [running(everywhere, 1, {}, { error: 'waits for db to be healthy' })],
