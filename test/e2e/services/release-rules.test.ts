@@ -68,6 +68,24 @@ for (const [node, runtime] of runtimes) {
     t.same(site.starts, [`${node} v1`, `${node} v1`, `${node} v2`])
   })
 
+  t.test(`rule 7: a deployment succeeds once its image is supplied on ${runtime}`, async (t) => {
+    const site = new Project(cluster, `supply-${node}`)
+    const healthcheck = { test: ['CMD', 'true'], interval: '1s' }
+    const late = { image: `localhost/late-${node}:1`, deploy: on(node) }
+    const services = {
+      db: site.program('db', serve, { ...late, healthcheck }),
+      web: site.program('web', serve, {
+        ...late,
+        depends_on: { db: { condition: 'service_healthy' } },
+      }),
+    }
+    t.equal((await site.deploy({ services }, '--wait')).code, 1)
+    await site.awaitOutput('history', /^1 +failed/m)
+    await cluster.must(0, 'image', 'tag', 'localhost/app:1', late.image)
+    await site.mustDeploy({ services })
+    t.same(site.starts, [`${node} db`, `${node} web`])
+  })
+
   t.test(`rule 8: a task waits for room that another service frees on ${runtime}`, async (t) => {
     const site = new Project(cluster, `room-${node}`)
     const format = '{{.Description.Resources.MemoryBytes}}'
