@@ -252,3 +252,11 @@ t.test('a box that was failing stays excused while its fallback runs', async (t)
   const [state] = slotStatesOf(viewOf([cluster(), next, ...objects]), next, nowMs)
   t.equal(state?.wasFailing, false, 'the fallback is the predecessor of the next version')
 })
+
+t.test(
+  'a box that was failing is no evidence until the new version has crashed there',
+  async (t) => {
+    const looping = ran(oldOf(fleet), [20, 9], {}, failures(3))
+    t.equal(judge(fleet, '', [box('a'), looping, waiting(fleet, failures(3))]).type, 'open')
+  },
+)

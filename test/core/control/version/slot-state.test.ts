@@ -981,3 +981,9 @@ t.test('on a box, two services that need the room of each other are both unfit',
   ]
   for (const each of services) t.equal(describe(stateOf(each, objects)), 'blocked unfit excused')
 })
+
+t.test('without a fallback, the last task of another version is the predecessor', async (t) => {
+  const restored = { ...oldFleet, specVersion: 3 }
+  const tasks = [ran(fleet, [40, 30]), ran(restored, [20, 9], {}, failures(3))]
+  t.equal(stateOf(fleet, tasks).wasFailing, true)
+})
