@@ -67,12 +67,16 @@ export function failureOf({ tasks, active }: TaskSlot, nowMs: number): Failure |
  * says nothing about that deployment, because the operator may have removed the cause.
  */
 export function isEarlierFailure(view: View, { type, task }: Failure): boolean {
-  if ((type !== 'looping' && type !== 'rejected') || !isEnded(task.status.state)) return false
+  if (type !== 'looping' && type !== 'rejected') return false
   const { isAllowed } = decideRestart(task, task.status.atMs)
   if (type === 'looping' && (!isAllowed || fixedDelayMs(task) >= delayMsMax)) return false
   if (view.get('service', task.serviceId)?.fallbacks?.[task.nodeId ?? '']) return false
-  const history = historyOf(view, task.serviceLabels[namespaceLabel] ?? '')
-  return task.version < (history?.rollout.sinceIndex ?? 0)
+  const rollout = historyOf(view, task.serviceLabels[namespaceLabel] ?? '')?.rollout
+  if (rollout === undefined) return false
+  // Without a task history, the creation of the successor dates the failure.
+  return isEnded(task.status.state)
+    ? task.version < rollout.sinceIndex
+    : task.createdAtMs < rollout.sinceMs
 }
 
 /** Reports whether the task has ended through its own program or image. A server fails by exiting at all. */

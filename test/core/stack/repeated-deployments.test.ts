@@ -101,3 +101,20 @@ t.test('a repetition that is replaced before its next crash stays failed', async
   site.run(3).settle({ web: 'good:0_2' })
   t.equal(site.history.revisions[0]?.verdict, 'failed')
 })
+
+for (const isRepaired of [true, false])
+  t.test(
+    `without a task history, a repetition ${isRepaired ? 'succeeds after' : 'fails without'} a repair`,
+    async (t) => {
+      const { site, repeat } = failing(
+        (image) => ({ image }),
+        { condition: 'any' },
+        'crash:1000',
+        0,
+      )
+      site.keepTasks(0).run(100)
+      if (isRepaired) site.faults.clear()
+      repeat()
+      t.equal(site.run(60).history.current, isRepaired ? 2 : 1)
+    },
+  )

@@ -268,7 +268,11 @@ t.test('a version has been tried where it has started without a proof', async (t
 t.test(
   'a failure before the latest deployment is earlier only if a new attempt follows soon',
   async (t) => {
-    const history = { kind: 'stack', id: 'shop/history', history: { rollout: { sinceIndex: 5 } } }
+    const history = {
+      kind: 'stack',
+      id: 'shop/history',
+      history: { rollout: { sinceIndex: 5, sinceMs: ago(5) } },
+    }
     const inStack = (of) => withSpec(of, { labels: { 'com.docker.stack.namespace': 'shop' } })
     const crash = (of, version = 4) => ran(inStack(of), [9, 8], {}, { version })
     const fallen = { ...web, fallbacks: { a: {} } }
@@ -277,7 +281,18 @@ t.test(
       ['a try beside the old version', 'rejected', crash(once), true],
       ['a later crash', 'looping', crash(web, 5), false],
       ['a service without a stack', 'looping', ran(web, [9, 8], {}, { version: 4 }), false],
-      ['a successor without a history', 'looping', waiting(inStack(web), { version: 4 }), false],
+      [
+        'an old successor',
+        'looping',
+        waiting(inStack(web), { version: 6, createdAtMs: ago(6) }),
+        true,
+      ],
+      [
+        'a new successor',
+        'looping',
+        waiting(inStack(web), { version: 4, createdAtMs: ago(4) }),
+        false,
+      ],
       ['data outside the volumes', 'data', crash(web), false],
       ['no further attempt', 'looping', crash(once), false],
       ['a long restart delay', 'looping', crash(nightly), false],
