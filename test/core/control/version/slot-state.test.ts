@@ -532,7 +532,7 @@ check('a circumstance blocks a slot, and excuses only the node of a global servi
       waiting(
         everywhere,
         { hold: { next: 'ready', isAgain: true } },
-        { error: 'waits for db to be healthy' },
+        { error: 'waits for db to be healthy, which runs at 2027-01-01T03:00:00Z' },
       ),
     ],
     'starting',
@@ -546,7 +546,7 @@ check('a circumstance blocks a slot, and excuses only the node of a global servi
   [
     'an outdated reason',
     everywhere,
-    [running(everywhere, 1, {}, { error: 'waits for db to be healthy' })],
+    [running(everywhere, 1, {}, { error: 'waits for volume data: it is lost' })],
     'watching',
   ],
   ['a restart delay', web, [refused(web, { startAtMs: ago(-5) })], 'starting'],
