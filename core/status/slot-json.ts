@@ -14,7 +14,7 @@ export interface SlotJson {
   readonly Failure?: Failure['type']
   /** Present in the state `blocked`. */
   readonly Obstacle?: Obstacle['type']
-  /** Present if a circumstance is the cause, and the version is not to blame. */
+  /** Present if a circumstance is the cause, or if the failure precedes the stack's latest deployment. */
   readonly IsExcused?: true
 }
 

@@ -42,10 +42,10 @@ for (const historyLimit of [5, 500])
     },
   )
 
-const faults = { crashes: 'crash:1000', sickens: 'sick', hangs: 'well:99000000' }
+const faults = { crashes: 'crash:1000', 'turns unhealthy': 'sick', hangs: 'well:99000000' }
 const settings = {
   'the defaults': web,
-  'no pause': (version: number) => {
+  'failure_action: continue': (version: number) => {
     const entry = withUpdate(web(version).web, { failureAction: 'continue' })
     return { web: withLabels(entry, { 'skep.health': 'report' }) }
   },

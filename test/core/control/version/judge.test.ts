@@ -253,10 +253,7 @@ t.test('a box that was failing stays excused while its fallback runs', async (t)
   t.equal(state?.wasFailing, false, 'the fallback is the predecessor of the next version')
 })
 
-t.test(
-  'a box that was failing is no evidence until the new version has crashed there',
-  async (t) => {
-    const looping = ran(oldOf(fleet), [20, 9], {}, failures(3))
-    t.equal(judge(fleet, '', [box('a'), looping, waiting(fleet, failures(3))]).type, 'open')
-  },
-)
+t.test('the crashes of the old version on the only box do not fail the new version', async (t) => {
+  const looping = ran(oldOf(fleet), [20, 9], {}, failures(3))
+  t.equal(judge(fleet, '', [box('a'), looping, waiting(fleet, failures(3))]).type, 'open')
+})
