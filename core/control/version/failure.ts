@@ -20,6 +20,7 @@ import { historyOf } from '../../store/stack-history.ts'
 import type { View } from '../../store/view.ts'
 import { hasCompleted, hasEverStarted, isActive, type TaskSlot } from '../slots.ts'
 import { isDirty } from '../task-change.ts'
+import { fallbackOn } from './node-version.ts'
 import { hasPassedCheck, trialStartMs } from './trial.ts'
 
 /** The clocks of two nodes differ, and their reports take time. */
@@ -63,20 +64,21 @@ export function failureOf({ tasks, active }: TaskSlot, nowMs: number): Failure |
 }
 
 /**
- * Reports whether the failure precedes the stack's latest deployment, and the slot will soon try again. It then
- * says nothing about that deployment, because the operator may have removed the cause.
+ * Reports whether the failed attempt began before the stack's latest deployment, and the slot will soon try again.
+ * The failure then says nothing about that deployment, because the operator may have removed the cause.
  */
 export function isEarlierFailure(view: View, { type, task }: Failure): boolean {
   if (type !== 'looping' && type !== 'rejected') return false
   const { isAllowed } = decideRestart(task, task.status.atMs)
   if (type === 'looping' && (!isAllowed || fixedDelayMs(task) >= delayMsMax)) return false
-  if (view.get('service', task.serviceId)?.fallbacks?.[task.nodeId ?? '']) return false
+  const service = view.get('service', task.serviceId)
+  if (service && fallbackOn(view, service, task.nodeId)) return false
   const rollout = historyOf(view, task.serviceLabels[namespaceLabel] ?? '')?.rollout
   if (rollout === undefined) return false
+  const { state, runningSinceMs = Infinity } = task.status
   // Without a task history, the creation of the successor dates the failure.
-  return isEnded(task.status.state)
-    ? task.version < rollout.sinceIndex
-    : task.createdAtMs < rollout.sinceMs
+  if (!isEnded(state)) return task.createdAtMs < rollout.sinceMs
+  return task.version < rollout.sinceIndex || runningSinceMs < rollout.sinceMs
 }
 
 /** Reports whether the task has ended through its own program or image. A server fails by exiting at all. */

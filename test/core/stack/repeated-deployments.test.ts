@@ -94,6 +94,16 @@ for (const [kind, entryOf] of Object.entries(kinds))
     t.equal(site.run(90).history.good, 2)
   })
 
+for (const kind of ['replicas', 'global services'])
+  t.test(`${kind} ignore the crash of an attempt that began before the repair`, async (t) => {
+    const { site, repeat } = failing(kinds[kind], { condition: 'any' }, 'crash:12000')
+    for (const count = site.starts.length; site.starts.length === count; ) site.run(1)
+    site.faults.clear()
+    site.run(1)
+    repeat()
+    t.equal(site.run(150).history.good, 2)
+  })
+
 t.test('a repetition that is replaced before its next crash stays failed', async (t) => {
   const site = new Shops('a')
   for (const node of ['n1', 'a']) site.fail(`${node} web 1`, 'crash:8000')

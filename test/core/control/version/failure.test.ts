@@ -13,6 +13,7 @@ import {
 import { nowMs, service, viewOf } from '../../status/objects.ts'
 import {
   ago,
+  box,
   checked,
   everywhere,
   failures,
@@ -274,12 +275,21 @@ t.test(
       history: { rollout: { sinceIndex: 5, sinceMs: ago(5) } },
     }
     const inStack = (of) => withSpec(of, { labels: { 'com.docker.stack.namespace': 'shop' } })
-    const crash = (of, version = 4) => ran(inStack(of), [9, 8], {}, { version })
-    const fallen = { ...web, fallbacks: { a: {} } }
+    const crash = (of, version = 4, from = 9) => ran(inStack(of), [from, 2], {}, { version })
+    const [good, failed] = [ran(oldOf(web), [20, 9]), ran(web, [9, 8])]
+    const fallen = { ...web, fallbacks: { a: { goodTaskId: good.id, failedTaskId: failed.id } } }
     for (const [what, type, task, isEarlier, stored = web] of [
       ['a series of crashes', 'looping', crash(web), true],
       ['a try beside the old version', 'rejected', crash(once), true],
-      ['a later crash', 'looping', crash(web, 5), false],
+      ['a later attempt', 'looping', crash(web, 5, 5), false],
+      ['a later crash of an earlier attempt', 'looping', crash(web, 5), true],
+      ['an earlier report from a clock that is ahead', 'looping', crash(web, 4, 3), true],
+      [
+        'a later attempt that has never run',
+        'looping',
+        ran(inStack(web), [9, 2], { runningSinceMs: undefined }, { version: 5 }),
+        false,
+      ],
       ['a service without a stack', 'looping', ran(web, [9, 8], {}, { version: 4 }), false],
       [
         'an old successor',
@@ -298,6 +308,10 @@ t.test(
       ['a long restart delay', 'looping', crash(nightly), false],
       ['a fallback', 'rejected', crash(web), false, fallen],
     ])
-      t.equal(isEarlierFailure(viewOf([history, stored]), { type, task }), isEarlier, what)
+      t.equal(
+        isEarlierFailure(viewOf([history, stored, box('a'), good, failed]), { type, task }),
+        isEarlier,
+        what,
+      )
   },
 )
