@@ -1,4 +1,4 @@
-// Parses resource amounts from flags and Compose files, such as "512m" of memory or "0.5" CPUs.
+// Parses and formats the resource amounts of flags and Compose files, such as "512m" of memory or "0.5" CPUs.
 
 import { CodedError } from './error.ts'
 
@@ -24,6 +24,13 @@ export function parseMemoryBytes(text: string): number {
   if (power === undefined || !/^.(b|ib)?$/.test(suffix))
     throw invalid(`invalid suffix: '${suffix}'`)
   return Math.trunc(size * 1024 ** power)
+}
+
+/** Formats a size without rounding, in the largest unit that divides it: "64MiB", "1536MiB", "1000B". */
+export function formatMemoryBytes(bytes: number): string {
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
+  const power = units.findLastIndex((_unit, at) => bytes % 1024 ** at === 0)
+  return power > 0 && bytes > 0 ? `${bytes / 1024 ** power}${units[power]}` : `${bytes}B`
 }
 
 /**

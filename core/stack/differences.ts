@@ -2,6 +2,8 @@
 //
 //   TaskTemplate.ContainerSpec.Image: "shop/web:1.0" -> "shop/web:2.0"
 
+import { formatMemoryBytes } from '../base/quantity.ts'
+import { formatDuration } from '../base/time.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { withContainer } from '../spec/same-service.ts'
 import { serviceSpecJson } from '../spec/service-json.ts'
@@ -61,12 +63,22 @@ const defaultValues = new Set(Object.values(defaults))
 /** The lists whose order has no meaning. */
 const unorderedLists = /\.(Mounts|Groups|Networks|Aliases|Constraints)$/
 
-/** Returns the path and the JSON text of each value that is neither empty nor a default. */
+/** No format rounds, because the texts decide whether two values differ. */
+const numberFormats: readonly (readonly [RegExp, (value: number) => string])[] = [
+  [/\.(File|TmpfsOptions)\.Mode$/, (mode) => `0${mode.toString(8)}`],
+  [/(Delay|Window|Monitor|Interval|Timeout|Period)$/, formatDuration],
+  [/Bytes$/, (bytes) => (bytes < 0 ? `${bytes}` : formatMemoryBytes(bytes))],
+  [/\.NanoCPUs$/, (nanoCpus) => `${nanoCpus / 1e9} CPUs`],
+]
+
+/** Returns the path and the text of each value that is neither empty nor a default. */
 function fieldsOf(value: unknown, path: string): readonly (readonly [string, string])[] {
   if (!value && path !== 'Mode.Replicated.Replicas') return []
   if (defaultValues.has(value) && defaults[path.replace(/\[\d+\]/g, '[]')] === value) return []
-  if (typeof value === 'number' && /\.(File|TmpfsOptions)\.Mode$/.test(path))
-    return [[path, `0${value.toString(8)}`]]
+  if (typeof value === 'number') {
+    const [, format = String] = numberFormats.find(([pattern]) => pattern.test(path)) ?? []
+    return [[path, format(value)]]
+  }
   if (typeof value !== 'object' || value === null) return [[path, JSON.stringify(value)]]
   if (!Array.isArray(value))
     return Object.entries(value).flatMap(([key, item]) =>

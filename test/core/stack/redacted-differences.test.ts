@@ -64,3 +64,22 @@ t.test('the mode of a file is shown in octal', async (t) => {
   const [old, now] = [0o444, 0o400].map((Mode) => ({ Secrets: [{ File: { Mode } }] }))
   t.same(differences(old, now), ['Secrets[0].File.Mode: 0444 -> 0400'])
 })
+
+t.test('durations, sizes and CPUs are shown in their units, without rounding', async (t) => {
+  const withLimits = (MemoryBytes, NanoCPUs, Delay) =>
+    parseServiceSpec({
+      Name: 'web',
+      TaskTemplate: {
+        ContainerSpec: { Image: 'web:1' },
+        Resources: { Limits: { MemoryBytes, NanoCPUs } },
+      },
+      UpdateConfig: { Delay },
+    })
+  const before = withLimits(2 ** 30, 5e8, 5e9)
+  t.same(redactDifferences(serviceDifferences(before, withLimits(1.5 * 2 ** 30, 2e9, 90e9))), [
+    'TaskTemplate.Resources.Limits.MemoryBytes: 1GiB -> 1536MiB',
+    'TaskTemplate.Resources.Limits.NanoCPUs: 0.5 CPUs -> 2 CPUs',
+    'UpdateConfig.Delay: 5s -> 1m30s',
+  ])
+  t.equal(serviceDifferences(before, withLimits(2 ** 30 + 1, 5e8 + 1, 5e9 + 1)).length, 3)
+})
