@@ -69,7 +69,7 @@ async function openBackups({
     type === 'directory' && node !== undefined
       ? new CodedError(
           'not-found',
-          `${directory} on this machine contains no backup of the cluster state. The backups are stored on ${node}, and this command reads only local directories: run it on ${node}, or copy the directory here`,
+          `${directory} on this machine contains no backup of the cluster state. The backups are stored on ${node}, and this command reads only local directories. If this machine is ${node}, check that the directory's disk is mounted. Otherwise, run it on ${node}, or copy the directory here`,
         )
       : undefined
   const [catalog] = await repositories.list().catch((error: unknown) => {
