@@ -43,11 +43,15 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
     const isNeeded = (task: Task): boolean =>
       inUse.includes(task) || isCounted(pass.draft, service, task) || reserving.includes(task)
     for (const task of slot.tasks.filter(isExposed)) withdrawCompleted(pass, service, task)
-    const old = slot.tasks.filter((task) => !isNeeded(task) && isGone(pass.draft, task))
+    const old = slot.tasks.filter((task) => !isNeeded(task))
     const kept = Math.max(limit, slot.active.length, isInTrial(service, slot) ? triesKept : 1)
     const excess = isLong ? slot.tasks.length - kept : 0
-    for (const [at, task] of old.entries())
-      if (at < excess || isExposed(task)) pass.draft.remove('task', task.id)
+    // An old task that must stay does not displace a newer one, which records how the slot is doing now.
+    for (const [at, task] of old.entries()) {
+      const isExcess = at < excess && task !== slot.tasks.at(-1)
+      if ((isExcess || isExposed(task)) && isGone(pass.draft, task))
+        pass.draft.remove('task', task.id)
+    }
   }
 }
 
