@@ -66,6 +66,8 @@ export class Oracle {
   #restoredRunCount = 0
   /** Flawed targets that the rules allow: a pilot's base, and a site's version that had crashed only twice. */
   readonly #tolerated = new Set<Version>()
+  /** The runs whose node has lost its connection, so that it could not report their crash. */
+  readonly #unheard = new Set<Run>()
 
   constructor(world: Evidence) {
     this.#world = world
@@ -125,6 +127,7 @@ export class Oracle {
         this.#missedWindows.set(node, missed.add(Math.floor(nowMs / quarterMs)))
       }
     }
+    for (const run of this.#world.live) if (!this.#world.isOn(run.node)) this.#unheard.add(run)
     for (const run of runs.slice(this.#seenCount)) {
       this.#checkStart(run)
       if (plan.isFleet) this.#checkAdmission(run)
@@ -221,7 +224,8 @@ export class Oracle {
       const own = runs.filter(
         (run) => run.version === version && run.atMs < nowMs - 5_000 && !run.container.cause,
       )
-      const slots = Map.groupBy(own, ({ slot, node }) => slot || node)
+      const heard = own.filter((run) => !this.#unheard.has(run))
+      const slots = Map.groupBy(heard, ({ slot, node }) => slot || node)
       if ([...slots.values()].every(({ length }) => length <= 3)) this.#tolerated.add(version)
     }
   }

@@ -1660,4 +1660,30 @@ export const regressions: Readonly<Record<string, Plan>> = {
       { do: 'release', keys: ['migrate', 'web'], flaw: 'crash' },
     ],
   },
+  'the history of a lost node does not displace the tasks of a failed migration': {
+    isFleet: false,
+    parts: [{ key: 'migrate', kind: 'migration', needs: {} }],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['cron'], isGuarded: true, thenS: 4 },
+      { do: 'release', keys: ['migrate'], flaw: 'crash', isGuarded: true, thenS: 45 },
+      { do: 'off', node: 'n1', forS: 90, thenS: 4 },
+      { do: 'release', keys: ['migrate'], flaw: 'crash' },
+    ],
+  },
+  'a third crash on a disconnected node leaves the revision good': {
+    isFleet: false,
+    parts: [
+      { key: 'db', kind: 'server', needs: {}, replicas: 1, hasVolume: true },
+      { key: 'web', kind: 'server', needs: {}, replicas: 1, isStartFirst: true },
+    ],
+    nodes: ['n1', 'n2', 'n3'],
+    odd: {},
+    steps: [
+      { do: 'release', keys: ['web'], flaw: 'late', thenS: 45 },
+      { do: 'cut', node: 'n1', forS: 20, thenS: 10 },
+      { do: 'release', keys: ['web'], flaw: 'missing', isGuarded: true },
+    ],
+  },
 }
