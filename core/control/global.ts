@@ -21,6 +21,7 @@ import { withLoginFor } from './rollback-login.ts'
 import {
   hasEverStarted,
   isPlaced,
+  isRunningOrReady,
   slotsOf,
   type TaskSlot,
   takenSlots,
@@ -131,7 +132,8 @@ function findInterrupted(
 ): Task | undefined {
   const { draft } = pass
   const { tasks, active } = slot
-  if (active.some((task) => mayRun(task) && isPlaced(task))) return undefined
+  if (active.some((task) => (mayRun(task) && isPlaced(task)) || isRunningOrReady(task)))
+    return undefined
   // With start-first, a rejected version may have failed while an older one kept serving.
   const isOutlived = ({ status }: Task): boolean =>
     status.state === 'failed' &&

@@ -44,6 +44,7 @@ import {
   hasEverStarted,
   isMissedJob,
   isPlaced,
+  isRunningOrReady,
   isUnschedulable,
   putShutdown,
   slotsOf,
@@ -132,15 +133,6 @@ const isSettled = memoized(({ tasks }: TaskSlot): boolean => {
   const wanted = tasks.filter(isWanted)
   return wanted.length === 1 && wanted.every(mayRun)
 })
-
-/**
- * Reports whether the task is running or about to start. While this is false, the previous task in
- * the same slot is still allowed to start.
- */
-function isRunningOrReady(task: Task): boolean {
-  const { state } = task.status
-  return (state === 'ready' || state === 'running') && !isWaitingVersion(task)
-}
 
 function startWhenAllowed(
   pass: ControlPass,

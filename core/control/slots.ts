@@ -6,7 +6,14 @@ import { present } from '../base/assert.ts'
 import type { NodeId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
 import type { Service } from '../object/service.ts'
-import { compareInSlot, isEnded, isWanted, slotKey, type Task } from '../object/task.ts'
+import {
+  compareInSlot,
+  isEnded,
+  isWaitingVersion,
+  isWanted,
+  slotKey,
+  type Task,
+} from '../object/task.ts'
 import { withoutLossAdvice } from '../object/update-message.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
 import { taskCountOf, workloadShareOf } from '../spec/workload.ts'
@@ -115,6 +122,15 @@ export function isMissedJob({ slot, jobIteration, status }: Task): boolean {
  */
 export function goalOf(service: Service): 'running' | 'complete' {
   return service.job === undefined ? 'running' : 'complete'
+}
+
+/**
+ * Reports whether the task is running or about to start. While this is false, the previous task in
+ * the same slot is still allowed to start.
+ */
+export function isRunningOrReady(task: Task): boolean {
+  const { state } = task.status
+  return (state === 'ready' || state === 'running') && !isWaitingVersion(task)
 }
 
 /**
