@@ -44,6 +44,7 @@ import {
 } from './slots.ts'
 import { isDirty } from './task-change.ts'
 import { isUnfinished } from './update-settings.ts'
+import { hasCrashed, isEarlierFailure } from './version/failure.ts'
 import { lostPartOf, versionSinceMs } from './version/last-good.ts'
 import { withheldVersion } from './version/node-version.ts'
 import { hasPassedTrial, isWitnessed } from './version/trial.ts'
@@ -196,7 +197,12 @@ function replaceTask(
 ): boolean {
   const decision = decideRestart(task, pass.draft.nowMs)
   if (!decision.isAllowed) return false
-  const { delayMs } = decision
+  // A deployment has ended the backoffs while this attempt was under way, and awaits the next one.
+  const isAwaited =
+    decision.restarts.failures >= failuresMin &&
+    hasCrashed(task) &&
+    isEarlierFailure(pass.draft, { type: 'looping', task })
+  const delayMs = isAwaited ? fixedDelayMs(task) : decision.delayMs
   const history = withFailedNode(decision.restarts, task, { isStable: wasStable(task) })
   const displacedFrom = task.status.state === 'orphaned' && task.slot > 0 ? task.nodeId : undefined
   const isSameVersion = isKept || !isDirty(service, task)

@@ -84,8 +84,11 @@ export type Intent = 'deploy' | 'commit' | 'rollback' | 'return'
 export interface Rollout {
   readonly intent: Intent
   readonly author: Author
+  /** The time from which the timeout runs. It starts again after a wait for which the revision is not to blame. */
   readonly sinceMs: number
   readonly sinceIndex: number
+  /** The time of `sinceIndex`. A released leader does not record it. */
+  readonly startedAtMs?: number
   /** The revision that ran immediately before. */
   readonly replaced?: number
   /** The revisions that the nodes of a fleet ran at the start. The history keeps them. */

@@ -178,7 +178,7 @@ function credentialWithTimes(credential: Credential, convert: Convert): Credenti
 function stackWithTimes({ source, ...stack }: Stack, convert: Convert): Stack {
   if (stack.history !== undefined) {
     const revisions = stack.history.revisions.map((each) => converted(each, ['atMs'], convert))
-    const rollout = converted(stack.history.rollout, ['sinceMs'], convert)
+    const rollout = converted(stack.history.rollout, ['sinceMs', 'startedAtMs'], convert)
     return { ...stack, history: { ...stack.history, revisions, rollout } }
   }
   if (source === undefined) return stack

@@ -38,6 +38,7 @@ import { type Actor, rightsOf, runAs } from '../access/authored.ts'
 import type { CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { holdFleet } from './fleet.ts'
+import { retryFailures } from './retry.ts'
 
 /** Holds the other nodes on the present version of each service that the steps are about to change. */
 export function holdServices(
@@ -119,6 +120,7 @@ export function promotePilot(
     author,
     sinceMs: draft.nowMs,
     sinceIndex: draft.index,
+    startedAtMs: draft.nowMs,
     isRepeating: false,
     isGuarded,
     awaited: {
@@ -145,6 +147,7 @@ export function promotePilot(
   )
   putHistory(draft, stack, withProgress(promoted))
   const ofFleet = holdFleet(draft, stack, { history: promoted, before, steps: [] })
+  retryFailures(draft, stack)
   const ofJobs = promotedJobWarnings(draft, held)
   return { id: stack, warnings: [...ofJobs, ...ofFleet] }
 }

@@ -24,8 +24,6 @@ import { defined } from '../../base/defined.ts'
 import { CodedError } from '../../base/error.ts'
 import { limits } from '../../base/limits.ts'
 import { sanitizeText } from '../../base/text.ts'
-import { forgetMissingImages } from '../../control/fleet/downloads.ts'
-import { endBackoffs } from '../../control/restart.ts'
 import {
   afterSuccess,
   changeSource,
@@ -89,6 +87,7 @@ import { followTargetVersion } from '../volume/state-backup.ts'
 import { holdFleet } from './fleet.ts'
 import { holdServices, withholdAdded } from './pilot.ts'
 import { restorableOf } from './restorable.ts'
+import { retryFailures } from './retry.ts'
 import { executeStep, nextBatch, removeOldFiles, sealReleases } from './steps.ts'
 
 export interface RolloutScope {
@@ -97,7 +96,7 @@ export interface RolloutScope {
   readonly context: CommandContext
 }
 
-type RolloutSettings = Omit<Rollout, 'sinceMs' | 'sinceIndex' | 'awaited'>
+type RolloutSettings = Omit<Rollout, 'sinceMs' | 'sinceIndex' | 'startedAtMs' | 'awaited'>
 
 /** Makes a revision the current one, applies its first batch, and returns the warnings. */
 export function startRollout(
@@ -111,16 +110,13 @@ export function startRollout(
     ...settings,
     sinceMs: draft.nowMs,
     sinceIndex: draft.index,
+    startedAtMs: draft.nowMs,
     awaited: inheritedAwaited(draft, past, { stack, target, intent: settings.intent }),
     ...defined({ replaced: past.current, inUse: revisionsInUse(draft, stack) }),
     ...(hasDrifted(scope, past, settings) && { hadDrifted: true }),
   }
   const warnings = applyBatch(scope, { ...withCurrent(past, target), rollout }, 0)
-  // Earlier failures do not count (`isEarlierFailure`), so the verdict needs new attempts.
-  for (const service of servicesOfStack(draft, stack)) {
-    endBackoffs(draft, service)
-    forgetMissingImages(draft, service)
-  }
+  retryFailures(draft, stack)
   return warnings
 }
 

@@ -70,15 +70,16 @@ export function failureOf({ tasks, active }: TaskSlot, nowMs: number): Failure |
 export function isEarlierFailure(view: View, { type, task }: Failure): boolean {
   if (type !== 'looping' && type !== 'rejected') return false
   const { isAllowed } = decideRestart(task, task.status.atMs)
-  if (type === 'looping' && (!isAllowed || fixedDelayMs(task) >= delayMsMax)) return false
+  if ((type === 'looping' && !isAllowed) || fixedDelayMs(task) >= delayMsMax) return false
   const service = view.get('service', task.serviceId)
   if (service && fallbackOn(view, service, task.nodeId)) return false
   const rollout = historyOf(view, task.serviceLabels[namespaceLabel] ?? '')?.rollout
   if (rollout === undefined) return false
+  const { sinceIndex, sinceMs, startedAtMs = sinceMs } = rollout
   const { state, runningSinceMs = Infinity } = task.status
   // Without a task history, the creation of the successor dates the failure.
-  if (!isEnded(state)) return task.createdAtMs < rollout.sinceMs
-  return task.version < rollout.sinceIndex || runningSinceMs < rollout.sinceMs
+  if (!isEnded(state)) return task.createdAtMs < startedAtMs
+  return task.version < sinceIndex || runningSinceMs < startedAtMs
 }
 
 /** Reports whether the task has ended through its own program or image. A server fails by exiting at all. */

@@ -3,7 +3,7 @@
 
 import t from 'tap'
 import { everywhere } from './support/fleet.ts'
-import { onEachNode, Shops, withLabels } from './support/shops.ts'
+import { onEachNode, Shops, withLabels, withUpdate } from './support/shops.ts'
 import type { Entry } from './support/site.ts'
 
 const guarded = { isGuarded: true, timeoutMs: 300_000 }
@@ -101,8 +101,26 @@ for (const kind of ['replicas', 'global services'])
     site.faults.clear()
     site.run(1)
     repeat()
-    t.equal(site.run(150).history.good, 2)
+    t.equal(site.run(50).history.good, 2, 'the next attempt has no backoff')
   })
+
+t.test('a node is not given its old version while the repaired one takes over', async (t) => {
+  const files = (version: number) => ({
+    web: withUpdate(everywhere(`well:1000_${version}`), {
+      failureAction: 'continue',
+      maxFailureRatio: 0.4,
+      parallelism: 1,
+    }),
+  })
+  const site = new Shops('ab').keepTasks(20).settle(files(1))
+  for (const node of ['a', 'b']) site.fail(`${node} web 2`, 'broken')
+  site.deploy(files(2))
+  site.run(100).faults.clear()
+  t.equal(site.run(120).versions(), '2 2')
+  const tasks = site.cluster.view.tasksOfService(site.service('web').id)
+  const old = tasks.filter(({ spec }) => spec.container.image.endsWith('_1'))
+  t.same(old.map(({ nodeId }) => nodeId).sort(), ['a', 'b'])
+})
 
 t.test('a repetition that is replaced before its next crash stays failed', async (t) => {
   const site = new Shops('a')

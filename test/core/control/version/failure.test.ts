@@ -272,7 +272,7 @@ t.test(
     const history = {
       kind: 'stack',
       id: 'shop/history',
-      history: { rollout: { sinceIndex: 5, sinceMs: ago(5) } },
+      history: { rollout: { sinceIndex: 5, sinceMs: ago(1), startedAtMs: ago(5) } },
     }
     const inStack = (of) => withSpec(of, { labels: { 'com.docker.stack.namespace': 'shop' } })
     const crash = (of, version = 4, from = 9) => ran(inStack(of), [from, 2], {}, { version })
@@ -306,6 +306,7 @@ t.test(
       ['data outside the volumes', 'data', crash(web), false],
       ['no further attempt', 'looping', crash(once), false],
       ['a long restart delay', 'looping', crash(nightly), false],
+      ['a try with a long restart delay', 'rejected', crash(nightly), false],
       ['a fallback', 'rejected', crash(web), false, fallen],
     ])
       t.equal(
